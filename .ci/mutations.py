@@ -437,7 +437,7 @@ TESTED = [
      "a commit returns before its records are durable",
      "-p devts --all-features --test it acknowledged_records_survive_power_losses_full_disks_and_failed_syncs"),
     ("named-before-synced", f"{DEVTS}/data/directory.rs",
-     ".and_then(|()| file.write_at(0, content)).and_then(|()| file.sync());", ".and_then(|()| file.write_at(0, content));",
+     ".and_then(|()| write(&*file)).and_then(|()| file.sync());", ".and_then(|()| write(&*file));",
      "a checkpoint gets its name before it is durable",
      "-p devts --all-features --test it acknowledged_records_survive_power_losses_full_disks_and_failed_syncs"),
     ("answers-without-end", f"{PROTO}/engine/detector/view_sync.rs",

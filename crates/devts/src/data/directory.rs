@@ -133,9 +133,18 @@ fn numbers(names: &[String], prefix: &str) -> Vec<u64> {
 
 /// Creates a file, or replaces it. It gets its name once it is durable. If the disk is full, nothing has changed.
 pub(super) fn create(disk: &dyn Disk, name: &str, content: &[u8]) -> io::Result<Box<dyn File>> {
+    create_with(disk, name, &|file| file.write_at(0, content))
+}
+
+/// The same with a function that writes the content.
+pub(super) fn create_with(
+    disk: &dyn Disk,
+    name: &str,
+    write: &dyn Fn(&dyn File) -> io::Result<()>,
+) -> io::Result<Box<dyn File>> {
     let new = format!("{name}{NEW}");
     let file = disk.open(&new)?;
-    let written = file.set_len(0).and_then(|()| file.write_at(0, content)).and_then(|()| file.sync());
+    let written = file.set_len(0).and_then(|()| write(&*file)).and_then(|()| file.sync());
     if let Err(error) = written.and_then(|()| disk.rename(&new, name)) {
         _ = disk.remove(&new);
         return Err(error);

@@ -92,14 +92,17 @@ impl Header {
 
 /// Fills in the first [`FRAME`] bytes of a frame at `offset` of file `number`.
 pub(super) fn seal(number: u64, offset: u64, frame: &mut [u8]) {
-    let (head, payload) = frame.split_at_mut(FRAME);
-    let len = u32::try_from(payload.len()).expect("the length is checked before").to_le_bytes();
-    head[..4].copy_from_slice(&len);
-    head[4..8].copy_from_slice(&checksum(number, offset, &len).to_le_bytes());
-    head[8..].copy_from_slice(&checksum(number, offset, payload).to_le_bytes());
+    let (room, payload) = frame.split_at_mut(FRAME);
+    room.copy_from_slice(&head(number, offset, payload.len(), checksum(number, offset, payload)));
 }
 
-fn checksum(number: u64, offset: u64, bytes: &[u8]) -> u32 {
+/// The first [`FRAME`] bytes of a frame whose payload has this length and this checksum.
+pub(super) fn head(number: u64, offset: u64, len: usize, sum: u32) -> Vec<u8> {
+    let len = u32::try_from(len).expect("the length is checked before").to_le_bytes();
+    [len, checksum(number, offset, &len).to_le_bytes(), sum.to_le_bytes()].concat()
+}
+
+pub(super) fn checksum(number: u64, offset: u64, bytes: &[u8]) -> u32 {
     let place = crc32c::crc32c_append(crc32c::crc32c(&number.to_le_bytes()), &offset.to_le_bytes());
     crc32c::crc32c_append(place, bytes)
 }

@@ -1,11 +1,9 @@
 //! A directory that keeps records: segments `log-N`, and checkpoints `state-N`, each of which holds what was before `log-N`.
 
-use super::DataError;
-use super::directory::{
-    Chain, TAKE_OVER, create, end_take_over, explain, no_room, number, rewrite, segment_name, state_name,
-};
+use super::directory::{Chain, TAKE_OVER, create, end_take_over, explain, no_room, rewrite, segment_name};
 use super::format::{FRAME, Header, Identity, MAX_PAYLOAD, Owner, seal};
 use super::reserve::Reserve;
+use super::{Checkpoint, DataError};
 use bytes::Bytes;
 use devts_rt::{Disk, File, Lock, is_full};
 use std::io::{self, ErrorKind};
@@ -57,7 +55,7 @@ pub struct Journal {
 }
 
 /// The lock of the directory. Checkpoints share it: they remove files, which a later process would miss.
-struct Locked(#[expect(dead_code, reason = "dropping it unlocks the directory")] Lock);
+pub(super) struct Locked(#[expect(dead_code, reason = "dropping it unlocks the directory")] Lock);
 
 impl std::fmt::Debug for Locked {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -242,51 +240,5 @@ impl Journal {
         self.file = self.note(file)?;
         (self.number, self.end) = (number, header.len() as u64);
         Ok(())
-    }
-}
-
-/// The place of a checkpoint that was begun. It can be stored while the journal continues. Until then nobody else can open the directory.
-#[derive(Debug)]
-pub struct Checkpoint {
-    disk: Arc<dyn Disk>,
-    header: Header,
-    number: u64,
-    _lock: Arc<Locked>,
-}
-
-impl Checkpoint {
-    /// Stores the state, and removes the records that it replaces.
-    ///
-    /// # Errors
-    /// After an error the records are still there, and the journal is as good as before.
-    pub fn store(self, state: &[u8]) -> io::Result<()> {
-        self.write(state)?;
-        self.remove_earlier()
-    }
-
-    fn write(&self, state: &[u8]) -> io::Result<()> {
-        if state.len() > MAX_PAYLOAD {
-            return Err(io::Error::new(ErrorKind::FileTooLarge, "a state has at most 4 GiB"));
-        }
-        let mut content = self.header.encode(self.number);
-        let offset = content.len();
-        content.reserve_exact(FRAME + state.len());
-        content.resize(offset + FRAME, 0);
-        content.extend_from_slice(state);
-        seal(self.number, offset as u64, &mut content[offset..]);
-        create(&*self.disk, &state_name(self.number), &content).map(drop)
-    }
-
-    fn remove_earlier(&self) -> io::Result<()> {
-        for name in self.disk.list()? {
-            if number(&name).is_some_and(|number| number < self.number) {
-                // Another checkpoint that is stored at the same time may have removed it.
-                self.disk.remove(&name).or_else(|error| match error.kind() {
-                    ErrorKind::NotFound => Ok(()),
-                    _ => Err(error),
-                })?;
-            }
-        }
-        self.disk.sync() // until then a power loss can bring the earlier state back
     }
 }

@@ -1,5 +1,6 @@
 //! Data that stays: a [`Journal`] in a directory, and why one cannot be opened.
 
+mod checkpoint;
 mod directory;
 mod error;
 mod format;
@@ -10,8 +11,9 @@ mod recovered;
 mod reserve;
 mod unused;
 
+pub use checkpoint::Checkpoint;
 pub use error::{Belongs, DataError};
 pub use format::{Identity, Owner};
-pub use journal::{Checkpoint, Found, Journal};
+pub use journal::{Found, Journal};
 pub(crate) use recovered::Recovered;
 pub(crate) use unused::when_unused;

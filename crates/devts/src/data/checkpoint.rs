@@ -1,0 +1,132 @@
+//! A checkpoint of a journal: its state goes to a file in pieces, and replaces the records before it.
+
+use super::directory::{create_with, number, state_name};
+use super::format::{FRAME, Header, MAX_PAYLOAD, checksum, head};
+use super::journal::Locked;
+use devts_rt::{Disk, File};
+use postcard::ser_flavors::Flavor;
+use serde::Serialize;
+use std::io::{self, ErrorKind};
+use std::sync::Arc;
+
+/// So many bytes are written and synced at a time. A sync of the journal may have to wait for them.
+const PIECE: usize = 8 << 20;
+
+/// The place of a checkpoint that was begun. It can be stored while the journal continues. Until then nobody else can open the directory.
+#[derive(Debug)]
+pub struct Checkpoint {
+    pub(super) disk: Arc<dyn Disk>,
+    pub(super) header: Header,
+    pub(super) number: u64,
+    pub(super) _lock: Arc<Locked>,
+}
+
+impl Checkpoint {
+    /// Stores the state, and removes the records that it replaces.
+    ///
+    /// # Errors
+    /// After an error the records are still there, and the journal is as good as before.
+    pub fn store(self, state: &[u8]) -> io::Result<()> {
+        self.store_with(&|payload| payload.add(state))
+    }
+
+    /// The same for a state in postcard, which is never in memory as a whole.
+    ///
+    /// # Errors
+    /// As [`store`](Checkpoint::store).
+    #[doc(hidden)]
+    pub fn store_encoded(self, state: &impl Serialize) -> io::Result<()> {
+        self.store_with(&|payload| {
+            let mut failed = None;
+            let encoded = postcard::serialize_with_flavor(state, Encoder { payload, failed: &mut failed });
+            encoded.map_err(|error| failed.unwrap_or_else(|| io::Error::other(error.to_string())))
+        })
+    }
+
+    fn store_with(self, write: &dyn Fn(&mut Payload<'_>) -> io::Result<()>) -> io::Result<()> {
+        let header = self.header.encode(self.number);
+        let frame = header.len() as u64;
+        create_with(&*self.disk, &state_name(self.number), &|file| {
+            let (start, sum) = (frame + FRAME as u64, checksum(self.number, frame, &[]));
+            let mut payload = Payload { file, start, written: 0, sum, piece: Vec::new() };
+            write(&mut payload)?;
+            payload.write()?;
+            let head = head(self.number, frame, payload.written, payload.sum);
+            file.write_at(0, &[&header[..], &head].concat())
+        })?;
+        self.remove_earlier()
+    }
+
+    fn remove_earlier(&self) -> io::Result<()> {
+        for name in self.disk.list()? {
+            if number(&name).is_some_and(|number| number < self.number) {
+                // Another checkpoint that is stored at the same time may have removed it.
+                self.disk.remove(&name).or_else(|error| match error.kind() {
+                    ErrorKind::NotFound => Ok(()),
+                    _ => Err(error),
+                })?;
+            }
+        }
+        self.disk.sync() // until then a power loss can bring the earlier state back
+    }
+}
+
+/// The payload of a frame that is being written.
+struct Payload<'a> {
+    file: &'a dyn File,
+    /// Its offset in the file.
+    start: u64,
+    /// The length of what is written, and its checksum.
+    written: usize,
+    sum: u32,
+    piece: Vec<u8>,
+}
+
+impl Payload<'_> {
+    fn add(&mut self, bytes: &[u8]) -> io::Result<()> {
+        if bytes.len() > MAX_PAYLOAD - self.written - self.piece.len() {
+            return Err(io::Error::new(ErrorKind::FileTooLarge, "a state has at most 4 GiB"));
+        }
+        for bytes in bytes.chunks(PIECE) {
+            if self.piece.len() >= PIECE {
+                self.write()?;
+                self.file.sync()?;
+            }
+            self.piece.extend_from_slice(bytes);
+        }
+        Ok(())
+    }
+
+    fn write(&mut self) -> io::Result<()> {
+        self.file.write_at(self.start + self.written as u64, &self.piece)?;
+        self.sum = crc32c::crc32c_append(self.sum, &self.piece);
+        self.written += self.piece.len();
+        self.piece.clear();
+        Ok(())
+    }
+}
+
+/// Lets postcard write a payload. Its own errors have no room for the cause.
+struct Encoder<'a, 'b> {
+    payload: &'a mut Payload<'b>,
+    failed: &'a mut Option<io::Error>,
+}
+
+impl Flavor for Encoder<'_, '_> {
+    type Output = ();
+
+    fn try_push(&mut self, byte: u8) -> postcard::Result<()> {
+        self.try_extend(&[byte])
+    }
+
+    fn try_extend(&mut self, bytes: &[u8]) -> postcard::Result<()> {
+        self.payload.add(bytes).map_err(|error| {
+            *self.failed = Some(error);
+            postcard::Error::SerializeBufferFull
+        })
+    }
+
+    fn finalize(self) -> postcard::Result<()> {
+        Ok(())
+    }
+}
