@@ -1,4 +1,4 @@
-//! `devts backup`: a file with the map and the leases of a `Store`.
+//! `devts backup`: a file with the map, the leases and the state of a `Store`.
 
 use crate::access::{Access, Guest};
 use crate::failure::Failure;
@@ -7,7 +7,7 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::PathBuf;
 
-/// Writes the map and the leases of a cluster's `Store` nodes into a file
+/// Writes all data of a cluster's `Store` nodes into a file
 ///
 /// To begin a new store with it, start all nodes with empty directories, and one of them with this file there, named `backup`.
 #[derive(clap::Args, Debug)]

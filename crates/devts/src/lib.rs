@@ -260,6 +260,20 @@ pub mod __private {
         encoded(value, crate::Codec::Cbor, (read::<T>, Check::EachValue))
     }
 
+    /// Encodes a value in CBOR. Reads it back only if that decides in which form it is written.
+    ///
+    /// # Errors
+    /// Why it cannot be encoded.
+    #[cfg(feature = "cbor")]
+    pub fn to_cbor_unchecked<T: Serialize + DeserializeOwned>(value: &T) -> Result<Vec<u8>, String> {
+        use crate::encode::{Codec::Cbor, In, Notes, readable};
+        let read = |bytes: &[u8], notes: Notes| match notes.is_special {
+            true => Cbor.decode::<T>(bytes).map(drop).map_err(|error| error.to_string()),
+            false => Ok(()),
+        };
+        readable(|| In(Cbor, value).to_vec().map_err(|error| error.to_string()), read)
+    }
+
     /// The text of a type's form. Programs with the same text read its values alike.
     pub fn form<T: DeserializeOwned>() -> String {
         crate::shape::of_taken::<T>()

@@ -2,16 +2,19 @@
 //!
 //! A copy of a directory would have the votes of its disk. This file has none.
 
+use super::error::StoreError;
 use super::handle::StoreHandle;
 use super::machine::Machine;
 use super::node::Store;
+use super::perform::discard;
 use super::record::{Position, Saved, encode};
 use super::state::Map;
 use crate::hash::hash_bytes;
 use bytes::Bytes;
+use devts::__private::on_disk;
 use devts::data::{DataError, Identity};
 use devts::rt::Disk;
-use devts::{Context, Deferred, Event};
+use devts::{Context, Deferred, Error, Event};
 use serde::{Deserialize, Serialize};
 use std::io::ErrorKind;
 use std::time::Duration;
@@ -22,39 +25,92 @@ pub(super) const FILE: &str = "backup";
 const HEAD: &[u8; 16] = b"devts store 1\r\n\0";
 /// The versions of the new store begin so much later. So they are greater than those after the backup.
 const LATER: u64 = 1 << 32;
+/// A reply has so many bytes of the file.
+const PIECE: usize = 4 << 20;
+/// A node keeps a longer file for this time after a piece.
+const PATIENCE: Duration = Duration::from_secs(30);
 
-/// Asks a node for a backup. Fields go by their names, so that other releases can ask, too.
+/// Asks a node for a piece of a backup. Fields go by their names, so that other releases can ask, too.
 #[derive(Debug, Serialize, Deserialize, Event)]
-#[event("raft-store.backup", codec = "cbor", reply = Bytes)]
+#[event("raft-store.backup", codec = "cbor", reply = Piece)]
 pub(super) struct AskBackup {
     /// The time for the answer, in milliseconds.
     pub(super) time: u64,
+    /// The id of the file, and the offset in it. `None`: the first piece of a new one.
+    pub(super) from: Option<(u64, usize)>,
+}
+
+/// A piece of a backup.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Piece {
+    pub(super) bytes: Bytes,
+    /// What to ask for next, unless this is the end.
+    pub(super) next: Option<(u64, usize)>,
+}
+
+/// A backup that is being read. A node keeps one, since it can be long.
+#[derive(Debug)]
+pub(super) struct Lent {
+    id: u64,
+    file: Bytes,
+    pub(super) until: Duration,
+}
+
+impl Lent {
+    fn piece(&mut self, offset: usize, now: Duration) -> Piece {
+        let end = self.file.len().min(offset.saturating_add(PIECE));
+        let next = (end < self.file.len()).then_some((self.id, end));
+        self.until = if next.is_some() { now + PATIENCE } else { now };
+        Piece { bytes: self.file.slice(offset.min(end)..end), next }
+    }
 }
 
 impl AskBackup {
-    pub(super) fn answer<M: Machine>(self, cx: &mut Context<Store<M>>) -> Deferred<Bytes> {
+    pub(super) fn answer<M: Machine>(
+        self,
+        store: &mut Store<M>,
+        cx: &mut Context<Store<M>>,
+    ) -> Deferred<Piece> {
         let (reply, later) = cx.defer();
-        let store = StoreHandle::from(cx.handle()).within(Duration::from_millis(self.time));
-        cx.spawn(async move {
-            let node = store.node().clone();
-            let read = move |store: &mut Store<M>| {
-                let replica = store.replica.as_mut()?;
-                store.machine.keep(replica, &node).then(|| write(replica.applied(), replica.map()))
-            };
-            match store.see(read).await {
-                Ok(Some(backup)) => reply.send(backup.into()),
-                Ok(None) => reply.fail(super::StoreError::NoMajority),
+        let Some((id, offset)) = self.from else {
+            let store = StoreHandle::from(cx.handle()).within(Duration::from_millis(self.time));
+            cx.then(make(store), |store, cx, made| match made {
+                Ok(file) => reply.send(lend(store, file, cx)),
                 Err(error) => reply.fail(error),
-            }
-        });
+            });
+            return later;
+        };
+        match store.lent.as_mut().filter(|lent| lent.id == id) {
+            Some(lent) => reply.send(lent.piece(offset, cx.now())),
+            None => reply.fail(Error::msg("the node has begun another backup, or has restarted: try again")),
+        }
         later
     }
 }
 
+/// A backup with all that was acknowledged before.
+async fn make<M: Machine>(store: StoreHandle<M>) -> Result<Bytes, StoreError> {
+    let map = store.see(|store| Some((store.applied(), store.map_at(0)?.clone()))).await?;
+    let (index, map) = map.ok_or(StoreError::NoMajority)?;
+    Ok(on_disk(store.node(), move || write(index, &map)).await.into())
+}
+
+/// The first piece of a file. The node keeps that if others follow.
+fn lend<M: Machine>(store: &mut Store<M>, file: Bytes, cx: &mut Context<Store<M>>) -> Piece {
+    let mut lent = Lent { id: cx.random(), file, until: Duration::ZERO };
+    let first = lent.piece(0, cx.now());
+    if first.next.is_some() {
+        discard(cx, store.lent.replace(lent));
+    }
+    first
+}
+
 /// The content of a backup.
 fn write(index: u64, map: &Map) -> Vec<u8> {
-    let body = encode(&(index, map));
-    [&HEAD[..], &hash_bytes(&body).to_le_bytes(), &body].concat()
+    let mut file = encode(&(HEAD, [0_u8; 8], index, map));
+    let (hash, body) = file[HEAD.len()..].split_at_mut(8);
+    hash.copy_from_slice(&hash_bytes(body).to_le_bytes());
+    file
 }
 
 /// What the first disk of a new store begins with.

@@ -1,10 +1,11 @@
 //! The disk of a store: opens its journal, writes what the replica wants stored, and tries again after errors.
 
 use super::backup;
-use super::machine::Machine;
+use super::machine::{Loaded, Machine};
 use super::members::Members;
 use super::node::Store;
-use super::record::{Saved, Stored, read};
+use super::perform::discard;
+use super::record::{Saved, read};
 use super::replica::{Output, Replica};
 use super::writers::Writers;
 use bytes::Bytes;
@@ -15,12 +16,13 @@ use devts::{Cluster, Context, JoinError};
 use log::Level;
 use std::future::Future;
 use std::io;
+use std::ops::ControlFlow;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 /// The pause before the disk is tried again after an error.
 const DISK_RETRY: Duration = Duration::from_secs(1);
-/// A longer log is replaced by the map.
+/// A longer log is replaced by the map: on the disk once it is also longer than that.
 const MAX_LOG: usize = 4 << 20;
 
 /// What the journal of a store does.
@@ -57,15 +59,15 @@ impl JournalState {
     }
 }
 
-/// The journal, and what the disk held.
-type Opened = (Journal, Held);
+/// The journal, and what the disk held, or why this program cannot continue with that.
+type Opened<M> = (Journal, Result<Held<M>, String>);
 
-pub(super) struct Held {
-    stored: Option<Stored>,
-    /// The length of what follows the last checkpoint.
-    logged: usize,
-    /// For a new disk: what a new store begins with.
-    backup: Option<Saved>,
+/// What a disk held, with the state of its machine.
+pub(super) enum Held<M> {
+    Nothing,
+    /// It belongs to no store, and has what a new one begins with.
+    Backup(Box<Saved>, Loaded<M>),
+    Replica(Box<Replica>, Loaded<M>),
 }
 
 impl<M: Machine> Store<M> {
@@ -73,7 +75,7 @@ impl<M: Machine> Store<M> {
     pub(super) fn open_disk(
         &self,
         cx: &mut Context<Store<M>>,
-    ) -> impl Future<Output = Result<Opened, DataError>> + use<M> {
+    ) -> impl Future<Output = Result<Opened<M>, DataError>> + use<M> {
         let (disk, new) = (self.disk.clone(), identity(cx));
         when_unused(Cluster::clone(cx), self.directory.clone(), move || open::<M>(disk.clone(), new))
     }
@@ -98,16 +100,33 @@ impl<M: Machine> Store<M> {
     }
 
     /// Continues with what the journal held.
-    pub(super) fn opened(&mut self, (journal, held): Opened) -> Result<(), String> {
+    pub(super) fn opened(
+        &mut self,
+        (journal, held): Opened<M>,
+        cx: &Context<Store<M>>,
+    ) -> Result<(), String> {
         if std::mem::replace(&mut self.me, journal.identity().disk) != journal.identity().disk {
             self.members = Members::default(); // they know this node with another disk
             self.watchers.begin_anew();
             self.machine.shown = 0;
         }
         self.journal = JournalState::Idle(Arc::new(Mutex::new(journal)));
-        self.is_founded = held.stored.is_some();
-        self.backup = held.backup;
-        held.stored.map_or(Ok(()), |stored| self.begin(Replica::restart(self.me, stored, held.logged)))
+        (self.is_founded, self.backup) = (false, None);
+        match held? {
+            Held::Nothing => {}
+            Held::Backup(saved, loaded) => self.backup = Some((*saved, loaded)),
+            Held::Replica(replica, loaded) => {
+                self.is_founded = true;
+                self.begin(*replica, loaded, cx);
+            }
+        }
+        Ok(())
+    }
+
+    /// Follows the log with this replica, and with the state that its map has.
+    pub(super) fn begin(&mut self, replica: Replica, loaded: Loaded<M>, cx: &Context<Store<M>>) {
+        self.machine.restore(loaded, cx);
+        self.replica = Some(replica);
     }
 
     /// Forgets what the disk may lack, as a restart does, and tries to open it again.
@@ -116,7 +135,9 @@ impl<M: Machine> Store<M> {
         log_line(cx, Level::Error, module_path!(), text);
         if let Some(replica) = self.replica.take() {
             let applied = replica.applied();
-            self.watchers.keep(replica.into_map(), applied);
+            let mut map = replica.into_map();
+            discard(cx, std::mem::take(&mut map.machine));
+            self.watchers.keep(map, applied);
         }
         (self.journal, self.writers) = (JournalState::Closed, Writers::default());
         self.reopen(cx);
@@ -129,7 +150,7 @@ impl<M: Machine> Store<M> {
             open.await
         };
         cx.then(opened, |store, cx, opened| match opened {
-            Ok(opened) => _ = store.opened(opened).map_err(|why| store.halt(why, cx)),
+            Ok(opened) => _ = store.opened(opened, cx).map_err(|why| store.halt(why, cx)),
             Err(error) => {
                 let text = format!("cannot open its store again, still trying: {error}");
                 warn(cx, module_path!(), "open", text);
@@ -140,38 +161,39 @@ impl<M: Machine> Store<M> {
 
     /// Begins with what the replica wants done, if nothing else is being written.
     pub(super) fn advance(&mut self, cx: &mut Context<Store<M>>) {
+        self.send_commands(cx);
         while let (JournalState::Idle(journal), Some(replica)) = (&self.journal, &mut self.replica) {
             if !replica.has_output() {
                 break;
             }
             let mut output = replica.take_output();
-            let is_due =
-                !self.writes_checkpoint && replica.is_long(MAX_LOG) && self.machine.keep(replica, cx);
-            let state = is_due.then(|| replica.checkpoint());
-            if output.records.is_empty() && state.is_none() {
-                self.perform(output, cx);
-                continue;
+            let state = (!self.writes_checkpoint && replica.is_long(MAX_LOG)).then(|| replica.checkpoint());
+            // Callers of a follower that gets a snapshot learn no replies of a machine.
+            replica.shorten((MAX_LOG, M::MAX_BYTES / 4), |disk| self.members.node(disk).is_some());
+            if !output.has_records() && state.is_none() {
+                match self.perform(output, cx) {
+                    ControlFlow::Continue(()) => continue,
+                    ControlFlow::Break(()) => break,
+                }
             }
             let journal = journal.clone();
             self.journal = JournalState::Writing(journal.clone());
             self.pace.begin(cx.now());
-            let records = std::mem::take(&mut output.records);
-            let written = on_disk(cx, move || write(&journal, &records, state));
+            let records = output.take_records();
+            let written = on_disk(cx, move || write(&journal, &records(), state));
             cx.then(written, |store, cx, written| store.written(written, output, cx));
         }
         if self.replica.as_mut().is_some_and(Replica::take_restart) {
             self.restart_timer(cx);
         }
-        if let Some(replica) = &mut self.replica {
-            self.machine.measure(replica, cx);
-        }
+        self.compact(cx);
         self.answer_readers(cx.now());
     }
 
     /// Writes a checkpoint beside the records: a slow disk would keep a leader from its heartbeats.
     fn write_checkpoint(&mut self, (checkpoint, state): Begun, cx: &mut Context<Store<M>>) {
         self.writes_checkpoint = true;
-        cx.then(on_disk(cx, move || checkpoint.store(&state)), |store, cx, stored| {
+        cx.then(on_disk(cx, move || checkpoint.store_encoded(&state)), |store, cx, stored| {
             store.writes_checkpoint = false;
             if let Err(error) = stored {
                 let text = format!("cannot store a checkpoint, so the log of its store grows: {error}");
@@ -194,8 +216,9 @@ impl<M: Machine> Store<M> {
                 if !std::mem::replace(&mut self.is_founded, true) {
                     self.announce(cx);
                 }
-                self.perform(output, cx);
-                self.advance(cx);
+                if self.perform(output, cx).is_continue() {
+                    self.advance(cx);
+                }
             }
             Err(error) if is_full(&error) => {
                 if !self.journal.is_full() {
@@ -225,24 +248,35 @@ fn identity<M: Machine>(cx: &mut Context<Store<M>>) -> Identity {
 }
 
 /// The data belongs to a store, whatever the name of its cluster and the id of its node are.
-fn open<M: Machine>(disk: Arc<dyn Disk>, new: Identity) -> Result<Opened, DataError> {
+fn open<M: Machine>(disk: Arc<dyn Disk>, new: Identity) -> Result<Opened<M>, DataError> {
     let owner = Owner { cluster: String::new(), kind: Store::<M>::KIND.into(), node: None };
     let (new, backup) = backup::find(&*disk, new)?;
-    Journal::open_with(disk, &owner, new, |found| {
+    let (journal, (stored, logged, backup)) = Journal::open_with(disk, &owner, new, |found| {
         let stored = read(&found)?;
         let backup = backup.filter(|_| stored.is_none()).map(|backup| backup::read(&backup)).transpose()?;
-        Ok(Held { stored, logged: found.commits.iter().map(Bytes::len).sum(), backup })
-    })
+        Ok((stored, found.commits.iter().map(Bytes::len).sum(), backup))
+    })?;
+    let held = match (stored, backup) {
+        (Some(stored), _) => {
+            let replica = Box::new(Replica::restart(journal.identity().disk, stored, logged));
+            Loaded::of(&replica.map().machine).map(|loaded| Held::Replica(replica, loaded))
+        }
+        (None, Some(saved)) => {
+            Loaded::of(&saved.map.machine).map(|loaded| Held::Backup(saved.into(), loaded))
+        }
+        (None, None) => Ok(Held::Nothing),
+    };
+    Ok((journal, held))
 }
 
 /// A checkpoint that can be stored while the journal continues, and its state.
-type Begun = (Checkpoint, Vec<u8>);
+type Begun = (Checkpoint, Saved);
 
 /// Writes the records, and begins a checkpoint if there is a state that contains them.
 pub(super) fn write(
     journal: &Mutex<Journal>,
     records: &[u8],
-    state: Option<Vec<u8>>,
+    state: Option<Saved>,
 ) -> io::Result<Option<Begun>> {
     let mut journal = journal.lock().unwrap_or_else(PoisonError::into_inner);
     journal.push(records);

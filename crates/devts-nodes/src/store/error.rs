@@ -1,5 +1,6 @@
 //! Why a call of a store failed, and whether anything has happened.
 
+use super::message::Refused;
 use super::state::Versioned;
 use devts::{NodeId, TurnError};
 use std::fmt;
@@ -24,7 +25,7 @@ pub enum StoreError {
     LeaseLost,
     /// The disk of the node that leads is full, or for a read that of this node. Nothing has happened.
     StorageFull,
-    /// The map with the state of a [`Machine`](super::Machine) would exceed its 8 MiB, or the leases their 7 MiB. Nothing has happened.
+    /// The map would exceed its 8 MiB, the leases their 7 MiB, or a state its [`MAX_BYTES`](super::Machine::MAX_BYTES). Nothing has happened.
     Full,
     /// Until the end of the call, too many other writes waited for a majority. Nothing has happened.
     Busy,
@@ -42,6 +43,18 @@ pub enum StoreError {
     Stopped,
     /// A turn of the node cannot wait for the store: use a task, as with [`devts::Context::then`].
     InTurn,
+}
+
+impl StoreError {
+    /// The error of a call that was refused until its end.
+    pub(super) fn of(refused: Refused) -> StoreError {
+        match refused {
+            Refused::NotLeader => StoreError::NoMajority,
+            Refused::StorageFull => StoreError::StorageFull,
+            Refused::Full => StoreError::Full,
+            Refused::Busy => StoreError::Busy,
+        }
+    }
 }
 
 /// The text of each error after which no write has happened has these words: [`RemoteStore`](super::RemoteStore) gets the text alone.
@@ -65,7 +78,8 @@ impl fmt::Display for StoreError {
             StoreError::LeaseLost => "another node may have the lease: stop the work",
             StoreError::StorageFull => "a disk of the store is full, and nothing has happened: make room on it, its node has logged that",
             StoreError::Full => {
-                "the store is full, and nothing has happened: all keys and values, with the state of a machine, have at most 8 MiB, and all leases 7 MiB"
+                "the store is full, and nothing has happened: all keys and values have at most 8 MiB, all leases 7 MiB, and the state of a machine \
+                 its `MAX_BYTES`"
             }
             StoreError::Busy => {
                 "too many other writes wait for a majority, and nothing has happened: write less at a time, or look for a slow disk or network"

@@ -212,9 +212,7 @@ impl<M: Machine> StoreHandle<M> {
                 };
                 match answer {
                     Answer::Refused(Refused::Full) => return Err(StoreError::Full),
-                    Answer::Refused(Refused::StorageFull) => refused = StoreError::StorageFull,
-                    Answer::Refused(Refused::Busy) => refused = StoreError::Busy,
-                    Answer::Refused(_) => refused = StoreError::NoMajority,
+                    Answer::Refused(why) => refused = StoreError::of(why),
                     answer => return Ok(answer),
                 }
             }

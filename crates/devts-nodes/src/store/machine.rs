@@ -1,28 +1,39 @@
 //! A state of the user's own, beside the map: all nodes apply the same commands to it, in the order of the log.
 //!
-//! A command is a write to a key of its own, with the term in which it counts. The state has the same key in checkpoints, backups and messages. So the
-//! log, the files and the messages are those of every store.
+//! A command is a write to a key of its own, with the term in which it counts. Each node applies it to the running state, and adds it to the
+//! [`Encoded`](super::encoded::Encoded) one in its map. So the log, the files and the messages are those of every store.
 //!
 //! | file | job |
 //! |---|---|
-//! | `hosted` | the machine of a node: applies what is committed, and keeps the state |
 //! | `calls` | commands and reads, from any task |
-//! | `programs` | nodes whose programs or states differ |
+//! | `callers`, `commands` | commands go to the leader in batches, and happen once |
+//! | `hosted` | the running state of a node, and its observers |
+//! | `format` | commands and states as bytes |
+//! | `replay` | a state from an earlier one and its commands |
+//! | `compaction` | when a later state replaces these |
+//! | `programs`, `digest` | nodes whose programs or states differ |
 //! | `check` | a test verifies that a machine is linearizable |
 
+mod callers;
 mod calls;
 mod check;
+mod commands;
+mod compaction;
+mod digest;
+mod format;
 mod hosted;
 mod programs;
+mod replay;
 #[cfg(test)]
 mod tests;
 
 use super::node::Store;
-use super::replica::Replica;
 use crate::hash::hash_words;
 pub use check::Check;
+pub(super) use commands::{Commands, Taken};
 pub(super) use hosted::Hosted;
 pub(super) use programs::{AskProgram, Knows, Program};
+pub(super) use replay::Loaded;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -84,20 +95,23 @@ use std::time::Duration;
 pub trait Machine: Default + Serialize + DeserializeOwned + Send + 'static {
     /// Its name, 1 to 200 bytes. The kind of its nodes is `raft-store/` with this name.
     const NAME: &'static str;
-    /// What changes the state: at most 1 MiB. The state with the map has 8 MiB. It is measured now and then, so the last commands can exceed that. Above 16 MiB
-    /// no other disk gets it.
+    /// The most bytes of the state in CBOR: up to 2 GiB. It is measured now and then, so the last commands can exceed that by a quarter.
+    ///
+    /// A node needs memory for the state twice, and for its encoding four times.
+    const MAX_BYTES: usize = 256 << 20;
+    /// What changes the state: at most 1 MiB.
     type Command: Serialize + DeserializeOwned + Send + 'static;
     /// What the caller gets.
     type Reply: fmt::Debug + Send + 'static;
 
-    /// Applies a command. Each node does so, and again after a restart. So the result must follow from the state, the command and `at` alone: without
-    /// clocks, random numbers, files, or the order of a `HashMap`. Nodes compare their states each minute, and log if they differ. One stops if a majority has the
-    /// same other state.
+    /// Applies a command. Each node does so twice, for its callers and for the state that it stores, and again after a restart. So the result must follow
+    /// from the state, the command and `at` alone: without clocks, random numbers, files, or the order of a `HashMap`. Nodes compare their states each
+    /// minute, long ones less often, and log if they differ. One stops if a majority has the same other state.
     ///
     /// It must not panic. If it does, each node stops at this command, and goes on with it once it has a corrected program.
     fn apply(&mut self, command: Self::Command, at: &mut At) -> Self::Reply;
 
-    /// Whether a command only removes data. Once the state has reached its limit, others are refused as [`StoreError::Full`](super::StoreError::Full).
+    /// Whether a command only removes data. Once the state has more than [`MAX_BYTES`](Machine::MAX_BYTES), others are refused as [`StoreError::Full`](super::StoreError::Full).
     fn makes_room(_command: &Self::Command) -> bool {
         false
     }
@@ -139,6 +153,7 @@ pub enum Never {}
 #[doc(hidden)]
 impl Machine for () {
     const NAME: &'static str = "";
+    const MAX_BYTES: usize = 0;
     type Command = Never;
     type Reply = ();
 
@@ -179,13 +194,6 @@ impl<M: Machine> Store<M> {
         self.machine.check = Some(check.clone());
         self
     }
-
-    /// Follows the log with this replica, and with the state that its map has.
-    pub(super) fn begin(&mut self, replica: Replica) -> Result<(), String> {
-        self.machine.restore(replica.map())?;
-        self.replica = Some(replica);
-        Ok(())
-    }
 }
 
 impl Store {
@@ -193,6 +201,7 @@ impl Store {
     #[must_use]
     pub fn machine<M: Machine>(self) -> Store<M> {
         const { assert!(!M::NAME.is_empty(), "the `NAME` of a `Machine` must not be empty") };
+        const { assert!(M::MAX_BYTES <= 2 << 30, "the `MAX_BYTES` of a `Machine` are at most 2 GiB") };
         Store::new(self.directory, self.disk)
     }
 

@@ -1,6 +1,6 @@
 //! Which disks the members have, and the first voters of a store.
 
-use super::machine::Machine;
+use super::machine::{Loaded, Machine};
 use super::message::Hello;
 use super::node::Store;
 use super::record::{DiskId, Voters};
@@ -147,7 +147,7 @@ impl<M: Machine> Store<M> {
         // A store without a majority may never go on, and the disk would be bound to it.
         if self.replica.is_none() && hello.decides.is_some() {
             let replica = Replica::new_store(self.me, hello.founders.clone());
-            self.begin(replica).expect("a new map has no state");
+            self.begin(replica, Loaded::default(), cx);
             self.restart_timer(cx); // the founder is the first to ask for votes
             if self.backup.take().is_some() {
                 let text = "joins a store that begins without its file `backup`. For a new store with that map start all nodes with empty \
@@ -264,10 +264,8 @@ impl<M: Machine> Store<M> {
         {
             let text = format!("founds a store of {expected} nodes");
             log_line(cx, Level::Info, module_path!(), text);
-            let backup = self.backup.take().unwrap_or_default();
-            if let Err(why) = self.begin(Replica::begin(self.me, blank, backup)) {
-                self.halt(why, cx);
-            }
+            let (backup, loaded) = self.backup.take().unwrap_or_default();
+            self.begin(Replica::begin(self.me, blank, backup), loaded, cx);
             self.restart_timer(cx); // a majority has to join first
             return None;
         }

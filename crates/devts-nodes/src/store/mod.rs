@@ -35,7 +35,8 @@
 //! | `compare` | nodes whose maps differ |
 //! | `convert` | the types of the Raft core, and those of files and messages |
 //! | `replica` | the log and the map, without I/O: a Raft core with the writes of its entries |
-//! | `record`, `message`, `state` | what is stored and sent |
+//! | `record`, `message`, `state`, `encoded` | what is stored and sent |
+//! | `snapshot` | a follower that lacks entries gets the map |
 //! | `backup` | a file with the map, and a new store that begins with it |
 //! | `machine` | a state of the user's own beside the map, its callers, and its check in the simulator |
 //! | `status`, `remote` | what other nodes see of it |
@@ -52,6 +53,7 @@ mod contest;
 mod convert;
 mod disk;
 mod election;
+mod encoded;
 mod error;
 #[cfg(test)]
 mod from_seeds;
@@ -71,6 +73,7 @@ mod record;
 mod remote;
 mod replica;
 mod schedule;
+mod snapshot;
 mod state;
 mod status;
 mod stop;

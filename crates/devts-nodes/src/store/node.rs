@@ -1,25 +1,26 @@
 //! `Store`, the node: it stores what its replica wants stored, sends what it wants sent, and answers callers.
 
-use super::backup::AskBackup;
+use super::backup::{AskBackup, Lent, Piece};
 use super::compare::{AskDigest, COMPARE};
 use super::disk::JournalState;
 use super::election::CONFIRMED;
 use super::holding::Holding;
-use super::machine::{AskProgram, Hosted, Knows, Machine, Program};
+use super::machine::{AskProgram, Commands, Hosted, Knows, Loaded, Machine, Program, Taken};
 use super::members::Members;
 use super::message::{Answer, Ask, AskFurther, AskLeads, Hello, Packet, Place, Propose, Reach, Refused};
 use super::pace::Pace;
+use super::perform::discard;
 use super::record::{DiskId, Position, Saved};
 use super::remote::{Follow, Forget, Page, Read, WriteFor};
 use super::replica::Replica;
+use super::snapshot::{Offer, Snapshots};
 use super::state::{Map, Part, Versioned, Write};
 use super::status::{AskStatus, Status};
 use super::watchers::Watchers;
 use super::writers::Writers;
-use bytes::Bytes;
 use devts::rt::{self, Disk};
 use devts::{Context, Deferred, NodeId, PeerEvent, Reply, Result};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -53,7 +54,9 @@ pub struct Store<M: Machine = ()> {
     /// `None` until the disk belongs to a store.
     pub(super) replica: Option<Replica>,
     /// What a store begins with that this node founds.
-    pub(super) backup: Option<Saved>,
+    pub(super) backup: Option<(Saved, Loaded<M>)>,
+    /// A backup that another node is reading.
+    pub(super) lent: Option<Lent>,
     /// Whether the disk remembers to which store it belongs.
     pub(super) is_founded: bool,
     /// Meanwhile other writes go on.
@@ -63,8 +66,7 @@ pub struct Store<M: Machine = ()> {
     pub(super) deadline: Duration,
     /// How often in a row this node has left an election to one with a further log.
     pub(super) yielded: u32,
-    /// When each follower got the map.
-    pub(super) snapshots: BTreeMap<DiskId, Duration>,
+    pub(super) snapshots: Snapshots,
     pub(super) writers: Writers,
     /// Each call of a user that waits for another node has a clone.
     calls: Arc<()>,
@@ -117,12 +119,13 @@ impl<M: Machine> Store<M> {
             me: 0,
             replica: None,
             backup: None,
+            lent: None,
             is_founded: false,
             writes_checkpoint: false,
             members: Members::default(),
             deadline: Duration::ZERO,
             yielded: 0,
-            snapshots: BTreeMap::new(),
+            snapshots: Snapshots::default(),
             writers: Writers::default(),
             calls: Arc::default(),
             readers: VecDeque::new(),
@@ -191,15 +194,43 @@ impl<M: Machine> Store<M> {
         if self.journal.get().is_some() {
             self.look_after_members(cx);
         }
+        self.machine.tick(self.replica.as_ref().map(Replica::applied_at).unwrap_or_default(), cx.now());
         self.advance(cx);
         self.pulse(cx);
-        self.machine.forget_callers();
+        if let Some(lent) = self.lent.take_if(|lent| cx.now() >= lent.until) {
+            discard(cx, lent);
+        }
+    }
+
+    /// Handles a message of the Raft protocol. `loaded` is the state in a snapshot, if that is decoded already.
+    pub(super) fn receive(&mut self, packet: Packet, loaded: Option<Loaded<M>>, cx: &mut Context<Store<M>>) {
+        let Some(replica) = self.replica.as_mut().filter(|replica| replica.store_id() == packet.store_id)
+        else {
+            return;
+        };
+        if self.journal.is_full() && replica.can_wait(&packet) {
+            return; // here they would pile up
+        }
+        match replica.receive(packet) {
+            Ok(None) => loaded.into_iter().for_each(|loaded| discard(cx, loaded)),
+            Ok(Some(old)) => {
+                self.watchers.replaced(&old, replica.map(), replica.applied());
+                self.writers.forget(replica.applied_at());
+                match loaded.map_or_else(|| Loaded::of(&replica.map().machine), Ok) {
+                    Ok(loaded) => self.machine.restore(loaded, cx),
+                    Err(why) => return self.halt(why, cx),
+                }
+                discard(cx, old);
+            }
+            Err(conflict) => return self.contradict(conflict, cx),
+        }
+        self.advance(cx);
     }
 
     // ---- questions -------------------------------------------------------------------------------------------------
 
     /// Why this node cannot read, or write this.
-    fn refusal(&self, write: Option<&Write>) -> Option<Refused> {
+    pub(super) fn refusal(&self, write: Option<&Write>) -> Option<Refused> {
         let Some(replica) = self.replica.as_ref().filter(|replica| replica.is_ready()) else {
             return Some(Refused::NotLeader);
         };
@@ -211,22 +242,27 @@ impl<M: Machine> Store<M> {
         }
     }
 
-    /// Adds a write to the log, and returns its place.
-    fn write(&mut self, write: Write, reply: Reply<Answer>, cx: &mut Context<Store<M>>) -> Option<Position> {
-        let refused = self.refusal(Some(&write));
-        if refused.is_some() && !reply.is_awaited() {
-            self.pass_on(write, cx);
-            return None;
-        }
+    /// Adds a write that is not refused to the log, and returns its place. The reply gets its outcome.
+    pub(super) fn add(&mut self, write: Write, reply: Option<Reply<Answer>>) -> Position {
         let (part, len) = (Part::of(&write.key), write.len());
-        let place =
-            self.replica.as_mut().filter(|_| refused.is_none()).and_then(|replica| replica.propose(write));
-        match place {
-            Some(at) => self.writers.add(at, (part, len), reply),
-            None => reply.send(Answer::Refused(refused.unwrap_or(Refused::NotLeader))),
+        let at =
+            self.replica.as_mut().and_then(|replica| replica.propose(write)).expect("other nodes refuse");
+        self.writers.add(at, (part, len), reply);
+        at
+    }
+
+    /// Handles a request for a write, and returns its place.
+    fn write(&mut self, write: Write, reply: Reply<Answer>, cx: &mut Context<Store<M>>) -> Option<Position> {
+        match self.refusal(Some(&write)) {
+            Some(_) if !reply.is_awaited() => self.pass_on(write, cx),
+            Some(refused) => reply.send(Answer::Refused(refused)),
+            None => {
+                let at = self.add(write, Some(reply));
+                self.advance(cx);
+                return Some(at);
+            }
         }
-        self.advance(cx);
-        place
+        None
     }
 
     fn begin_read(&mut self, reply: Reply<Answer>, cx: &mut Context<Store<M>>) {
@@ -250,7 +286,7 @@ impl<M: Machine> devts::Node for Store<M> {
             ));
         }
         let opened = self.open_disk(cx).await;
-        self.opened(opened.map_err(|error| self.explain(error))?).map_err(devts::Error::msg)?;
+        self.opened(opened.map_err(|error| self.explain(error))?, cx).map_err(devts::Error::msg)?;
         self.restart_timer(cx);
         cx.every(TICK, Store::tick);
         cx.every(GAUGES, Status::publish);
@@ -283,25 +319,12 @@ impl<M: Machine> devts::Node for Store<M> {
 
     #[on]
     fn raft(&mut self, packet: Packet, cx: &mut Context<Self>) {
-        let Some(replica) = self.replica.as_mut().filter(|replica| replica.store_id() == packet.store_id)
-        else {
-            return;
-        };
-        if self.journal.is_full() && replica.can_wait(&packet) {
-            return; // here they would pile up
-        }
-        match replica.receive(packet) {
-            Ok(None) => {}
-            Ok(Some(old)) => {
-                self.watchers.replaced(&old, replica.map(), replica.applied());
-                self.writers.forget(replica.applied_at());
-                if let Err(why) = self.machine.restore(replica.map()) {
-                    return self.halt(why, cx);
-                }
-            }
-            Err(conflict) => return self.contradict(conflict, cx),
-        }
-        self.advance(cx);
+        self.receive(packet, None, cx);
+    }
+
+    #[on]
+    fn offer(&mut self, offer: Offer, cx: &mut Context<Self>) -> Result {
+        self.accept(offer, cx)
     }
 
     #[on]
@@ -321,6 +344,13 @@ impl<M: Machine> devts::Node for Store<M> {
             _ = cx.send(cx.from(), Place { id, at });
         }
         later
+    }
+
+    #[on]
+    fn commands(&mut self, commands: Commands, cx: &mut Context<Self>) -> Taken {
+        let taken = self.take(commands);
+        self.advance(cx);
+        taken
     }
 
     #[on]
@@ -364,8 +394,8 @@ impl<M: Machine> devts::Node for Store<M> {
     }
 
     #[on]
-    fn back_up(&mut self, ask: AskBackup, cx: &mut Context<Self>) -> Deferred<Bytes> {
-        ask.answer(cx)
+    fn back_up(&mut self, ask: AskBackup, cx: &mut Context<Self>) -> Deferred<Piece> {
+        ask.answer(self, cx)
     }
 
     #[on]

@@ -5,16 +5,22 @@ use super::message::Packet;
 use super::node::Store;
 use super::record::DiskId;
 use super::replica::Output;
-use devts::__private::{log_line, warn};
-use devts::{Context, SendError};
+use devts::__private::{log_line, on_disk, warn};
+use devts::{Cluster, Context, SendError};
 use log::Level;
-use std::time::Duration;
+use std::ops::ControlFlow;
 
-/// The same map is not sent again to a follower for this time.
-const SNAPSHOT_RETRY: Duration = Duration::from_secs(3);
+/// A turn applies entries of so many bytes, where each counts as at least the second number. After a restart there can be millions.
+const APPLIED: (usize, usize) = (8 << 20, 4 << 10);
+
+/// Drops a value beside the turns. For a long state that takes seconds.
+pub(super) fn discard(node: &Cluster, value: impl Send + 'static) {
+    node.spawn(on_disk(node, move || drop(value)));
+}
 
 impl<M: Machine> Store<M> {
-    pub(super) fn perform(&mut self, output: Output, cx: &mut Context<Store<M>>) {
+    /// `Break`: this turn has done enough, and a later one goes on.
+    pub(super) fn perform(&mut self, output: Output, cx: &mut Context<Store<M>>) -> ControlFlow<()> {
         for (to, packet) in output.packets {
             self.send(to, packet, cx);
         }
@@ -26,17 +32,34 @@ impl<M: Machine> Store<M> {
             );
             log_line(cx, Level::Warn, module_path!(), text);
         }
+        self.apply(output.commit, cx);
+        output.snapshots.into_iter().for_each(|to| self.send_snapshot(to, cx));
+        if self.replica.as_ref().is_some_and(|replica| replica.applied() < output.commit) {
+            cx.then(async {}, |store, cx, ()| store.advance(cx));
+            return ControlFlow::Break(());
+        }
+        ControlFlow::Continue(())
+    }
+
+    /// Applies the next entries up to this index, as many as a turn can.
+    fn apply(&mut self, commit: u64, cx: &mut Context<Store<M>>) {
         let Some(replica) = &mut self.replica else { return };
-        while let Some(applied) = replica.apply_next(output.commit) {
-            if let Err(why) = self.machine.applied(&applied, cx) {
+        let (mut bytes, last_command) = (0, replica.map().machine.last());
+        while bytes < APPLIED.0
+            && let Some(applied) = replica.apply_next(commit)
+        {
+            if let Err(why) = self.machine.applied(&applied, &replica.map().machine, cx) {
                 return self.halt(why, cx);
             }
             self.writers.answer(&applied);
             self.watchers.applied(&applied);
+            bytes += applied.write.map_or(0, |(write, _)| write.len()).max(APPLIED.1);
+        }
+        if replica.map().machine.last() > last_command {
+            replica.announce(); // the nodes of the callers compute the replies
         }
         self.machine.show(replica.applied(), cx);
         self.answer_reaching();
-        self.send_snapshots(output.snapshots.into_iter().collect(), cx);
     }
 
     /// The next messages replace one that is lost.
@@ -45,27 +68,10 @@ impl<M: Machine> Store<M> {
             && let Err(SendError::TooLarge { len, max, .. }) = cx.send(node, packet)
         {
             let text = format_args!(
-                "{} lacks entries, and gets no others: the state has {len} bytes, and a message at most {max}",
+                "{} lacks entries, and gets no others: the map has {len} bytes, and a message at most {max}",
                 self.members.name(to)
             );
             warn(cx, module_path!(), "large state", text);
-        }
-    }
-
-    fn send_snapshots(&mut self, to: Vec<DiskId>, cx: &mut Context<Store<M>>) {
-        let now = cx.now();
-        for to in to {
-            let last = self.snapshots.get(&to).copied();
-            if last.is_some_and(|last| now < last + SNAPSHOT_RETRY) {
-                continue;
-            }
-            let Some(replica) = &mut self.replica else { return };
-            if self.machine.keep(replica, cx)
-                && let Some(packet) = replica.snapshot()
-            {
-                self.snapshots.insert(to, now);
-                self.send(to, packet, cx);
-            }
         }
     }
 

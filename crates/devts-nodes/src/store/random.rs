@@ -57,8 +57,8 @@ impl Machine {
 
     /// Power is lost. The last write may be on the disk, or not.
     fn crash(&mut self, is_stored: bool) {
-        if let Some((output, checkpoint)) = self.writing.take().filter(|_| is_stored) {
-            self.store(output.records, checkpoint);
+        if let Some((mut output, checkpoint)) = self.writing.take().filter(|_| is_stored) {
+            self.store(output.take_records()(), checkpoint);
         }
         *self = Machine { disk: std::mem::take(&mut self.disk), ..Machine::default() };
     }
@@ -130,8 +130,9 @@ impl World {
                 return;
             }
             let output = replica.take_output();
-            let checkpoint = replica.is_long(MAX_LOG).then(|| replica.checkpoint());
-            if !output.records.is_empty() || checkpoint.is_some() {
+            let checkpoint = replica.is_long(MAX_LOG).then(|| encode(&replica.checkpoint()));
+            replica.shorten((MAX_LOG / 4, MAX_LOG), |disk| disk % 2 == 0);
+            if output.has_records() || checkpoint.is_some() {
                 machine.writing = Some((output, checkpoint));
                 return;
             }
@@ -143,7 +144,7 @@ impl World {
     fn stored(&mut self, id: DiskId) {
         let machine = self.machines.get_mut(&id).expect("it exists");
         if let Some((mut output, checkpoint)) = machine.writing.take() {
-            machine.store(std::mem::take(&mut output.records), checkpoint);
+            machine.store(output.take_records()(), checkpoint);
             self.perform(id, output);
             self.advance(id);
         }

@@ -277,11 +277,19 @@ impl RemoteStore {
         self.cluster.request(self.node, forget).timeout(self.time.saturating_add(WAY)).await
     }
 
-    /// The content of a file with the map and the leases. A new store begins with the file `backup` in the directory
-    /// of one node.
+    /// The content of a file with the map, the leases and the state of a machine. A new store begins with the file `backup` in the directory
+    /// of one node. The set time is that for each piece of 4 MiB.
     pub async fn backup(&self) -> Result<Bytes, RequestError> {
-        let ask = AskBackup { time: self.millis() };
-        self.cluster.request(self.node, ask).timeout(self.time.saturating_add(WAY)).await
+        let (mut file, mut from) = (Vec::new(), None);
+        loop {
+            let ask = AskBackup { time: self.millis(), from };
+            let piece = self.cluster.request(self.node, ask).timeout(self.time.saturating_add(WAY)).await?;
+            file.extend_from_slice(&piece.bytes);
+            from = piece.next;
+            if from.is_none() {
+                return Ok(file.into());
+            }
+        }
     }
 
     /// Streams the later changes of keys that begin with `prefix`, as [`StoreHandle::watch`] does.

@@ -5,13 +5,14 @@
 
 use super::convert::{from_config, from_core, to_config, to_core, to_entries};
 use super::message::{Body, Packet};
-use super::record::{DiskId, Position, Record, Saved, Stored, Voters};
+use super::record::{DiskId, Position, Record, Saved, Stored, Voters, encode};
 use super::state::{Map, Write};
 use crate::hash::hash_words;
 pub(super) use apply::Applied;
 pub(super) use damage::Conflict;
 use noraft::{Log, LogIndex, Message, Node, Term};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use writes::Writes;
 
 /// A message has entries of about so many bytes at most, and at least one.
 const MAX_APPEND: usize = 1 << 20;
@@ -23,8 +24,10 @@ const MAX_UNSENT: usize = 4096;
 /// What has to be done, in this order.
 #[derive(Debug, Default)]
 pub(super) struct Output {
-    /// The records to store with one commit.
-    pub(super) records: Vec<u8>,
+    /// What replaces all that the disk has. It can be long, so the thread of the disk encodes it.
+    state: Option<Saved>,
+    /// The records to store with one commit, after that.
+    records: Vec<u8>,
     pub(super) packets: Vec<(DiskId, Packet)>,
     /// These followers need the map.
     pub(super) snapshots: BTreeSet<DiskId>,
@@ -32,6 +35,24 @@ pub(super) struct Output {
     pub(super) losers: BTreeSet<DiskId>,
     /// Entries up to this index can be applied once the records are stored.
     pub(super) commit: u64,
+}
+
+impl Output {
+    /// Whether there is something to store.
+    pub(super) fn has_records(&self) -> bool {
+        self.state.is_some() || !self.records.is_empty()
+    }
+
+    /// Takes the records, as a function that returns their bytes.
+    pub(super) fn take_records(&mut self) -> impl FnOnce() -> Vec<u8> + use<> {
+        let (state, records) = (self.state.take(), std::mem::take(&mut self.records));
+        move || {
+            let Some(state) = state else { return records };
+            let mut all = encode(&Record::State(state));
+            all.extend_from_slice(&records);
+            all
+        }
+    }
 }
 
 /// A leader numbers its rounds of heartbeats and its messages with entries. Answers repeat the number.
@@ -47,8 +68,7 @@ pub(super) struct Replica {
     me: DiskId,
     founders: BTreeSet<DiskId>,
     raft: Node,
-    /// The writes of the log. Entries that the log has lost may still be here until the next checkpoint.
-    writes: BTreeMap<Position, Write>,
+    writes: Writes,
     map: Map,
     applied: u64,
     /// Digests of the map after the last entries, with their indexes.
@@ -88,10 +108,8 @@ impl Replica {
     pub(super) fn begin(me: DiskId, founders: BTreeSet<DiskId>, backup: Saved) -> Replica {
         let voters = Voters { voters: founders.clone(), ..Voters::default() };
         let saved = Saved { founders, voters, ..backup };
-        let mut record = Vec::new();
-        Record::State(saved.clone()).add_to(&mut record);
-        let mut replica = Replica::restart(me, saved.into(), 0);
-        replica.output.records = record;
+        let mut replica = Replica::restart(me, saved.clone().into(), 0);
+        replica.output.state = Some(saved);
         replica
     }
 
@@ -107,7 +125,7 @@ impl Replica {
             me,
             founders: saved.founders,
             raft,
-            writes: BTreeMap::new(),
+            writes: Writes::default(),
             map: saved.map,
             applied: saved.applied,
             digests: VecDeque::new(),
@@ -226,6 +244,11 @@ impl Replica {
         (self.round, self.committed())
     }
 
+    /// A leader tells the followers what is committed, without waiting for the next heartbeat.
+    pub(super) fn announce(&mut self) {
+        self.raft.heartbeat();
+    }
+
     /// The last round that a majority has answered. So no other replica led when it began.
     pub(super) fn confirmed_round(&self) -> u64 {
         let term = self.raft.current_term().get();
@@ -273,7 +296,9 @@ impl Replica {
                 if packet.term >= self.term() {
                     self.compare(&list, packet.from)?;
                 }
-                self.learn(&list, entries);
+                if after.index <= self.last().index {
+                    self.learn(&list, entries); // the log takes no others, and they would pile up while a snapshot arrives
+                }
                 self.heard = self.heard.max(Round { term: packet.term, number: round });
                 Message::AppendEntriesCall { from, term, commit_index: LogIndex::new(commit), entries: list }
             }
@@ -310,8 +335,9 @@ impl Replica {
         }
         let old = std::mem::replace(&mut self.map, map);
         self.applied = at.index;
-        let saved = self.saved();
-        Record::State(saved).add_to(&mut self.output.records);
+        self.writes.forget(at);
+        // Answers that wait here would make the leader send the map again.
+        self.output = Output { state: Some(self.saved(at.index)), ..Output::default() };
         self.drain();
         Some(old)
     }
@@ -352,16 +378,17 @@ impl Replica {
     /// Takes what has to be done.
     pub(super) fn take_output(&mut self) -> Output {
         self.drain();
-        self.since_checkpoint += self.output.records.len();
+        let state = self.output.state.as_ref().map(|Saved { map, .. }| map.bytes() + map.machine.state_len());
+        self.since_checkpoint += state.unwrap_or(0) + self.output.records.len();
         self.on_disk = std::mem::replace(&mut self.taken, from_core(self.raft.log().last_position()));
         std::mem::take(&mut self.output)
     }
 
     /// Whether there is something to store or to send.
     pub(super) fn has_output(&self) -> bool {
-        let Output { records, packets, snapshots, commit, .. } = &self.output;
+        let Output { packets, snapshots, commit, .. } = &self.output;
         !self.raft.actions().is_empty()
-            || !records.is_empty()
+            || self.output.has_records()
             || !packets.is_empty()
             || !snapshots.is_empty()
             || *commit > self.applied
@@ -375,3 +402,4 @@ mod messages;
 mod pulse;
 #[cfg(test)]
 mod tests;
+mod writes;

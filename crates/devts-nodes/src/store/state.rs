@@ -1,5 +1,6 @@
 //! The map that the nodes of a store agree on, and the writes that change it.
 
+use super::encoded::Encoded;
 use crate::hash::{hash_bytes, hash_words};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -8,10 +9,10 @@ use std::ops::Bound;
 
 /// The keys of leases begin with this. Those of users cannot.
 pub(super) const LEASES: &str = "\0lease/";
-/// The key of a [`Machine`](super::Machine): each write to it is a command, and its value the state in checkpoints and messages.
+/// The key of a [`Machine`](super::Machine): each write to it is a command.
 pub(super) const MACHINE: &str = "\0machine";
 
-/// The entries of users, those of leases, or the state of a machine. Each part has its own limits, so neither can crowd out the other.
+/// The entries of users, those of leases, or the commands of a machine. Each part has its own limits, so neither can crowd out the other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Part {
     Users,
@@ -83,26 +84,27 @@ pub(super) struct Map {
     entries: BTreeMap<String, Versioned>,
     /// The length of all entries, by their [`Part`].
     bytes: [usize; 3],
-    /// The sum of the hashes of all entries but that of a machine.
+    /// The sum of the hashes of all entries.
     digest: u64,
+    /// Nodes compact it at different times, so it does not count in the digest.
+    pub(super) machine: Box<Encoded>,
 }
 
 impl From<BTreeMap<String, Versioned>> for Map {
-    fn from(entries: BTreeMap<String, Versioned>) -> Map {
-        let (mut bytes, mut digest) = ([0; 3], 0_u64);
+    fn from(mut entries: BTreeMap<String, Versioned>) -> Map {
+        let (machine, mut bytes, mut digest) = (Encoded::take(&mut entries).into(), [0; 3], 0_u64);
         for (key, value) in &entries {
             bytes[Part::of(key) as usize] += len(key, Some(&value.value));
-            if key != MACHINE {
-                digest = digest.wrapping_add(hash(key, value));
-            }
+            digest = digest.wrapping_add(hash(key, value));
         }
-        Map { entries, bytes, digest }
+        Map { entries, bytes, digest, machine }
     }
 }
 
 impl From<Map> for BTreeMap<String, Versioned> {
-    fn from(map: Map) -> BTreeMap<String, Versioned> {
-        map.entries
+    fn from(Map { mut entries, machine, .. }: Map) -> BTreeMap<String, Versioned> {
+        entries.extend(machine.into_entries());
+        entries
     }
 }
 
@@ -141,16 +143,9 @@ impl Map {
         self.bytes.iter().sum()
     }
 
-    /// The bytes of the entries in this part. The state of a machine takes room of users.
+    /// The bytes of the entries in this part.
     pub(super) fn bytes_of(&self, part: Part) -> usize {
-        let shared = if part == Part::Users { self.bytes[Part::Machine as usize] } else { 0 };
-        self.bytes[part as usize] + shared
-    }
-
-    /// Adds the state of a machine. Nodes do so at different times, so it does not count in the digest.
-    pub(super) fn keep(&mut self, state: Bytes) {
-        self.bytes[Part::Machine as usize] = len(MACHINE, Some(&state));
-        self.entries.insert(MACHINE.into(), Versioned { value: state, version: 0 });
+        self.bytes[part as usize]
     }
 
     /// Applies the write with this number. It follows from the map and the write alone, so all nodes do the same.

@@ -67,8 +67,8 @@ impl<M: Machine> Store<M> {
         if is_writing() {
             return;
         }
-        let (journal, output) = (journal.clone(), replica.take_output());
-        if on_disk(cx, move || write(&journal, &output.records, None)).await.is_ok() {
+        let (journal, records) = (journal.clone(), replica.take_output().take_records());
+        if on_disk(cx, move || write(&journal, &records(), None)).await.is_ok() {
             for (to, packet) in replica.farewell() {
                 if let Some(node) = self.members.node(to) {
                     _ = cx.send(node, packet);

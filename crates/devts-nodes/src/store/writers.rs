@@ -8,16 +8,11 @@ use crate::feed::Listeners;
 use devts::{Feed, Reply};
 use std::collections::BTreeMap;
 
-/// So many writes of each part of the map can wait, with so many bytes.
+/// So many writes of each part of the map can wait, with so many bytes. Of commands only the bytes count, since no request waits for them.
 const MAX_WAITING: Load = Load { writes: 1024, bytes: 8 << 20 };
-/// So many bytes have all entries of users with the state of a machine, and all leases, with 32 for each. The map must fit into one message, which can
-/// have 16 MiB. Only the caller's node knows whether a command makes room.
+/// So many bytes have all entries of users, and all leases, with 32 for each. The map must fit into one message, which can have 16 MiB. A machine has a
+/// limit of its own: only the caller's node knows whether a command makes room.
 const MAX_BYTES: [usize; 3] = [8 << 20, 7 << 20, usize::MAX];
-
-/// Whether a machine gets no further data.
-pub(super) fn has_no_room(map: &Map) -> bool {
-    map.bytes_of(Part::Users) > MAX_BYTES[Part::Users as usize]
-}
 
 /// See the module.
 #[derive(Debug, Default)]
@@ -42,13 +37,13 @@ struct Load {
 struct Writer {
     part: Part,
     len: usize,
-    reply: Reply<Answer>,
+    reply: Option<Reply<Answer>>,
 }
 
 #[derive(Debug)]
 enum Caller {
-    /// A request to this node.
-    Request(Reply<Answer>),
+    /// A request to this node. Commands have none.
+    Request(Option<Reply<Answer>>),
     /// A task of this node, which waits for the leader at the same time.
     Task(Listeners<Answer>),
 }
@@ -56,7 +51,8 @@ enum Caller {
 impl Caller {
     fn answer(self, answer: Answer) {
         match self {
-            Caller::Request(reply) => reply.send(answer),
+            Caller::Request(Some(reply)) => reply.send(answer),
+            Caller::Request(None) => {}
             Caller::Task(task) => task.tell("", &answer, 0),
         }
     }
@@ -72,7 +68,9 @@ impl Writers {
     pub(super) fn refusal(&self, write: &Write, map: &Map) -> Option<Refused> {
         let part = Part::of(&write.key);
         let (load, limit) = (self.loads[part as usize], MAX_BYTES[part as usize]);
-        if load.writes >= MAX_WAITING.writes || load.bytes + write.len() > MAX_WAITING.bytes {
+        if load.writes >= MAX_WAITING.writes && part != Part::Machine
+            || load.bytes + write.len() > MAX_WAITING.bytes
+        {
             return Some(Refused::Busy);
         }
         let new = write.value.as_ref().map_or(0, |_| write.len());
@@ -86,7 +84,7 @@ impl Writers {
     }
 
     /// The write has got this place in the log.
-    pub(super) fn add(&mut self, at: Position, (part, len): (Part, usize), reply: Reply<Answer>) {
+    pub(super) fn add(&mut self, at: Position, (part, len): (Part, usize), reply: Option<Reply<Answer>>) {
         let load = &mut self.loads[part as usize];
         (load.writes, load.bytes) = (load.writes + 1, load.bytes + len);
         self.waiting.insert(at, Writer { part, len, reply });

@@ -21,6 +21,7 @@ mod store_faults;
 mod store_files;
 mod store_founding;
 mod store_leases;
+mod store_long_states;
 mod store_machine;
 mod store_programs;
 mod store_schedule;

@@ -30,7 +30,7 @@ pub(crate) fn on(run: &Run<Store>, at: usize) -> StoreHandle {
 }
 
 /// The place of the node that leads.
-pub(crate) async fn leader(run: &Run<Store>) -> usize {
+pub(crate) async fn leader<M: Machine>(run: &Run<Store<M>>) -> usize {
     loop {
         for at in 0..run.len() {
             let Some(node) = run.node(at) else { continue };

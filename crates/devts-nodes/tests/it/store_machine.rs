@@ -1,9 +1,10 @@
 //! A state of a user's own in simulated clusters: it is linearizable, and each command happens once.
 
-use crate::store::ends_within;
+use crate::store::{ends_within, leader};
 use devts::sim::{Faults, Place, Run, Shared, Sim, seeds};
 use devts::{Builder, OnPanic, Result};
 use devts_nodes::store::{At, Check, Machine, Store, StoreError, StoreHandle};
+use futures_util::future::try_join_all;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -22,6 +23,8 @@ enum Order {
     Add(String, u64),
     /// Makes the state as long as this.
     Fill(String),
+    /// Makes only the log longer.
+    Noise(String),
     Panic,
 }
 
@@ -43,6 +46,7 @@ impl Machine for Tally {
                 self.ballast = text;
                 0
             }
+            Order::Noise(text) => text.len() as u64,
             Order::Panic => panic!("a mistake of the program"),
         }
     }
@@ -59,6 +63,17 @@ fn checked(sim: &mut Sim<Store<Tally>>) {
     let seen = check.clone();
     sim.joining(3, move |place| start(place, "store", &seen));
     sim.always("the tally is linearizable", move || check.verdict());
+}
+
+/// The same with nodes that start with an empty disk after their number has changed.
+fn replaceable(sim: &mut Sim<Store<Tally>>) -> Shared<[u32; 3]> {
+    let (check, disks) = (Check::<Tally>::default(), Shared::<[u32; 3]>::default());
+    let (seen, used) = (check.clone(), disks.clone());
+    sim.joining(3, move |place| {
+        start(place, &format!("store-{}", used.with(|disks| disks[place.node()])), &seen)
+    });
+    sim.always("the tally is linearizable", move || check.verdict());
+    disks
 }
 
 /// Commands and reads through any node.
@@ -93,16 +108,42 @@ fn a_machine_is_linearizable() {
     assert!(answered.get() > 300, "{} answers are too few to find anything", answered.get());
 }
 
+/// Long commands cause compactions, checkpoints and snapshots, while everything fails. The third node keeps its disk: without any old disk the store begins
+/// anew.
+#[test]
+fn a_machine_is_linearizable_while_its_log_and_its_disks_are_replaced() {
+    let answered = Shared::<u64>::default();
+    seeds(2).check(|sim: &mut Sim<Store<Tally>>| {
+        let (disks, answered) = (replaceable(sim), answered.clone());
+        sim.cold_start();
+        sim.faults(Faults::all());
+        sim.workload(move |run| client(run, answered));
+        sim.workload(async move |run: Run<Store<Tally>>| {
+            while !run.is_over() {
+                run.sleep(Duration::from_millis(run.below(1000))).await;
+                if let Some(node) = run.pick() {
+                    _ = StoreHandle::from(node).apply(Order::Noise("x".repeat(400_000))).await;
+                }
+            }
+            Ok(())
+        });
+        sim.workload(async move |run: Run<Store<Tally>>| {
+            run.sleep(Duration::from_millis(15_000 + run.below(20_000))).await;
+            let node = run.below(2) as usize;
+            run.kill(node);
+            disks.with(|disks| disks[node] += 1);
+            run.start(node);
+            Ok(())
+        });
+    });
+    assert!(answered.get() > 50, "{} answers are too few to find anything", answered.get());
+}
+
 /// Commands fill the log several times. A node with an empty disk gets the state from another one, and all read it from their disks after a loss of power.
 #[test]
 fn a_state_is_in_checkpoints_and_goes_to_new_disks() {
     seeds(3).check(|sim: &mut Sim<Store<Tally>>| {
-        let (check, disks) = (Check::<Tally>::default(), Shared::<[u32; 3]>::default());
-        let (seen, used) = (check.clone(), disks.clone());
-        sim.joining(3, move |place| {
-            start(place, &format!("store-{}", used.with(|disks| disks[place.node()])), &seen)
-        });
-        sim.always("the tally is linearizable", move || check.verdict());
+        let disks = replaceable(sim);
         ends_within(sim, 60, async move |run: Run<Store<Tally>>| -> Result {
             let tally = |at| StoreHandle::from(run.node(at).expect("it runs"));
             for number in 1..=20 {
@@ -118,6 +159,26 @@ fn a_state_is_in_checkpoints_and_goes_to_new_disks() {
             (0..3).for_each(|at| run.start(at));
             run.sleep(Duration::from_secs(5)).await;
             assert_eq!(tally(2).read(|tally| tally.sums["a"]).await?, 20);
+            Ok(())
+        });
+    });
+}
+
+/// The node of a caller computes the reply, so it must hear at once that the command is committed. No caller is refused for the others.
+#[test]
+fn commands_through_a_follower_wait_for_no_heartbeat_and_not_for_each_other() {
+    seeds(1).check(|sim: &mut Sim<Store<Tally>>| {
+        checked(sim);
+        ends_within(sim, 20, async move |run: Run<Store<Tally>>| -> Result {
+            run.sleep(Duration::from_secs(5)).await;
+            let tally = StoreHandle::from(run.node((leader(&run).await + 1) % 3).expect("it runs"));
+            for callers in [1, 1, 1, 1, 1200] {
+                let begun = run.now();
+                try_join_all((0..callers).map(|_| tally.apply(Order::Add("a".into(), 1)))).await?;
+                let took = run.now() - begun;
+                assert!(took < Duration::from_millis(45), "{callers} callers took {took:?} of virtual time");
+            }
+            assert_eq!(tally.read_local(|tally| tally.sums["a"]).await?, 1204);
             Ok(())
         });
     });

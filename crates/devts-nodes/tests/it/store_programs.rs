@@ -5,7 +5,9 @@ use devts::Result;
 use devts::rt::Runtime;
 use devts::sim::{self, Fault, MachineId, World, block_on};
 use devts_nodes::Fed;
-use devts_nodes::store::{At, Leases, Machine, RemoteStore, Store, StoreError, StoreHandle, leases, status};
+use devts_nodes::store::{
+    At, Check, Leases, Machine, RemoteStore, Store, StoreError, StoreHandle, leases, status,
+};
 use futures_util::future::{join, try_join3};
 use serde::{Deserialize, Serialize, Serializer};
 use std::future::{IntoFuture, pending};
@@ -157,7 +159,7 @@ fn nodes_whose_states_all_differ_go_on_and_log_it() {
 }
 
 #[expect(clippy::disallowed_types, reason = "the test is about this mistake")]
-type Unsorted = std::collections::HashMap<u64, u64>;
+type Unsorted = std::collections::HashSet<u64>;
 
 /// Each node has them in another order.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -169,7 +171,7 @@ impl Machine for Unordered {
     type Reply = usize;
 
     fn apply(&mut self, key: u64, _at: &mut At) -> usize {
-        self.0.insert(key, key);
+        self.0.insert(key);
         self.0.len()
     }
 }
@@ -184,7 +186,7 @@ fn a_state_without_an_order_stops_no_node() {
             start::<Unordered>(&runtime, 3),
         );
         let (one, two, three) = nodes.await?;
-        // With two keys some copies have the same order by chance.
+        // With two keys a majority has the same order.
         for keys in [2, 10] {
             for key in 0..keys {
                 one.apply(key).await?;
@@ -194,7 +196,46 @@ fn a_state_without_an_order_stops_no_node() {
                 assert_eq!(store.apply(0).await?, keys as usize);
             }
         }
-        assert!(lines::here("the state of `unordered` has no fixed order") > 0);
+        assert!(lines::here("the state of `unordered` in different orders") > 0);
+        Result::Ok(())
+    })
+    .unwrap();
+}
+
+/// Its price is lost at each restart.
+#[derive(Debug, Default, Serialize, Deserialize)]
+struct Forgetful {
+    takings: u64,
+    #[serde(skip)]
+    price: u64,
+}
+
+impl Machine for Forgetful {
+    const NAME: &'static str = "forgetful";
+    type Command = ();
+    type Reply = u64;
+
+    fn apply(&mut self, (): (), _at: &mut At) -> u64 {
+        self.price += 1;
+        self.takings += self.price;
+        self.takings
+    }
+}
+
+/// All nodes would store the same wrong state, so no comparison between them could find it.
+#[test]
+fn a_node_logs_that_a_restart_would_change_its_state() {
+    block_on(10, async |runtime| {
+        lines::keep();
+        let check = Check::default();
+        let store = Store::on(runtime.disk(Path::new("store"))?).machine::<Forgetful>().check(&check);
+        let store = StoreHandle::from(devts::join((), store).expect(1).runtime(runtime.clone()).await?);
+        for (takings, lines) in [(1, 0), (3, 1)] {
+            assert_eq!(store.apply(()).await?, takings);
+            runtime.sleep(61 * SECOND).await;
+            assert_eq!(lines::here("give another state than the one that runs"), lines);
+            assert_eq!(check.verdict().is_ok(), lines == 0);
+        }
         Result::Ok(())
     })
     .unwrap();
@@ -314,6 +355,7 @@ enum Change {
 
 impl Machine for Pile {
     const NAME: &'static str = "pile";
+    const MAX_BYTES: usize = 8 << 20;
     type Command = Change;
     type Reply = usize;
 
@@ -347,8 +389,8 @@ fn a_full_state_takes_only_what_makes_room() {
                 Err(error) => break error,
             }
         };
-        assert!(error == StoreError::Full && (8..11).contains(&added), "{error} after {added} MB");
-        assert_eq!(pile.put("key", text.clone()).await, Err(StoreError::Full));
+        assert!(error == StoreError::Full && (9..12).contains(&added), "{error} after {added} MB");
+        pile.put("key", text.clone()).await?; // the map has a limit of its own
         assert_eq!(pile.apply(Change::Clear).await?, 0);
         assert_eq!(pile.apply(Change::Add(text)).await?, 1);
         let long = pile.apply(Change::Add("x".repeat(1 << 20))).await;

@@ -1,26 +1,19 @@
 //! Commands and reads of a machine, from any task.
-//!
-//! A command happens once. It counts only in the term that its caller has named, so that a later leader cannot revive it. If the answer is lost, the caller adds
-//! an entry that does nothing. Calls between two nodes keep their order: once the caller's own node has applied that entry, a command that it has not
-//! seen will never come, and is sent again.
 
-use super::hosted::{Sent, Slot, encode};
+use super::callers::Ending;
+use super::format::{Sent, encode, encode_checked};
 use super::programs::Knows;
 use super::{Check, Machine};
 use crate::feed::Listeners;
 use crate::limits::VALUE_MAX;
 use crate::store::error::StoreError;
 use crate::store::handle::{RETRY, StoreHandle};
-use crate::store::message::{Answer, Ask};
 use crate::store::node::Store;
-use crate::store::replica::Replica;
-use crate::store::state::{MACHINE, Only, Outcome, Write};
-use crate::store::writers::has_no_room;
+use crate::store::state::Map;
 use bytes::Bytes;
-use devts::__private::{to_cbor, warn};
+use devts::__private::warn;
 use devts::{Context, Feed};
 use futures_util::future::join_all;
-use std::sync::PoisonError;
 use std::time::Duration;
 
 /// So many values of an observer that reads slowly are kept.
@@ -28,48 +21,59 @@ const OBSERVED: usize = 16;
 /// For so long a caller waits for an answer of nodes that may not know its command, before it asks again.
 const PATIENCE: Duration = Duration::from_millis(500);
 
-/// A command that a caller of this node waits for.
-struct Call<M: Machine> {
-    id: u64,
-    slot: Slot<M::Reply>,
-    check: Option<Check<M>>,
-    /// The term in which the command counts.
-    term: u64,
-    /// Whether a majority is there, and all members know the command.
+/// The command of a caller.
+#[derive(Clone)]
+struct Call {
+    command: Bytes,
+    makes_room: bool,
+    /// Whether the caller has found that all members know it.
     is_known: bool,
+    /// When its time is up.
+    end: Duration,
+}
+
+/// What a node does with a call.
+enum Begun<M: Machine> {
+    Taken {
+        id: u64,
+        ending: Ending<M::Reply>,
+        check: Option<Check<M>>,
+    },
+    /// It may take it soon. Else this is the error.
+    Later(StoreError),
+    /// A majority is missing, or members may not know the command.
+    Unsure,
 }
 
 impl<M: Machine> Store<M> {
-    fn begin_call(&mut self, makes_room: bool, cx: &mut Context<Store<M>>) -> Result<Call<M>, StoreError> {
+    fn begin_call(&mut self, call: Call, cx: &mut Context<Store<M>>) -> Result<Begun<M>, StoreError> {
         if self.journal.is_full() {
             return Err(StoreError::StorageFull); // this node could not tell what becomes of the command
         }
-        if !makes_room && self.replica.as_ref().is_some_and(|replica| has_no_room(replica.map())) {
-            return Err(StoreError::Full);
+        if let Some(Map { machine, .. }) = self.map_at(0).filter(|_| !call.makes_room)
+            && let Some(refusal) = self.machine.compaction.refusal::<M>(machine)
+        {
+            // The last commands may have made room.
+            return if self.machine.compaction.is_current(machine) {
+                Err(refusal)
+            } else {
+                Ok(Begun::Later(refusal))
+            };
         }
-        if !makes_room && self.machine.fails {
-            return Err(StoreError::Invalid { text: "the state cannot be stored: the log has the reason" });
+        if !self.machine.callers.has_room() {
+            return Ok(Begun::Later(StoreError::Busy));
         }
-        let (id, slot) = (cx.random(), Slot::default());
-        let is_known = self.sees_majority() && self.strangers().is_empty();
-        let check = self.machine.check.clone();
-        if let Some(check) = &check {
-            check.begins(id);
+        if !(call.is_known || self.sees_majority() && self.strangers().is_empty()) {
+            return Ok(Begun::Unsure);
         }
-        let term = self.register(id, slot.clone());
-        Ok(Call { id, slot, check, term, is_known })
+        let (id, check) = (cx.random(), self.machine.check.clone());
+        check.iter().for_each(|check| check.begins(id));
+        let sent = Sent::Command { id, time: cx.wall(), command: call.command };
+        let ending =
+            self.machine.callers.add(id, encode(&sent).expect("numbers and bytes can be encoded"), call.end);
+        self.advance(cx);
+        Ok(Begun::Taken { id, ending, check })
     }
-
-    /// This node is about to send a command. Returns the term in which that counts.
-    fn register(&mut self, id: u64, slot: Slot<M::Reply>) -> u64 {
-        self.machine.calls.insert(id, slot);
-        self.replica.as_ref().map_or(0, Replica::term)
-    }
-}
-
-/// The entry of a command, or one that does nothing.
-pub(super) fn entry(command: Option<Bytes>, term: u64) -> Ask {
-    Ask::Write(Write { key: MACHINE.into(), value: command, only: Only::Version(term) })
 }
 
 impl<M: Machine> StoreHandle<M> {
@@ -79,37 +83,37 @@ impl<M: Machine> StoreHandle<M> {
     /// See [`StoreError`]. Only after `Unknown` and `Stopped` the command may have happened, or may still happen.
     pub async fn apply(&self, command: M::Command) -> Result<M::Reply, StoreError> {
         let (makes_room, end) = (M::makes_room(&command), self.node().now() + self.time);
-        let call = self.node().with(move |store, cx| store.begin_call(makes_room, cx)).await??;
-        let reply = match self.encode(&call, &command, end).await {
-            Ok(value) => self.send(&call, value, end).await,
-            Err(error) => Err(error),
-        };
-        if let Some(check) = &call.check {
-            check.ended(call.id, reply.as_ref().err());
+        let mut call = Call { command: self.encode(command)?, makes_room, is_known: false, end };
+        // A command that is sent later would hardly get its answer in time.
+        let last = end - self.time / 4;
+        loop {
+            let again = call.clone();
+            match self.node().with(move |store, cx| store.begin_call(again, cx)).await?? {
+                Begun::Taken { id, ending, check } => {
+                    let reply = ending.await.unwrap_or(Err(StoreError::Stopped));
+                    check.iter().for_each(|check| check.ended(id, reply.as_ref().err()));
+                    return reply;
+                }
+                Begun::Later(error) if self.node().now() >= last => return Err(error),
+                Begun::Later(_) => self.node().sleep(RETRY).await,
+                Begun::Unsure => {
+                    self.until_known(&call.command, last).await?;
+                    call.is_known = true;
+                }
+            }
         }
-        reply
     }
 
-    /// The value of a command that all nodes can apply.
-    async fn encode(&self, call: &Call<M>, command: &M::Command, end: Duration) -> Result<Bytes, StoreError> {
-        let (command, _) = encode(command).map_err(|error| {
-            warn(
-                self.node(),
-                module_path!(),
-                "command",
-                format_args!("cannot encode a command of `{}`: {error}", M::NAME),
-            );
-            StoreError::Invalid { text: "the command cannot be encoded: the log has the reason" }
-        })?;
-        if !call.is_known {
-            self.until_known(&command, end).await?;
+    fn encode(&self, command: M::Command) -> Result<Bytes, StoreError> {
+        match encode_checked(&command) {
+            Ok(command) if command.len() <= VALUE_MAX => Ok(command),
+            Ok(_) => Err(StoreError::Invalid { text: "a command has at most 1 MiB" }),
+            Err(error) => {
+                let text = format_args!("cannot encode a command of `{}`: {error}", M::NAME);
+                warn(self.node(), module_path!(), "command", text);
+                Err(StoreError::Invalid { text: "the command cannot be encoded: the log has the reason" })
+            }
         }
-        let sent = Sent::Command { id: call.id, time: self.node().wall(), command };
-        let value = to_cbor(&sent).expect("numbers and bytes can be encoded");
-        if value.len() > VALUE_MAX {
-            return Err(StoreError::Invalid { text: "a command has at most 1 MiB" });
-        }
-        Ok(value.into())
     }
 
     /// Waits until a majority is there, and all members know the command. A node that meets an unknown one in the log stops.
@@ -135,57 +139,6 @@ impl<M: Machine> StoreHandle<M> {
                 Some((node, Err(_))) => return Err(StoreError::NotYet { node }),
                 None => return Err(StoreError::NoMajority),
             }
-        }
-    }
-
-    async fn send(&self, call: &Call<M>, value: Bytes, end: Duration) -> Result<M::Reply, StoreError> {
-        // The rest of the time is for finding out what has become of it.
-        let (last, mut term) = (end.saturating_sub(self.time / 4), call.term);
-        loop {
-            let index = match self.ask(entry(Some(value.clone()), term), last).await {
-                Ok(Answer::Wrote(Outcome::Done(index))) => Some(index),
-                Err(StoreError::Unknown) => Some(self.add_nothing(end).await?),
-                Err(error) => return Err(error),
-                Ok(_) => None, // it came in another term
-            };
-            if let Some(index) = index
-                && let Some(reply) = self.outcome(call, index, end).await?
-            {
-                return Ok(reply);
-            }
-            let (id, slot) = (call.id, call.slot.clone());
-            term = self.node().with(move |store, _| store.register(id, slot)).await?;
-        }
-    }
-
-    /// Adds an entry that does nothing, however often. Returns its index.
-    async fn add_nothing(&self, end: Duration) -> Result<u64, StoreError> {
-        loop {
-            match self.ask(entry(None, 0), end).await {
-                Ok(Answer::Wrote(Outcome::Done(index))) => return Ok(index),
-                Err(StoreError::Unknown) if self.node().now() < end => self.node().sleep(RETRY).await,
-                Err(StoreError::Stopped) => return Err(StoreError::Stopped),
-                _ => return Err(StoreError::Unknown),
-            }
-        }
-    }
-
-    /// The reply, once this node has the entries up to this index. `None`: the command has not happened, and never will.
-    async fn outcome(
-        &self,
-        call: &Call<M>,
-        index: u64,
-        end: Duration,
-    ) -> Result<Option<M::Reply>, StoreError> {
-        let id = call.id;
-        let still_waits = move |store: &mut Store<M>| store.machine.calls.contains_key(&id);
-        let found = self.see_at(index, end, still_waits).await;
-        let reply = call.slot.lock().unwrap_or_else(PoisonError::into_inner).take();
-        match found {
-            _ if reply.is_some() => Ok(reply),
-            Ok(true) => Ok(None),
-            Err(StoreError::Stopped) => Err(StoreError::Stopped),
-            _ => Err(StoreError::Unknown), // this node has got the state of another one, or time is up
         }
     }
 

@@ -1,6 +1,6 @@
 //! `Check`: a test in the simulator verifies that a machine is linearizable. The log is the order to verify, so it needs no search.
 
-use super::hosted::decode;
+use super::format::decode;
 use super::{At, Machine};
 use crate::hash::{hash_bytes, hash_words};
 use crate::store::error::StoreError;
@@ -74,6 +74,11 @@ impl<M: Machine> Check<M> {
 
     fn lock(&self) -> MutexGuard<'_, Record<M>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// A node has found a mistake itself.
+    pub(super) fn fail(&self, text: &str) {
+        self.lock().verify(false, || text.into());
     }
 
     pub(super) fn known(&self) -> u64 {

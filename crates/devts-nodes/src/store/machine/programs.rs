@@ -1,7 +1,8 @@
-//! Nodes whose programs differ, as during an upgrade, and nodes whose states differ, as after another `apply` or with a `HashMap`.
+//! Nodes whose programs differ, as during an upgrade, and nodes whose states differ, as after a change of `apply`.
 
 use super::Machine;
-use super::hosted::decode;
+use super::digest::Digest;
+use super::format::decode;
 use crate::store::node::Store;
 use crate::store::record::DiskId;
 use bytes::Bytes;
@@ -27,10 +28,10 @@ pub(in crate::store) struct AskProgram {
 pub(in crate::store) struct Program {
     /// A hash of the form of its commands.
     commands: u64,
-    /// A hash of the form of its state. States of another form have another hash.
+    /// A hash of the form of its state. States of another form have another digest.
     form: u64,
-    /// A hash of its state, if it has looked at that.
-    state: Option<u64>,
+    /// That of its state, if it has looked at that.
+    digest: Option<Digest>,
 }
 
 /// Asks a node whether it can apply a command, which is in CBOR.
@@ -49,7 +50,7 @@ impl Knows {
 impl AskProgram {
     pub(in crate::store) fn answer<M: Machine>(&self, store: &Store<M>) -> Program {
         let [commands, form] = store.machine.forms;
-        Program { commands, form, state: store.machine.look(self.index) }
+        Program { commands, form, digest: store.machine.compaction.digest(self.index) }
     }
 }
 
@@ -62,7 +63,7 @@ impl<M: Machine> Store<M> {
     /// Asks the others for their programs and their states.
     pub(in crate::store) fn compare_programs(&mut self, cx: &mut Context<Store<M>>) {
         let Some(replica) = self.replica.as_ref().filter(|_| !M::NAME.is_empty()) else { return };
-        let (node, index) = (cx.handle(), self.machine.last_look().unwrap_or_default());
+        let (node, index) = (cx.handle(), self.machine.compaction.last_look().unwrap_or_default());
         let disks = self.members.of_store(replica.founders()).into_iter();
         let life = |disk| cx.view().member(self.members.node(disk)?).map(Member::life);
         let others: Vec<(DiskId, Life)> = disks.filter_map(|disk| Some((disk, life(disk)?))).collect();
@@ -81,9 +82,9 @@ impl<M: Machine> Store<M> {
                 known.iter().filter(|(_, of, program)| program.commands == own.commands && is_here(of));
             store.members.alike.extend(alike.map(|(_, of, _)| of.node));
             let same_form = known.iter().filter(|(.., program)| program.form == own.form);
-            let mut states: Vec<(DiskId, u64)> =
-                same_form.filter_map(|(disk, _, program)| Some((*disk, program.state?))).collect();
-            if let Some(state) = own.state {
+            let mut states: Vec<(DiskId, Digest)> =
+                same_form.filter_map(|(disk, _, program)| Some((*disk, program.digest?))).collect();
+            if let Some(state) = own.digest {
                 states.push((store.me, state));
                 store.compare_states(index, state, &states, cx);
             }
@@ -91,10 +92,25 @@ impl<M: Machine> Store<M> {
     }
 
     /// Stops this node only if a majority has one and the same other state. So a majority always goes on, whatever the cause is.
-    fn compare_states(&mut self, index: u64, own: u64, states: &[(DiskId, u64)], cx: &mut Context<Store<M>>) {
+    fn compare_states(
+        &mut self,
+        index: u64,
+        own: Digest,
+        states: &[(DiskId, Digest)],
+        cx: &mut Context<Store<M>>,
+    ) {
         let Some(replica) = &self.replica else { return };
-        let is_agreed = |state| replica.is_majority(|disk| states.contains(&(disk, state)));
-        if states.iter().all(|(_, state)| *state == own) || is_agreed(own) {
+        if states.iter().any(|(_, state)| state.content == own.content && state.order != own.order) {
+            let text = format_args!(
+                "the nodes have the state of `{}` in different orders. A `HashSet` does that: use a `BTreeSet`. Else `apply` depends on the order of a \
+                 `HashMap`, and answers can differ",
+                M::NAME
+            );
+            warn(cx, module_path!(), "order", text);
+        }
+        let has = |disk, content| states.iter().any(|(of, state)| (*of, state.content) == (disk, content));
+        let is_agreed = |state: Digest| replica.is_majority(|disk| has(disk, state.content));
+        if states.iter().all(|(_, state)| state.content == own.content) || is_agreed(own) {
             return;
         }
         let what = format!(
@@ -103,9 +119,6 @@ impl<M: Machine> Store<M> {
             M::NAME
         );
         if states.iter().any(|(_, state)| is_agreed(*state)) {
-            if !self.machine.has_order(cx) {
-                return;
-            }
             let text = "This node stops, since a majority has one and the same other state. Correct the program, and start this node with a new directory: it \
                         gets that state. Keep the old directory until you know that the others are right";
             return self.halt(format!("{what}. {text}"), cx);

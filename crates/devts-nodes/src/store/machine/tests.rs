@@ -1,7 +1,7 @@
 //! Commands whose answers are lost.
 
-use super::calls::entry;
-use super::hosted::Sent;
+use super::commands::Commands;
+use super::format::Sent;
 use super::{At, Check, Machine};
 use crate::store::{Status, Store, StoreHandle};
 use devts::__private::to_cbor;
@@ -70,8 +70,8 @@ async fn lose_answers(run: &Run<Store<Counts>>, round: u64) -> devts::Result<usi
     let command = to_cbor(&LATE).expect("a number can be encoded").into();
     let late = Sent::Command { id: run.random(), time: Duration::ZERO, command };
     let late = to_cbor(&late).expect("numbers and bytes can be encoded");
-    let store = on(run, next);
-    _ = store.ask(entry(Some(late.into()), term), store.node().now() + SECOND).await;
+    let node = run.node(next).expect("it runs");
+    node.request(node.id(), Commands { term, values: vec![late.into()] }).await?;
     run.start(at);
     run.sleep(2 * SECOND).await;
     Ok(replies.iter().filter(|reply| reply.is_ok()).count())

@@ -1,9 +1,9 @@
 //! What is committed: its writes change the map, one after the other.
 
 use super::Replica;
+use crate::store::encoded::Base;
 use crate::store::record::Position;
 use crate::store::state::{Only, Outcome, Part, Write};
-use bytes::Bytes;
 use noraft::{LogEntry, LogIndex};
 
 /// So many digests of the map are kept for nodes that are a little behind.
@@ -24,9 +24,9 @@ impl Replica {
         std::iter::once(&now).chain(&self.digests).find(|(index, _)| *index <= until).copied()
     }
 
-    /// Adds the state of a machine to the map.
-    pub(in crate::store) fn keep(&mut self, state: Bytes) {
-        self.map.keep(state);
+    /// Takes a later state of the machine, and returns what that replaces.
+    pub(in crate::store) fn compact(&mut self, base: Base) -> impl Send + use<> {
+        self.map.machine.compact(base)
     }
 
     /// Applies the next entry up to this index.
@@ -39,12 +39,15 @@ impl Replica {
         let term = entries.get_term(index).expect("committed entries are in the log").get();
         let position = Position { term, index: index.get() };
         let write = (entries.get_entry(index) == Some(LogEntry::Command)).then(|| {
-            let write = self.writes[&position].clone();
+            let write = self.writes.get(position).clone();
             let outcome = match Part::of(&write.key) {
                 Part::Machine if write.value.is_some() && write.only != Only::Version(position.term) => {
                     Outcome::Changed(None)
                 }
-                Part::Machine => Outcome::Done(position.index), // the owner has the machine
+                Part::Machine => {
+                    write.value.iter().for_each(|command| self.map.machine.push(position.index, command));
+                    Outcome::Done(position.index)
+                }
                 _ => self.map.apply(&write, position.index),
             };
             (write, outcome)

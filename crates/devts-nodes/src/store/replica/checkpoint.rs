@@ -1,14 +1,15 @@
-//! The map with the end of the log, for the disk and for followers that lack entries.
+//! The map with the end of the log, for the disk and for followers that lack entries, and how much of the log stays in memory.
 
 use super::Replica;
-use crate::store::convert::{from_config, from_core, to_core};
+use crate::store::convert::{from_config, from_core};
 use crate::store::message::{Body, Packet};
-use crate::store::record::{DiskId, Position, Saved, encode};
-use crate::store::state::Write;
+use crate::store::record::{DiskId, Saved};
 use noraft::{LogIndex, LogPosition};
 
-/// So many entries and bytes stay in the log for followers that lack them. Others get the map.
+/// So many entries and bytes stay in a checkpoint for followers that lack them.
 const KEPT: (usize, usize) = if cfg!(test) { (8, 1000) } else { (4096, 4 << 20) };
+/// So many entries leave the memory at a time.
+const STEP: usize = 8192;
 
 impl Replica {
     /// The map for a follower whose log ends before this one begins.
@@ -18,49 +19,73 @@ impl Replica {
         Some(Packet { store_id: self.store_id(), from: self.me, term: self.raft.current_term().get(), body })
     }
 
+    /// The bytes of log that are worth replacing by the map, on a disk or for a follower.
+    fn worth(&self) -> usize {
+        2 * self.map.bytes() + self.map.machine.state_len()
+    }
+
     /// Whether so many bytes were logged that a checkpoint should replace them.
     pub(in crate::store) fn is_long(&self, limit: usize) -> bool {
-        self.since_checkpoint > limit.max(2 * self.map.bytes())
+        self.since_checkpoint > limit.max(self.worth())
     }
 
-    /// Shortens the log, and returns all that the disk has to remember. The output must have been taken.
-    pub(in crate::store) fn checkpoint(&mut self) -> Vec<u8> {
+    /// Lets only `kept` bytes of the log stay in memory. Followers that lack earlier entries get the map.
+    ///
+    /// For a follower that is there up to `needed` bytes stay, or as many as the map is worth: one that gets the map needs all entries of that time.
+    pub(in crate::store) fn shorten(
+        &mut self,
+        (kept, needed): (usize, usize),
+        is_there: impl Fn(DiskId) -> bool,
+    ) {
+        let followers = self.raft.peers().filter(|id| is_there(id.get()));
+        let had_by_all = followers.filter_map(|id| self.raft.follower_match_index(id)).min();
+        let most = self.worth().max(kept).max(needed);
+        let mut left = self.writes.bytes();
+        let goes = |(index, len): &(u64, usize)| {
+            left -= len;
+            let is_needed = had_by_all.is_some_and(|had| had.get() < *index);
+            *index <= self.applied && left >= if is_needed { most } else { kept }
+        };
+        let until = self.writes.lens().take(STEP).take_while(goes).map(|(index, _)| index).max();
+        let log = self.raft.log();
+        if let Some((at, config)) = until.and_then(|until| log.get_position_and_config(LogIndex::new(until)))
+            && self.raft.handle_snapshot_installed(at, config.clone())
+        {
+            self.writes.forget(from_core(at));
+        }
+    }
+
+    /// All that the disk has to remember. The output must have been taken.
+    pub(in crate::store) fn checkpoint(&mut self) -> Saved {
         self.since_checkpoint = 0;
         let followers = self.raft.peers().filter_map(|id| self.raft.follower_match_index(id));
-        let oldest = self.oldest_kept();
+        let oldest = self.oldest_kept().max(self.raft.log().snapshot_position().index.get());
         let needed = followers.map(|index| index.get()).filter(|index| *index >= oldest).min();
-        let until = LogIndex::new(needed.unwrap_or(self.applied).min(self.applied));
-        if let Some((at, config)) = self.raft.log().get_position_and_config(until) {
-            let config = config.clone();
-            self.raft.handle_snapshot_installed(at, config);
-        }
-        encode(&self.saved())
+        self.saved(needed.unwrap_or(self.applied).min(self.applied))
     }
 
-    /// The index before the first entry that stays for followers.
+    /// The index before the first entry that a checkpoint can have for followers.
     fn oldest_kept(&self) -> u64 {
-        let (most, mut room) = KEPT;
-        let applied = self.writes.iter().rev().filter(|(at, _)| at.index <= self.applied).take(most);
-        let fits = |(_, write): &(&Position, &Write)| {
-            let left = room.checked_sub(write.len());
-            room = left.unwrap_or(0);
-            left.is_some()
+        let (most, mut bytes) = (KEPT.0, 0);
+        let applied = self.writes.lens().rev().filter(|(index, _)| *index <= self.applied).take(most);
+        let fits = |(_, len): &(u64, usize)| {
+            bytes += len;
+            bytes <= KEPT.1
         };
-        applied.take_while(fits).last().map_or(self.applied, |(at, _)| at.index - 1)
+        applied.take_while(fits).last().map_or(self.applied, |(index, _)| index - 1)
     }
 
-    pub(super) fn saved(&mut self) -> Saved {
+    /// The map, and the log after this index.
+    pub(super) fn saved(&self, after: u64) -> Saved {
         let log = self.raft.log();
-        self.writes.retain(|at, _| {
-            at.index > log.snapshot_position().index.get() && log.entries().contains(to_core(*at))
-        });
+        let (start, voters) = log.get_position_and_config(LogIndex::new(after)).expect("it is in the log");
         Saved {
             founders: self.founders.clone(),
             term: self.raft.current_term().get(),
             vote: self.raft.voted_for().map(|id| id.get()),
-            start: from_core(log.snapshot_position()),
-            voters: from_config(log.snapshot_config()),
-            entries: self.entries(log.entries(), usize::MAX),
+            start: from_core(start),
+            voters: from_config(voters),
+            entries: self.entries(&log.entries().since(start).expect("it is in the log"), usize::MAX),
             applied: self.applied,
             map: self.map.clone(),
         }

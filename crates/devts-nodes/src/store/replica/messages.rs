@@ -86,7 +86,7 @@ impl Replica {
             let entry = match entry {
                 LogEntry::Term(term) => Entry::Term(term.get()),
                 LogEntry::ClusterConfig(config) => Entry::Voters(from_config(&config)),
-                LogEntry::Command => Entry::Write(self.writes[&from_core(at)].clone()),
+                LogEntry::Command => Entry::Write(self.writes.get(from_core(at)).clone()),
             };
             let len = if let Entry::Write(write) = &entry { write.len() } else { 0 };
             if len > room && !entries.is_empty() {

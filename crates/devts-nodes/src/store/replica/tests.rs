@@ -2,7 +2,7 @@
 
 use super::{Output, Replica};
 use crate::store::message::{Body, Packet};
-use crate::store::record::Position;
+use crate::store::record::{Entry, Position};
 use crate::store::state::{Only, Write};
 
 /// A map takes long on a slow link. Meanwhile the follower may have asked for votes.
@@ -69,6 +69,16 @@ fn a_follower_takes_no_more_than_its_disk_can_write() {
     assert!(waiting < 10 << 20, "{waiting} bytes wait for the disk");
     assert!(waiting > 1 << 20);
     while exchange(&mut follower, true) < before + 50 {}
+}
+
+/// A follower gets each new entry, also while it waits for the map.
+#[test]
+fn entries_that_do_not_continue_the_log_are_not_kept() {
+    let mut follower = Replica::new_store(2, [1, 2, 3].into());
+    let entries = vec![Entry::Write(Write { key: "a".into(), value: Some("1".into()), only: Only::Always })];
+    let body = Body::Append { after: Position { term: 1, index: 100 }, entries, commit: 100, round: 1 };
+    follower.receive(Packet { store_id: follower.store_id(), from: 1, term: 1, body }).unwrap();
+    assert_eq!(follower.writes.bytes(), 0);
 }
 
 /// Nothing leaves a node whose disk hangs. What it has to say must not fill its memory.

@@ -1,0 +1,131 @@
+//! A state that is longer than a message: it is on disks, in snapshots and in backups.
+
+use crate::lines;
+use crate::store::{ends_within, leader};
+use bytes::Bytes;
+use devts::sim::{Fault, MachineId, Run, Shared, Sim, seeds};
+use devts::{Result, Runtime};
+use devts_nodes::store::{At, Machine, RemoteStore, Store, StoreHandle, status};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+const SECOND: Duration = Duration::from_secs(1);
+/// So many pages of this length make the state.
+const PAGES: u8 = 20;
+const PAGE: usize = 1_000_000;
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+struct Book {
+    pages: BTreeMap<u8, Bytes>,
+    writes: u64,
+}
+
+impl Machine for Book {
+    const NAME: &'static str = "book";
+    type Command = (u8, Bytes);
+    type Reply = u64;
+
+    fn apply(&mut self, (number, page): (u8, Bytes), _at: &mut At) -> u64 {
+        self.pages.insert(number, page);
+        self.writes += 1;
+        self.writes
+    }
+}
+
+fn page(number: u8) -> Bytes {
+    (0..=250).map(|byte| byte ^ number).collect::<Vec<u8>>().repeat(PAGE / 251).into()
+}
+
+/// Three nodes. Each starts with an empty disk after its number has changed.
+fn replaceable(sim: &mut Sim<Store<Book>>) -> Shared<[u32; 3]> {
+    let disks = Shared::<[u32; 3]>::default();
+    let used = disks.clone();
+    sim.joining(3, move |place| {
+        let directory = format!("store-{}", used.with(|disks| disks[place.node()]));
+        let disk = place.runtime().disk(directory.as_ref()).expect("a simulated disk can be opened");
+        devts::join(place.seeds(), Store::on(disk).machine::<Book>()).expect(3)
+    });
+    disks
+}
+
+fn on(run: &Run<Store<Book>>, at: usize) -> StoreHandle<Book> {
+    StoreHandle::from(run.node(at).expect("it runs"))
+}
+
+async fn fill(store: &StoreHandle<Book>) -> Result {
+    for number in 0..PAGES {
+        store.apply((number, page(number))).await?;
+    }
+    Ok(())
+}
+
+/// The number of writes, if the node has all pages.
+async fn writes(store: StoreHandle<Book>) -> Result<Option<u64>> {
+    let is_whole = |book: &Book| (0..PAGES).all(|number| book.pages.get(&number) == Some(&page(number)));
+    Ok(store.read(move |book| is_whole(book).then_some(book.writes)).await?)
+}
+
+/// The snapshot takes ten seconds, in which the log grows by more than a leader keeps otherwise, and the connection breaks.
+#[test]
+fn a_new_disk_gets_a_long_state_once_while_writes_go_on() {
+    seeds(1).check(|sim: &mut Sim<Store<Book>>| {
+        let disks = replaceable(sim);
+        ends_within(sim, 60, async move |run: Run<Store<Book>>| -> Result {
+            lines::keep();
+            fill(&on(&run, 0)).await?;
+            let at = leader(&run).await;
+            let (new, store) = ((at + 1) % 3, on(&run, at));
+            let (from, to) = (MachineId(at).into(), MachineId(new).into());
+            let (latency, jitter) = (Duration::from_millis(1), Duration::ZERO);
+            run.apply(&Fault::Slow { from, to, both: true, latency, jitter, rate: Some(3 << 20) })?;
+            run.kill(new);
+            disks.with(|disks| disks[new] += 1);
+            run.start(new);
+            let mut last = 0;
+            for second in 0..20 {
+                last = store.apply((PAGES, vec![0; 700_000].into())).await?;
+                if second == 5 {
+                    run.apply(&Fault::reset(MachineId(at), MachineId(new)))?;
+                }
+                run.sleep(SECOND).await;
+            }
+            assert_eq!(writes(on(&run, new)).await?, Some(last));
+            assert_eq!(lines::here("the state of `book`"), 1, "snapshots");
+            for (id, status) in status(store.node()).await {
+                assert_eq!(status?.term, 1, "node {id} has seen another election");
+            }
+            (0..3).for_each(|at| run.power_off(at));
+            (0..3).for_each(|at| run.start(at));
+            run.sleep(5 * SECOND).await;
+            for at in 0..3 {
+                assert_eq!(writes(on(&run, at)).await?, Some(last));
+            }
+            Ok(())
+        });
+    });
+}
+
+#[test]
+fn a_new_store_begins_with_the_backup_of_a_long_state() {
+    seeds(1).check(|sim: &mut Sim<Store<Book>>| {
+        let disks = replaceable(sim);
+        ends_within(sim, 60, async move |run: Run<Store<Book>>| -> Result {
+            let store = on(&run, 0);
+            fill(&store).await?;
+            let backup = RemoteStore::new(store.node(), on(&run, 1).node().id()).backup().await?;
+            (0..3).for_each(|at| run.kill(at));
+            disks.set([1; 3]);
+            let machine = run.cluster().machine(2).expect("it exists");
+            (0..3).for_each(|at| run.start(at));
+            let file = Runtime::disk(&machine, "store-1".as_ref())?.open("backup")?;
+            file.write_at(0, &backup)?;
+            file.sync()?;
+            run.sleep(10 * SECOND).await;
+            for at in 0..3 {
+                assert_eq!(writes(on(&run, at)).await?, Some(PAGES.into()));
+            }
+            Ok(())
+        });
+    });
+}
