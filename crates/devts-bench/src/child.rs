@@ -73,7 +73,7 @@ pub(crate) fn run(arguments: &[String]) -> Result {
 }
 
 /// Ends this process when its parent ends.
-pub(crate) fn end_with_parent() -> Result {
+fn end_with_parent() -> Result {
     std::thread::Builder::new().stack_size(64 << 10).spawn(|| {
         // The parent writes nothing, so this read returns when the parent ends.
         let _ = std::io::stdin().read(&mut [0]);

@@ -1,46 +1,66 @@
 //! etcd, for comparison: three members on this machine, and a client that writes.
 
 use crate::Result;
-use crate::process::Process;
-use crate::store::free_ports;
+use crate::process::{Process, free_ports};
 use bytes::{BufMut, Bytes, BytesMut};
 use devts_rt::Runtime;
 use h2::client::SendRequest;
 use http::Request;
 use std::fs::File;
-use std::io::ErrorKind;
+use std::io::{ErrorKind, Read, Write};
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::TcpStream;
 
-/// Starts three members with their data in this directory. Returns the port for clients of the first. `None` if the program is not installed.
-pub(crate) fn members(directory: &Path) -> Result<Option<(Vec<Process>, u16)>> {
-    match Command::new("etcd").arg("--version").stdout(Stdio::null()).status() {
-        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
-        found => found?,
-    };
-    let (peers, clients) = (free_ports()?, free_ports()?);
-    let url = |port: &String| format!("http://127.0.0.1:{port}");
-    let cluster: Vec<String> = peers.iter().map(|port| format!("{port}={}", url(port))).collect();
-    let mut members = Vec::new();
-    for (peer, client) in peers.iter().zip(&clients) {
-        let mut command = Command::new("etcd");
-        command.args(["--name", peer, "--initial-cluster", &cluster.join(",")]);
-        command.arg("--data-dir").arg(directory.join(format!("etcd-{peer}")));
-        command.stderr(File::create(directory.join(format!("etcd-{peer}.log")))?);
-        for (option, port) in [
-            ("--listen-peer-urls", peer),
-            ("--initial-advertise-peer-urls", peer),
-            ("--listen-client-urls", client),
-            ("--advertise-client-urls", client),
-        ] {
-            command.args([option, &url(port)]);
+/// The ports for clients of three members.
+pub(crate) struct Members([String; 3]);
+
+impl Members {
+    /// The port of the leader, or of a follower.
+    fn port(&self, leads: bool) -> Result<u16> {
+        for port in &self.0 {
+            let (port, mut metrics) = (port.parse()?, String::new());
+            let mut stream = std::net::TcpStream::connect(("127.0.0.1", port))?;
+            stream.write_all(b"GET /metrics HTTP/1.0\r\n\r\n")?;
+            stream.read_to_string(&mut metrics)?;
+            if metrics.contains("\netcd_server_has_leader 1")
+                && metrics.contains("\netcd_server_is_leader 1") == leads
+            {
+                return Ok(port);
+            }
         }
-        members.push(Process::spawn(command)?);
+        Err("no member leads".into())
     }
-    Ok(Some((members, clients[0].parse()?)))
+
+    /// Starts them with their data in this directory. `None` if the program is not installed.
+    pub(crate) fn start(directory: &Path) -> Result<Option<(Members, Vec<Process>)>> {
+        match Command::new("etcd").arg("--version").stdout(Stdio::null()).status() {
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+            found => found?,
+        };
+        let (peers, clients) = (free_ports()?, free_ports()?);
+        let url = |port: &String| format!("http://127.0.0.1:{port}");
+        let cluster: Vec<String> = peers.iter().map(|port| format!("{port}={}", url(port))).collect();
+        let mut members = Vec::new();
+        for (peer, client) in peers.iter().zip(&clients) {
+            let mut command = Command::new("etcd");
+            command.args(["--name", peer, "--initial-cluster", &cluster.join(",")]);
+            command.arg("--data-dir").arg(directory.join(format!("etcd-{peer}")));
+            command.stderr(File::create(directory.join(format!("etcd-{peer}.log")))?);
+            for (option, port) in [
+                ("--listen-peer-urls", peer),
+                ("--initial-advertise-peer-urls", peer),
+                ("--listen-client-urls", client),
+                ("--advertise-client-urls", client),
+            ] {
+                command.args([option, &url(port)]);
+            }
+            members.push(Process::spawn(command)?);
+        }
+        Ok(Some((Members(clients), members)))
+    }
 }
 
 /// A connection to a member.
@@ -48,11 +68,15 @@ pub(crate) fn members(directory: &Path) -> Result<Option<(Vec<Process>, u16)>> {
 pub(crate) struct Client(SendRequest<Bytes>);
 
 impl Client {
-    /// Connects, and waits until the members accept a write.
-    pub(crate) async fn connect(runtime: &Arc<dyn Runtime>, port: u16) -> Result<Client> {
+    /// Connects to the leader or to a follower, and waits until the members accept a write.
+    pub(crate) async fn connect(
+        runtime: &Arc<dyn Runtime>,
+        members: &Members,
+        leads: bool,
+    ) -> Result<Client> {
         let mut tries = 0;
         loop {
-            match Client::try_connect(runtime, port).await {
+            match Client::try_connect(runtime, members, leads).await {
                 Ok(client) => return Ok(client),
                 Err(error) if tries == 100 => return Err(format!("etcd does not answer: {error}").into()),
                 Err(_) => runtime.sleep(Duration::from_millis(100)).await,
@@ -61,7 +85,8 @@ impl Client {
         }
     }
 
-    async fn try_connect(runtime: &Arc<dyn Runtime>, port: u16) -> Result<Client> {
+    async fn try_connect(runtime: &Arc<dyn Runtime>, members: &Members, leads: bool) -> Result<Client> {
+        let port = members.port(leads)?;
         let stream = TcpStream::connect(("127.0.0.1", port)).await?;
         stream.set_nodelay(true)?;
         let (requests, connection) = h2::client::handshake(stream).await?;

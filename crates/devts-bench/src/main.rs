@@ -6,6 +6,7 @@
 //! cargo run --release -p devts-bench -- --quick  # two short pairs
 //! cargo run --release -p devts-bench -- disk DIR # a map on disk: puts, and starts
 //! cargo run --release -p devts-bench -- store DIR # writes that a majority of three disks has, beside etcd
+//! cargo run --release -p devts-bench -- state DIR # a store with a state of 1 GiB: checkpoints, and a lost disk
 //! ```
 #![expect(clippy::print_stdout, reason = "the result is a table on stdout")]
 
@@ -27,8 +28,10 @@ mod plot;
 mod process;
 mod raw;
 mod rounds;
+mod state;
 mod store;
 mod table;
+mod trio;
 #[cfg(feature = "zenoh")]
 mod zenoh;
 
@@ -50,6 +53,8 @@ fn main() -> ExitCode {
         Some((first, rest)) if first == child::WORD => child::run(rest),
         Some((first, rest)) if first == disk::WORD => disk::run(rest),
         Some((first, rest)) if first == store::WORD => store::run(rest),
+        Some((first, rest)) if first == state::WORD => state::run(rest),
+        Some((first, rest)) if first == trio::WORD => trio::run(rest),
         _ => measure(&arguments),
     };
     match result {

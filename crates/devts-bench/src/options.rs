@@ -24,7 +24,8 @@ devts-bench: devts against plain framed TCP, as processes on loopback
   --svg PATH      also draw the ratios
 
 devts-bench disk DIRECTORY: a replicated map that keeps its entries there, beside the disk's own rate of syncs
-devts-bench store DIRECTORY: three nodes that agree by majority, beside etcd if that program is installed";
+devts-bench store DIRECTORY: three nodes that agree by majority, beside etcd if that program is installed
+devts-bench state DIRECTORY [MIB]: the same with a state of 1024 MiB, while it is stored and a disk is replaced";
 
 /// The measured encoded sizes of events.
 pub(crate) const SIZES: [usize; 4] = [16, 256, 4096, 65536];

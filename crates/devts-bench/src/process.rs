@@ -3,7 +3,8 @@
 use crate::Result;
 use crate::child::{self, Role};
 use crate::host::Host;
-use std::io::{BufRead, BufReader};
+use std::io::{BufRead, BufReader, Write};
+use std::net::{Ipv4Addr, TcpListener};
 use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::thread;
@@ -56,6 +57,12 @@ impl Process {
         })
     }
 
+    /// Writes an empty line to the process, and returns its next one.
+    pub(crate) fn ask(&mut self) -> Result<String> {
+        self.child.stdin.as_mut().ok_or("a piped stdin is there")?.write_all(b"\n")?;
+        self.line()
+    }
+
     pub(crate) fn id(&self) -> u32 {
         self.child.id()
     }
@@ -72,4 +79,14 @@ impl Drop for Process {
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
+}
+
+/// Free ports, as text.
+pub(crate) fn free_ports() -> Result<[String; 3]> {
+    let listeners = [0; 3].map(|port| TcpListener::bind((Ipv4Addr::LOCALHOST, port)));
+    let mut ports = [const { String::new() }; 3];
+    for (port, listener) in ports.iter_mut().zip(listeners) {
+        *port = listener?.local_addr()?.port().to_string();
+    }
+    Ok(ports)
 }

@@ -1,0 +1,169 @@
+//! A `Store` of three processes with a table as its state. This process is one of them.
+
+use crate::Result;
+use crate::host::Host;
+use crate::process::{Process, free_ports};
+use bytes::Bytes;
+use devts::Builder;
+use devts_nodes::store::{At, Machine, Store, StoreHandle, status};
+use devts_rt::Runtime;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::{Duration, Instant};
+
+/// The first argument of the other processes.
+pub(crate) const WORD: &str = "store-member";
+/// The first leader is one of the three by chance.
+const TRIES: usize = 50;
+/// The pause between two turns whose wait is measured.
+const PROBE: Duration = Duration::from_millis(5);
+
+/// Values by their numbers.
+#[derive(Default, Serialize, Deserialize)]
+pub(crate) struct Table(BTreeMap<u64, Bytes>);
+
+impl Machine for Table {
+    const NAME: &'static str = "table";
+    const MAX_BYTES: usize = 2 << 30;
+    type Command = Vec<(u64, Bytes)>;
+    type Reply = ();
+
+    fn apply(&mut self, rows: Vec<(u64, Bytes)>, _at: &mut At) {
+        self.0.extend(rows);
+    }
+}
+
+/// What a member has seen.
+#[derive(Debug, Default)]
+struct Probe {
+    /// The longest wait for a turn since the last report, in microseconds.
+    wait: AtomicU64,
+    rows: AtomicU64,
+}
+
+impl Probe {
+    fn start(store: &StoreHandle<Table>) -> Arc<Probe> {
+        let probe = Arc::new(Probe::default());
+        let (node, seen) = (store.node().clone(), probe.clone());
+        store.node().spawn(async move {
+            loop {
+                let begun = Instant::now();
+                _ = node.with(|_, _| ()).await;
+                seen.wait.fetch_max(begun.elapsed().as_micros() as u64, Relaxed);
+                node.sleep(PROBE).await;
+            }
+        });
+        let (reader, seen) = (store.clone(), probe.clone());
+        store.node().spawn(async move {
+            loop {
+                let rows = reader.read_local(|table| table.0.len() as u64).await;
+                seen.rows.store(rows.unwrap_or_default(), Relaxed);
+                reader.node().sleep(20 * PROBE).await;
+            }
+        });
+        probe
+    }
+
+    fn report(&self) -> String {
+        format!("{} {}", self.wait.swap(0, Relaxed), self.rows.load(Relaxed))
+    }
+}
+
+/// What a member has seen since its last report.
+pub(crate) struct Report {
+    /// The longest wait for a turn.
+    pub(crate) wait: Duration,
+    pub(crate) rows: u64,
+}
+
+/// `store-member DIRECTORY PORT PORT PORT`: the first port is its own. It answers each line with a report, and ends with its parent.
+pub(crate) fn run(arguments: &[String]) -> Result {
+    let (directory, ports) = arguments.split_first().ok_or("a member needs a directory")?;
+    let (directory, ports) = (PathBuf::from(directory), ports.to_vec());
+    Host::TokioMulti.run(async move |runtime| {
+        let store = StoreHandle::from(member(&runtime, &directory, &ports)?.await?);
+        let probe = Probe::start(&store);
+        std::thread::spawn(move || {
+            std::io::stdin().lines().for_each(|_| println!("{}", probe.report()));
+            std::process::exit(0)
+        });
+        Ok(store.node().stopped().await?)
+    })
+}
+
+fn member(runtime: &Arc<dyn Runtime>, directory: &Path, ports: &[String]) -> Result<Builder<Store<Table>>> {
+    let addresses: Vec<String> = ports.iter().map(|port| format!("127.0.0.1:{port}")).collect();
+    let node = devts::join(addresses.join(","), Store::open(directory)?.machine::<Table>());
+    Ok(node.expect(3).bind(&*addresses[0]).timeout(Duration::from_secs(100)).runtime(runtime.clone()))
+}
+
+/// See the module.
+pub(crate) struct Trio {
+    pub(crate) store: StoreHandle<Table>,
+    probe: Arc<Probe>,
+    others: Vec<Process>,
+    directory: PathBuf,
+    ports: [String; 3],
+}
+
+impl Trio {
+    /// Starts the three with new directories, again and again until this process leads or follows as it is to.
+    pub(crate) async fn start(runtime: &Arc<dyn Runtime>, directory: &Path, leads: bool) -> Result<Trio> {
+        for _ in 0..TRIES {
+            let (directory, ports) = (directory.join("devts"), free_ports()?);
+            std::fs::create_dir(&directory).map_err(|error| format!("{}: {error}", directory.display()))?;
+            let others = vec![spawn(&directory, &ports, 1)?, spawn(&directory, &ports, 2)?];
+            let store = StoreHandle::from(member(runtime, &directory.join("0"), &ports)?.await?);
+            let trio = Trio { probe: Probe::start(&store), store, others, directory, ports };
+            trio.store.put("first", "").await?;
+            let node = trio.store.node();
+            let own = status(node).await.into_iter().find(|(id, _)| *id == node.id());
+            if own.ok_or("a member is in its view")?.1?.leads == leads {
+                return Ok(trio);
+            }
+            trio.stop().await?;
+        }
+        Err("the same process leads at each start".into())
+    }
+
+    /// The directory of a member. This process is the first.
+    pub(crate) fn directory(&self, member: usize) -> PathBuf {
+        self.directory.join(member.to_string())
+    }
+
+    /// The report of each member.
+    pub(crate) fn reports(&mut self) -> Result<Vec<Report>> {
+        let others = self.others.iter_mut().map(Process::ask);
+        let parse = |line: Result<String>| {
+            let line = line?;
+            let (wait, rows) = line.split_once(' ').ok_or("a report has two numbers")?;
+            Ok(Report { wait: Duration::from_micros(wait.parse()?), rows: rows.parse()? })
+        };
+        std::iter::once(Ok(self.probe.report())).chain(others).map(parse).collect()
+    }
+
+    /// Kills the last member, and starts it with an empty directory.
+    pub(crate) fn replace_disk(&mut self) -> Result {
+        self.others.pop();
+        std::fs::rename(self.directory(2), self.directory.join("lost"))?;
+        self.others.push(spawn(&self.directory, &self.ports, 2)?);
+        Ok(())
+    }
+
+    /// Ends all three, and removes their directories.
+    pub(crate) async fn stop(self) -> Result {
+        self.store.node().stop().await?;
+        drop(self.others);
+        Ok(std::fs::remove_dir_all(self.directory)?)
+    }
+}
+
+fn spawn(directory: &Path, ports: &[String; 3], member: usize) -> Result<Process> {
+    let mut command = Command::new(std::env::current_exe()?);
+    command.arg(WORD).arg(directory.join(member.to_string())).args(ports.iter().cycle().skip(member).take(3));
+    Process::spawn(command)
+}
