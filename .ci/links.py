@@ -21,8 +21,8 @@ def anchors(page):
 
 
 def missing_tests():
-    """Names in the last column that are neither a function nor a story."""
-    known = {pathlib.Path(name).stem for name in files("crates/devts-sim/stories/*.txt")}
+    """Names in the last column that are no function."""
+    known = set()
     for name in files("*.rs"):
         known.update(re.findall(r"\bfn (\w+)", (root / name).read_text(encoding="utf-8")))
     cells = re.findall(r"\|([^|\n]*)\|$", (root / promises).read_text(encoding="utf-8"), re.M)

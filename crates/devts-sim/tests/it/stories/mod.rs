@@ -1,188 +1,159 @@
-//! One test for each story. It checks the expectations for some random seeds, and runs the first one twice to compare the traces.
+//! Stories: whole nodes go through one named fault. The number in the name of a test is that of its fault.
+//!
+//! A story says what happens when, and asserts what the nodes have seen by then. Nodes are numbered from 1, and times are written as in
+//! plans. Every story also expects that:
+//!
+//! - events, sends and requests arrive once and in order, and nothing panics;
+//! - there is no gap, no call fails and no node stops by itself, unless [`Story::allow`] says so;
+//! - after the traffic all running nodes see each other and have all events, while the last faults still hold;
+//! - the cluster settles again once all faults are healed and all machines run.
 
 #![allow(unreachable_pub, reason = "modules of a test")]
 
-mod expectations;
-mod nodes;
-mod record;
-mod run;
+mod calls;
+mod clocks;
+mod cuts;
+mod joins;
+mod links;
+mod node;
+mod processes;
+mod scene;
 
-use devts_sim::Mode;
-use devts_sim::story::Story;
-use std::fmt::Write;
-use std::path::{Path, PathBuf};
+use devts::sim::{Failure, Fault, Gaps, MachineId, Plan, Settings, Shared, Sim, Summary};
+use devts::{Config, Node};
+use node::{Log, Probe, Reader, Seen, Seen::*};
+use scene::Scene;
+use std::ops::RangeInclusive;
+use std::time::Duration;
 
-macro_rules! stories {
-    ($($name:ident $(= $why:literal)?),* $(,)?) => {
-        $(#[test] $(#[ignore = $why])? fn $name() { play(stringify!($name)); })*
+/// The nodes of any story.
+const ALL: RangeInclusive<usize> = 1..=80;
+/// All errors of requests.
+const UNANSWERED: [Seen; 4] = [Busy, Timeout, Down, Restarted];
+/// The time without traffic at the end of a story, in which the last messages arrive.
+const QUIET: Duration = Duration::from_secs(10);
 
-        const NAMES: &[&str] = &[$(stringify!($name)),*];
-    };
+/// A time as in plans: `250ms`, `5m10s`.
+fn time(text: &str) -> Duration {
+    Plan::parse(&format!("at {text} heal"), 1).unwrap().ends()
 }
 
-stories! {
-    e03_bytes_as_they_come,
-    e13_the_own_address_among_the_seeds,
-    e17_both_dial_at_once,
-    e19_a_late_reply,
-    e20_too_many_requests,
-    e22_the_limit_of_members,
-    e23_partition_heals,
-    e23_partition_outlasts_memory,
-    e24_one_way_cut,
-    e24_one_way_cut_of_two,
-    e25_a_cut_between_distant_nodes,
-    e25_partial_cut,
-    e26_a_chain,
-    e26_a_ring,
-    e27_loss_of_20_percent,
-    e27_loss_of_40_percent,
-    e27_loss_of_5_percent,
-    e28_one_node_loses_80_percent,
-    e29_a_node_comes_and_goes,
-    e29_flip_flop_link,
-    e30_delays,
-    e30_jitter,
-    e31_power_off,
-    e33_the_address_changes,
-    e34_seeds_that_do_not_answer,
-    e35_a_slow_reader,
-    e36_a_narrow_link,
-    e37_a_long_event_of_a_dead_node,
-    e37_kill,
-    e38_restart_with_the_same_id,
-    e39_a_copy_of_the_first_node,
-    e39_two_processes_with_one_id,
-    e40_a_node_sleeps,
-    e40_a_suspended_node_learns_of_a_death,
-    e41_a_node_starves,
-    e41_three_seconds_late,
-    e42_rolling_restart,
-    e43_half_of_the_nodes_die,
-    e44_mass_join,
-    e45_leaving,
-    e52_a_restart_alone_with_the_clock_set_back,
-    e52_a_clock_set_back_between_two_seeds,
-    e52_wall_clocks_jump,
-    e53_a_coarse_clock,
-    e53_a_long_sleep,
-    e54_clock_rates,
-    e62_events_by_another_path,
-    e63_a_state_transfer_is_interrupted,
-    e63_the_donor_dies,
+/// The setup of a story.
+struct Story<N> {
+    nodes: usize,
+    machines: usize,
+    lasts: Duration,
+    seeds: u64,
+    twice: bool,
+    allowed: Vec<Seen>,
+    settings: Settings,
+    config: Config,
+    make: fn(Probe) -> N,
 }
 
-fn folder() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("stories")
+/// A story of this many nodes, whose traffic lasts so long. It runs from three random seeds.
+fn story(nodes: usize, lasts: &str) -> Story<Reader> {
+    story_of(Reader, nodes, lasts)
 }
 
-/// How many observations are shown for a failed expectation.
-const SHOWN: usize = 6;
+fn story_of<N>(make: fn(Probe) -> N, nodes: usize, lasts: &str) -> Story<N> {
+    let (lasts, allowed, settings, config) = (time(lasts), Vec::new(), Settings::default(), Config::lan());
+    Story { nodes, machines: nodes, lasts, seeds: 3, twice: false, allowed, settings, config, make }
+}
 
-fn play(name: &str) {
-    let text = std::fs::read_to_string(folder().join(format!("{name}.txt"))).unwrap();
-    let story = Story::parse(&text).unwrap_or_else(|error| panic!("stories/{name}.txt, {error}"));
-    for (index, seed) in seeds(story.seeds).into_iter().enumerate() {
-        let report = report(&story, seed, index == 0);
-        if !report.is_empty() {
-            let again = format!("DEVTS_SEED={seed} cargo test -p devts-sim --test it stories::{name}");
-            panic!("stories/{name}.txt, seed {seed}:\n{report}  again: {again}");
-        }
+impl<N: Node> Story<N> {
+    /// Adds machines for nodes that join later.
+    fn spare(self, machines: usize) -> Self {
+        Story { machines: self.nodes + machines, ..self }
+    }
+
+    fn seeds(self, seeds: u64) -> Self {
+        Story { seeds, ..self }
+    }
+
+    /// Runs the first seed twice and compares the traces. With `DEVTS_SEEDS` every story does.
+    fn twice(self) -> Self {
+        Story { twice: true, ..self }
+    }
+
+    fn allow(mut self, errors: impl IntoIterator<Item = Seen>) -> Self {
+        self.allowed.extend(errors);
+        self
+    }
+
+    fn with(mut self, change: impl FnOnce(&mut Config, &mut Settings)) -> Self {
+        change(&mut self.config, &mut self.settings);
+        self
+    }
+
+    #[track_caller]
+    fn check<F: Future<Output = ()> + Send + 'static>(self, script: impl Fn(Scene<N>) -> F + Sync) {
+        self.run(&|scene| Box::pin(script(scene))).unwrap_or_else(|failure| panic!("{failure}"));
+    }
+
+    fn run(&self, script: &Script<'_, N>) -> Result<Summary, Box<Failure>> {
+        let twice = self.twice || std::env::var_os("DEVTS_SEEDS").is_some();
+        let seeds = devts::sim::seeds(self.seeds).twice(twice.into()).settings(self.settings.clone());
+        // The assertions of a story need all its faults, so there is no shorter plan.
+        seeds.unshrunk().run(|sim| self.set_up(sim, script))
+    }
+
+    fn set_up(&self, sim: &mut Sim<N>, script: &Script<'_, N>) {
+        let log = Shared::new(Log::new());
+        let (shared, make, config) = (log.clone(), self.make, self.config.clone());
+        let run = sim.joining(self.machines, move |place| {
+            let n = place.node() + 1;
+            let (seeds, id) = shared.with(|log| log.joins.remove(&n)).unwrap_or_else(|| (place.seeds(), n));
+            devts::join(seeds, make(Probe::new(&shared, n, id))).node_id(node::id(id)).config(config.clone())
+        });
+        log.with(|log| log.world = Some(run.cluster().world().clone()));
+        let shared = log.clone();
+        run.cluster().restart_if(move |node, error| {
+            shared.with(|log| log.add(node + 1, Stopped, node + 1, error.to_string()));
+            false
+        });
+        // `Sim` starts all machines. The spare ones are killed before their first step.
+        let spare = (self.nodes..self.machines).map(|machine| Fault::kill(MachineId(machine)));
+        sim.plan(Plan::new().all_at(Duration::ZERO, spare));
+        sim.cold_start();
+        sim.lasting(self.lasts + QUIET + time("100ms"));
+        sim.gaps(if self.allowed.contains(&Gap) { Gaps::Allowed } else { Gaps::Forbidden });
+        sim.only_delivery();
+        let (scene, allowed) = (Scene { run, log, lasts: self.lasts }, self.allowed.clone());
+        let script = script(scene.clone());
+        sim.workload(async move |_| {
+            script.await;
+            scene.end(&allowed).await;
+            Ok(())
+        });
     }
 }
 
-/// Describes the failed expectations, and with `repeat` whether a second run differs. Empty if all is well.
-fn report(story: &Story, seed: u64, repeat: bool) -> String {
-    let first = run::run(story, seed, Mode::Hash);
-    let mut report = String::new();
-    for failure in &first.failures {
-        writeln!(report, "  {}", failure.line).unwrap();
-        failure.seen.iter().take(SHOWN).for_each(|seen| writeln!(report, "      {seen}").unwrap());
-        if failure.seen.len() > SHOWN {
-            writeln!(report, "      and {} more", failure.seen.len() - SHOWN).unwrap();
-        }
-    }
-    if repeat && run::run(story, seed, Mode::Hash).hash != first.hash {
-        writeln!(report, "  two runs of one seed differ:\n{}", difference(story, seed)).unwrap();
-    }
-    report
-}
-
-/// Describes the first difference between two runs of a seed.
-fn difference(story: &Story, seed: u64) -> String {
-    let kept = run::run(story, seed, Mode::keep()).lines;
-    run::run(story, seed, Mode::Compare(kept)).differs.unwrap_or_else(|| "but two further runs do not".into())
-}
-
-/// The random seeds of the story, or those of the environment.
-fn seeds(count: u64) -> Vec<u64> {
-    let asked = |name| {
-        let text = std::env::var(name).ok()?;
-        Some(text.parse::<u64>().unwrap_or_else(|_| panic!("{name} is {text:?}, which is no number")))
-    };
-    match asked("DEVTS_SEED") {
-        Some(seed) => vec![seed],
-        None => (1..=asked("DEVTS_SEEDS").unwrap_or(count)).collect(),
-    }
-}
+type Script<'a, N> = dyn Fn(Scene<N>) -> devts::rt::BoxFuture<()> + Sync + 'a;
 
 #[test]
-fn every_story_file_has_a_test_and_a_fault_number() {
-    let mut files: Vec<String> = std::fs::read_dir(folder())
-        .unwrap()
-        .map(|entry| entry.unwrap().file_name().into_string().unwrap())
-        .filter_map(|file| file.strip_suffix(".txt").map(ToString::to_string))
-        .collect();
-    files.sort_unstable();
-    let mut names: Vec<&str> = NAMES.to_vec();
-    names.sort_unstable();
-    assert_eq!(files, names, "the files in stories/ and the list in this file");
-    for name in names {
-        let number = name.strip_prefix('e').and_then(|rest| rest.split_once('_')).map(|(number, _)| number);
-        let is_number = |number: &str| number.len() == 2 && number.parse::<u8>().is_ok();
-        assert!(number.is_some_and(is_number), "{name} does not begin with the number of its fault, as e23_");
-    }
-}
-
-/// Wrong expectations fail with a description, and right ones pass.
-#[test]
-fn a_failed_expectation_is_reported_with_its_line() {
-    let story = "nodes 3
-        lasts 30s
-        every 500ms n1,n2 emit
-        at 1s n2 sends n3
-        at 10s cut n3 from n1,n2
-        at 11s n1 asks n3 within 500ms
-        at 11s n1 sends n3
-        by 16s n1 sees n3 failed";
-    let right = [
-        "by 20s n1 sees only n1,n2",
-        "at most 1 view changes at n1 after 5s",
-        "by 18s n1 is told timeout of n3",
-    ];
-    let wrong = [
-        ("by 20s n2 sees n3", "n2 sees n3 failed since 1"),
-        ("by 20s n1 sees n3 left", "n1 sees n3 failed since 1"),
-        ("by 20s n1 sees only n1,n2,n3", "n1 sees n1,n2"),
-        ("by 20s n2 is told gap", "n2 got no report of gap"),
-        ("by 20s n2 has stopped", "n2 runs"),
-        ("never before 5s n1 sees n2 present", "n1 sees n2 present since 20.000ms"),
-        ("never after 9s n2 sees n3 gone", "n2 sees n3 failed since 1"),
-        ("never anybody is told undeliverable", "n1 got a report of undeliverable about n3 at 1"),
-        ("never n1 is told timeout", "n1 got a report of timeout about n3 at 11"),
-        ("at most 0 view changes at n2 after 5s", "n2 sees 1 changes from 1"),
-        ("at the end every event was handled once by n3", "n3 never got "),
-        ("at the end every send arrived", "a send of n1 to n3 failed at 1"),
-        ("at the end every request was answered", "the request of n1 to n3 at 11.000s ended with"),
-    ];
-    let with =
-        |line: &str| Story::parse(&format!("{story}\n{line}")).unwrap_or_else(|error| panic!("{error}"));
-    for line in right {
-        assert_eq!(report(&with(line), 7, true), "");
-    }
-    for (line, seen) in wrong {
-        let report = report(&with(line), 7, true);
-        let first = format!("  line 9: `{line}`\n      {seen}");
-        assert!(report.starts_with(&first), "{first}\n{report}");
-    }
+fn wrong_expectations_fail() {
+    let fails = |allowed: &[Seen], expect: fn(&Scene<Reader>), report: &str| {
+        let failure = story(3, "20s").allow(allowed.to_vec()).run(&|s| {
+            Box::pin(async move {
+                s.play("at 10s cut n3 from n1,n2").await;
+                s.ask(1, 3, "500ms");
+                s.send(1, 3);
+                s.at("11s").await;
+                expect(&s);
+                s.play("at 19s kill n3").await;
+            })
+        });
+        let failure = failure.expect_err(report).to_string();
+        assert!(failure.contains(report), "{report}: {failure}");
+    };
+    let errors = &[Timeout, Undeliverable];
+    fails(errors, |s| s.together([1, 2]), "the view of n1");
+    fails(errors, |s| s.sees([1], Failed, [3]), "the last change of n3 at n1");
+    fails(errors, |s| s.got(2, Timeout, 3), "n2 got no Timeout");
+    fails(errors, |s| s.never([2], Failed, ALL), "n2: Failed of n3 at 1");
+    fails(errors, |s| s.at_most_changes(0, [2]), "n2: Failed of n3 at 1");
+    fails(errors, |s| s.run.apply(&Fault::isolate(MachineId(0), 3)).unwrap(), "n1 sees 1 of 2");
+    fails(&[Timeout], |_| (), "n1: Undeliverable of n3 at 1");
+    fails(&[Undeliverable], |_| (), "n1: Timeout of n3 at 10.5");
 }

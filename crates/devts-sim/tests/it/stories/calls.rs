@@ -1,0 +1,83 @@
+//! Sends, requests and events under load: bursts, late replies, and receivers that do not read.
+
+use super::*;
+
+/// Bytes come a few at a time over a slow line, or as thousands of frames at once. The same events result.
+#[test]
+fn e03_bytes_as_they_come() {
+    story(3, "2m").check(async |s| {
+        s.never(ALL, Failed, ALL);
+        s.every("500ms", |s| s.emit_many(ALL, 1, 100));
+        s.every("500ms", |s| s.all_send());
+        s.play("at 5s slow n1 from n2,n3 latency 40ms jitter 40ms rate 8000").await;
+        s.at("20s").await.emit_many([1], 2000, 0);
+        s.at("21s").await.emit_many([2], 2000, 0);
+        s.play("at 1m mend n1 from n2,n3").await;
+        s.at("1m1s").await.emit_many(ALL, 5000, 0);
+    });
+}
+
+/// A reply that comes after its deadline is ignored, and is not taken for a later one.
+#[test]
+fn e19_a_late_reply() {
+    story(2, "2m").allow([Timeout]).check(async |s| {
+        s.never(ALL, Failed, ALL);
+        s.every("250ms", |s| s.ask(1, 2, "200ms"));
+        s.every("250ms", |s| s.send(2, 1));
+        s.play("at 10s slow n1 from n2 latency 300ms").await;
+        s.at("11s").await.got(1, Timeout, 2);
+        s.play("at 1m mend n1 from n2").await;
+        s.at("1m1s").await.never(ALL, Timeout, ALL);
+    });
+}
+
+/// A node that does not answer takes 256 of ten thousand requests, and the others fail at once. Afterwards it serves the caller again.
+#[test]
+fn e20_too_many_requests() {
+    story(3, "1m").allow([Busy, Timeout]).check(async |s| {
+        s.never(ALL, Failed, ALL);
+        s.every("200ms", |s| s.ask(1, 3, "2s"));
+        s.at("5s").await.stall(2, "15s").await;
+        s.at("6s").await;
+        (0..10_000).for_each(|_| s.ask(1, 2, "5s"));
+        s.at("7s").await.got(1, Busy, 2);
+        s.at("12s").await.got(1, Timeout, 2);
+        s.at("20s").await.never(ALL, Busy, ALL);
+        s.never(ALL, Timeout, ALL);
+        s.at("21s").await;
+        (0..200).for_each(|_| s.ask(1, 2, "5s"));
+    });
+}
+
+/// A node stops reading while others emit more than histories hold. It gets a gap, and delays no other node.
+#[test]
+fn e35_a_slow_reader() {
+    let small = |config: &mut Config, _: &mut Settings| {
+        (config.engine.history, config.engine.receive_window) = (1 << 20, 128 << 10);
+    };
+    story(4, "1m50s").with(small).allow([Gap]).check(async |s| {
+        s.never(ALL, Failed, ALL);
+        s.never(1..=3, Gap, ALL);
+        s.every("10ms", |s| s.emit_many([1], 1, 1024));
+        s.every("100ms", |s| s.emit([2]));
+        s.every("500ms", |s| s.ask(2, 3, "2s"));
+        s.at("20s").await.stall(4, "1m").await;
+        s.at("1m40s").await.got(4, Gap, 1);
+        s.quiet().await;
+        assert!(s.log.with(|log| log.slowest_answer) <= time("100ms"));
+    });
+}
+
+/// 64 MiB of events take nine minutes at 1 Mbit/s. Heartbeats and requests overtake them.
+#[test]
+fn e36_a_narrow_link() {
+    story(3, "10m30s").seeds(2).with(|config, _| config.engine.history = 96 << 20).check(async |s| {
+        s.never(ALL, Failed, ALL);
+        s.every("1s", |s| s.ask(1, 2, "10s"));
+        s.every("1s", |s| s.ask(2, 1, "10s"));
+        s.play("at 5s slow n1 from n2 latency 5ms rate 125000").await;
+        s.at("10s").await.emit_many([1], 1024, 64 << 10);
+        s.quiet().await;
+        assert!(s.log.with(|log| log.slowest_answer) <= time("500ms"));
+    });
+}

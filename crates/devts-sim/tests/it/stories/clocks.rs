@@ -1,0 +1,138 @@
+//! Clocks that jump or run wrong, and processes that sleep or starve.
+
+use super::*;
+
+/// The others miss a process that stands still for 20 s. It declares nobody failed, and is back within 3 s.
+#[test]
+fn e40_a_node_sleeps() {
+    story(4, "2m").allow([Undeliverable]).twice().check(async |s| {
+        s.never(ALL, Failed, [1, 2, 4]);
+        s.at_most_changes(2, [1, 2, 4]);
+        s.every("200ms", |s| s.emit(ALL));
+        s.every("1s", |s| s.all_send());
+        s.play("at 10s pause n3 for 20s").await;
+        s.at("14s").await.sees([1, 2, 4], Failed, [3]);
+        s.at("33s").await.together(1..=4);
+        s.never(ALL, Failed, ALL);
+    });
+}
+
+/// A node of eighty sleeps while another dies. It learns of that death, although all reports of it have ended when it wakes.
+#[test]
+fn e40_a_suspended_node_learns_of_a_death() {
+    story(80, "35s").seeds(2).check(async |s| {
+        s.never([3], Failed, [1, 2, 4]);
+        s.play("at 10s pause n3 for 20s").await;
+        s.play("at 12s kill n7").await;
+        s.at("20s").await.sees([1, 2, 4], Failed, [3, 7]);
+        s.at("34s").await.sees([3], Failed, [7]);
+        s.sees([1, 2, 4], Rejoined, [3]);
+    });
+}
+
+/// A node gets the processor up to a second late.
+#[test]
+fn e41_a_node_starves() {
+    story(4, "2m").twice().check(async |s| {
+        s.never(ALL, Failed, ALL);
+        s.every("200ms", |s| s.emit(ALL));
+        s.play("at 10s starve n3 by 1s for 1m").await;
+    });
+}
+
+/// 3 s are more than `silent_after`, so the others may miss the late node. No other node is declared failed.
+#[test]
+fn e41_three_seconds_late() {
+    story(4, "2m45s").seeds(10).check(async |s| {
+        s.never(ALL, Failed, [1, 2, 4]);
+        s.every("200ms", |s| s.emit(ALL));
+        s.play("at 10s starve n3 by 3s for 1m").await;
+        s.at("2m30s").await.together(1..=4);
+        s.never(ALL, Failed, ALL);
+    });
+}
+
+/// A node restarts with its clock set back a day, and two seeds know its earlier life. It takes a newer boot number once.
+#[test]
+fn e52_a_clock_set_back_between_two_seeds() {
+    story(4, "1m").check(async |s| {
+        s.never(ALL, Failed, [1, 2, 4]);
+        s.every("200ms", |s| s.emit(ALL));
+        s.play("at 10s wall n3 -24h").await;
+        s.play("at 20s kill n3").await;
+        s.play("at 21s start n3").await;
+        s.at("23s").await.together(1..=4);
+        s.never(ALL, Failed, ALL);
+    });
+}
+
+/// A node restarts alone with its clock set back, and the others take it for its own predecessor. It stops, and joins at its next start.
+#[test]
+fn e52_a_restart_alone_with_the_clock_set_back() {
+    story(3, "3m").allow([Stopped]).check(async |s| {
+        s.never([1, 2], Stopped, ALL);
+        s.play("at 10s kill n3").await;
+        s.play("at 11s cut n3 from n1,n2").await;
+        s.play("at 11s wall n3 -1h").await;
+        s.play("at 12s start n3").await;
+        s.play("at 30s heal").await;
+        s.at("1m50s").await.got(3, Stopped, 3);
+        s.play("at 2m start n3").await;
+        s.at("2m10s").await.together(1..=3);
+    });
+}
+
+/// Membership ignores wall clocks. A node that restarts with its clock set back is a new life all the same.
+#[test]
+fn e52_wall_clocks_jump() {
+    story(4, "1m15s").allow(UNANSWERED).check(async |s| {
+        s.never(ALL, Failed, [1, 2, 4]);
+        s.every("200ms", |s| s.emit(ALL));
+        s.every("1s", |s| s.all_ask("2s"));
+        s.play("at 10s wall n2 +24h").await;
+        s.play("at 20s wall n3 -24h").await;
+        s.play("at 30s wall n2 -24h").await;
+        s.play("at 40s kill n3").await;
+        s.at("41s").await.join(3, &["n1"]);
+        s.at("43s").await.together(1..=4);
+        s.never(ALL, Failed, ALL);
+    });
+}
+
+/// The clock advances in steps of 40 ms, so it shows the same time again and again.
+#[test]
+fn e53_a_coarse_clock() {
+    story(4, "1m30s").spare(1).with(|_, world| world.tick = time("40ms")).check(async |s| {
+        s.never(ALL, Failed, ALL);
+        s.every("200ms", |s| s.emit(ALL));
+        s.every("1s", |s| s.all_ask("2s"));
+        s.at("1m").await.join(5, &["n1"]);
+        s.at("1m2s").await.together(1..=5);
+    });
+}
+
+/// After half an hour of sleep every timer is overdue. The sleeper declares nobody failed, and is back at once.
+#[test]
+fn e53_a_long_sleep() {
+    story(3, "35m").seeds(2).check(async |s| {
+        s.never(ALL, Failed, [1, 2]);
+        s.at_most_changes(2, [1, 2]);
+        s.every("2s", |s| s.emit(ALL));
+        s.play("at 1m pause n3 for 30m").await;
+        s.at("1m5s").await.sees([1, 2], Failed, [3]);
+        s.at("31m5s").await.together(1..=3);
+        s.never(ALL, Failed, ALL);
+    });
+}
+
+/// For an hour one clock runs 1/12 fast and another 1/12 slow, as while NTP corrects them.
+#[test]
+fn e54_clock_rates() {
+    story(3, "1h").seeds(1).check(async |s| {
+        s.never(ALL, Failed, ALL);
+        s.every("1s", |s| s.emit(ALL));
+        s.every("10s", |s| s.all_ask("2s"));
+        s.play("at 5s clock n2 fast 83 per mille").await;
+        s.play("at 6s clock n3 slow 83 per mille").await;
+    });
+}

@@ -1,0 +1,142 @@
+//! Partitions, and cuts that relays bridge.
+
+use super::*;
+
+/// Each side sees the other fail within 6 s and continues alone. Five minutes later the partition heals, and no event is lost.
+#[test]
+fn e23_partition_heals() {
+    story(5, "6m40s").check(async |s| {
+        s.never(ALL, Left, ALL);
+        s.at_most_changes(6, ALL); // three fail, three return
+        s.every("200ms", |s| s.emit(ALL));
+        s.play("at 10s cut n1,n2 from n3,n4,n5").await;
+        s.at("16s").await.sees([1, 2], Failed, [3, 4, 5]);
+        s.sees([3, 4, 5], Failed, [1, 2]);
+        s.together([1, 2]);
+        s.play("at 5m10s heal").await;
+        s.at("6m30s").await.together(1..=5); // the next dial can be 75 s away
+        s.never(ALL, Failed, ALL);
+    });
+}
+
+/// The sides are apart for longer than they remember each other. They meet again through their seed addresses.
+#[test]
+fn e23_partition_outlasts_memory() {
+    story(5, "3m30s").with(|config, _| config.engine.forget_after = time("20s")).allow([Gap]).check(
+        async |s| {
+            s.every("200ms", |s| s.emit(ALL));
+            s.play("at 10s cut n1,n2 from n3,n4,n5").await;
+            s.play("at 1m10s heal").await;
+            s.at("2m30s").await.together(1..=5);
+            s.never(ALL, Failed, ALL);
+        },
+    );
+}
+
+/// n2 does not hear n1, while n1 hears n2. n3 relays their link within 2 s.
+#[test]
+fn e24_one_way_cut() {
+    story(3, "2m40s").twice().check(async |s| {
+        s.never(ALL, Failed, ALL);
+        s.at_most_changes(0, ALL);
+        s.every("200ms", |s| s.emit(ALL));
+        s.every("500ms", |s| s.ask(1, 2, "3s"));
+        s.every("500ms", |s| s.ask(2, 1, "3s"));
+        s.play("at 10s cut n1 to n2").await;
+        s.play("at 1m heal").await;
+    });
+}
+
+/// The same without a relay: both know within 6 s.
+#[test]
+fn e24_one_way_cut_of_two() {
+    story(2, "2m40s").allow(UNANSWERED).check(async |s| {
+        s.every("200ms", |s| s.emit(ALL));
+        s.every("500ms", |s| s.all_ask("3s"));
+        s.play("at 10s cut n1 to n2").await;
+        s.at("16s").await.sees([1], Failed, [2]);
+        s.sees([2], Failed, [1]);
+        s.play("at 1m heal").await;
+        s.at("2m20s").await.together([1, 2]); // the next dial can be 75 s away
+        s.never(ALL, Failed, ALL);
+    });
+}
+
+/// An answer through the relay takes 2 s, as long as a link may be silent. The relayed link comes up all the same.
+#[test]
+fn e25_a_cut_between_distant_nodes() {
+    story(3, "1m").with(|_, world| world.latency = time("500ms")).check(async |s| {
+        s.never(ALL, Failed, ALL);
+        s.play("at 15s cut n1 from n2").await;
+        s.at("19s").await.every("1s", |s| s.ask(1, 2, "8s"));
+        s.every("1s", |s| s.send(1, 2));
+        s.every("1s", |s| s.send(2, 1));
+    });
+}
+
+/// n3 relays the link of n1 and n2 for ten minutes. Then a direct link replaces it, and no view changes.
+#[test]
+fn e25_partial_cut() {
+    story(3, "12m").seeds(2).check(async |s| {
+        s.at_most_changes(0, ALL);
+        s.every("500ms", |s| s.emit(ALL));
+        s.every("1s", |s| s.ask(1, 2, "5s"));
+        s.every("1s", |s| s.ask(2, 1, "5s"));
+        s.every("1s", |s| s.send(1, 2));
+        s.play("at 10s cut n1 from n2").await;
+        s.at("16s").await.together(1..=3);
+        s.play("at 10m10s heal").await;
+    });
+}
+
+/// Each node reaches only the one before it and the one after it.
+#[test]
+fn e26_a_chain() {
+    story(6, "7m").seeds(2).check(async |s| {
+        s.never(ALL, Failed, ALL);
+        s.at_most_changes(0, ALL);
+        s.every("1s", |s| s.emit(ALL));
+        s.every("2s", |s| s.ask(1, 6, "5s"));
+        s.every("2s", |s| s.ask(5, 2, "5s"));
+        s.play("at 10s cut chain").await;
+        s.play("at 5m heal").await;
+    });
+}
+
+/// Each node reaches only its two neighbours, so there are two ways to each other one.
+#[test]
+fn e26_a_ring() {
+    story(6, "7m").seeds(2).check(async |s| {
+        s.never(ALL, Failed, ALL);
+        s.at_most_changes(0, ALL);
+        s.every("1s", |s| s.emit(ALL));
+        s.every("2s", |s| s.ask(1, 4, "5s"));
+        s.every("2s", |s| s.ask(6, 3, "5s"));
+        s.play("at 10s cut ring").await;
+        s.play("at 5m heal").await;
+    });
+}
+
+/// Flap damping: the node fails, returns, fails again, and then stays out until it has been reachable for a minute.
+#[test]
+fn e29_a_node_comes_and_goes() {
+    story(12, "12m30s").check(async |s| {
+        s.never(1..=11, Failed, 1..=11);
+        s.at_most_changes(4, 1..=11); // not thirty
+        s.every("5s", |s| s.emit(ALL));
+        s.play("at 10s flap n12 from others up 20s down 20s for 10m").await;
+        s.at("12m").await.together(1..=12);
+    });
+}
+
+/// One link flaps. Each time it is relayed, and then direct again.
+#[test]
+fn e29_flip_flop_link() {
+    story(4, "7m").check(async |s| {
+        s.never(ALL, Failed, ALL);
+        s.at_most_changes(0, ALL);
+        s.every("500ms", |s| s.emit(ALL));
+        s.every("1s", |s| s.ask(1, 2, "5s"));
+        s.play("at 10s flap n1 from n2 up 20s down 20s for 5m").await;
+    });
+}

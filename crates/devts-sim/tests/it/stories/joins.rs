@@ -1,0 +1,185 @@
+//! Joins: odd seed addresses, ids in use, full clusters, and interrupted snapshots.
+
+use super::node::Note;
+use super::*;
+use devts::{Bytes, Cluster, Context};
+use std::collections::BTreeMap;
+
+#[test]
+fn e13_the_own_address_among_the_seeds() {
+    story(2, "2m").spare(2).check(async |s| {
+        s.never(ALL, Failed, ALL);
+        s.every("200ms", |s| s.emit(ALL));
+        s.at("5s").await.join(3, &["n3", "n1"]);
+        s.at("6s").await.join(4, &["n4"]);
+        for at in ["10s", "2m"] {
+            s.at(at).await.together(1..=3);
+            s.together([4]);
+        }
+        s.play("at 2m kill n4").await; // a story ends with one cluster
+    });
+}
+
+/// A full cluster refuses the next node, and is not disturbed.
+#[test]
+fn e22_the_limit_of_members() {
+    story(4, "2m").with(|config, _| config.engine.max_members = 4).check(async |s| {
+        s.never(ALL, Joined, [5]);
+        s.every("200ms", |s| s.emit(ALL));
+        s.at("10s").await;
+        // `Sim` expects that all its nodes join in the end, so this one has a machine of its own.
+        let (fifth, machine) = (Reader(Probe::new(&s.log, 5, 5)), s.run.cluster().world().machine("n5"));
+        let joined = devts::join("n1:4000", fifth).node_id(node::id(5)).runtime(machine).await;
+        assert!(matches!(joined, Err(devts::JoinError::Refused { .. })), "{joined:?}");
+        s.at("15s").await.together(1..=4);
+        s.at("2m").await.together(1..=4);
+    });
+}
+
+/// A node returns with its id on another machine. It is one member, not two.
+#[test]
+fn e33_the_address_changes() {
+    story(4, "1m30s").spare(2).allow([Undeliverable]).check(async |s| {
+        s.every("200ms", |s| s.emit(ALL));
+        s.every("1s", |s| s.all_send());
+        s.play("at 10s kill n3").await;
+        s.at("12s").await.sees([1, 2, 4], Failed, [3]);
+        s.at("15s").await.join_as(5, 3, &["n1"]);
+        s.at("17s").await.together([1, 2, 4, 5]);
+        s.play("at 1m power off n5").await;
+        s.at("1m4s").await.sees([1, 2, 4], Failed, [3]);
+        s.at("1m5s").await.join_as(6, 3, &["n1"]);
+        s.at("1m7s").await.together([1, 2, 4, 6]);
+        s.never(ALL, Failed, ALL);
+    });
+}
+
+/// One seed address does not resolve, and nothing runs at the other. The node starts alone after 10 s, and keeps trying.
+#[test]
+fn e34_seeds_that_do_not_answer() {
+    story(2, "2m").spare(4).twice().check(async |s| {
+        s.never(ALL, Failed, ALL);
+        s.every("200ms", |s| s.emit(ALL));
+        s.at("5s").await.join(4, &["nobody", "n3"]);
+        s.at("18s").await.together([4]);
+        s.at("30s").await.join(3, &["n1"]);
+        s.at("40s").await.together(1..=4); // a node that is alone tries every 5 s
+        s.at("45s").await.join(5, &["nobody", "n6", "n1"]); // one that answers is enough
+        s.at("46s").await.join(6, &["nobody", "n2"]);
+        s.at("48s").await.together(1..=6);
+        s.at("2m").await.together(1..=6);
+    });
+}
+
+/// A second process has the id of n1, and n1 as its only seed. n1 names another member, through which it joins once n1 has left.
+#[test]
+fn e39_a_copy_of_the_first_node() {
+    story(4, "2m").spare(1).check(async |s| {
+        s.every("200ms", |s| s.emit([2, 3, 4]));
+        s.at("10s").await.join_as(5, 1, &["n1"]);
+        s.at("30s").await.leave(1);
+        s.at("36s").await.together(2..=5);
+    });
+}
+
+/// A running process keeps its id, and no other member notices the second one. That takes over once the first has left.
+#[test]
+fn e39_two_processes_with_one_id() {
+    story(4, "2m").spare(1).check(async |s| {
+        s.never(ALL, Failed, ALL);
+        s.at_most_changes(2, [1, 2, 4]);
+        s.every("200ms", |s| s.emit([1, 2, 4]));
+        s.at("10s").await.join_as(5, 3, &["n1"]);
+        s.at("30s").await.leave(3);
+        s.at("33s").await.together([1, 2, 4, 5]);
+    });
+}
+
+#[test]
+fn e44_mass_join() {
+    story(1, "10s").spare(63).seeds(1).check(async |s| {
+        s.never(ALL, Failed, ALL);
+        s.every("500ms", |s| s.emit([1]));
+        s.at("1s").await;
+        (2..=64).for_each(|n| s.join(n, &["n1"]));
+        s.at("6s").await.together(1..=64);
+    });
+}
+
+// ---- snapshots ---------------------------------------------------------------------------------------------------
+
+/// The number of notes of each life, by node id and boot number.
+type Notes = BTreeMap<(u64, u64), u64>;
+
+/// A node whose snapshot has 8 MiB.
+struct Keeper(Probe, Notes);
+
+#[devts::node("keeper")]
+impl Node for Keeper {
+    #[on]
+    fn note(&mut self, _: Note, cx: &mut Context<Self>) {
+        *self.1.entry((cx.origin().node.get(), cx.origin().boot)).or_default() += 1;
+    }
+
+    async fn joined(&mut self, cx: &mut Context<Self>) -> devts::Result {
+        self.0.watch(cx);
+        Ok(())
+    }
+
+    #[snapshot]
+    fn snapshot(&self) -> (Notes, Bytes) {
+        (self.1.clone(), vec![7; 8 << 20].into())
+    }
+
+    #[restore]
+    fn restore(&mut self, (notes, padding): (Notes, Bytes)) {
+        assert!(padding == vec![7; 8 << 20].into(), "the snapshot is damaged");
+        self.1 = notes;
+    }
+}
+
+/// Three keepers change their state all the time, and n4 joins over a line of 2 MB/s.
+async fn join_slowly(s: &Scene<Keeper>) {
+    s.every("100ms", |s| {
+        for node in s.run.running() {
+            let emitter = Cluster::clone(&node);
+            node.spawn(async move { _ = emitter.emit(Note(Bytes::from_static(b""))).include_self().await });
+        }
+    });
+    s.play("at 10s slow n4 from others latency 5ms rate 2000000").await;
+    s.at("11s").await.join(4, &["n1"]);
+}
+
+async fn states_become_equal(s: &Scene<Keeper>) {
+    s.quiet().await;
+    let joiner = s.node(4).with(|keeper, _| keeper.1.clone()).await.unwrap();
+    for node in s.run.running() {
+        assert_eq!(node.with(|keeper, _| keeper.1.clone()).await.unwrap(), joiner, "{}", node.id());
+    }
+}
+
+#[test]
+fn e63_a_state_transfer_is_interrupted() {
+    story_of(|probe| Keeper(probe, Notes::new()), 3, "1m").spare(1).twice().check(async |s| {
+        s.never(1..=3, Failed, 1..=3);
+        join_slowly(&s).await;
+        for ms in (11_000..14_000).step_by(400) {
+            s.play(&format!("at {ms}ms reset n4 from others")).await;
+        }
+        s.at("40s").await.together(1..=4);
+        states_become_equal(&s).await;
+    });
+}
+
+/// The joiner starts again with another donor.
+#[test]
+fn e63_the_donor_dies() {
+    story_of(|probe| Keeper(probe, Notes::new()), 3, "1m").spare(1).seeds(5).check(async |s| {
+        s.never([2, 3], Failed, [2, 3]);
+        join_slowly(&s).await;
+        s.play("at 13s kill n1").await;
+        s.at("14s").await.sees([2, 3], Failed, [1]);
+        s.at("40s").await.together(2..=4);
+        states_become_equal(&s).await;
+    });
+}
