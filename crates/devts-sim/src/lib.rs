@@ -13,6 +13,7 @@ mod plan;
 mod rng;
 mod shared;
 mod shrink;
+#[deprecated(note = "write the scenario as a test on `devts::sim`, with its faults in a `Plan`")]
 pub mod story;
 mod task;
 mod time;

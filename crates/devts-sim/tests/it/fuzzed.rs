@@ -1,5 +1,6 @@
 //! The body of the fuzz target `plans` in `fuzz/`, and the texts on which it has failed.
 #![allow(unreachable_pub, reason = "the fuzz target is in another crate")]
+#![expect(deprecated, reason = "`Story::parse` is still public")]
 
 use devts_sim::Plan;
 use devts_sim::story::Story;

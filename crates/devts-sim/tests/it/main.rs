@@ -9,3 +9,4 @@ mod plans;
 mod smoke;
 mod soak;
 mod stories;
+mod story_texts;
