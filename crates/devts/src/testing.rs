@@ -1,6 +1,6 @@
 //! For tests of programs that use devts: event definitions must not change by accident.
 
-use crate::types::definitions::Definition;
+use crate::shape::{Fingerprint, Shape};
 use crate::{Events, Node, shape, text};
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -10,18 +10,18 @@ use std::time::Duration;
 
 /// The name of a state without the kind of its node, as earlier releases wrote it. No event can have it.
 const STATE: &str = "(state)";
-/// The shapes of events by name and version.
-type Shapes = BTreeMap<(String, u16), u64>;
+/// The lines of a lock by name and version. The text is for people, and earlier locks lack it.
+type Lines = BTreeMap<(String, u16), (String, Fingerprint)>;
 
 /// How often a test asks for the lock, and the pause in between.
 const TRIES: (usize, Duration) = (1000, Duration::from_millis(10));
 
 const HEAD: &str = "# The events that other programs know, by devts::testing::assert_events_locked. Commit this file.\n\
-                    # name version shape\n";
+                    # name version hash shape\n";
 
 /// Fails if the definition of an event has changed but its version has not, or if a type panics for [samples](trait@crate::Event#samples).
 ///
-/// The file records the events that node `N` handles, with the version and shape of each. New events are added to it.
+/// The file records the events that node `N` handles, with the version and the fields of each. New events are added to it.
 /// If the environment variable `CI` is set, they fail the test instead, because the committed file must be complete.
 /// In `cargo test` the path is relative to the package. Several nodes can share a file.
 ///
@@ -92,20 +92,24 @@ fn read(path: &Path) -> String {
     }
 }
 
-/// The text with the new events added, if there are any. As error, the events that have changed. `updates`: also replaces shapes of earlier programs.
-fn compare<N: Node>(text: &str, updates: bool) -> Result<Option<String>, String> {
-    let mut locked = Shapes::new();
-    let text = text.to_ascii_lowercase(); // as event names are
-    for line in text.lines().map(str::trim).filter(|line| !line.starts_with('#') && !line.is_empty()) {
-        let mut words = line.split_whitespace();
-        let entry = (|| {
-            let name = words.next()?;
-            let version: u16 = words.next()?.parse().ok()?;
-            Some(((name.to_owned(), version), u64::from_str_radix(words.next()?, 16).ok()?))
-        })();
-        let (key, shape) = entry.ok_or_else(|| format!("no event: {line:?}"))?;
-        locked.insert(key, shape);
+fn parse(text: &str) -> Result<Lines, String> {
+    fn word(text: &str) -> (&str, &str) {
+        text.split_once(char::is_whitespace).map_or((text, ""), |(word, rest)| (word, rest.trim_start()))
     }
+    let entry = |line| {
+        let (name, rest) = word(line);
+        let (version, rest) = word(rest);
+        let (hash, text) = word(rest);
+        let fingerprint = Fingerprint::of_line(u64::from_str_radix(hash, 16).ok()?, text);
+        Some(((name.to_ascii_lowercase(), version.parse().ok()?), (text.to_owned(), fingerprint)))
+    };
+    let lines = text.lines().map(str::trim).filter(|line| !line.starts_with('#') && !line.is_empty());
+    lines.map(|line| entry(line).ok_or_else(|| format!("no event: {line:?}"))).collect()
+}
+
+/// The text with the new events added, if there are any. As error, the events that have changed. `updates`: also replaces hashes of earlier programs.
+fn compare<N: Node>(text: &str, updates: bool) -> Result<Option<String>, String> {
+    let mut locked = parse(text)?;
     let mut events = Events::<N>::new();
     shape::take_panicked();
     N::events(&mut events);
@@ -115,61 +119,68 @@ fn compare<N: Node>(text: &str, updates: bool) -> Result<Option<String>, String>
             .into());
     }
     let (before, mut changed) = (locked.clone(), String::new());
-    for entry in &events.entries {
-        let Some(Definition { version, shape, stored, earlier, .. }) = entry.typed else { continue };
-        let known = locked.entry((entry.name.to_string(), version)).or_insert(shape);
-        let is_earlier =
-            *known == stored || earlier.iter().any(|of| *known == of.shape || Some(*known) == of.detail);
-        if is_earlier && updates {
-            *known = shape;
-        }
-        if *known != shape && !is_earlier {
-            let name = &entry.name;
+    for ty in events.entries.iter().filter_map(|entry| entry.ty) {
+        let (name, version, Shape { text, fingerprint, .. }) = (ty.name, ty.version, (ty.shape)());
+        let ours = (text, fingerprint);
+        let known = locked.entry((name.into(), version)).or_insert_with(|| ours.clone());
+        if let Some(how) = difference(&ours, known) {
             write!(
                 changed,
-                "version {version} of event `{name}` is not what it was. Programs that know it would be refused: keep the old \
+                "version {version} of event `{name}` is not what it was{how}. Programs that know it would be refused: keep the old \
                  definition under another Rust name, and give the new one `version = {next}` and `from({version} = Old)`. If the reply \
                  changes, write an `#[on]` handler for each version instead of `from`. Or, if no such program is left, delete its line. ",
                 next = version + 1,
             )
             .expect("a string takes everything");
+        } else if updates {
+            *known = ours;
         }
     }
     if let Some(state) = events.state.get() {
-        changed += compare_state(N::kind(), state.hashes, &mut locked, updates);
+        changed += &compare_state(N::kind(), &state.locked, &mut locked, updates);
     }
     if !changed.is_empty() {
         return Err(changed);
     }
-    let line = |((name, version), shape): (&(String, u16), &u64)| format!("{name} {version} {shape:016x}\n");
-    Ok((locked != before).then(|| HEAD.to_owned() + &locked.iter().map(line).collect::<String>()))
+    // A missing text is no reason to write the file.
+    let hashes = |lines: &Lines| Vec::from_iter(lines.iter().map(|(key, (_, of))| (key.clone(), of.hash)));
+    Ok((hashes(&locked) != hashes(&before)).then(|| print(&locked)))
+}
+
+fn print(locked: &Lines) -> String {
+    let lines = locked.iter().map(|((name, version), (text, of))| {
+        format!("{name} {version} {:016x} {}", of.hash, text.replace('\n', " ")).trim_end().to_owned() + "\n"
+    });
+    HEAD.to_owned() + &lines.collect::<String>()
+}
+
+/// `None` if the line has our definition. Else both texts, or nothing if the line has none.
+fn difference((now, ours): &(String, Fingerprint), (was, line): &(String, Fingerprint)) -> Option<String> {
+    let texts = || if was.is_empty() { String::new() } else { format!(" (`{was}`, now `{now}`)") };
+    (!ours.is_same(line)).then(texts)
 }
 
 /// Compares the state of this kind of node, or records it. Returns the error, or nothing. Locks of earlier releases lack the kind, or the state,
 /// and are complete.
-fn compare_state(kind: &str, [shape, stored]: [u64; 2], locked: &mut Shapes, updates: bool) -> &'static str {
+fn compare_state(kind: &str, ours: &(String, Fingerprint), locked: &mut Lines, updates: bool) -> String {
     let word = kind.split_whitespace().collect::<Vec<_>>().join("_").to_ascii_lowercase();
     let (named, unnamed) = ((format!("(state:{word})"), 1), (STATE.to_owned(), 1));
-    let is_named = locked.contains_key(&named);
-    let differs = |known: &u64| ![shape, stored].contains(known);
-    match locked.get(if is_named { &named } else { &unnamed }) {
-        Some(known) if differs(known) && is_named => {
-            "the state of `#[restore]` is not what it was. Nodes and directories (`Builder::data`) that have the old type could not be \
+    let key = if locked.contains_key(&named) { &named } else { &unnamed };
+    match locked.get(key).and_then(|known| difference(ours, known)) {
+        Some(how) if *key == named => format!(
+            "the state of `#[restore]` is not what it was{how}. Nodes and directories (`Builder::data`) that have the old type could not be \
              read: restore the old type, or, if there are none, delete the line of the state and wrap it in `devts::Cbor`, which may change. "
-        }
-        Some(known) if differs(known) => {
-            "the line `(state)` has another type than the state of `#[restore]`. If it belongs to another kind of node, run the test of that one \
+        ),
+        Some(_) => "the line `(state)` has another type than the state of `#[restore]`. If it belongs to another kind of node, run the test of that one \
              first. Otherwise nodes and directories (`Builder::data`) that have the old type could not be read: restore the old type, or, if \
              there are none, delete the line and wrap the state in `devts::Cbor`, which may change. "
-        }
-        known => {
+            .into(),
+        None => {
             if updates {
-                if known.is_some() && !is_named {
-                    locked.remove(&unnamed);
-                }
-                locked.insert(named, shape);
+                locked.remove(key);
+                locked.insert(named, ours.clone());
             }
-            ""
+            String::new()
         }
     }
 }
@@ -179,7 +190,6 @@ mod tests {
     use super::{check, compare};
     use crate::shape::{Holds, Picky};
     use crate::text::decode;
-    use crate::types::definitions::{Definition, EventType};
     use crate::{Answer, Context, Event, Events, Handler, Node, Result};
     use std::collections::BTreeMap;
     use std::marker::PhantomData;
@@ -215,6 +225,7 @@ mod tests {
             changed.contains("version 1 of event `holds`") && changed.contains("from(1 = Old)"),
             "{changed}"
         );
+        assert!(changed.contains("(`u32 -> ()`, now `str -> ()`)"), "{changed}");
         assert!(compare::<New>("holds one", true).is_err_and(|why| why.contains("holds one")));
     }
 
@@ -292,23 +303,43 @@ mod tests {
     /// Locks of earlier releases have another hash of such types, which is replaced.
     #[test]
     fn map_values_are_compared_behind_keys_without_samples() {
-        fn check<N: Node, Other: Node>(name: &str, stored: u64) {
+        fn check<N: Node, Other: Node>(earlier: String) {
             let locked = compare::<N>("", true).expect("nothing is locked").expect("one is missing");
             assert_eq!(compare::<N>(&locked, false), Ok(None));
             assert!(compare::<Other>(&locked, false).is_err());
-            let earlier = format!("{name} 1 {stored:016x}\n");
             assert_eq!(compare::<N>(&earlier, false), Ok(None));
             assert_eq!(compare::<N>(&earlier, true), Ok(Some(locked)));
         }
-        check::<ById, SignedById>(
-            "holds",
-            Definition::of(&EventType::of::<Holds<BTreeMap<Picky<27>, u32>>>()).stored,
-        );
-        let [_, stored] = crate::shape::of_restored::<BTreeMap<Picky<27>, u32>>().hashes;
-        check::<Counter<BTreeMap<Picky<27>, u32>>, Counter<BTreeMap<Picky<27>, i64>>>(
-            "(state:counter)",
-            stored,
-        );
+        type State<T> = Counter<BTreeMap<Picky<27>, T>>;
+        check::<ById, SignedById>(earlier_line("holds", "[str] -> ()"));
+        check::<State<u32>, State<i64>>(earlier_line("(state:counter)", "[str]"));
+    }
+
+    /// It has only the hash of the text.
+    fn earlier_line(name: &str, text: &str) -> String {
+        format!("{name} 1 {:016x}\n", crate::shape::fnv1a(text.as_bytes()))
+    }
+
+    /// The former hash of the map is today's hash of the list.
+    #[test]
+    fn a_line_with_a_text_has_no_former_hash() {
+        let locked = compare::<Takes<Holds<Vec<String>>>>("", true)
+            .expect("nothing is locked")
+            .expect("it is missing");
+        assert!(locked.contains(earlier_line("holds", "[str] -> ()").trim_end()), "{locked}");
+        assert!(compare::<ById>(&locked, true).is_err());
+        let noted = earlier_line("holds", "[str] -> ()").replace('\n', " # a note");
+        assert_eq!(compare::<ById>(&noted, false), Ok(None));
+    }
+
+    #[test]
+    fn a_lock_without_texts_gets_them_only_if_it_is_written_anyway() {
+        let (holds, other) = (earlier_line("holds", "u32 -> ()"), earlier_line("other", "u8 -> ()"));
+        assert_eq!(compare::<Old>(&holds, true), Ok(None));
+        assert!(compare::<New>(&holds, true).is_err());
+        let locked = compare::<Old>(&other, true).expect("it is the same").expect("one is missing");
+        let locked = compare::<Named>(&locked, true).expect("it is the same").expect("one is missing");
+        assert!(locked.ends_with(&(holds.replace('\n', " u32 -> ()\n") + &other)), "{locked}");
     }
 
     #[derive(serde::Serialize, serde::Deserialize)]
@@ -343,7 +374,7 @@ mod tests {
 
     #[cfg(feature = "cbor")]
     mod named {
-        use super::{Definition, EventType, Holds, Picky, Takes, compare};
+        use super::{Holds, Picky, Takes, compare, earlier_line};
         use serde::{Deserialize, Serialize};
 
         #[derive(Serialize, Deserialize)]
@@ -406,8 +437,7 @@ mod tests {
             );
             let only_id = compare::<TakesId>("", true).expect("nothing is locked").expect("it is missing");
             assert!(compare::<TakesBy>(&only_id, false).is_err());
-            let earlier =
-                format!("holds 1 {:016x}\n", Definition::of(&EventType::of::<Holds<AlsoBy, true>>()).stored);
+            let earlier = earlier_line("holds", "named {id:str} -> ()");
             assert_eq!(compare::<TakesBy>(&earlier, false), Ok(None));
             assert_eq!(lock(&earlier), Some(locked));
         }

@@ -6,7 +6,7 @@ use crate::api::handle::BoxTurn;
 use crate::api::node::{Answer, Handler, Node};
 use crate::api::reply::Replier;
 use crate::encode::{self, Codec, CodecError, DecodeError, In, Notes};
-use crate::shape::{self, AnyValue, ReadBack, Restored, read_back};
+use crate::shape::{self, AnyValue, Fingerprint, ReadBack, Restored, read_back};
 use crate::types::definitions::{self, Definition, EventType};
 use crate::types::join_error::TableError;
 use crate::types::notice::Rejected;
@@ -77,8 +77,8 @@ const LONG_STATE: usize = 1 << 20;
 /// The type of a state.
 pub(crate) struct StateType {
     pub(crate) shape: String,
-    /// The hash of the shape and the one in earlier locks, for [`crate::testing`].
-    pub(crate) hashes: [u64; 2],
+    /// What [`crate::testing`] records of it.
+    pub(crate) locked: (String, Fingerprint),
     /// Why nodes could not restore it.
     fault: Option<String>,
     /// Decodes a state, to check it.
@@ -91,12 +91,12 @@ pub(crate) struct StateType {
 
 impl StateType {
     fn of<S: DeserializeOwned>() -> StateType {
-        let Restored { shape, hashes, fault, hidden } = shape::of_restored::<S>();
+        let Restored { shape, locked, fault, hidden } = shape::of_restored::<S>();
         if let Some(hidden) = hidden {
             log::warn!(target: "devts::node", "the state: {hidden}");
         }
         let read: ReadBack = |codec, bytes, _| codec.decode::<S>(bytes).map(|_| true);
-        StateType { shape, hashes, fault, read, compare: None, is_known: false }
+        StateType { shape, locked, fault, read, compare: None, is_known: false }
     }
 
     /// Encodes a state that this node can restore.

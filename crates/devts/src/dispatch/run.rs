@@ -225,7 +225,8 @@ impl Dispatch {
         let (followers, events) = (&self.core.followers, self.node.turn().reader.handled());
         let Some(target) = self.targets.get(origin, ty) else { return false };
         let types = followers.types();
-        let is_followed = target.unfollowed != types && followers.push(&target.ty, target.hashes, events);
+        let is_followed =
+            target.unfollowed != types && followers.push(&target.ty, &target.fingerprint, events);
         if !is_followed {
             target.unfollowed = types;
         }

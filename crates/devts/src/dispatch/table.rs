@@ -1,7 +1,8 @@
 //! Maps the event types of each origin to this node's handlers. Each origin numbers its types itself.
 
 use crate::Codec;
-use crate::types::definitions::{self, Definition, Hashes};
+use crate::shape::{Fingerprint, TableReader};
+use crate::types::definitions::{self, Definition};
 use crate::types::member::Incompatible;
 use devts_proto::Life;
 use devts_proto::claim::TypeEntry;
@@ -19,7 +20,7 @@ pub(crate) struct Handler {
 #[derive(Debug)]
 pub(crate) struct Target {
     pub(crate) ty: TypeEntry,
-    pub(crate) hashes: Hashes,
+    pub(crate) fingerprint: Fingerprint,
     /// The codec of the origin's events, and of replies to them.
     pub(crate) codec: Codec,
     /// The index of the handler.
@@ -40,9 +41,9 @@ pub(crate) struct Targets {
 /// What an origin has sent of its types.
 #[derive(Default)]
 struct Known {
-    targets: Vec<Target>,
-    /// The hashes of the next type, which may come later.
-    hashes: Hashes,
+    /// `None` for an entry that is no type.
+    targets: Vec<Option<Target>>,
+    reader: TableReader,
 }
 
 impl Targets {
@@ -56,7 +57,7 @@ impl Targets {
         for ty in types {
             let Some((target, _)) = self.own.add(&self.handlers, ty) else { continue };
             for (origin, known) in self.origins.iter().filter(|_| is_only_emitted(&self.handlers, target)) {
-                let theirs = known.targets.iter().find_map(|theirs| emits_otherwise(target, *origin, theirs));
+                let theirs = known.types().find_map(|theirs| emits_otherwise(target, *origin, theirs));
                 conflicts.extend(theirs);
             }
         }
@@ -75,12 +76,11 @@ impl Targets {
         let mut conflicts = Vec::new();
         for ty in types.into_iter().skip(repeated) {
             let Some((target, conflict)) = known.add(&self.handlers, ty) else { continue };
-            let incompatible = |(ours, theirs)| incompatible(origin, &target.ty, ours, theirs);
             let emitted = || {
-                let own = self.own.targets.iter().filter(|own| is_only_emitted(&self.handlers, own));
-                own.into_iter().find_map(|own| emits_otherwise(own, origin, target))
+                let mut own = self.own.types().filter(|own| is_only_emitted(&self.handlers, own));
+                own.find_map(|own| emits_otherwise(own, origin, target))
             };
-            conflicts.extend(conflict.map(incompatible).or_else(emitted));
+            conflicts.extend(conflict.map(|ours| incompatible(&ours, origin, target)).or_else(emitted));
         }
         conflicts
     }
@@ -96,20 +96,21 @@ impl Targets {
             Some(origin) => &mut self.origins.get_mut(&origin)?.targets,
             None => &mut self.own.targets,
         };
-        targets.get_mut(usize::from(ty))
+        targets.get_mut(usize::from(ty))?.as_mut()
     }
 }
 
 impl Known {
-    /// Adds a type. Returns it, and the shapes of both definitions if this node handles another one. `None` if the entry is no type.
-    fn add(&mut self, handlers: &[Handler], ty: TypeEntry) -> Option<(&Target, Option<(u64, u64)>)> {
-        if self.hashes.add(&ty) {
-            self.targets.push(resolve(&[], ty, self.hashes).0); // it keeps the later indexes right
-            return None;
-        }
-        let (target, conflict) = resolve(handlers, ty, std::mem::take(&mut self.hashes));
+    /// Adds an entry. Returns its type, and this node's definition if it handles another one. `None` if the entry is no type.
+    fn add(&mut self, handlers: &[Handler], ty: TypeEntry) -> Option<(&Target, Option<Fingerprint>)> {
+        let theirs = definitions::next_type(&mut self.reader, &ty);
+        let (target, conflict) = theirs.map(|theirs| resolve(handlers, ty, theirs)).unzip();
         self.targets.push(target);
-        Some((self.targets.last()?, conflict))
+        self.targets.last()?.as_ref().zip(conflict)
+    }
+
+    fn types(&self) -> impl Iterator<Item = &Target> {
+        self.targets.iter().flatten()
     }
 }
 
@@ -124,47 +125,46 @@ fn is_only_emitted(handlers: &[Handler], own: &Target) -> bool {
 /// What to report if others define a type differently that this node emits.
 fn emits_otherwise(own: &Target, origin: Life, theirs: &Target) -> Option<Incompatible> {
     let is_one = (&own.ty.name, own.ty.version) == (&theirs.ty.name, theirs.ty.version);
-    let differs = is_one
-        && theirs.ty.shape != 0
-        && !definitions::is_same(&(&own.ty, own.hashes), &(&theirs.ty, theirs.hashes));
-    differs.then(|| {
-        incompatible(origin, &own.ty, own.hashes.shape_of(&own.ty), theirs.hashes.shape_of(&theirs.ty))
-    })
+    let differs = is_one && theirs.ty.shape != 0 && !own.fingerprint.reads(&theirs.fingerprint);
+    differs.then(|| incompatible(&own.fingerprint, origin, theirs))
 }
 
-fn incompatible(origin: Life, ty: &TypeEntry, ours: u64, theirs: u64) -> Incompatible {
-    Incompatible { origin, name: ty.name.clone(), version: ty.version, ours, theirs }
+fn incompatible(ours: &Fingerprint, origin: Life, theirs: &Target) -> Incompatible {
+    let (name, version) = (theirs.ty.name.clone(), theirs.ty.version);
+    Incompatible { origin, name, version, ours: ours.hash, theirs: theirs.fingerprint.hash }
 }
 
-/// Finds the handler of a type. If only a handler with another definition exists, also returns the shapes of both.
-fn resolve(handlers: &[Handler], ty: TypeEntry, hashes: Hashes) -> (Target, Option<(u64, u64)>) {
+/// Finds the handler of a type. If only a handler with another definition exists, also returns that definition.
+fn resolve(handlers: &[Handler], ty: TypeEntry, fingerprint: Fingerprint) -> (Target, Option<Fingerprint>) {
     let same = |handler: &Handler| {
         handler.name == ty.name && handler.typed.is_some_and(|ours| ours.version == ty.version)
     };
     let typed = handlers.iter().position(same);
     let ours = typed.and_then(|index| handlers[index].typed);
-    let conflict = ours.and_then(|ours| ours.conflict(&ty, hashes));
+    let conflict = ours.map(|ours| ours.fingerprint).filter(|ours| !ours.reads(&fingerprint));
     let named = || handlers.iter().position(|other| other.typed.is_none() && other.name == ty.name);
     let handler = typed.filter(|_| conflict.is_none()).or_else(named);
     // Only raw handlers take types with a codec that this build lacks, and they send no replies.
     let codec = Codec::of(ty.codec).unwrap_or(Codec::Postcard);
-    (Target { ty, hashes, codec, handler, reported: conflict.is_some(), unfollowed: 0 }, conflict)
+    (Target { ty, fingerprint, codec, handler, reported: conflict.is_some(), unfollowed: 0 }, conflict)
 }
 
 #[cfg(test)]
 mod tests {
     use super::{Handler, Targets};
     use crate::Codec;
-    use crate::shape::{Check, Earlier, read};
+    use crate::shape::{Check, TableReader, read};
     use crate::types::definitions::Definition;
     use devts_proto::claim::TypeEntry;
     use devts_proto::{Life, NodeId};
 
     fn handler(name: &'static str, typed: Option<(u16, u64)>) -> Handler {
         let typed = typed.map(|(version, shape)| {
-            let earlier = [Earlier { shape, detail: None }; 2];
+            let (mut reader, ty) = (TableReader::default(), ty(name, version, shape));
+            reader.next(&TypeEntry { codec: 253, ..ty.clone() });
+            let fingerprint = reader.next(&ty).unwrap();
             let reply = (read::<()> as _, Check::Passed);
-            Definition { version, shape, stored: shape, earlier, codec: Codec::Postcard, reply }
+            Definition { version, fingerprint, codec: Codec::Postcard, reply }
         });
         Handler { name: name.into(), typed }
     }
@@ -202,7 +202,7 @@ mod tests {
         assert!(targets.get(Some(life(1)), 0).is_none());
     }
 
-    /// A long table comes in several frames. The hash in the type itself is for earlier nodes, and may be the same for both definitions.
+    /// A long table comes in several frames. The hash in the type itself is a former one, and may be the same for both definitions.
     #[test]
     fn the_hash_of_a_type_may_come_in_the_frame_before_it() {
         let origin = Life { node: NodeId::new(1).unwrap(), boot: 1 };

@@ -4,7 +4,8 @@
 use super::table::{Handler, Target};
 use crate::Error;
 use crate::data::record::TypeTables;
-use crate::types::definitions::{self, Hashes};
+use crate::shape::Fingerprint;
+use crate::types::definitions;
 use devts_proto::NodeId;
 use devts_proto::claim::TypeEntry;
 
@@ -22,7 +23,7 @@ pub(super) struct Unreadable {
 #[derive(Debug)]
 struct Handled {
     ty: TypeEntry,
-    hashes: Hashes,
+    fingerprint: Fingerprint,
     /// Whether it could decode all of them, or may have: its program defined them otherwise.
     decodes: bool,
 }
@@ -38,23 +39,21 @@ impl Unreadable {
             known.is_some() || handlers.iter().any(|handler| handler.name == ty.name)
         };
         let handled =
-            definitions::with_hashes(known.unwrap_or(last)).filter(is_handled).map(|(ty, hashes)| {
+            definitions::types_in(known.unwrap_or(last)).filter(is_handled).map(|(ty, fingerprint)| {
                 let same = handlers.iter().filter(|handler| handler.name == ty.name);
                 let mut ours =
                     same.filter_map(|handler| handler.typed).filter(|ours| ours.version == ty.version);
                 let could_decode =
                     known.is_some() && !definitions::was_undecodable(last, &ty.name, ty.version);
-                let decodes = could_decode || ours.any(|ours| !ours.has_shape(ty, hashes));
-                Handled { ty: ty.clone(), hashes, decodes }
+                let decodes = could_decode || ours.any(|ours| !ours.fingerprint.is_same(&fingerprint));
+                Handled { ty: ty.clone(), fingerprint, decodes }
             });
         Unreadable { handled: handled.collect(), ..Unreadable::default() }
     }
 
     /// Notes a repeated event that has no handler. Returns whether the last process had one.
     pub(super) fn no_handler(&mut self, target: &Target) -> bool {
-        let theirs = (&target.ty, target.hashes);
-        let is_same = |known: &Handled| definitions::is_same(&(&known.ty, known.hashes), &theirs);
-        let is_known = self.handled.iter().any(is_same);
+        let is_known = self.known_as(&target.ty).any(|known| known.fingerprint.reads(&target.fingerprint));
         if is_known {
             self.found.get_or_insert((target.ty.name.clone(), target.ty.version, None));
         }
@@ -63,10 +62,14 @@ impl Unreadable {
 
     /// Notes a repeated event that cannot be decoded, unless the last process could not decode such events either.
     pub(super) fn undecodable(&mut self, ty: &TypeEntry, why: String) {
-        let is_one = |known: &Handled| (&known.ty.name, known.ty.version) == (&ty.name, ty.version);
-        if self.handled.iter().any(|known| known.decodes && is_one(known)) {
+        if self.known_as(ty).any(|known| known.decodes) {
             self.found.get_or_insert((ty.name.clone(), ty.version, Some(why)));
         }
+    }
+
+    /// What the last process handled under the name and version of this type.
+    fn known_as(&self, ty: &TypeEntry) -> impl Iterator<Item = &Handled> {
+        self.handled.iter().filter(move |known| (&known.ty.name, known.ty.version) == (&ty.name, ty.version))
     }
 
     /// Why the start fails, if there was such an event.
@@ -116,17 +119,17 @@ mod tests {
         type Reply = ();
     }
 
-    /// A node of the last release sends no hash of all fields.
+    /// The table of an earlier program lacks today's hash.
     #[test]
     fn what_the_last_process_knew_is_found_in_tables_of_both_releases() {
         let life = |node| Life { node: NodeId::new(node).unwrap(), boot: 1 };
-        let of_last_release = |entries: Vec<_>| entries.into_iter().skip(1).collect::<Vec<_>>();
+        let of_earlier = |entries: Vec<_>| entries.into_iter().skip(1).collect::<Vec<_>>();
         let types = TypeTables::from([
             (life(1), entries(&EventType::of::<Sold<1, u32>>())),
             (life(2), entries(&EventType::of::<Sold<1, u32>>())),
-            (life(3), of_last_release(entries(&EventType::of::<Sold<1, u32>>()))),
+            (life(3), of_earlier(entries(&EventType::of::<Sold<1, u32>>()))),
             (life(4), entries(&EventType::of::<Sold<1, i32>>())),
-            (life(5), of_last_release(entries(&EventType::of::<Sold<1, i32>>()))),
+            (life(5), of_earlier(entries(&EventType::of::<Sold<1, i32>>()))),
         ]);
         assert_eq!([&types[&life(2)], &types[&life(3)]].map(Vec::len), [3, 2]);
         let later =

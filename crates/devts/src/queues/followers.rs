@@ -2,9 +2,10 @@
 
 use crate::event::{Event, Older};
 use crate::queues::outbox::OVERHEAD;
+use crate::shape::Fingerprint;
 use crate::sync::feed::FeedQueue;
 use crate::sync::lock;
-use crate::types::definitions::{Definition, EventType, Hashes};
+use crate::types::definitions::{Definition, EventType};
 use crate::types::stats::{Queue, Unit};
 use bytes::Bytes;
 use devts_proto::claim::TypeEntry;
@@ -52,8 +53,8 @@ struct Type {
 }
 
 impl Type {
-    fn reads(&self, ty: &TypeEntry, hashes: Hashes) -> bool {
-        let reads = |of: &Definition| of.version == ty.version && of.conflict(ty, hashes).is_none();
+    fn reads(&self, ty: &TypeEntry, theirs: &Fingerprint) -> bool {
+        let reads = |of: &Definition| of.version == ty.version && of.fingerprint.reads(theirs);
         self.name == ty.name && self.versions.iter().any(reads)
     }
 }
@@ -104,9 +105,14 @@ impl Followers {
     }
 
     /// Passes events of one type on. Returns whether it is or was followed.
-    pub(crate) fn push(&self, ty: &TypeEntry, hashes: Hashes, events: impl Iterator<Item = Bytes>) -> bool {
+    pub(crate) fn push(
+        &self,
+        ty: &TypeEntry,
+        theirs: &Fingerprint,
+        events: impl Iterator<Item = Bytes>,
+    ) -> bool {
         let followed = lock(&self.followed);
-        let mut types = followed.types.iter().filter(|of| of.reads(ty, hashes)).peekable();
+        let mut types = followed.types.iter().filter(|of| of.reads(ty, theirs)).peekable();
         if types.peek().is_none() {
             return false;
         }

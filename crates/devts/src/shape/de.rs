@@ -78,7 +78,7 @@ impl<'t> Tracing<'_, 't> {
     fn text(&self) -> &'static str {
         match self.tracer.tree.is_detailed() {
             true => TEXTS[self.tracer.tree.sample(self.sample) % self.tracer.tree.max_attempts()],
-            false => TEXTS[(self.sample % 4).min(2)], // as earlier nodes
+            false => TEXTS[(self.sample % 4).min(2)], // as earlier programs, see `former`
         }
     }
 

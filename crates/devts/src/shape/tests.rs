@@ -3,7 +3,7 @@
 #![expect(clippy::disallowed_types, reason = "their shapes are the question")]
 
 use super::value::Traced;
-use super::{fnv1a, trace};
+use super::{Fingerprint, fnv1a, trace};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer};
 use std::borrow::Cow;
@@ -295,7 +295,7 @@ impl crate::Event for Asked {
 fn the_reply_is_part_of_the_shape() {
     let shape = super::shape::<Asked>();
     assert_eq!(shape.text, "u8 -> [str]");
-    assert_eq!(shape.hash, fnv1a(shape.text.as_bytes()));
+    assert_eq!(shape.fingerprint.hash, fnv1a(shape.text.as_bytes()));
     assert_eq!(super::of::<Asked>(), shape);
 }
 
@@ -337,16 +337,14 @@ struct Tagged {
 #[test]
 fn a_hash_does_not_depend_on_the_compiler() {
     let shape = super::shape::<Holds<Tagged>>();
-    assert_eq!((&*shape.text, shape.hash), ("{tag:str,count:u32} -> ()", fnv1a(shape.text.as_bytes())));
-    // Earlier nodes hash names, which they print as their compiler does.
-    let earlier = |name| {
-        super::Earlier::new(
-            &format!("{{tag:!{name}:str,count:_}} -> ()"),
-            &format!("{{tag:!{name}:str,count:u32}} -> ()"),
-        )
-    };
-    assert!(shape.earlier.contains(&earlier("Tag")), "a compiler of 2024");
-    assert!(shape.earlier[0] == earlier("Tag<'_>") || shape.earlier[0] == earlier("Tag"), "this one");
+    assert_eq!(shape.text, "{tag:str,count:u32} -> ()");
+    // Earlier programs hashed names, which a compiler of 2024 prints without the lifetime.
+    let marked = ["{tag:!Tag:str,count:_} -> ()", "{tag:!Tag:str,count:u32} -> ()"];
+    assert!(
+        marked
+            .iter()
+            .all(|text| shape.fingerprint.is_same(&Fingerprint::of_line(fnv1a(text.as_bytes()), "")))
+    );
 }
 
 /// An event with any content, in CBOR or not.
@@ -369,7 +367,6 @@ fn what_follows_a_type_without_samples_is_compared() {
     type Key = Tag<'static>;
     let map = shape::<BTreeMap<Key, u32>>();
     assert_eq!((&*map.text, map.hidden), ("[str=u32] -> ()", None));
-    assert_eq!(map.stored, fnv1a(b"[str] -> ()"), "in journals and locks of earlier programs");
     assert_eq!(shape::<BTreeMap<Key, Result<u8, Vec<i64>>>>().text, "[str=<Ok:u8|Err:[i64]>] -> ()");
     let array = shape::<([Key; 3], u8)>();
     assert_eq!(array.text, "((str*3),_) -> ()");

@@ -1,6 +1,6 @@
 //! This node's event types: their short ids on the wire, and their published definitions.
 
-use crate::shape::{Check, Earlier, ReadBack, Shape, read};
+use crate::shape::{self, Check, Fingerprint, ReadBack, Shape, TableReader, read};
 use crate::{Codec, Event};
 use devts_proto::claim::TypeEntry;
 use std::any::TypeId;
@@ -24,7 +24,7 @@ impl EventType {
             name: E::NAME,
             version: E::VERSION,
             codec: E::CODEC,
-            shape: crate::shape::of::<E>,
+            shape: shape::of::<E>,
             read: [read::<E>, read::<E::Reply>],
         }
     }
@@ -140,32 +140,25 @@ impl Types {
     }
 }
 
-/// In place of a codec: this entry is no type, and has another hash of the next one. A node that does not know this finds no handler for it.
-const DETAIL: u8 = 255;
-/// Only in earlier journals.
-const STORED: u8 = 254;
-const SHAPE: u8 = 253;
-/// Only a journal needs these two. The types before this entry are those that the node handles.
+/// In place of a codec, in an entry that is no type. Only a journal needs these two. The types before this entry are those that the node handles.
 const HANDLED: u8 = 252;
 /// The node could not decode an event with this name, and with the version that is in place of the hash.
 const UNDECODABLE: u8 = 251;
 
-/// The definition of an event as peers get it: the last entry. Before it come hashes that differ from the one in it, which is for earlier nodes.
+/// The definition of an event as peers and journals get it. The last entry is the type.
 pub(crate) fn entries(ty: &EventType) -> Vec<TypeEntry> {
-    let Shape { hash, earlier: [earlier, _], .. } = (ty.shape)();
-    let entry = |version, shape, codec| TypeEntry { name: ty.name.into(), version, shape, codec };
-    let shape = (hash != earlier.shape).then(|| entry(u16::MAX, hash, SHAPE));
-    let detail = earlier.detail.map(|detail| entry(u16::MAX, detail, DETAIL));
-    let last = entry(ty.version, earlier.shape, ty.codec.number());
-    shape.into_iter().chain(detail).chain([last]).collect()
+    shape::entries(ty.name, ty.version, &(ty.shape)().fingerprint)
 }
 
-/// The types in a table, each with the hashes before it.
-pub(crate) fn with_hashes(types: &[TypeEntry]) -> impl Iterator<Item = (&TypeEntry, Hashes)> {
-    let mut hashes = Hashes::default();
-    types
-        .iter()
-        .filter_map(move |ty| if hashes.add(ty) { None } else { Some((ty, std::mem::take(&mut hashes))) })
+/// The fingerprint of the next entry of a table. `None` if it is no type.
+pub(crate) fn next_type(reader: &mut TableReader, entry: &TypeEntry) -> Option<Fingerprint> {
+    if matches!(entry.codec, HANDLED | UNDECODABLE) { None } else { reader.next(entry) }
+}
+
+/// The types in a table.
+pub(crate) fn types_in(table: &[TypeEntry]) -> impl Iterator<Item = (&TypeEntry, Fingerprint)> {
+    let mut reader = TableReader::default();
+    table.iter().filter_map(move |entry| Some((entry, next_type(&mut reader, entry)?)))
 }
 
 /// The part of a node's own table with the types that it handles, if the table tells it.
@@ -181,56 +174,11 @@ pub(crate) fn was_undecodable(types: &[TypeEntry], name: &str, version: u16) -> 
     types.iter().any(is_told)
 }
 
-/// Whether two tables define a type alike, as far as the hashes tell that both have. With named fields definitions may differ.
-pub(crate) fn is_same((ty, hashes): &(&TypeEntry, Hashes), (other, of_other): &(&TypeEntry, Hashes)) -> bool {
-    let is_named = Codec::of(ty.codec).is_some_and(Codec::names_fields);
-    let has_same_hash = match hashes.shape.zip(of_other.shape) {
-        Some((shape, of_other)) => shape == of_other,
-        None => {
-            let differ = hashes.detail.zip(of_other.detail).is_some_and(|(one, other)| one != other);
-            ty.shape == other.shape && !differ
-        }
-    };
-    (&ty.name, ty.version, ty.codec) == (&other.name, other.version, other.codec)
-        && (is_named || has_same_hash)
-}
-
-/// The hashes that a peer has sent before the entry of a type.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Hashes {
-    shape: Option<u64>,
-    stored: Option<u64>,
-    detail: Option<u64>,
-}
-
-impl Hashes {
-    /// The hash by which messages name a definition.
-    pub(crate) fn shape_of(&self, ty: &TypeEntry) -> u64 {
-        self.shape.or(self.stored).unwrap_or(ty.shape)
-    }
-
-    /// Adds an entry that is no type. Returns whether it is one.
-    pub(crate) fn add(&mut self, entry: &TypeEntry) -> bool {
-        match entry.codec {
-            SHAPE => self.shape = Some(entry.shape),
-            STORED => self.stored = Some(entry.shape),
-            DETAIL => self.detail = Some(entry.shape),
-            HANDLED | UNDECODABLE => {}
-            _ => return false,
-        }
-        true
-    }
-}
-
 /// This node's definition of an event that it handles.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Definition {
     pub(crate) version: u16,
-    pub(crate) shape: u64,
-    /// Its other hash in journals and locks.
-    pub(crate) stored: u64,
-    /// The hashes for earlier nodes.
-    pub(crate) earlier: [Earlier; 2],
+    pub(crate) fingerprint: Fingerprint,
     pub(crate) codec: Codec,
     /// How to read replies back, and whether each is before it is sent.
     pub(crate) reply: (ReadBack, Check),
@@ -247,32 +195,10 @@ impl Definition {
         }
         Definition {
             version: ty.version,
-            shape: shape.hash,
-            stored: shape.stored,
-            earlier: shape.earlier,
+            fingerprint: shape.fingerprint,
             codec: ty.codec,
             reply: (ty.read[1], shape.checks[1]),
         }
-    }
-
-    /// Whether the other definition has the same shape. With named fields that is the one of the required fields.
-    pub(crate) fn has_shape(&self, theirs: &TypeEntry, hashes: Hashes) -> bool {
-        let is_same = |ours: &Earlier| {
-            let differs = |(ours, theirs)| ours != theirs;
-            ours.shape == theirs.shape && !ours.detail.zip(hashes.detail).is_some_and(differs)
-        };
-        match (hashes.shape, hashes.stored) {
-            (Some(shape), _) => shape == self.shape || self.codec.names_fields() && shape == self.stored,
-            (None, Some(stored)) => stored == self.stored,
-            (None, None) => theirs.shape == self.shape || self.earlier.iter().any(is_same),
-        }
-    }
-
-    /// Both shapes, if this node cannot read events with the other definition. With named fields definitions may differ, and each event is
-    /// checked when it is decoded.
-    pub(crate) fn conflict(&self, theirs: &TypeEntry, hashes: Hashes) -> Option<(u64, u64)> {
-        let is_readable = self.codec.names_fields() || self.has_shape(theirs, hashes);
-        (self.codec.number() != theirs.codec || !is_readable).then(|| (self.shape, hashes.shape_of(theirs)))
     }
 }
 
@@ -284,11 +210,10 @@ pub(crate) fn is_name(name: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::{Definition, EventType, Types, is_name, with_hashes};
-    use crate::shape::{Check, Holds, Picky};
+    use super::{EventType, Types, is_name};
+    use crate::shape::Check;
     use devts_proto::claim::TypeEntry;
     use std::any::TypeId;
-    use std::collections::BTreeMap;
 
     #[derive(serde::Serialize, serde::Deserialize)]
     struct A;
@@ -323,47 +248,6 @@ mod tests {
         assert_eq!(told, ["a", "b"]);
         assert!(types.take_fresh().is_empty());
         assert_eq!((types.name(1), types.name(7)), ("b", "?"));
-    }
-
-    type ById<T> = Holds<BTreeMap<Picky<27>, T>>;
-
-    #[test]
-    fn map_values_are_compared_behind_keys_without_samples() {
-        let ours = Definition::of(&EventType::of::<ById<u32>>());
-        let conflicts = |entries: &[TypeEntry]| {
-            let conflict = |(ty, hashes)| ours.conflict(ty, hashes).is_some();
-            with_hashes(entries).map(conflict).collect::<Vec<_>>()
-        };
-        assert_eq!(conflicts(&entries::<ById<u32>>()), [false]);
-        assert_eq!(conflicts(&entries::<ById<i64>>()), [true], "-3 would arrive as 5");
-        // The last release sends no such hash, and earlier journals have another one.
-        let mut theirs = entries::<ById<i64>>();
-        theirs.remove(0);
-        assert_eq!(conflicts(&theirs), [false], "it cannot tell");
-        let stored = |shape| TypeEntry { name: "holds".into(), version: u16::MAX, shape, codec: 254 };
-        theirs.insert(0, stored(ours.stored));
-        assert_eq!(conflicts(&theirs), [false]);
-        theirs[0] = stored(ours.stored + 1);
-        assert_eq!(conflicts(&theirs), [true]);
-    }
-
-    #[derive(serde::Serialize, serde::Deserialize)]
-    struct Sold {
-        id: Picky<16>,
-        tea: u32,
-    }
-
-    /// They have the hash of a text that ends at the id.
-    #[test]
-    fn earlier_journals_have_the_same_definitions() {
-        let ours = Definition::of(&EventType::of::<Holds<Sold, true>>());
-        assert_ne!(ours.stored, ours.shape);
-        let mut stored = entries::<Holds<Sold, true>>();
-        assert_eq!((stored[0].codec, stored[0].shape), (253, ours.shape));
-        stored[0].shape = ours.stored;
-        assert!(with_hashes(&stored).all(|(ty, hashes)| ours.has_shape(ty, hashes)));
-        stored[0].shape = 0;
-        assert!(!with_hashes(&stored).any(|(ty, hashes)| ours.has_shape(ty, hashes)));
     }
 
     #[test]
