@@ -182,7 +182,7 @@ pub use seeds::Seeds;
 pub use shared::Shared;
 pub use summary::Summary;
 
-/// The simulated runtime with all its parts: traces, timelines, stories, and checkers for plain data.
+/// The simulated runtime with all its parts: traces, timelines, and checkers for plain data.
 pub use devts_sim as host;
 pub use devts_sim::{
     Difference, Disk, Fault, FaultError, Faults, File, Machine, MachineId, Nodes, Plan, PlanError, Settings,
