@@ -7,7 +7,7 @@ import subprocess
 import sys
 
 root = pathlib.Path(__file__).resolve().parent.parent
-promises = "crates/devts/tests/PROMISES.md"
+promises = "crates/devts-tests/tests/PROMISES.md"
 
 
 def files(pattern):

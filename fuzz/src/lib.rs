@@ -1,6 +1,6 @@
 //! The bodies of the targets, which the tests of the crates replay the found inputs with.
 
-#[path = "../../crates/devts/tests/it/fuzzed.rs"]
+#[path = "../../crates/devts-tests/tests/it/fuzzed.rs"]
 pub mod files;
 #[path = "../../crates/devts-proto/tests/it/fuzzed/mod.rs"]
 pub mod fuzzed;

@@ -1,6 +1,6 @@
 //! Signals to a process that waits for `ctrl_c`. It is this test program, started a second time.
 
-#![cfg(all(unix, any(feature = "tokio", feature = "smol")))]
+#![cfg(unix)]
 #![allow(clippy::print_stdout, reason = "the parent process reads it")]
 
 use std::io::{BufRead, BufReader, Write};

@@ -107,7 +107,7 @@ fn the_replay_command_repeats_the_failure() {
     let seed =
         line.strip_prefix("DEVTS_SEED=").and_then(|rest| rest.split(' ').next()).expect("it names the seed");
     assert!(
-        line.contains("cargo test -p devts ") && line.ends_with("bugs::fails_with_the_planted_bug"),
+        line.contains("cargo test -p devts-tests ") && line.ends_with("bugs::fails_with_the_planted_bug"),
         "{line}"
     );
     let (passed, again) = child::run("sim::bugs::fails_with_the_planted_bug", ("DEVTS_SEED", seed));

@@ -44,7 +44,7 @@ fn names_after<'a>(code: &'a str, path: &str) -> Vec<&'a str> {
 
 #[test]
 fn no_file_uses_a_layer_above_it() {
-    let src = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
+    let src = Path::new(env!("CARGO_MANIFEST_DIR")).join("../devts/src");
     let (root, mut files) = (code(&src.join("lib.rs")), Vec::new());
     // The layers of the names that `lib.rs` exports, which files import from the crate's root.
     let mut layers: BTreeMap<&str, usize> = LAYERS.iter().enumerate().map(|(at, name)| (*name, at)).collect();
