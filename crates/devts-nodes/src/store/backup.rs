@@ -44,19 +44,19 @@ pub(super) struct AskBackup {
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Piece {
     pub(super) bytes: Bytes,
-    /// What to ask for next, unless this is the end.
+    /// The `from` of the next piece, unless this is the last.
     pub(super) next: Option<(u64, usize)>,
 }
 
 /// A backup that is being read. A node keeps one, since it can be long.
 #[derive(Debug)]
-pub(super) struct Lent {
+pub(super) struct OpenBackup {
     id: u64,
     file: Bytes,
     pub(super) until: Duration,
 }
 
-impl Lent {
+impl OpenBackup {
     fn piece(&mut self, offset: usize, now: Duration) -> Piece {
         let end = self.file.len().min(offset.saturating_add(PIECE));
         let next = (end < self.file.len()).then_some((self.id, end));
@@ -75,13 +75,13 @@ impl AskBackup {
         let Some((id, offset)) = self.from else {
             let store = StoreHandle::from(cx.handle()).within(Duration::from_millis(self.time));
             cx.then(make(store), |store, cx, made| match made {
-                Ok(file) => reply.send(lend(store, file, cx)),
+                Ok(file) => reply.send(first_piece(store, file, cx)),
                 Err(error) => reply.fail(error),
             });
             return later;
         };
-        match store.lent.as_mut().filter(|lent| lent.id == id) {
-            Some(lent) => reply.send(lent.piece(offset, cx.now())),
+        match store.open_backup.as_mut().filter(|open| open.id == id) {
+            Some(open) => reply.send(open.piece(offset, cx.now())),
             None => reply.fail(Error::msg("the node has begun another backup, or has restarted: try again")),
         }
         later
@@ -96,11 +96,11 @@ async fn make<M: Machine>(store: StoreHandle<M>) -> Result<Bytes, StoreError> {
 }
 
 /// The first piece of a file. The node keeps that if others follow.
-fn lend<M: Machine>(store: &mut Store<M>, file: Bytes, cx: &mut Context<Store<M>>) -> Piece {
-    let mut lent = Lent { id: cx.random(), file, until: Duration::ZERO };
-    let first = lent.piece(0, cx.now());
+fn first_piece<M: Machine>(store: &mut Store<M>, file: Bytes, cx: &mut Context<Store<M>>) -> Piece {
+    let mut open = OpenBackup { id: cx.random(), file, until: Duration::ZERO };
+    let first = open.piece(0, cx.now());
     if first.next.is_some() {
-        discard(cx, store.lent.replace(lent));
+        discard(cx, store.open_backup.replace(open));
     }
     first
 }

@@ -62,7 +62,7 @@ impl JournalState {
 /// The journal, and what the disk held, or why this program cannot continue with that.
 type Opened<M> = (Journal, Result<Held<M>, String>);
 
-/// What a disk held, with the state of its machine.
+/// The content of a disk, with the state of its machine.
 pub(super) enum Held<M> {
     Nothing,
     /// It belongs to no store, and has what a new one begins with.
@@ -168,8 +168,8 @@ impl<M: Machine> Store<M> {
             }
             let mut output = replica.take_output();
             let state = (!self.writes_checkpoint && replica.is_long(MAX_LOG)).then(|| replica.checkpoint());
-            // Callers of a follower that gets a snapshot learn no replies of a machine.
-            replica.shorten((MAX_LOG, M::MAX_BYTES / 4), |disk| self.members.node(disk).is_some());
+            // A snapshot leaves the commands of a follower's callers in doubt, so with a machine the log is kept for longer.
+            replica.shorten(MAX_LOG, M::MAX_BYTES / 4, |disk| self.members.node(disk).is_some());
             if !output.has_records() && state.is_none() {
                 match self.perform(output, cx) {
                     ControlFlow::Continue(()) => continue,
@@ -186,7 +186,7 @@ impl<M: Machine> Store<M> {
         if self.replica.as_mut().is_some_and(Replica::take_restart) {
             self.restart_timer(cx);
         }
-        self.compact(cx);
+        self.begin_compaction(cx);
         self.answer_readers(cx.now());
     }
 

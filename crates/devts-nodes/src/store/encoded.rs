@@ -5,7 +5,7 @@
 //!
 //! | key | value | version |
 //! |---|---|---|
-//! | `\0machine` | what belongs to the state: see `machine::format` | |
+//! | `\0machine` | the head of the state: see `machine::format` | |
 //! | `\0machine/state` | the state | the index of its last command |
 //! | `\0machine/` and a number | commands, each with its index (8) and its length (4), little endian | the index of the last one, as in the key |
 
@@ -14,8 +14,8 @@ use bytes::{Buf, BufMut, Bytes};
 use std::collections::BTreeMap;
 
 const STATE: &str = "\0machine/state";
-/// Commands are kept in runs of at least so many bytes, which clones share.
-const RUN: usize = 256 << 10;
+/// Commands are kept in chunks of at least so many bytes, which clones share.
+const CHUNK: usize = 256 << 10;
 /// A long state returns so many bytes of its memory at a time.
 const RETURNED: usize = 16 << 20;
 
@@ -55,8 +55,8 @@ pub(super) struct Base {
 pub(super) struct Encoded {
     base: Base,
     /// By the index of their last command. The base may contain a part of the first one.
-    runs: BTreeMap<u64, Bytes>,
-    /// The commands after the last run.
+    chunks: BTreeMap<u64, Bytes>,
+    /// The commands after the last chunk.
     open: Vec<u8>,
     /// The index of the last command, and the bytes of all.
     last: u64,
@@ -90,32 +90,32 @@ impl Encoded {
         self.open.put_u32_le(u32::try_from(command.len()).expect("a command fits into a message"));
         self.open.put_slice(command);
         (self.last, self.added) = (index, self.added + self.open.len() - before);
-        if self.open.len() >= RUN {
-            self.runs.insert(index, Bytes::copy_from_slice(&self.open));
+        if self.open.len() >= CHUNK {
+            self.chunks.insert(index, Bytes::copy_from_slice(&self.open));
             self.open.clear();
         }
     }
 
     /// The commands that the base lacks, each with its index.
     pub(super) fn commands(&self) -> impl Iterator<Item = (u64, &[u8])> {
-        let runs = self.runs.values().map(|run| &run[..]).chain([&self.open[..]]);
-        let commands = runs.flat_map(|mut run| {
+        let chunks = self.chunks.values().map(|chunk| &chunk[..]).chain([&self.open[..]]);
+        let commands = chunks.flat_map(|mut chunk| {
             std::iter::from_fn(move || {
-                let (index, len) = (run.try_get_u64_le().ok()?, run.get_u32_le());
-                Some((index, run.split_off(..len as usize).expect("a run has whole commands")))
+                let (index, len) = (chunk.try_get_u64_le().ok()?, chunk.get_u32_le());
+                Some((index, chunk.split_off(..len as usize).expect("a chunk has whole commands")))
             })
         });
         commands.skip_while(|(index, _)| *index <= self.base.index)
     }
 
     /// Takes a later state, and returns what that replaces.
-    pub(super) fn compact(&mut self, base: Base) -> (Base, BTreeMap<u64, Bytes>) {
+    pub(super) fn replace_base(&mut self, base: Base) -> (Base, BTreeMap<u64, Bytes>) {
         if base.index >= self.last {
             self.open.clear();
         }
-        let later = self.runs.split_off(&(base.index + 1));
+        let later = self.chunks.split_off(&(base.index + 1));
         self.added = later.values().map(Bytes::len).sum::<usize>() + self.open.len();
-        (std::mem::replace(&mut self.base, base), std::mem::replace(&mut self.runs, later))
+        (std::mem::replace(&mut self.base, base), std::mem::replace(&mut self.chunks, later))
     }
 
     /// Takes the parts out of the entries of a map.
@@ -129,7 +129,7 @@ impl Encoded {
                 STATE => (encoded.base.state, encoded.base.index) = (long(value), version),
                 _ => {
                     encoded.added += value.len();
-                    encoded.runs.insert(version, value);
+                    encoded.chunks.insert(version, value);
                 }
             }
         }
@@ -138,10 +138,10 @@ impl Encoded {
 
     /// The parts as entries of a map.
     pub(super) fn into_entries(self) -> impl Iterator<Item = (String, Versioned)> {
-        let Encoded { base: Base { head, state, index }, runs, open, last, .. } = self;
-        let runs = runs.into_iter().chain([(last, open.into())]);
-        let runs = runs.map(|(last, run)| (format!("{MACHINE}/{last}"), run, last));
-        let parts = [(MACHINE.into(), head, 0), (STATE.into(), state, index)].into_iter().chain(runs);
+        let Encoded { base: Base { head, state, index }, chunks, open, last, .. } = self;
+        let chunks = chunks.into_iter().chain([(last, open.into())]);
+        let chunks = chunks.map(|(last, chunk)| (format!("{MACHINE}/{last}"), chunk, last));
+        let parts = [(MACHINE.into(), head, 0), (STATE.into(), state, index)].into_iter().chain(chunks);
         let parts = parts.filter(|(_, value, _)| !value.is_empty());
         parts.map(|(key, value, version)| (key, Versioned { value, version }))
     }
@@ -149,7 +149,7 @@ impl Encoded {
 
 #[cfg(test)]
 mod tests {
-    use super::{Base, Encoded, RUN};
+    use super::{Base, CHUNK, Encoded};
     use crate::store::record::encode;
     use crate::store::state::Map;
 
@@ -159,11 +159,11 @@ mod tests {
 
     #[test]
     fn the_commands_after_each_state_are_kept() {
-        let command = |index: u64| vec![index as u8; RUN / 3];
+        let command = |index: u64| vec![index as u8; CHUNK / 3];
         for until in 0..=10 {
             let mut encoded = Encoded::default();
             (1..=10).for_each(|index| encoded.push(index, &command(index)));
-            encoded.compact(base(until));
+            encoded.replace_base(base(until));
             let mut read = Encoded::take(&mut encoded.clone().into_entries().collect());
             assert_eq!((read.base(), read.last()), (&base(until), 10));
             assert_eq!(read.commands_len(), encoded.commands_len());
@@ -179,7 +179,7 @@ mod tests {
         const MAP: &[u8] = b"\x03\x08\0machine\x04head\0\x0a\0machine/9\x0f\x09\0\0\0\0\0\0\0\x03\0\0\0tea\x09\x0e\0machine/state\x05state\x07";
         let mut map = Map::default();
         map.machine.push(7, b"rice");
-        map.machine.compact(base(7));
+        map.machine.replace_base(base(7));
         map.machine.push(9, b"tea");
         assert_eq!(encode(&map), MAP);
         let read = postcard::from_bytes::<Map>(MAP).unwrap().machine;

@@ -23,7 +23,7 @@ pub enum StoreError {
     },
     /// Another node may have the lease.
     LeaseLost,
-    /// The disk of the node that leads is full, or for a read that of this node. Nothing has happened.
+    /// The disk of the node that leads is full, or for a read or a command that of this node. Nothing has happened.
     StorageFull,
     /// The map would exceed its 8 MiB, the leases their 7 MiB, or a state its [`MAX_BYTES`](super::Machine::MAX_BYTES). Nothing has happened.
     Full,

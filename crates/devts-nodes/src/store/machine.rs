@@ -95,7 +95,8 @@ use std::time::Duration;
 pub trait Machine: Default + Serialize + DeserializeOwned + Send + 'static {
     /// Its name, 1 to 200 bytes. The kind of its nodes is `raft-store/` with this name.
     const NAME: &'static str;
-    /// The most bytes of the state in CBOR: up to 2 GiB. It is measured now and then, so the last commands can exceed that by a quarter.
+    /// The most bytes of the state in CBOR: up to 2 GiB. It is measured now and then, as if each command added its own length. So
+    /// the last commands can exceed that, and one that adds much more must check for room itself.
     ///
     /// A node needs memory for the state twice, and for its encoding four times.
     const MAX_BYTES: usize = 256 << 20;
@@ -105,8 +106,10 @@ pub trait Machine: Default + Serialize + DeserializeOwned + Send + 'static {
     type Reply: fmt::Debug + Send + 'static;
 
     /// Applies a command. Each node does so twice, for its callers and for the state that it stores, and again after a restart. So the result must follow
-    /// from the state, the command and `at` alone: without clocks, random numbers, files, or the order of a `HashMap`. Nodes compare their states each
-    /// minute, long ones less often, and log if they differ. One stops if a majority has the same other state.
+    /// from the state, the command and `at` alone: without clocks, random numbers, files, or the order of a `HashMap`. Each field that it needs must be serialized.
+    ///
+    /// Nodes compare the states that they store each minute, long ones less often, and log if they differ. One stops if a majority has the same other state.
+    /// Up to 2 MiB a node also compares the state that it stores with the one that runs.
     ///
     /// It must not panic. If it does, each node stops at this command, and goes on with it once it has a corrected program.
     fn apply(&mut self, command: Self::Command, at: &mut At) -> Self::Reply;

@@ -1,6 +1,6 @@
 //! `Store`, the node: it stores what its replica wants stored, sends what it wants sent, and answers callers.
 
-use super::backup::{AskBackup, Lent, Piece};
+use super::backup::{AskBackup, OpenBackup, Piece};
 use super::compare::{AskDigest, COMPARE};
 use super::disk::JournalState;
 use super::election::CONFIRMED;
@@ -56,7 +56,7 @@ pub struct Store<M: Machine = ()> {
     /// What a store begins with that this node founds.
     pub(super) backup: Option<(Saved, Loaded<M>)>,
     /// A backup that another node is reading.
-    pub(super) lent: Option<Lent>,
+    pub(super) open_backup: Option<OpenBackup>,
     /// Whether the disk remembers to which store it belongs.
     pub(super) is_founded: bool,
     /// Meanwhile other writes go on.
@@ -119,7 +119,7 @@ impl<M: Machine> Store<M> {
             me: 0,
             replica: None,
             backup: None,
-            lent: None,
+            open_backup: None,
             is_founded: false,
             writes_checkpoint: false,
             members: Members::default(),
@@ -197,13 +197,18 @@ impl<M: Machine> Store<M> {
         self.machine.tick(self.replica.as_ref().map(Replica::applied_at).unwrap_or_default(), cx.now());
         self.advance(cx);
         self.pulse(cx);
-        if let Some(lent) = self.lent.take_if(|lent| cx.now() >= lent.until) {
-            discard(cx, lent);
+        if let Some(open) = self.open_backup.take_if(|open| cx.now() >= open.until) {
+            discard(cx, open);
         }
     }
 
-    /// Handles a message of the Raft protocol. `loaded` is the state in a snapshot, if that is decoded already.
-    pub(super) fn receive(&mut self, packet: Packet, loaded: Option<Loaded<M>>, cx: &mut Context<Store<M>>) {
+    /// Handles a message of the Raft protocol. `loaded` is the state in a snapshot, if that is decoded already: it is taken with the snapshot.
+    pub(super) fn receive(
+        &mut self,
+        packet: Packet,
+        loaded: &mut Option<Loaded<M>>,
+        cx: &mut Context<Store<M>>,
+    ) {
         let Some(replica) = self.replica.as_mut().filter(|replica| replica.store_id() == packet.store_id)
         else {
             return;
@@ -212,11 +217,11 @@ impl<M: Machine> Store<M> {
             return; // here they would pile up
         }
         match replica.receive(packet) {
-            Ok(None) => loaded.into_iter().for_each(|loaded| discard(cx, loaded)),
+            Ok(None) => {}
             Ok(Some(old)) => {
                 self.watchers.replaced(&old, replica.map(), replica.applied());
                 self.writers.forget(replica.applied_at());
-                match loaded.map_or_else(|| Loaded::of(&replica.map().machine), Ok) {
+                match loaded.take().map_or_else(|| Loaded::of(&replica.map().machine), Ok) {
                     Ok(loaded) => self.machine.restore(loaded, cx),
                     Err(why) => return self.halt(why, cx),
                 }
@@ -319,7 +324,7 @@ impl<M: Machine> devts::Node for Store<M> {
 
     #[on]
     fn raft(&mut self, packet: Packet, cx: &mut Context<Self>) {
-        self.receive(packet, None, cx);
+        self.receive(packet, &mut None, cx);
     }
 
     #[on]

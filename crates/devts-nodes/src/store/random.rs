@@ -131,7 +131,7 @@ impl World {
             }
             let output = replica.take_output();
             let checkpoint = replica.is_long(MAX_LOG).then(|| encode(&replica.checkpoint()));
-            replica.shorten((MAX_LOG / 4, MAX_LOG), |disk| disk % 2 == 0);
+            replica.shorten(MAX_LOG / 4, MAX_LOG, |disk| disk % 2 == 0);
             if output.has_records() || checkpoint.is_some() {
                 machine.writing = Some((output, checkpoint));
                 return;

@@ -24,7 +24,7 @@ const MAX_UNSENT: usize = 4096;
 /// What has to be done, in this order.
 #[derive(Debug, Default)]
 pub(super) struct Output {
-    /// What replaces all that the disk has. It can be long, so the thread of the disk encodes it.
+    /// Replaces all that the disk has. It can be long, so the thread of the disk encodes it.
     state: Option<Saved>,
     /// The records to store with one commit, after that.
     records: Vec<u8>,
@@ -386,12 +386,12 @@ impl Replica {
 
     /// Whether there is something to store or to send.
     pub(super) fn has_output(&self) -> bool {
-        let Output { packets, snapshots, commit, .. } = &self.output;
+        let Output { packets, snapshots, .. } = &self.output;
         !self.raft.actions().is_empty()
             || self.output.has_records()
             || !packets.is_empty()
             || !snapshots.is_empty()
-            || *commit > self.applied
+            || self.committed() > self.applied
     }
 }
 

@@ -21,7 +21,7 @@ use std::time::Duration;
 const RETRY: Duration = Duration::from_secs(3);
 const PIECE: usize = 64 << 10;
 
-/// What a node knows of the snapshots that it sends and gets.
+/// The snapshots that a node sends and gets.
 #[derive(Debug, Default)]
 pub(super) struct Snapshots {
     /// When each follower can get the next one.
@@ -90,7 +90,11 @@ impl<M: Machine> Store<M> {
         cx.then(arrived, |store, cx, arrived| {
             store.snapshots.arrives = false;
             match arrived {
-                Some((packet, Ok(loaded), _channel)) => store.receive(packet, Some(loaded), cx),
+                Some((mut packet, Ok(loaded), _channel)) => {
+                    let (encoded, mut loaded) = (machine(&mut packet).cloned(), Some(loaded));
+                    store.receive(packet, &mut loaded, cx);
+                    discard(cx, (encoded, loaded)); // the node may not have taken them
+                }
                 Some((_, Err(why), _)) => store.halt(why, cx),
                 None => {}
             }

@@ -8,7 +8,7 @@ use devts_nodes::Fed;
 use devts_nodes::store::{
     At, Check, Leases, Machine, RemoteStore, Store, StoreError, StoreHandle, leases, status,
 };
-use futures_util::future::{join, try_join3};
+use futures_util::future::{join, try_join_all, try_join3};
 use serde::{Deserialize, Serialize, Serializer};
 use std::future::{IntoFuture, pending};
 use std::path::Path;
@@ -339,6 +339,26 @@ fn a_node_that_starts_again_looks_at_the_state_once() {
         let counted = alone::<Counted>(&runtime, "store").await?;
         assert_eq!(counted.apply(1).await?, 51);
         assert!(ENCODED.load(Relaxed) < 20, "{ENCODED:?}");
+        Result::Ok(())
+    })
+    .unwrap();
+}
+
+/// A turn applies only so many entries. The next one follows at once, also without a message of another node.
+#[test]
+fn a_node_that_starts_again_applies_its_whole_log() {
+    block_on(11, async |runtime| {
+        let nodes =
+            try_join3(start::<Stock>(&runtime, 1), start::<Stock>(&runtime, 2), start::<Stock>(&runtime, 3));
+        let (one, two, three) = nodes.await?;
+        try_join_all((0..5000).map(|_| one.apply(Order::Tea(1)))).await?;
+        one.apply(Order::Tea(0)).await?; // with it the disk learns that the others are committed
+        try_join3(one.node().stop(), two.node().stop(), three.node().stop()).await?;
+        let disk = runtime.disk(Path::new("store-1"))?;
+        let alone = devts::join((), Store::on(disk).machine::<Stock>()).expect(1).runtime(runtime.clone());
+        let alone = StoreHandle::from(alone.await?);
+        runtime.sleep(SECOND / 10).await;
+        assert_eq!(alone.read_local(|stock| stock.tea).await?, 5000);
         Result::Ok(())
     })
     .unwrap();

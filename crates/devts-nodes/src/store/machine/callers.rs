@@ -28,12 +28,17 @@ struct Caller<R> {
     latest: Option<Position>,
 }
 
+/// After all entries of a term, and before those of later ones.
+fn end_of(term: u64) -> Position {
+    Position { term: term + 1, index: 0 }
+}
+
 /// Commands on their way to the leader of a term.
 pub(super) struct Batch {
     term: u64,
     ids: Vec<u64>,
     /// Those of earlier batches of the term that have got no answer.
-    doubts: Vec<u64>,
+    unanswered: Vec<u64>,
 }
 
 /// See the module.
@@ -46,7 +51,7 @@ pub(super) struct Callers<R> {
     /// The term of the batch that is on its way. The next one of this term waits for its end.
     sends: Option<u64>,
     /// A term, and its commands that have got no answer.
-    doubts: (u64, Vec<u64>),
+    unanswered: (u64, Vec<u64>),
     /// Why the last batch was not taken as a whole. Then the next one waits for a tick.
     refused: Option<StoreError>,
     pauses: bool,
@@ -54,8 +59,8 @@ pub(super) struct Callers<R> {
 
 impl<R> Default for Callers<R> {
     fn default() -> Callers<R> {
-        let (callers, queue, doubts) = Default::default();
-        Callers { callers, bytes: 0, queue, sends: None, doubts, refused: None, pauses: false }
+        let (callers, queue, unanswered) = Default::default();
+        Callers { callers, bytes: 0, queue, sends: None, unanswered, refused: None, pauses: false }
     }
 }
 
@@ -91,19 +96,19 @@ impl<R> Callers<R> {
             && let Some(id) = self.queue.pop_front()
         {
             if let Some(caller) = self.callers.get_mut(&id) {
-                caller.latest = Some(Position { term: term + 1, index: 0 });
+                caller.latest = Some(end_of(term));
                 bytes += caller.value.len();
                 ids.push(id);
                 values.push(caller.value.clone());
             }
         }
-        let (of, doubts) = std::mem::take(&mut self.doubts);
-        let doubts = if of == term { doubts } else { Vec::new() };
-        if ids.is_empty() && doubts.is_empty() {
+        let (of, unanswered) = std::mem::take(&mut self.unanswered);
+        let unanswered = if of == term { unanswered } else { Vec::new() };
+        if ids.is_empty() && unanswered.is_empty() {
             return None;
         }
         self.sends = Some(term);
-        Some((Batch { term, ids, doubts }, values))
+        Some((Batch { term, ids, unanswered }, values))
     }
 
     /// The receiver has taken the first commands of a batch, and refused the others. If it leads in that term, its log ends at this index now.
@@ -121,11 +126,11 @@ impl<R> Callers<R> {
                 self.queue.push_front(id);
             }
         }
-        let mut open = [batch.doubts, batch.ids].concat();
+        let mut open = [batch.unanswered, batch.ids].concat();
         open.retain(|id| self.sent(*id, term).is_some());
         match last {
             Some(index) => open.iter().for_each(|id| self.place(*id, Position { term, index })),
-            None if term >= self.doubts.0 => self.doubts = (term, open),
+            None if term >= self.unanswered.0 => self.unanswered = (term, open),
             None => {}
         }
         (self.pauses, self.refused) = (last.is_none() || refused.is_some(), refused);
@@ -139,9 +144,7 @@ impl<R> Callers<R> {
 
     /// The caller of a command that was sent for this term, and has no place yet.
     fn sent(&mut self, id: u64, term: u64) -> Option<&mut Caller<R>> {
-        self.callers
-            .get_mut(&id)
-            .filter(|caller| caller.latest == Some(Position { term: term + 1, index: 0 }))
+        self.callers.get_mut(&id).filter(|caller| caller.latest == Some(end_of(term)))
     }
 
     fn place(&mut self, id: u64, latest: Position) {

@@ -32,8 +32,8 @@ struct Call {
     end: Duration,
 }
 
-/// What a node does with a call.
-enum Begun<M: Machine> {
+/// The decision of a node about a call.
+enum Admission<M: Machine> {
     Taken {
         id: u64,
         ending: Ending<M::Reply>,
@@ -46,7 +46,7 @@ enum Begun<M: Machine> {
 }
 
 impl<M: Machine> Store<M> {
-    fn begin_call(&mut self, call: Call, cx: &mut Context<Store<M>>) -> Result<Begun<M>, StoreError> {
+    fn begin_call(&mut self, call: Call, cx: &mut Context<Store<M>>) -> Result<Admission<M>, StoreError> {
         if self.journal.is_full() {
             return Err(StoreError::StorageFull); // this node could not tell what becomes of the command
         }
@@ -57,14 +57,14 @@ impl<M: Machine> Store<M> {
             return if self.machine.compaction.is_current(machine) {
                 Err(refusal)
             } else {
-                Ok(Begun::Later(refusal))
+                Ok(Admission::Later(refusal))
             };
         }
         if !self.machine.callers.has_room() {
-            return Ok(Begun::Later(StoreError::Busy));
+            return Ok(Admission::Later(StoreError::Busy));
         }
         if !(call.is_known || self.sees_majority() && self.strangers().is_empty()) {
-            return Ok(Begun::Unsure);
+            return Ok(Admission::Unsure);
         }
         let (id, check) = (cx.random(), self.machine.check.clone());
         check.iter().for_each(|check| check.begins(id));
@@ -72,7 +72,7 @@ impl<M: Machine> Store<M> {
         let ending =
             self.machine.callers.add(id, encode(&sent).expect("numbers and bytes can be encoded"), call.end);
         self.advance(cx);
-        Ok(Begun::Taken { id, ending, check })
+        Ok(Admission::Taken { id, ending, check })
     }
 }
 
@@ -89,14 +89,14 @@ impl<M: Machine> StoreHandle<M> {
         loop {
             let again = call.clone();
             match self.node().with(move |store, cx| store.begin_call(again, cx)).await?? {
-                Begun::Taken { id, ending, check } => {
+                Admission::Taken { id, ending, check } => {
                     let reply = ending.await.unwrap_or(Err(StoreError::Stopped));
                     check.iter().for_each(|check| check.ended(id, reply.as_ref().err()));
                     return reply;
                 }
-                Begun::Later(error) if self.node().now() >= last => return Err(error),
-                Begun::Later(_) => self.node().sleep(RETRY).await,
-                Begun::Unsure => {
+                Admission::Later(error) if self.node().now() >= last => return Err(error),
+                Admission::Later(_) => self.node().sleep(RETRY).await,
+                Admission::Unsure => {
                     self.until_known(&call.command, last).await?;
                     call.is_known = true;
                 }

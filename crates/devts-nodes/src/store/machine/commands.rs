@@ -38,7 +38,7 @@ impl Taken {
 }
 
 impl<M: Machine> Store<M> {
-    /// Adds commands to the log.
+    /// Adds commands to the log. Those for another term are void there: see `Replica::apply_next`.
     pub(in crate::store) fn take(&mut self, Commands { term, values }: Commands) -> Taken {
         let mut taken = Taken { count: 0, refused: None, last: None };
         for value in values {

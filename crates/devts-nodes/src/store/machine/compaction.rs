@@ -28,7 +28,7 @@ const PAUSE: Duration = Duration::from_secs(1);
 /// So many digests are kept for nodes that are a little behind.
 const DIGESTS: usize = 64;
 
-/// What a node knows of the compactions of its state. It begins anew if that is replaced.
+/// The compactions of a state. They begin anew if it is replaced. A *look* is one at the same command on all nodes, which keeps the digest.
 #[derive(Default)]
 pub(super) struct Compaction {
     /// The index up to which the last one went, and whether it failed.
@@ -96,7 +96,7 @@ impl Compaction {
 
 impl<M: Machine> Store<M> {
     /// Begins a compaction, if one is due and none runs.
-    pub(in crate::store) fn compact(&mut self, cx: &mut Context<Store<M>>) {
+    pub(in crate::store) fn begin_compaction(&mut self, cx: &mut Context<Store<M>>) {
         let (machine, begun) = (&mut self.machine, cx.now());
         let Some(replica) = self.replica.as_ref().filter(|_| !machine.compacts) else { return };
         let (encoded, look) = (&replica.map().machine, machine.compaction.look.take());
@@ -145,7 +145,7 @@ impl<M: Machine> Store<M> {
             self.machine.check.iter().for_each(|check| check.fail(&text));
         }
         if let Some(replica) = &mut self.replica {
-            discard(cx, replica.compact(base));
+            discard(cx, replica.replace_base(base));
         }
     }
 }

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
-/// What the entry of a command has as its value, in CBOR. Later fields need `#[serde(default)]`, and earlier releases skip them. They stop at a later variant.
+/// The value of a command's entry, in CBOR. Later fields need `#[serde(default)]`, and earlier releases skip them. They stop at a later variant.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Sent {
     Command {
@@ -20,7 +20,7 @@ pub(super) enum Sent {
     },
 }
 
-/// What belongs to a stored state. Later fields need `#[serde(default)]`, and earlier releases skip them.
+/// The head of a stored state. Later fields need `#[serde(default)]`, and earlier releases skip them.
 #[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Head {
     /// Only read: the state, unless it has an entry of its own.

@@ -149,7 +149,7 @@ mod tests {
     fn stored(commands: &[u64]) -> Encoded {
         let head = b"\xa2\x65state\x46\xa1\x63tea\x02\x64time\xa2\x64secs\x19\x01\x2c\x65nanos\x00";
         let mut encoded = Encoded::default();
-        encoded.compact(Base { head: head[..].into(), ..Base::default() });
+        encoded.replace_base(Base { head: head[..].into(), ..Base::default() });
         for (index, boxes) in (1..).zip(commands) {
             let sent = Sent::Command { id: index, time: Duration::ZERO, command: encode(boxes).unwrap() };
             encoded.push(index, &encode(&sent).unwrap());
@@ -163,7 +163,7 @@ mod tests {
         for index in 1..=3 {
             let Loaded { state, time } = Loaded::<Stock>::of(&encoded).unwrap();
             assert_eq!((state.tea, time.as_secs()), (1112, 300));
-            encoded.compact(compact::<Stock>(&encoded, index, None).unwrap().base);
+            encoded.replace_base(compact::<Stock>(&encoded, index, None).unwrap().base);
         }
         assert_eq!((Loaded::<Stock>::of(&encoded).unwrap().state.tea, encoded.commands_len()), (1112, 0));
     }

@@ -25,8 +25,8 @@ impl Replica {
     }
 
     /// Takes a later state of the machine, and returns what that replaces.
-    pub(in crate::store) fn compact(&mut self, base: Base) -> impl Send + use<> {
-        self.map.machine.compact(base)
+    pub(in crate::store) fn replace_base(&mut self, base: Base) -> impl Send + use<> {
+        self.map.machine.replace_base(base)
     }
 
     /// Applies the next entry up to this index.

@@ -19,27 +19,29 @@ impl Replica {
         Some(Packet { store_id: self.store_id(), from: self.me, term: self.raft.current_term().get(), body })
     }
 
-    /// The bytes of log that are worth replacing by the map, on a disk or for a follower.
-    fn worth(&self) -> usize {
+    /// A longer log costs more than the map, on a disk and for a follower.
+    fn longest_log(&self) -> usize {
         2 * self.map.bytes() + self.map.machine.state_len()
     }
 
     /// Whether so many bytes were logged that a checkpoint should replace them.
     pub(in crate::store) fn is_long(&self, limit: usize) -> bool {
-        self.since_checkpoint > limit.max(self.worth())
+        self.since_checkpoint > limit.max(self.longest_log())
     }
 
     /// Lets only `kept` bytes of the log stay in memory. Followers that lack earlier entries get the map.
     ///
-    /// For a follower that is there up to `needed` bytes stay, or as many as the map is worth: one that gets the map needs all entries of that time.
+    /// For a follower that is there up to `patience` bytes stay, or as many as would be replaced by a checkpoint: one that gets the map needs all entries of
+    /// that time.
     pub(in crate::store) fn shorten(
         &mut self,
-        (kept, needed): (usize, usize),
+        kept: usize,
+        patience: usize,
         is_there: impl Fn(DiskId) -> bool,
     ) {
         let followers = self.raft.peers().filter(|id| is_there(id.get()));
         let had_by_all = followers.filter_map(|id| self.raft.follower_match_index(id)).min();
-        let most = self.worth().max(kept).max(needed);
+        let most = self.longest_log().max(kept).max(patience);
         let mut left = self.writes.bytes();
         let goes = |(index, len): &(u64, usize)| {
             left -= len;
@@ -49,10 +51,10 @@ impl Replica {
         let until = self.writes.lens().take(STEP).take_while(goes).map(|(index, _)| index).max();
         let log = self.raft.log();
         if let Some((at, config)) = until.and_then(|until| log.get_position_and_config(LogIndex::new(until)))
-            && self.raft.handle_snapshot_installed(at, config.clone())
         {
-            self.writes.forget(from_core(at));
+            self.raft.handle_snapshot_installed(at, config.clone());
         }
+        self.writes.forget(from_core(self.raft.log().snapshot_position()));
     }
 
     /// All that the disk has to remember. The output must have been taken.

@@ -3,7 +3,7 @@
 use super::{Output, Replica};
 use crate::store::message::{Body, Packet};
 use crate::store::record::{Entry, Position};
-use crate::store::state::{Only, Write};
+use crate::store::state::{Map, Only, Write};
 
 /// A map takes long on a slow link. Meanwhile the follower may have asked for votes.
 #[test]
@@ -78,6 +78,25 @@ fn entries_that_do_not_continue_the_log_are_not_kept() {
     let entries = vec![Entry::Write(Write { key: "a".into(), value: Some("1".into()), only: Only::Always })];
     let body = Body::Append { after: Position { term: 1, index: 100 }, entries, commit: 100, round: 1 };
     follower.receive(Packet { store_id: follower.store_id(), from: 1, term: 1, body }).unwrap();
+    assert_eq!(follower.writes.bytes(), 0);
+}
+
+/// The entries of a new leader are on their way while the follower takes the map of an earlier one.
+#[test]
+fn entries_before_the_start_of_the_log_are_forgotten() {
+    let mut follower = Replica::new_store(2, [1, 2, 3].into());
+    let packet = |body| Packet {
+        store_id: Replica::new_store(2, [1, 2, 3].into()).store_id(),
+        from: 1,
+        term: 1,
+        body,
+    };
+    let (at, voters) = (Position { term: 1, index: 10_000 }, follower.voters());
+    follower.receive(packet(Body::Snapshot { at, voters, map: Map::default() })).unwrap();
+    let entries = vec![Entry::Write(Write { key: "a".into(), value: None, only: Only::Always }); 9000];
+    let after = Position { term: 1, index: 1 };
+    follower.receive(packet(Body::Append { after, entries, commit: 1, round: 1 })).unwrap();
+    follower.shorten(0, 0, |_| true);
     assert_eq!(follower.writes.bytes(), 0);
 }
 

@@ -32,9 +32,10 @@ impl Writes {
         self.bytes -= self.writes.insert(at, write).map_or(0, |same| same.len());
     }
 
-    /// The log begins after this position.
-    pub(super) fn forget(&mut self, until: Position) {
-        while let Some(first) = self.writes.first_entry().filter(|first| *first.key() <= until) {
+    /// The log begins after this position. Entries of earlier terms, and others at earlier indexes, can never be in it.
+    pub(super) fn forget(&mut self, start: Position) {
+        let is_before = |at: &Position| at.term < start.term || at.index <= start.index;
+        while let Some(first) = self.writes.first_entry().filter(|first| is_before(first.key())) {
             self.bytes -= first.remove().len();
         }
     }
