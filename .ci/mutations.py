@@ -280,7 +280,7 @@ TESTED = [
      "a receiver that is added after a request for acknowledgements is not asked",
      "-p devts-proto --test it emitters_at_full_speed_do_not_block_each_other"),
     ("rings-all-bring-all", f"{PROTO}/engine/events/tree.rs",
-     "        if !itself {\n            prune(env, id, origin);\n        } else", "        if !itself {\n        } else",
+     "(parent.is_some() || direct(env, origin).is_some())", "direct(env, origin).is_some()",
      "a node that gets events twice prunes no link",
      "-p devts-proto --test it events_reach_every_node_in_nearly_one_copy"),
     ("rings-not-passed-on", f"{PROTO}/engine/events/tree.rs",

@@ -267,7 +267,7 @@ impl Engine {
     pub fn feeds(&self) -> impl Iterator<Item = Feed> {
         let heard = self.env.members.others().filter(|claim| self.events.history.position(claim.life) > 0);
         heard.filter_map(|claim| {
-            Some(Feed { origin: claim.life.node, by: self.events.parent_of(&self.env, claim.life)? })
+            Some(Feed { origin: claim.life.node, by: self.events.source_of(&self.env, claim.life)? })
         })
     }
 }

@@ -240,6 +240,11 @@ impl EventDelivery {
     }
 }
 
+/// The origins whose record meets a condition.
+fn origins_where<T>(records: &BTreeMap<Life, T>, holds: impl Fn(&T) -> bool) -> Vec<Life> {
+    records.iter().filter(|(_, record)| holds(record)).map(|(origin, _)| *origin).collect()
+}
+
 /// Requests a write on every link that carries events of this origin. Returns whether there is any.
 fn request_event_writes(env: &mut Env, origin: Life) -> bool {
     let mut any = false;

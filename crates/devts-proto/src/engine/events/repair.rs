@@ -1,8 +1,8 @@
 //! Repair: requests missing events of an origin that died or cannot be reached, and decides when they are a gap. Events that one member has
 //! dropped may be at another, so gaps are reported late rather than wrongly.
 
-use super::EventDelivery;
 use super::acks::MAX_ORIGINS;
+use super::{EventDelivery, origins_where, tree};
 use crate::claim::Claim;
 use crate::config::MAX_FRAME;
 use crate::engine::Output;
@@ -73,31 +73,27 @@ impl Repair {
 impl EventDelivery {
     /// Requests events of `origin` if a peer has more than this node and they do not arrive by themselves.
     pub(crate) fn start_repair(&mut self, env: &mut Env, origin: Life) {
-        let now = env.now;
         match self.repairs.get(&origin) {
             Some(Repair { link: Some(_), .. }) => return,
             None if origin == env.own_life() || self.is_arriving(env, origin) => return,
             _ => {}
         }
         if let Some(link) = self.peer_ahead(env, origin) {
-            let repair = self.repairs.entry(origin).or_insert_with(|| Repair::new(now));
-            (repair.link, repair.since) = (Some(link), now);
-            self.request_from(env, link, origin);
+            self.ask(env, link, origin);
             self.reopen_end(env, origin, link);
         }
+    }
+
+    /// Requests the missing events over this link, and waits for them.
+    fn ask(&mut self, env: &mut Env, link: LinkId, origin: Life) {
+        let repair = self.repairs.entry(origin).or_insert_with(|| Repair::new(env.now));
+        (repair.link, repair.since) = (Some(link), env.now);
+        self.request_from(env, link, origin);
     }
 
     /// Whether requested events are still expected over this link.
     pub(crate) fn awaits_events(&self, link: LinkId) -> bool {
         self.repairs.values().any(|repair| repair.link == Some(link))
-    }
-
-    /// Whether events of `origin` arrive without a request: from the origin itself, or from the parent in the tree.
-    pub(crate) fn is_arriving(&self, env: &Env, origin: Life) -> bool {
-        if !env.is_mesh() {
-            return self.is_flowing(env, origin);
-        }
-        env.members.is_alive(origin) && env.link_to(origin.node).is_some()
     }
 
     /// A link whose peer has more events of `origin`, except those tried. A peer that did not answer comes last.
@@ -128,8 +124,8 @@ impl EventDelivery {
         if let Some(repair) = self.repairs.get_mut(&origin).filter(|repair| repair.link == Some(link)) {
             repair.since = env.now;
         }
-        if let Some(parent) = self.parents.get_mut(&origin) {
-            parent.fragment_arrived(env.now, link);
+        if let Some(parent) = self.parents.get_mut(&origin).filter(|parent| parent.link == Some(link)) {
+            parent.progressed_at = env.now;
         }
     }
 
@@ -166,7 +162,7 @@ impl EventDelivery {
     /// Continues after a repair: with the origin itself, or with another peer. Events that the origin sent meanwhile arrived out of order
     /// and were dropped, so it must be asked again.
     fn resume_origin(&mut self, env: &mut Env, origin: Life) {
-        match env.link_to(origin.node).filter(|_| env.is_mesh() && self.is_arriving(env, origin)) {
+        match tree::direct(env, origin) {
             Some(direct) => self.request_from(env, direct, origin),
             None => self.start_repair(env, origin),
         }
@@ -284,25 +280,15 @@ impl EventDelivery {
 
     /// Above the full mesh, requests events from the origin itself if no neighbour has them.
     fn ask_origin(&mut self, env: &mut Env, origin: Life) {
-        let Some(direct) = env.link_to(origin.node) else {
-            neighbours::link_temporarily(env, origin.node);
-            return;
-        };
-        if let Some(repair) = self.repairs.get_mut(&origin) {
-            (repair.link, repair.since) = (Some(direct), env.now);
-            self.request_from(env, direct, origin);
+        match env.link_to(origin.node) {
+            Some(direct) => self.ask(env, direct, origin),
+            None => _ = neighbours::link_temporarily(env, origin.node),
         }
     }
 
     /// Decides the repairs that wait for answers.
     pub(crate) fn conclude_due(&mut self, env: &mut Env) {
-        let waiting: Vec<Life> = self
-            .repairs
-            .iter()
-            .filter(|(_, repair)| repair.link.is_none())
-            .map(|(origin, _)| *origin)
-            .collect();
-        for origin in waiting {
+        for origin in origins_where(&self.repairs, |repair| repair.link.is_none()) {
             self.start_repair(env, origin);
             self.conclude_repair(env, origin);
         }
@@ -354,10 +340,8 @@ impl EventDelivery {
 
     /// A link closed. Events requested there are requested elsewhere.
     pub(crate) fn reassign_repairs(&mut self, env: &mut Env, link: LinkId) {
-        let asked = |repair: &&mut Repair| repair.link == Some(link) || repair.has_tried(link);
-        let origins: Vec<Life> =
-            self.repairs.iter_mut().filter(|(_, repair)| asked(repair)).map(|(origin, _)| *origin).collect();
-        for origin in origins {
+        let asked = |repair: &Repair| repair.link == Some(link) || repair.has_tried(link);
+        for origin in origins_where(&self.repairs, asked) {
             self.restart_repair(env, origin);
         }
     }
@@ -366,9 +350,7 @@ impl EventDelivery {
     pub(crate) fn retry_stale(&mut self, env: &mut Env) {
         let now = env.now;
         let stale = |repair: &Repair| repair.link.is_some() && now.since(repair.since) >= REQUEST_TIMEOUT;
-        let origins: Vec<Life> =
-            self.repairs.iter().filter(|(_, repair)| stale(repair)).map(|(origin, _)| *origin).collect();
-        for origin in origins {
+        for origin in origins_where(&self.repairs, stale) {
             let asked = self.repairs.get(&origin).and_then(|repair| repair.link);
             if let Some(link) = asked.and_then(|link| env.links.get_mut(&link)) {
                 link.flow.unanswered_at = now;

@@ -7,7 +7,7 @@
 //! and that one alone is enough.
 
 use super::lag::Past;
-use super::{EventDelivery, credit};
+use super::{EventDelivery, credit, origins_where};
 use crate::engine::env::link::Link;
 use crate::engine::env::receivers::Subtree;
 use crate::engine::env::{Env, gossip};
@@ -22,12 +22,13 @@ use core::time::Duration;
 /// with each.
 const GRAFT_AFTER: Duration = Duration::from_secs(1);
 
-/// The parent for one origin.
+/// The peer that last sent new events of one origin. It holds the emitter back for the receivers below this node, so it stays the parent while a
+/// [repair](super::repair) asks another peer, until that one delivers.
 #[derive(Debug)]
 pub(crate) struct Parent {
     pub(crate) link: Option<LinkId>,
     /// When its last event, or a part of one, arrived.
-    progressed_at: Instant,
+    pub(super) progressed_at: Instant,
     /// Another neighbour has had more events since then.
     others_ahead: bool,
     /// There are new events since the last announcement to pruned neighbours.
@@ -49,17 +50,20 @@ impl Parent {
         }
     }
 
-    pub(crate) fn fragment_arrived(&mut self, now: Instant, link: LinkId) {
-        if self.link == Some(link) {
-            self.progressed_at = now;
+    /// Makes this link the parent, and prunes the previous one.
+    fn switch(&mut self, env: &mut Env, origin: Life, link: LinkId) {
+        if self.link != Some(link) {
+            self.reported = Subtree::NOBODY;
+            if let Some(before) = self.link.replace(link) {
+                prune(env, before, origin);
+            }
         }
     }
+}
 
-    /// Sets the parent, and returns the previous one.
-    fn set_parent(&mut self, link: LinkId) -> Option<LinkId> {
-        self.reported = Subtree::NOBODY;
-        self.link.replace(link)
-    }
+/// In a full mesh, the link over which a member sends its events itself. No origin has a parent there.
+pub(super) fn direct(env: &Env, origin: Life) -> Option<LinkId> {
+    env.link_to(origin.node).filter(|_| env.is_mesh() && env.members.is_alive(origin))
 }
 
 impl EventDelivery {
@@ -79,11 +83,8 @@ impl EventDelivery {
         if self.announce_at == Instant::NEVER {
             self.announce_at = now + env.config.heartbeat;
         }
-        if parent.link != Some(id)
-            && !stopped
-            && let Some(before) = parent.set_parent(id)
-        {
-            prune(env, before, origin);
+        if !stopped {
+            parent.switch(env, origin, id);
         }
         self.forward_to_neighbours(env, id, origin, first);
     }
@@ -119,43 +120,32 @@ impl EventDelivery {
         if self.repairs.contains_key(&origin) {
             return;
         }
-        let itself = env.links.get(&id).and_then(|link| link.active_peer()) == Some(origin);
-        if env.is_mesh() {
-            // The link carried the origin while there were more members, or while the origin had no link to this node.
-            if !itself && self.is_arriving(env, origin) {
-                prune(env, id, origin);
-            }
-            return;
-        }
-        let Some(parent) = self.parents.get_mut(&origin).filter(|parent| parent.link != Some(id)) else {
-            return;
-        };
-        if !itself {
-            prune(env, id, origin);
-        } else if let Some(before) = parent.set_parent(id) {
-            // The origin itself is never pruned.
-            prune(env, before, origin);
+        let parent = self.parents.get_mut(&origin).filter(|parent| parent.link != Some(id));
+        let itself = env.links.get(&id).and_then(Link::active_peer) == Some(origin);
+        match parent {
+            Some(parent) if itself => parent.switch(env, origin, id), // the origin itself is never pruned
+            _ if !itself && (parent.is_some() || direct(env, origin).is_some()) => prune(env, id, origin),
+            _ => {}
         }
     }
 
-    /// The parent for an origin, if there is one.
-    pub(crate) fn parent_of(&self, env: &Env, origin: Life) -> Option<NodeId> {
-        let fed = match env.is_mesh() {
-            true => env.link_to(origin.node),
-            false => self.parents.get(&origin).and_then(|parent| parent.link),
-        };
-        let link = fed.or_else(|| self.repairs.get(&origin)?.link)?;
+    /// The node from which the events of a member come, if there is one.
+    pub(crate) fn source_of(&self, env: &Env, origin: Life) -> Option<NodeId> {
+        let link = direct(env, origin).or_else(|| self.parents.get(&origin)?.link);
+        let link = link.or_else(|| self.repairs.get(&origin)?.link)?;
         Some(env.links.get(&link)?.peer()?.node)
     }
 
-    /// Whether events of `origin` arrive from the parent, or still can. If turns here are slow the parent waits for credit, and another one
-    /// would be no faster.
-    pub(crate) fn is_flowing(&self, env: &Env, origin: Life) -> bool {
-        let Some(parent) = self.parents.get(&origin) else { return false };
-        parent
-            .link
-            .and_then(|link| env.links.get(&link))
-            .is_some_and(|link| env.now < parent.progressed_at + GRAFT_AFTER || credit::is_short(env, link))
+    /// Whether events of `origin` arrive without a request, from the origin itself or from the parent. If turns here are slow the parent waits for
+    /// credit, and another one would be no faster.
+    pub(crate) fn is_arriving(&self, env: &Env, origin: Life) -> bool {
+        let flows = |parent: &Parent| {
+            let link = parent.link.and_then(|link| env.links.get(&link));
+            link.is_some_and(|link| {
+                env.now < parent.progressed_at + GRAFT_AFTER || credit::is_short(env, link)
+            })
+        };
+        direct(env, origin).is_some() || self.parents.get(&origin).is_some_and(flows)
     }
 
     /// Another neighbour has more events of `origin`, which may already be on their way.
@@ -168,9 +158,7 @@ impl EventDelivery {
     /// Requests events that other neighbours have and that did not arrive from the parent.
     pub(crate) fn graft_overdue(&mut self, env: &mut Env) {
         let late = |parent: &Parent| parent.others_ahead && env.now >= parent.progressed_at + GRAFT_AFTER;
-        let origins: Vec<Life> =
-            self.parents.iter().filter(|(_, parent)| late(parent)).map(|(origin, _)| *origin).collect();
-        for origin in origins {
+        for origin in origins_where(&self.parents, late) {
             self.parents.get_mut(&origin).expect("just listed").others_ahead = false;
             self.start_repair(env, origin);
         }
@@ -184,10 +172,7 @@ impl EventDelivery {
 
     /// A link closed. The neighbour with the most events becomes the new parent for its origins.
     pub(crate) fn replace_parent(&mut self, env: &mut Env, gone: LinkId) {
-        let fed = |parent: &Parent| parent.link == Some(gone);
-        let origins: Vec<Life> =
-            self.parents.iter().filter(|(_, parent)| fed(parent)).map(|(origin, _)| *origin).collect();
-        for origin in origins {
+        for origin in origins_where(&self.parents, |parent| parent.link == Some(gone)) {
             self.parents.get_mut(&origin).expect("just listed").link = None;
             let near = |link: &&Link| {
                 link.active_peer().is_some_and(|peer| env.neighbours.contains(peer.node))
@@ -207,29 +192,20 @@ impl EventDelivery {
     /// Announces new positions to pruned neighbours. This goes with heartbeats, or as often on busy links.
     pub(crate) fn announce_positions(&mut self, env: &mut Env) {
         self.announce_at = Instant::NEVER;
-        let news: Vec<(Life, Option<LinkId>)> = self
-            .parents
-            .iter()
-            .filter(|(_, parent)| parent.unannounced)
-            .map(|(origin, parent)| (*origin, parent.link))
-            .collect();
-        if news.is_empty() {
-            return;
-        }
+        let news = origins_where(&self.parents, |parent| parent.unannounced);
         self.parents.values_mut().for_each(|parent| parent.unannounced = false);
         if env.members.me().is_guest() {
             return; // nobody is to ask it for events
         }
         for id in env.active_links() {
             let link = &env.links[&id];
-            let unfed = |(origin, parent): &&(Life, Option<LinkId>)| {
-                *parent != Some(id) && link.peer() != Some(*origin) && !link.flow.cursors.contains_key(origin)
+            let unfed = |origin: &&Life| {
+                self.parents[origin].link != Some(id)
+                    && link.peer() != Some(**origin)
+                    && !link.flow.cursors.contains_key(origin)
             };
-            let have: Vec<(Life, u64)> = news
-                .iter()
-                .filter(unfed)
-                .map(|(origin, _)| (*origin, self.history.position(*origin)))
-                .collect();
+            let have: Vec<_> =
+                news.iter().filter(unfed).map(|origin| (*origin, self.history.position(*origin))).collect();
             if !have.is_empty() && link.flow.synced {
                 env.send_frame(id, &Frame::Have(have));
             }
