@@ -6,7 +6,7 @@ use super::peer::{Backoff, Peer};
 use crate::claim::Claim;
 use crate::engine::CloseReason;
 use crate::history::Cursor;
-use crate::id::{LinkId, NodeId};
+use crate::id::NodeId;
 use crate::member::Members;
 use crate::session::Session;
 use crate::time::Instant;
@@ -202,16 +202,10 @@ pub(crate) fn close_idle(env: &mut Env) {
     if env.neighbours.mesh {
         return;
     }
-    let linked: Vec<(NodeId, LinkId)> = env
-        .links
-        .values()
-        .filter(|link| link.is_active() && link.dialled)
-        .filter_map(|link| Some((link.peer()?.node, link.id)))
-        .collect();
+    let dialled = env.links.values().filter(|link| link.dialled);
+    let linked: Vec<_> = dialled.filter_map(|link| Some((link.active_peer()?.node, link.id))).collect();
     for (node, link) in linked {
-        let Some(peer) = env.peers.get(&node).filter(|peer| peer.link == Some(link)) else {
-            continue;
-        };
+        let Some(peer) = env.peers.get(&node).filter(|peer| peer.link == Some(link)) else { continue };
         let used = env.members.alive(node).is_none() || env.needs_link(node, peer);
         let since = (!used).then(|| peer.idle_since.unwrap_or(now));
         env.peers.get_mut(&node).expect("just found").idle_since = since;

@@ -193,15 +193,11 @@ impl EventDelivery {
 
     /// Drops what peers have of origins that this node does not know, unless it asks for their events.
     pub(crate) fn forget_unknown(&mut self, env: &mut Env) {
-        let mut links = core::mem::take(&mut env.links);
-        for link in links.values_mut() {
-            link.flow
-                .positions
-                .retain(|origin, _| self.knows(env, *origin) || self.repairs.contains_key(origin));
-            link.flow.unknown =
-                link.flow.positions.keys().filter(|origin| !self.knows(env, **origin)).count();
+        let knows = |origin: &Life| self.history.knows(*origin) || env.members.is_alive(*origin);
+        for flow in env.links.values_mut().map(|link| &mut link.flow) {
+            flow.positions.retain(|origin, _| knows(origin) || self.repairs.contains_key(origin));
+            flow.unknown = flow.positions.keys().filter(|origin| !knows(origin)).count();
         }
-        env.links = links;
     }
 
     /// Drops events of a departed origin once all nodes have them, failed members included: they can return and ask.

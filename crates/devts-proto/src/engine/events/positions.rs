@@ -134,8 +134,7 @@ impl EventDelivery {
 
     /// Removes the cursors of peers that have got their gap in the events of an ended origin, and all events after it.
     fn end_read_cursors(&self, env: &mut Env) {
-        let mut links = core::mem::take(&mut env.links);
-        for link in links.values_mut() {
+        for link in env.links.values_mut() {
             let is_over = |(origin, cursor): &(&Life, &Cursor)| {
                 !env.members.is_alive(**origin)
                     && !self.holds_events(**origin)
@@ -145,6 +144,5 @@ impl EventDelivery {
                 link.flow.cursors.iter().filter(is_over).map(|(origin, _)| *origin).collect();
             over.iter().for_each(|origin| _ = link.flow.cursors.remove(origin));
         }
-        env.links = links;
     }
 }
