@@ -5,6 +5,7 @@ use devts_proto::call::{Call, CallError, ChannelEnd, Outcome};
 use devts_proto::id::{ChannelId, RequestId};
 use devts_proto::session::Incoming;
 use proptest::prelude::*;
+use proptest::test_runner::RngAlgorithm;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -73,8 +74,10 @@ impl End {
     /// A unique body of about this length.
     fn body(&mut self, len: usize) -> Vec<u8> {
         self.number += 1;
-        let mut body = self.number.to_le_bytes().to_vec();
-        body.extend((body.len()..len).map(|n| (n as u32 * self.number) as u8));
+        let period: Vec<u8> = (0..256).map(|n| (n * self.number) as u8).collect();
+        let mut body = period.repeat(len / 256 + 1);
+        body[..4].copy_from_slice(&self.number.to_le_bytes());
+        body.truncate(len.max(4));
         body
     }
 
@@ -258,7 +261,12 @@ fn check_ended(model: &Model) {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 300, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig {
+        cases: 300,
+        failure_persistence: None,
+        rng_algorithm: RngAlgorithm::XorShift, // the default one takes longer than the sessions
+        ..ProptestConfig::default()
+    })]
     #[test]
     fn messages_arrive_once_and_in_order_over_cut_links(ops in prop::collection::vec(op(), 0..250)) {
         let mut model = Model { pair: Pair::new(&small()), ends: Default::default() };
