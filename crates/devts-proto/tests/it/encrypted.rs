@@ -1,7 +1,6 @@
 //! Nodes whose links are all encrypted compute no checksums for events and calls, and understand nodes that do.
 
 use crate::world::{World, id};
-use devts_proto::Config;
 use devts_proto::checksum::crc32c;
 use std::cell::Cell;
 use std::time::Duration;
@@ -21,9 +20,8 @@ fn counted(crc: u32, bytes: &[u8]) -> u32 {
 
 /// The bytes whose checksum was computed while each of two nodes sent events and a call to the other.
 fn summed(encrypted: [bool; 2]) -> usize {
-    let mut config = Config::default();
-    config.checksum = counted;
-    let mut world = World::with(1, config);
+    let mut world = World::new(1);
+    world.config.checksum = counted;
     for (host, encrypted) in encrypted.into_iter().enumerate() {
         world.config.encrypted = encrypted;
         world.start(host as u64 + 1, if host == 0 { &[] } else { &[0] });

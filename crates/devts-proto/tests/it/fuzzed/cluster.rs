@@ -38,7 +38,6 @@ struct Run {
 impl Run {
     fn new(input: &mut Input<'_>) -> Run {
         let (mut config, how) = (Config::default(), input.byte());
-        config.checksum = crc32c::crc32c_append; // a faster one
         if how & 1 != 0 {
             config.full_mesh = 2; // a broadcast tree
         }

@@ -65,7 +65,9 @@ impl World {
         World::with(seed, Config::default())
     }
 
-    pub fn with(seed: u64, config: Config) -> World {
+    /// The checksum of `config` is replaced by a fast one with the same sums.
+    pub fn with(seed: u64, mut config: Config) -> World {
+        config.checksum = crc32c::crc32c_append;
         config.validate().expect("the test's configuration is in range");
         World {
             now: Instant::from_origin(Duration::from_secs(1)),
@@ -298,11 +300,13 @@ impl World {
     fn step(&mut self, end: Instant) -> bool {
         let timers = self.hosts.iter().filter(|host| host.alive && !host.asleep).map(|host| host.wake);
         let dials = self.dials.iter().filter(|(_, end, _)| !self.hosts[end.host].asleep).map(|(at, ..)| *at);
-        let streams = self.streams.iter().filter(|stream| !self.is_stalled(stream));
-        let bytes = streams.filter_map(|stream| stream.bytes.first().map(|(at, _)| *at).or(stream.closed));
-        let Some(next) = timers.chain(dials).chain(bytes).min().filter(|next| *next < end) else {
+        let mut next = timers.chain(dials).fold(end, Instant::min);
+        for stream in &self.streams {
+            next = self.arrival(stream, next).unwrap_or(next);
+        }
+        if next == end {
             return false;
-        };
+        }
         self.now = self.now.max(next);
         self.do_timers();
         self.do_dials();

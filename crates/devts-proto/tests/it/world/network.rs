@@ -80,8 +80,15 @@ impl World {
         }
     }
 
+    /// When the next bytes or the end of a stream arrive, if by `latest`. Most streams are idle, so the costly look for faults comes last.
+    #[inline]
+    pub(super) fn arrival(&self, stream: &Stream, latest: Instant) -> Option<Instant> {
+        let due = stream.bytes.first().map(|(at, _)| *at).or(stream.closed)?;
+        (due <= latest && !self.is_stalled(stream)).then_some(due)
+    }
+
     /// Whether the network loses the next bytes of a stream, however often they are sent.
-    pub(super) fn is_stalled(&self, stream: &Stream) -> bool {
+    fn is_stalled(&self, stream: &Stream) -> bool {
         let path = (stream.from.host, stream.to.host);
         let is_long = |(_, bytes): &(Instant, Vec<u8>)| bytes.len() > LARGE;
         self.is_blocked(path.0, path.1)
@@ -100,9 +107,9 @@ impl World {
     pub(super) fn send_bytes(&mut self, from: End, bytes: Vec<u8>) {
         self.record(from.host, &bytes);
         let at = self.now + self.latency;
-        if let Some(stream) = self.streams.iter_mut().find(|stream| stream.from == from)
+        if !bytes.is_empty()
+            && let Some(stream) = self.streams.iter_mut().find(|stream| stream.from == from)
             && stream.closed.is_none()
-            && !bytes.is_empty()
         {
             stream.bytes.push((at, bytes));
         }
@@ -151,15 +158,12 @@ impl World {
         let mut at = 0;
         while at < self.streams.len() {
             let to = self.streams[at].to;
-            if self.is_stalled(&self.streams[at]) {
+            if self.arrival(&self.streams[at], self.now).is_none() {
                 at += 1;
-                continue;
-            }
-            let stream = &mut self.streams[at];
-            if stream.bytes.first().is_some_and(|(due, _)| *due <= self.now) {
-                let (_, bytes) = stream.bytes.remove(0);
+            } else if !self.streams[at].bytes.is_empty() {
+                let (_, bytes) = self.streams[at].bytes.remove(0);
                 self.receive(to, bytes);
-            } else if stream.bytes.is_empty() && stream.closed.is_some_and(|due| due <= self.now) {
+            } else {
                 self.streams.remove(at);
                 if self.hosts[to.host].alive {
                     let now = self.now;
@@ -170,8 +174,6 @@ impl World {
                         stream.closed.get_or_insert(now);
                     }
                 }
-            } else {
-                at += 1;
             }
         }
     }
