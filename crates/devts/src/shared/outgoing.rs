@@ -9,8 +9,7 @@ use crate::queues::outbox::{Caller, Outbox, Refused};
 use crate::shape::{AnyValue, Check, ToSend};
 use crate::types::definitions::{self, EventType};
 use crate::types::questions::is_question;
-#[cfg(feature = "tracing")]
-use crate::types::traces::{self, TRACEPARENT};
+use crate::types::traces::TRACEPARENT;
 use crate::{Event, shape};
 use bytes::Bytes;
 use devts_proto::NodeId;
@@ -21,7 +20,13 @@ use std::sync::MutexGuard;
 /// What goes before an event of this type, if its trace is to go on at the receivers.
 #[cfg(feature = "tracing")]
 fn traceparent(ty: TypeId) -> Option<String> {
-    traces::traceparent().filter(|_| !is_question(ty))
+    crate::types::traces::traceparent().filter(|_| !is_question(ty))
+}
+
+#[cfg(not(feature = "tracing"))]
+#[inline]
+fn traceparent(_: TypeId) -> Option<String> {
+    None
 }
 
 /// An event without its type, so that the path of calls is compiled once.
@@ -39,26 +44,11 @@ impl<'a> AnyEvent<'a> {
 }
 
 /// The outbox, the short id of an event's type in it, and what to encode.
-type Accepted<'a, 'b, E> = (MutexGuard<'a, Outbox>, u16, ToSend<'b, E>);
+type Accepted<'a, 'b> = (MutexGuard<'a, Outbox>, u16, ToSend<'b, dyn AnyValue + 'b>);
 
 impl Core {
-    /// The outbox, the short id of `E` in it, and what to encode.
-    #[inline]
-    fn outbox_for<'a, E: Event>(&self, event: &'a E) -> Result<Accepted<'_, 'a, E>, Refused> {
-        let mut outbox = self.outbox();
-        if let Some(ty) = outbox.types.get::<E>() {
-            return Ok((outbox, ty, ToSend::InPlace(E::CODEC, event)));
-        }
-        drop(outbox);
-        let (outbox, ty, bytes) = self.check(&AnyEvent::new(event))?;
-        Ok((outbox, ty, ToSend::Encoded(bytes)))
-    }
-
-    /// The same for an event of a call.
-    fn outbox_for_call<'a>(
-        &self,
-        event: &AnyEvent<'a>,
-    ) -> Result<Accepted<'_, 'a, dyn AnyValue + 'a>, Refused> {
+    /// Locks the outbox for an event.
+    fn outbox_for<'a>(&self, event: &AnyEvent<'a>) -> Result<Accepted<'_, 'a>, Refused> {
         let mut outbox = self.outbox();
         if let Some((ty, Some(Check::Passed))) = outbox.types.checked(event.ty.id) {
             return Ok((outbox, ty, ToSend::InPlace(event.ty.codec, event.value)));
@@ -166,25 +156,42 @@ impl Core {
             Mode::Replay => return Ok(()),
             Mode::Full => return Err(Refused::StorageFull),
         }
-        #[cfg(feature = "tracing")]
-        let (mut caller, traceparent) = (caller, traceparent(TypeId::of::<E>()));
+        let (traceparent, mut outbox) = (traceparent(TypeId::of::<E>()), self.outbox());
+        let Some(ty) = outbox.types.get::<E>().filter(|_| traceparent.is_none()) else {
+            drop(outbox);
+            return self.emit_any(&AnyEvent::new(event), traceparent, to_self, caller);
+        };
+        let appended = self.append((&mut outbox, ty), &ToSend::InPlace(E::CODEC, event), to_self, caller)?;
+        drop(outbox);
+        self.emitted(appended);
+        Ok(())
+    }
+
+    /// Emits an event that needs a check, or continues a trace. This is compiled once, so the code for each type has neither.
+    #[cold]
+    fn emit_any(
+        &self,
+        event: &AnyEvent<'_>,
+        traceparent: Option<String>,
+        to_self: bool,
+        mut caller: Caller<'_>,
+    ) -> Result<(), Refused> {
         let (mut outbox, ty, event) = self.outbox_for(event)?;
-        #[cfg(feature = "tracing")]
         let before = match self.with_type(traceparent, &mut outbox) {
             Some((text, ty)) => Some(self.append((&mut outbox, ty), &text, to_self, caller.reborrow())?),
             None => None,
         };
         let appended = self.append((&mut outbox, ty), &event, to_self, caller);
         drop(outbox);
-        #[cfg(feature = "tracing")]
-        if let Some((is_first, number)) = before {
-            self.monitor.emitted(number);
-            self.driver.queued(is_first); // also if the event is refused
-        }
-        let (is_first, number) = appended?;
+        before.into_iter().for_each(|before| self.emitted(before)); // also if the event is refused
+        appended.map(|appended| self.emitted(appended))
+    }
+
+    /// Reports an appended event, after the lock is released.
+    #[inline]
+    fn emitted(&self, (is_first, number): (bool, u64)) {
         self.monitor.emitted(number);
         self.driver.queued(is_first);
-        Ok(())
     }
 
     /// Appends an event to those that wait. Returns whether it is the first of them, and its number.
@@ -206,7 +213,7 @@ impl Core {
     }
 
     /// What goes before a message, with its short id. `None` without a trace, or if the table of types is full.
-    #[cfg(feature = "tracing")]
+    #[inline]
     fn with_type(&self, traceparent: Option<String>, outbox: &mut Outbox) -> Option<(String, u16)> {
         let text = traceparent?;
         let (ty, added) = outbox.types.named(TRACEPARENT, 1, crate::Codec::Postcard)?;
@@ -230,7 +237,7 @@ impl Core {
         to: NodeId,
         event: &AnyEvent<'_>,
         kind: &mut Option<CallKind>,
-        caller: Caller<'_>,
+        mut caller: Caller<'_>,
     ) -> Result<(), Refused> {
         if self.is_replay() {
             if let Some(CallKind::Send(Some(receipt))) = kind.take() {
@@ -244,10 +251,8 @@ impl Core {
         if self.views.view().member(to).is_none() {
             return Err(if self.is_stopping() { Refused::Stopped } else { Refused::NotMember });
         }
-        #[cfg(feature = "tracing")]
-        let (mut caller, traceparent) = (caller, traceparent(event.ty.id));
-        let (mut outbox, ty, event) = self.outbox_for_call(event)?;
-        #[cfg(feature = "tracing")]
+        let traceparent = traceparent(event.ty.id);
+        let (mut outbox, ty, event) = self.outbox_for(event)?;
         let before = match self.with_type(traceparent, &mut outbox) {
             Some((text, ty)) => {
                 outbox.call((to, ty), &text, &mut Some(CallKind::Send(None)), caller.reborrow())?
@@ -256,7 +261,6 @@ impl Core {
         };
         let queued = outbox.call((to, ty), &event, kind, caller);
         drop(outbox);
-        #[cfg(feature = "tracing")]
         if before {
             self.driver.wake(); // also if the call is refused
         }
@@ -268,12 +272,10 @@ impl Core {
         &self,
         event: &AnyEvent<'_>,
         kind: &mut Option<CallKind>,
-        caller: Caller<'_>,
+        mut caller: Caller<'_>,
     ) -> Result<(), Refused> {
-        #[cfg(feature = "tracing")]
-        let (mut caller, traceparent) = (caller, traceparent(event.ty.id));
-        let (mut outbox, ty, event) = self.outbox_for_call(event)?;
-        #[cfg(feature = "tracing")]
+        let traceparent = traceparent(event.ty.id);
+        let (mut outbox, ty, event) = self.outbox_for(event)?;
         if let Some((text, ty)) = self.with_type(traceparent, &mut outbox) {
             let body = Bytes::from(outbox.call_self(&text, false, caller.reborrow())?);
             self.mailbox.push(Item::OwnCall { ty, body, reply: None });
