@@ -178,9 +178,12 @@ impl<N> Context<N> {
     /// The next event of this turn: of its run, or that of the next call.
     #[inline]
     pub(crate) fn next<T>(&mut self, read: impl Fn(&mut EventReader) -> Option<T>) -> Option<T> {
-        match read(&mut self.turn.reader) {
-            None if self.turn.next_call(&self.handle.core) => read(&mut self.turn.reader),
-            event => event,
+        loop {
+            // One call of `read`, so that the compiler puts it into the handler's loop.
+            let event = read(&mut self.turn.reader);
+            if event.is_some() || !self.turn.next_call(&self.handle.core) {
+                return event;
+            }
         }
     }
 

@@ -292,6 +292,7 @@ pub(crate) fn settle<N, R: Serialize>(
     Ok(())
 }
 
+#[inline(never)] // so that `settle` is short enough for the loop of events
 fn answer<R: Serialize>(replier: Replier, result: std::result::Result<Answer<R>, Failure>) {
     match result {
         Ok(Answer::Now(reply)) => replier.answer(&reply),

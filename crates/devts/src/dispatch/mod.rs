@@ -182,7 +182,7 @@ impl Dispatch {
         while self.ended.is_none() {
             if self.backlog.is_empty() || self.core.mailbox.has_others() {
                 let left = self.backlog.bytes();
-                let waited = self.core.clone().mailbox.swap(&mut self.arrived, left).await;
+                let waited = self.core.mailbox.swap(&mut self.arrived, left).await;
                 self.now = self.core.runtime.now();
                 if waited {
                     (self.handled, self.others_ran) = (0, self.now);
