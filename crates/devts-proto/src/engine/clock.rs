@@ -158,9 +158,10 @@ impl Engine {
     /// The earliest deadline of all.
     fn next_deadline(&mut self) -> Instant {
         let earliest = self.earliest_deadline();
-        let acks = AckKind::ALL.into_iter().map(|what| next_ack(&self.env, what));
-        acks.fold(earliest, Instant::min)
-            .min(heartbeats::next_due(&self.env))
+        // One pass, since a node has up to 63 links.
+        let links = self.env.links.values().map(|link| next_write(&self.env, link));
+        links
+            .fold(earliest, Instant::min)
             .min(self.env.gossip.batch.next_flush())
             .min(self.env.gossip.view_check_at)
             .max(self.env.now)
@@ -201,9 +202,7 @@ impl Engine {
         let (under_way, mut earliest) = (OnceCell::new(), Instant::NEVER);
         changed.retain(|node| {
             let Some(peer) = self.env.peers.get(node) else { return false };
-            let at = self.peer_deadline(*node, peer, &under_way);
-            // What is due with a healthy peer depends on its record alone.
-            let is_kept = self.env.stage == Member && self.env.healthy_until(peer).is_some();
+            let (at, is_kept) = self.peer_deadline(*node, peer, &under_way);
             let until = if is_kept { &mut due } else { &mut earliest };
             *until = at.min(*until);
             !is_kept
@@ -212,23 +211,25 @@ impl Engine {
         earliest.min(due)
     }
 
+    /// The deadline of a peer, and whether it depends on its record alone, as that of a healthy one does.
+    ///
     /// `under_way` holds the dials in progress once they are needed: seldom, since most peers are healthy.
-    fn peer_deadline(&self, node: NodeId, peer: &Peer, under_way: &OnceCell<Vec<NodeId>>) -> Instant {
+    fn peer_deadline(&self, node: NodeId, peer: &Peer, under_way: &OnceCell<Vec<NodeId>>) -> (Instant, bool) {
         let env = &self.env;
         let requests = peer.session.next_deadline().unwrap_or(Instant::NEVER);
         if env.stage != Member {
-            return requests;
+            return (requests, false);
         }
         let blocking = peer.exclusion.blocking_since;
         let slow = blocking.map_or(Instant::NEVER, |since| since + env.config.slow_after);
         if let Some(silence) = env.healthy_until(peer) {
-            return requests.min(slow).min(silence);
+            return (requests.min(slow).min(silence), true);
         }
         let alive = env.members.alive(node).is_some();
         let silence = if alive { self.detector.next_observation(env, node, peer) } else { Instant::NEVER };
         let under_way = under_way.get_or_init(|| dials::dials_in_progress(env));
         let dial = dials::member_next_dial(env, node, peer, under_way);
-        requests.min(slow).min(silence).min(dial).min(self.relay.next_dial(env, node, peer))
+        (requests.min(slow).min(silence).min(dial).min(self.relay.next_dial(env, node, peer)), false)
     }
 }
 
@@ -258,6 +259,12 @@ fn greeted_by(env: &Env, link: &Link) -> Instant {
     let time =
         if duplicate { env.config.silent_after.min(env.config.handshake) } else { env.config.handshake };
     link.since + time
+}
+
+/// When a link has its next heartbeat, or an acknowledgement on its own.
+fn next_write(env: &Env, link: &Link) -> Instant {
+    let heartbeat = if link.is_active() { link.next_heartbeat(env.config.heartbeat) } else { Instant::NEVER };
+    AckKind::ALL.into_iter().map(|what| link.acks.due(what)).fold(heartbeat, Instant::min)
 }
 
 /// Sends the acknowledgements that are due, together with all others of the same kind, so that one timer serves them all.
@@ -316,7 +323,7 @@ mod tests {
                 }
                 let (known, under_way) = (engine.peers_deadline(), OnceCell::new());
                 let peers = engine.env.peers.iter();
-                let exact = peers.map(|(node, peer)| engine.peer_deadline(*node, peer, &under_way)).min().unwrap();
+                let exact = peers.map(|(node, peer)| engine.peer_deadline(*node, peer, &under_way).0).min().unwrap();
                 prop_assert!(known == exact || (engine.env.now < known && known < exact));
             }
         }
