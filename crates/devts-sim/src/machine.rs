@@ -89,8 +89,8 @@ impl Machine {
         Machine { life, ..self.clone() }
     }
 
-    fn here(&self, what: &str) -> bool {
-        self.shared.must_be_here(what, Some(self.id))
+    fn here(&self, what: &str) {
+        self.shared.must_be_here(what, Some(self.id));
     }
 }
 
@@ -231,28 +231,24 @@ impl Future for Sleep {
     type Output = ();
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
-        let this = &mut *self;
-        let shared = this.shared.clone();
-        shared.must_be_here("a sleep was polled", this.machine.map(|(id, _)| id));
+        let Sleep { shared, machine, until, armed } = &mut *self;
+        let machine = machine.map(|(id, _)| id);
+        shared.must_be_here("a sleep was polled", machine);
         shared.with(|state| {
-            let (here, at) = match this.machine {
-                Some((id, _)) => {
-                    let machine = &state.machines[id];
-                    (machine.local(state.now), machine.when(state.now, this.until))
-                }
-                None => (state.now, this.until),
-            };
-            if here >= this.until {
+            let machine = machine.map(|id| &state.machines[id]);
+            if machine.map_or(state.now, |machine| machine.local(state.now)) >= *until {
                 return Poll::Ready(());
             }
-            match this.armed.filter(|(slot, round)| state.agenda.is_armed(*slot, *round)) {
+            match armed.filter(|(slot, round)| state.agenda.is_armed(*slot, *round)) {
                 Some((slot, _)) => {
-                    let old = state.agenda.rearm(slot, cx.waker());
-                    state.waste.extend(old);
+                    if let Some(old) = state.agenda.rearm(slot, cx.waker()) {
+                        state.waste.push(old);
+                    }
                 }
                 None => {
+                    let at = machine.map_or(*until, |machine| machine.when(state.now, *until));
                     let (at, tie) = (state.tick(at), state.tie());
-                    this.armed = Some(state.agenda.arm(at, tie, cx.waker().clone()));
+                    *armed = Some(state.agenda.arm(at, tie, cx.waker().clone()));
                 }
             }
             Poll::Pending
@@ -263,10 +259,7 @@ impl Future for Sleep {
 impl Drop for Sleep {
     fn drop(&mut self) {
         if let Some((slot, round)) = self.armed {
-            self.shared.with(|state| {
-                let waker = state.agenda.disarm(slot, round);
-                state.waste.extend(waker);
-            });
+            drop(self.shared.with(|state| state.agenda.disarm(slot, round)));
         }
     }
 }

@@ -22,6 +22,7 @@ pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 /// A unique number of the calling thread. Cheaper to compare than a `ThreadId`.
+#[inline]
 fn this_thread() -> u64 {
     static NEXT: AtomicU64 = AtomicU64::new(1);
     thread_local! {
@@ -65,21 +66,32 @@ impl Shared {
     pub(crate) fn with<R>(&self, act: impl FnOnce(&mut State) -> R) -> R {
         let mut state = lock(&self.state);
         let result = act(&mut state);
-        if state.woken.is_empty() && state.waste.is_empty() {
-            return result;
+        if !state.woken.is_empty() || !state.waste.is_empty() {
+            self.release(state);
         }
-        let (woken, waste) = (std::mem::take(&mut state.woken), std::mem::take(&mut state.waste));
-        drop(state);
-        woken.into_iter().for_each(Waker::wake);
-        drop(waste);
         result
     }
 
-    /// Whether this is the world's thread. If not, the run will fail with [`Stuck::Foreign`](crate::Stuck::Foreign).
-    pub(crate) fn must_be_here(&self, what: &str, machine: Option<usize>) -> bool {
-        if self.thread == this_thread() {
-            return true;
+    /// Releases the lock, and then calls and drops wakers.
+    #[inline(never)]
+    fn release(&self, mut state: MutexGuard<'_, State>) {
+        let (mut woken, waste) = (std::mem::take(&mut state.woken), std::mem::take(&mut state.waste));
+        drop(state);
+        woken.drain(..).for_each(Waker::wake);
+        drop(waste);
+        lock(&self.state).woken = woken; // its memory serves the next step
+    }
+
+    /// Unless this is the world's thread, the run will fail with [`Stuck::Foreign`](crate::Stuck::Foreign).
+    #[inline]
+    pub(crate) fn must_be_here(&self, what: &str, machine: Option<usize>) {
+        if self.thread != this_thread() {
+            self.note_foreign(what, machine);
         }
+    }
+
+    #[cold]
+    fn note_foreign(&self, what: &str, machine: Option<usize>) {
         let thread = std::thread::current();
         let machine_name = machine.map_or_else(|| "no machine".into(), |id| format!("n{}", id + 1));
         let text =
@@ -88,7 +100,6 @@ impl Shared {
         if foreign.len() < 16 && !foreign.contains(&text) {
             foreign.push(text);
         }
-        false
     }
 
     pub(crate) fn has_foreign(&self) -> bool {

@@ -4,7 +4,6 @@ use crate::net::NetDue;
 use crate::task::TaskId;
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
-use std::collections::binary_heap::PeekMut;
 use std::task::Waker;
 
 /// Nanoseconds of virtual time since the start of the world.
@@ -38,9 +37,9 @@ struct Timer {
 /// The queue.
 #[derive(Debug, Default)]
 pub(crate) struct Agenda {
-    /// The earliest first. Entries of the same time have a random tie, and then their number.
-    heap: BinaryHeap<Reverse<(Nanos, u32, u64, Due)>>,
-    count: u64,
+    /// The earliest first. The key has the time, a random tie and the entry's number, from its highest bits down: one number is quick to compare.
+    heap: BinaryHeap<Reverse<(u128, Due)>>,
+    count: u32,
     timers: Vec<Timer>,
     free: Vec<u32>,
 }
@@ -48,19 +47,20 @@ pub(crate) struct Agenda {
 impl Agenda {
     /// Schedules something. `tie` orders entries of the same time.
     pub(crate) fn put(&mut self, at: Nanos, tie: u32, due: Due) {
-        self.count += 1;
-        self.heap.push(Reverse((at, tie, self.count, due)));
+        self.count = self.count.wrapping_add(1);
+        let key = (u128::from(at) << 64) | (u128::from(tie) << 32) | u128::from(self.count);
+        self.heap.push(Reverse((key, due)));
     }
 
     /// The time of the next entry.
     pub(crate) fn next_at(&self) -> Option<Nanos> {
-        self.heap.peek().map(|Reverse((at, ..))| *at)
+        self.heap.peek().map(|Reverse((key, _))| (key >> 64) as Nanos)
     }
 
     /// Takes the next entry, if it is due by then.
     pub(crate) fn pop(&mut self, by: Nanos) -> Option<Due> {
-        let entry = self.heap.peek_mut()?;
-        (entry.0.0 <= by).then(|| PeekMut::pop(entry).0.3)
+        self.next_at().filter(|at| *at <= by)?;
+        self.heap.pop().map(|Reverse((_, due))| due)
     }
 
     /// Starts a timer. Returns its slot and round.
