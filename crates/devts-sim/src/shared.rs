@@ -63,6 +63,7 @@ impl Shared {
     }
 
     /// Calls `act` with the state, and afterwards wakes tasks without holding the lock.
+    #[inline]
     pub(crate) fn with<R>(&self, act: impl FnOnce(&mut State) -> R) -> R {
         let mut state = lock(&self.state);
         let result = act(&mut state);

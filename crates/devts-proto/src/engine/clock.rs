@@ -243,14 +243,18 @@ fn close_stalled_handshakes(env: &mut Env) {
 }
 
 /// When a link is closed because the peer has not greeted, or because a joiner's sponsor is silent.
+#[inline]
 fn stalls_at(env: &Env, link: &Link) -> Option<Instant> {
     match link.phase {
-        Phase::Active(sponsor) if env.stage_is_joining() => {
-            env.peers.get(&sponsor.node).map(|peer| peer.any_link.silent_at(env.config.handshake))
-        }
+        Phase::Active(sponsor) if env.stage_is_joining() => sponsor_silent_at(env, sponsor.node),
         Phase::Dialling | Phase::Active(_) => None,
         Phase::Handshake | Phase::Identified(_) => Some(greeted_by(env, link)),
     }
+}
+
+#[cold] // so that `stalls_at` is short enough for the loop over all links
+fn sponsor_silent_at(env: &Env, sponsor: NodeId) -> Option<Instant> {
+    env.peers.get(&sponsor).map(|peer| peer.any_link.silent_at(env.config.handshake))
 }
 
 /// Until when the other end must have greeted. A process that keeps a node id from a joiner must answer as soon as a member.
