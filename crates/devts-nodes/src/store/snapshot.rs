@@ -4,6 +4,7 @@
 
 use super::encoded::Encoded;
 use super::machine::{Loaded, Machine};
+use super::members::short;
 use super::message::{Body, Packet};
 use super::node::Store;
 use super::perform::discard;
@@ -48,6 +49,11 @@ fn machine(packet: &mut Packet) -> Option<&mut Encoded> {
     }
 }
 
+/// The length of a state with its commands, for the log.
+fn length(state: &Encoded) -> String {
+    format!("{} MiB", (state.state_len() + state.commands_len()).div_ceil(1 << 20))
+}
+
 impl<M: Machine> Store<M> {
     /// Sends a follower the map, unless it is getting one.
     pub(super) fn send_snapshot(&mut self, to: DiskId, cx: &mut Context<Store<M>>) {
@@ -61,13 +67,9 @@ impl<M: Machine> Store<M> {
             self.snapshots.next.insert(to, cx.now() + RETRY);
             return self.send(to, packet, cx);
         }
-        let (name, len) = (self.members.name(to), replica.map().machine.state_len() >> 20);
-        log_line(
-            cx,
-            Level::Info,
-            module_path!(),
-            format_args!("sends {name} the state of `{}`, {len} MiB", M::NAME),
-        );
+        let len = length(&replica.map().machine);
+        let text = format_args!("sends node {} the state of `{}`, {len}", short(node), M::NAME);
+        log_line(cx, Level::Info, module_path!(), text);
         self.snapshots.next.insert(to, Duration::MAX);
         cx.then(send(Cluster::clone(cx), node, packet), move |store, cx, _| {
             store.snapshots.next.insert(to, cx.now() + RETRY); // a follower that still lacks entries says so
@@ -85,6 +87,8 @@ impl<M: Machine> Store<M> {
             let Offer { mut packet, parts } = offer;
             let encoded = receive(&channel, parts).await?;
             *machine(&mut packet)? = encoded.clone();
+            let text = format!("has got the state from node {}, {}", short(channel.peer()), length(&encoded));
+            log_line(&node, Level::Info, module_path!(), text);
             Some((packet, on_disk(&node, move || Loaded::of(&encoded)).await, channel))
         };
         cx.then(arrived, |store, cx, arrived| {

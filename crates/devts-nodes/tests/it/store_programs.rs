@@ -400,6 +400,7 @@ async fn alone<M: Machine>(runtime: &Arc<dyn Runtime>, directory: &str) -> Resul
 #[test]
 fn a_full_state_takes_only_what_makes_room() {
     block_on(3, async |runtime| {
+        lines::keep();
         let pile = alone::<Pile>(&runtime, "store").await?;
         let text = "x".repeat(1_000_000);
         let mut added = 0;
@@ -410,6 +411,7 @@ fn a_full_state_takes_only_what_makes_room() {
             }
         };
         assert!(error == StoreError::Full && (9..12).contains(&added), "{error} after {added} MB");
+        assert_eq!(lines::here("its `MAX_BYTES` are 8388608"), 1);
         pile.put("key", text.clone()).await?; // the map has a limit of its own
         assert_eq!(pile.apply(Change::Clear).await?, 0);
         assert_eq!(pile.apply(Change::Add(text)).await?, 1);

@@ -144,6 +144,15 @@ impl<M: Machine> Store<M> {
             warn(cx, module_path!(), "replay", &text);
             self.machine.check.iter().for_each(|check| check.fail(&text));
         }
+        if base.state.len() > M::MAX_BYTES {
+            let text = format_args!(
+                "the state of `{}` has {} bytes, and its `MAX_BYTES` are {}: it takes only commands that make room",
+                M::NAME,
+                base.state.len(),
+                M::MAX_BYTES
+            );
+            warn(cx, module_path!(), "full", text);
+        }
         if let Some(replica) = &mut self.replica {
             discard(cx, replica.replace_base(base));
         }
