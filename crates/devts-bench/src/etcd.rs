@@ -89,7 +89,9 @@ impl Client {
         let port = members.port(leads)?;
         let stream = TcpStream::connect(("127.0.0.1", port)).await?;
         stream.set_nodelay(true)?;
-        let (requests, connection) = h2::client::handshake(stream).await?;
+        // A thousand short answers can wait for their tasks.
+        let (requests, connection) =
+            h2::client::Builder::new().data_frame_budget(16 << 20).handshake(stream).await?;
         runtime.spawn(Box::pin(async move {
             // A write fails if the connection does.
             let _ = connection.await;
