@@ -10,7 +10,7 @@ use crate::store::error::StoreError;
 use crate::store::node::Store;
 use crate::store::perform::discard;
 use bytes::Bytes;
-use devts::__private::warn;
+use devts::__private::{on_disk, warn};
 use devts::Context;
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -107,7 +107,7 @@ impl<M: Machine> Store<M> {
         let (index, running) = look.unwrap_or((encoded.last(), None));
         let (encoded, restores) = (encoded.clone(), machine.restores);
         machine.compacts = true;
-        cx.then(cx.unblock(move || compact::<M>(&encoded, index, running)), move |store, cx, compacted| {
+        cx.then(on_disk(cx, move || compact::<M>(&encoded, index, running)), move |store, cx, compacted| {
             store.machine.compacts = false;
             if store.machine.restores != restores {
                 return discard(cx, compacted);
