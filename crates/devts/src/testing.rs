@@ -10,7 +10,7 @@ use std::time::Duration;
 
 /// The name of a state without the kind of its node, as earlier releases wrote it. No event can have it.
 const STATE: &str = "(state)";
-/// The lines of a lock by name and version. The text is for people, and earlier locks lack it.
+/// The lines of a lock by name and version. Earlier locks lack the text.
 type Lines = BTreeMap<(String, u16), (String, Fingerprint)>;
 
 /// How often a test asks for the lock, and the pause in between.
@@ -157,7 +157,9 @@ fn print(locked: &Lines) -> String {
 /// `None` if the line has our definition. Else both texts, or nothing if the line has none.
 fn difference((now, ours): &(String, Fingerprint), (was, line): &(String, Fingerprint)) -> Option<String> {
     let texts = || if was.is_empty() { String::new() } else { format!(" (`{was}`, now `{now}`)") };
-    (!ours.is_same(line)).then(texts)
+    // A former hash may end before a new field. The text does not.
+    let has_other_fields = line.is_of(was) && was.trim_end_matches('+') != now.trim_end_matches('+');
+    (has_other_fields || !ours.is_same(line)).then(texts)
 }
 
 /// Compares the state of this kind of node, or records it. Returns the error, or nothing. Locks of earlier releases lack the kind, or the state,
@@ -440,6 +442,8 @@ mod tests {
             let earlier = earlier_line("holds", "named {id:str} -> ()");
             assert_eq!(compare::<TakesBy>(&earlier, false), Ok(None));
             assert_eq!(lock(&earlier), Some(locked));
+            let with_text = format!("{} named {{id:str}} -> ()", earlier.trim_end());
+            assert!(compare::<TakesBy>(&with_text, false).is_err());
         }
 
         #[derive(Serialize, Deserialize)]

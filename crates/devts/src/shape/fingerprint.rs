@@ -24,6 +24,11 @@ impl Fingerprint {
         Fingerprint { codec: 0, hash, former: Former::of_line(hash, fnv1a(text.as_bytes()) == hash) }
     }
 
+    /// Whether this is the text that was hashed.
+    pub(crate) fn is_of(&self, text: &str) -> bool {
+        fnv1a(text.as_bytes()) == self.hash
+    }
+
     /// Whether the other definition has this one's hash, or one that an earlier program gave it.
     pub(crate) fn is_same(&self, theirs: &Fingerprint) -> bool {
         self.hash == theirs.hash || former::is_same(self, theirs)
