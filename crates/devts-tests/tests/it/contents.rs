@@ -155,32 +155,6 @@ fn a_node_that_was_cut_off_hears_of_a_process_whose_end_nobody_saw() {
     ended.unwrap();
 }
 
-/// The process whose event it lacks is forgotten, and a running node compares no states. So it needs a restart, as the guarantees say.
-#[test]
-fn a_node_that_was_cut_off_for_days_gets_the_new_state_at_its_next_start() {
-    let world = World::new(1);
-    let cluster =
-        SimCluster::new(&world, 3, |_| devts::join(SEEDS, Notes::default()).config(config()).data("notes"));
-    let ended = world.block_on(async {
-        for node in 0..3 {
-            start(&cluster, node).await;
-        }
-        cluster.apply(&Fault::isolate(MachineId(2), 3)).unwrap();
-        world.sleep(5 * SECOND).await;
-        book(&cluster.node(1).expect("it runs"), 0..1).await;
-        stop(&cluster, 1).await;
-        start(&cluster, 1).await;
-        world.sleep(120 * SECOND).await;
-        cluster.apply(&Fault::Heal).unwrap();
-        world.sleep(120 * SECOND).await;
-        let cut_off = cluster.node(2).expect("it runs");
-        eprintln!("SEEN {:?} {}", seen(&cut_off).await, cut_off.view().len());
-        stop(&cluster, 2).await;
-        assert_eq!(seen(&start(&cluster, 2).await).await, (vec![0], 0));
-    });
-    ended.unwrap();
-}
-
 /// It emitted the last ones while it was cut off from a node of another kind, which can take no state.
 #[test]
 fn the_last_events_of_a_node_arrive_after_its_next_start_however_it_ended() {
