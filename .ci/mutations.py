@@ -460,7 +460,7 @@ TESTED = [
     ("command-sent-again", f"{STORE}/machine/commands.rs",
      "Err(_) => return self.machine.callers.lost(batch),", "Err(_) => Taken::none(Refused::NotLeader),",
      "a command whose answer is lost is sent again before it is certain that it has not happened",
-     "-p devts-nodes --lib a_command_whose_answer_is_lost_happens_once"),
+     "DEVTS_SEEDS=100 -p devts-nodes --lib a_command_whose_answer_is_lost_happens_once"),
     ("command-of-any-term", f"{STORE}/replica/apply.rs",
      "write.value.is_some() && write.only != Only::Version(position.term)", "write.value.is_some() && write.only == Only::Always",
      "a command that arrives late happens, though its caller has found out that it had not",
