@@ -147,6 +147,10 @@ fn a_slow_reader_sees_where_lines_are_missing() {
             assert!(line.contains(&format!("\"many\":{next},")), "{next} is missing: {line}");
             next += 1;
         }
+        if notes == 0 {
+            // The guest has received all events, but on a busy machine it may not have handled them.
+            std::thread::sleep(Duration::from_millis(1));
+        }
         if next == ALL {
             break;
         }
