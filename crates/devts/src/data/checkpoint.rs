@@ -52,7 +52,7 @@ impl Checkpoint {
             write(&mut payload)?;
             payload.write()?;
             let head = head(self.number, frame, payload.written, payload.sum);
-            file.write_at(0, &[&header[..], &head].concat())
+            file.write_at(0, &[&header[..], head.as_flattened()].concat())
         })?;
         self.remove_earlier()
     }

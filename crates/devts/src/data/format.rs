@@ -93,13 +93,15 @@ impl Header {
 /// Fills in the first [`FRAME`] bytes of a frame at `offset` of file `number`.
 pub(super) fn seal(number: u64, offset: u64, frame: &mut [u8]) {
     let (room, payload) = frame.split_at_mut(FRAME);
-    room.copy_from_slice(&head(number, offset, payload.len(), checksum(number, offset, payload)));
+    room.copy_from_slice(
+        head(number, offset, payload.len(), checksum(number, offset, payload)).as_flattened(),
+    );
 }
 
 /// The first [`FRAME`] bytes of a frame whose payload has this length and this checksum.
-pub(super) fn head(number: u64, offset: u64, len: usize, sum: u32) -> Vec<u8> {
+pub(super) fn head(number: u64, offset: u64, len: usize, sum: u32) -> [[u8; 4]; 3] {
     let len = u32::try_from(len).expect("the length is checked before").to_le_bytes();
-    [len, checksum(number, offset, &len).to_le_bytes(), sum.to_le_bytes()].concat()
+    [len, checksum(number, offset, &len).to_le_bytes(), sum.to_le_bytes()]
 }
 
 pub(super) fn checksum(number: u64, offset: u64, bytes: &[u8]) -> u32 {
