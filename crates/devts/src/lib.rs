@@ -274,6 +274,11 @@ pub mod __private {
         readable(|| In(Cbor, value).to_vec().map_err(|error| error.to_string()), read)
     }
 
+    /// A number of bytes as the log has it.
+    pub fn size(bytes: usize) -> String {
+        crate::types::stats::bytes(bytes as u64)
+    }
+
     /// The text of a type's form. Programs with the same text read its values alike.
     pub fn form<T: DeserializeOwned>() -> String {
         crate::shape::of_taken::<T>()

@@ -1,4 +1,4 @@
-//! The state of a machine as bytes: an earlier state, and the commands since then.
+//! The state of a machine as bytes: an earlier state, and the commands after it.
 //!
 //! So a checkpoint, a snapshot or a backup is at hand after each entry, and no turn has to encode a long state for it. They have the parts as entries of
 //! the map:

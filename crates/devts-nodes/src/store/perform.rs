@@ -10,8 +10,10 @@ use devts::{Cluster, Context, SendError};
 use log::Level;
 use std::ops::ControlFlow;
 
-/// A turn applies entries of so many bytes, where each counts as at least the second number. After a restart there can be millions.
-const APPLIED: (usize, usize) = (8 << 20, 4 << 10);
+/// A turn applies entries of so many bytes. After a restart there can be millions.
+const TURN_BYTES: usize = 8 << 20;
+/// A shorter entry counts as so many bytes there.
+const LEAST_ENTRY: usize = 4 << 10;
 
 /// Drops a value beside the turns. For a long state that takes seconds.
 pub(super) fn discard(node: &Cluster, value: impl Send + 'static) {
@@ -45,7 +47,7 @@ impl<M: Machine> Store<M> {
     fn apply(&mut self, commit: u64, cx: &mut Context<Store<M>>) {
         let Some(replica) = &mut self.replica else { return };
         let (mut bytes, last_command) = (0, replica.map().machine.last());
-        while bytes < APPLIED.0
+        while bytes < TURN_BYTES
             && let Some(applied) = replica.apply_next(commit)
         {
             if let Err(why) = self.machine.applied(&applied, &replica.map().machine, cx) {
@@ -53,7 +55,7 @@ impl<M: Machine> Store<M> {
             }
             self.writers.answer(&applied);
             self.watchers.applied(&applied);
-            bytes += applied.write.map_or(0, |(write, _)| write.len()).max(APPLIED.1);
+            bytes += applied.write.map_or(0, |(write, _)| write.len()).max(LEAST_ENTRY);
         }
         if replica.map().machine.last() > last_command {
             replica.announce(); // the nodes of the callers compute the replies

@@ -11,7 +11,7 @@ use super::perform::discard;
 use super::record::DiskId;
 use super::state::Versioned;
 use bytes::Bytes;
-use devts::__private::{log_line, on_disk};
+use devts::__private::{log_line, on_disk, size};
 use devts::{Channel, ChannelError, Cluster, Context, Event, NodeId};
 use log::Level;
 use serde::{Deserialize, Serialize};
@@ -51,7 +51,7 @@ fn machine(packet: &mut Packet) -> Option<&mut Encoded> {
 
 /// The length of a state with its commands, for the log.
 fn length(state: &Encoded) -> String {
-    format!("{} MiB", (state.state_len() + state.commands_len()).div_ceil(1 << 20))
+    size(state.state_len() + state.commands_len())
 }
 
 impl<M: Machine> Store<M> {

@@ -59,12 +59,13 @@ impl<M: Machine> Store<M> {
         while let Some((leader, term)) = self.leader(cx.id()).zip(self.replica.as_ref().map(Replica::term))
             && let Some((batch, values)) = self.machine.callers.next(term)
         {
-            let (commands, node) = (Commands { term, values }, cx.handle());
+            let commands = Commands { term, values };
             if leader == cx.id() {
                 let taken = self.take(commands);
                 self.answered(batch, Ok(taken));
                 continue;
             }
+            let node = cx.handle();
             cx.then(
                 async move { node.request(leader, commands).timeout(TIMEOUT).await },
                 |store, cx, taken| {

@@ -1,4 +1,4 @@
-//! Makes a state from an earlier one and the commands since then. That takes long for a long state, so it happens beside the turns.
+//! Makes a state from an earlier one and the commands after it. That takes long for a long state, so it happens beside the turns.
 
 use super::digest::Digest;
 use super::format::{Head, Sent, decode, encode, guard};
