@@ -21,7 +21,7 @@ jobs:
       - name: a hundred seeds of crashes, partitions and data on disk
         run: >-
           DEVTS_SEEDS=100 cargo test --release -p devts-tests --test it --
-          data:: formation lost_states partition reactions restarts runtime_shutdown smoke stored_states
+          data:: days:: formation lost_states partition reactions restarts runtime_shutdown smoke stored_states
       - name: a thousand seeds of the store and of its Raft core
         run: DEVTS_SEEDS=1000 cargo test --release -p devts-nodes --lib --test it -- store raft_core simulated on_disk
   busy:

@@ -134,7 +134,7 @@ impl Engine {
         self.clock.due = now;
     }
 
-    /// Forgets members that departed long ago.
+    /// Forgets members that departed long ago, and looks for missed events of them.
     fn forget_expired(&mut self) {
         for life in self.env.members.forget(self.env.now, self.env.config.forget_after) {
             self.untrack(life, Undeliverable::PeerDown);
@@ -142,6 +142,8 @@ impl Engine {
         }
         self.relay.forget_paths(&mut self.env);
         self.events.forget_origins(&mut self.env);
+        self.events.tell_expired(&mut self.env);
+        self.events.report_missed(&mut self.env);
     }
 
     /// When the driver must call the engine.

@@ -71,6 +71,11 @@ impl Engine {
         gossip::announce_self(&mut self.env);
     }
 
+    /// This node takes the states of members of its kind. So all events in these concern it: it gets a gap also for those that are older than itself.
+    pub fn take_states(&mut self) {
+        self.events.takes_states = true;
+    }
+
     /// Whether this node admits joiners, as it does by default. One that is about to stop because it sees no majority should not: it would join
     /// them again after its restart, and so on.
     pub fn admit_joiners(&mut self, admits: bool) {

@@ -23,6 +23,13 @@ impl Engine {
         }
     }
 
+    /// The state also contains the events of this life up to `last`, which was forgotten. Call it in the order in which lives were forgotten.
+    pub fn restore_forgotten(&mut self, origin: Life, last: u64) {
+        if last > 0 {
+            self.events.forgotten.insert(origin, last);
+        }
+    }
+
     /// These events follow, and members that lack them can get them from this node. `false` if events before them are missing: then this node gets
     /// all of them from the members, or their effects with a state.
     pub fn restore_events(&mut self, origin: Life, first: u64, count: u32, events: &[u8]) -> bool {

@@ -3,9 +3,12 @@
 
 mod assembly;
 mod chunk;
+mod forgotten;
 mod log;
 mod pool;
 mod segment;
+
+pub use forgotten::Forgotten;
 
 use crate::claim::{EVENT_HEADER, RunMark, Vector};
 use crate::config::MAX_RUN;

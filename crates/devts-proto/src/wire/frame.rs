@@ -88,6 +88,7 @@ types! {
     SeenAt = 0xC5,
     Ended = 0xC6,
     KeepData = 0xC9,
+    Expired = 0xCA,
 }
 
 /// One message of a link. Events and calls share the memory of the received bytes.

@@ -13,6 +13,7 @@ mod dial_back;
 mod duplicate_ids;
 mod encrypted;
 mod ended_lives;
+mod expired_origins;
 mod founding;
 mod full_histories;
 mod fuzzed;

@@ -40,13 +40,19 @@ impl Node for Notes {
 
 /// It has no state that others could give it.
 #[derive(Default)]
-struct Reader(Vec<u64>);
+struct Reader {
+    lines: Vec<u64>,
+    missed: u64,
+}
 
 #[devts::node("reader")]
 impl Node for Reader {
     #[on]
     fn booked(&mut self, Booked(line): Booked) {
-        self.0.push(line);
+        self.lines.push(line);
+    }
+    async fn gap(&mut self, gap: Gap, _: &mut Context<Self>) {
+        self.missed += gap.last + 1 - gap.first;
     }
 }
 
@@ -155,6 +161,93 @@ fn a_node_that_was_cut_off_hears_of_a_process_whose_end_nobody_saw() {
     ended.unwrap();
 }
 
+/// The process that emitted has been over for a day and a half, or is forgotten. The node may not have noticed that it was away.
+#[test]
+fn a_running_node_that_was_away_for_days_gets_the_new_state() {
+    for (away, is_paused) in [(15, false), (120, false), (15, true), (120, true)] {
+        let world = World::new(1);
+        let cluster = SimCluster::new(&world, 3, |_| devts::join(SEEDS, Notes::default()).config(config()));
+        let ended = world.block_on(async {
+            let [first, emitter, last] =
+                [start(&cluster, 0).await, start(&cluster, 1).await, start(&cluster, 2).await];
+            let fault = match is_paused {
+                true => Fault::pause(MachineId(2), (5 + away) * SECOND),
+                false => Fault::isolate(MachineId(2), 3),
+            };
+            cluster.apply(&fault).unwrap();
+            world.sleep(5 * SECOND).await;
+            book(&emitter, 0..1).await;
+            stop(&cluster, 1).await;
+            world.sleep(away * SECOND).await;
+            cluster.heal();
+            world.sleep(120 * SECOND).await;
+            let all = (vec![0], 0);
+            assert_eq!([seen(&first).await, seen(&last).await], [all.clone(), all], "{away} s, {is_paused}");
+        });
+        ended.unwrap();
+    }
+}
+
+/// The emitter was forgotten before the node with the state stopped, so only its disk names it.
+#[test]
+fn a_founder_with_a_new_disk_gets_a_state_that_has_not_changed_for_days() {
+    let world = World::new(1);
+    let cluster = SimCluster::new(&world, 2, |_| {
+        devts::join(&SEEDS[..2], Notes::default()).config(config()).data("notes")
+    });
+    let ended = world.block_on(async {
+        book(&start(&cluster, 0).await, 0..5).await;
+        stop(&cluster, 0).await;
+        start(&cluster, 0).await;
+        world.sleep(120 * SECOND).await;
+        stop(&cluster, 0).await;
+        let founder = start(&cluster, 1).await;
+        let first = start(&cluster, 0).await;
+        world.sleep(60 * SECOND).await;
+        let all = ((0..5).collect(), 0);
+        assert_eq!([seen(&first).await, seen(&founder).await], [all.clone(), all]);
+    });
+    ended.unwrap();
+}
+
+/// The events before a node's join are no gap, however old they are.
+#[test]
+fn a_node_without_a_state_that_was_away_for_days_gets_a_gap() {
+    let world = World::new(1);
+    let cluster = SimCluster::new(&world, 2, |_| devts::join(&SEEDS[..2], Notes::default()).config(config()));
+    let reader = async |name| {
+        let machine = world.machine(name);
+        let address = format!("{}:4000", machine.ip());
+        devts::join(&SEEDS[..2], Reader::default())
+            .config(config())
+            .runtime(machine)
+            .bind(address)
+            .await
+            .unwrap()
+    };
+    let ended = world.block_on(async {
+        let [_, emitter] = [start(&cluster, 0).await, start(&cluster, 1).await];
+        let early = reader("early").await;
+        book(&emitter, 0..2).await;
+        world.sleep(SECOND).await;
+        cluster.apply(&Fault::isolate(MachineId(2), 3)).unwrap();
+        world.sleep(5 * SECOND).await;
+        book(&emitter, 2..5).await;
+        stop(&cluster, 1).await;
+        world.sleep(120 * SECOND).await;
+        cluster.heal();
+        let late = reader("late").await;
+        world.sleep(120 * SECOND).await;
+        for (reader, expected) in [(early, (vec![0, 1], 3)), (late, (vec![], 0))] {
+            assert_eq!(
+                reader.with(|reader, _| (reader.lines.clone(), reader.missed)).await.unwrap(),
+                expected
+            );
+        }
+    });
+    ended.unwrap();
+}
+
 /// It emitted the last ones while it was cut off from a node of another kind, which can take no state.
 #[test]
 fn the_last_events_of_a_node_arrive_after_its_next_start_however_it_ended() {
@@ -179,7 +272,7 @@ fn the_last_events_of_a_node_arrive_after_its_next_start_however_it_ended() {
             cluster.apply(&Fault::Heal).unwrap();
             book(&start(&cluster, 0).await, 10..11).await;
             world.sleep(30 * SECOND).await;
-            let lines = reader.with(|reader, _| reader.0.clone()).await.unwrap();
+            let lines = reader.with(|reader, _| reader.lines.clone()).await.unwrap();
             assert_eq!(lines, (0..11).collect::<Vec<_>>(), "stops: {stops}");
         });
         ended.unwrap();

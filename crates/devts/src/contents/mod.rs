@@ -1,6 +1,5 @@
 //! The events that a state contains, and which of two states has more.
 
-mod forgotten;
 mod gaps;
 
 pub use gaps::Gap;
@@ -9,7 +8,7 @@ pub(crate) use gaps::Gaps;
 use bytes::Bytes;
 use devts_proto::Life;
 use devts_proto::claim::Vector;
-use forgotten::Forgotten;
+use devts_proto::history::Forgotten;
 
 /// Of each life all events up to the last one, without the gaps.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -71,7 +70,7 @@ impl Contents {
     /// Whether an event of the other one is missing here. A state that names very many lives may have dropped those that the other one has forgotten.
     pub(crate) fn lacks(&self, other: &Contents) -> bool {
         let is_missing = |(origin, last)| self.missing(origin, last).any(|gap| other.has_some(gap));
-        let names_all = self.listed.len() < forgotten::MAX;
+        let names_all = self.listed.len() < Forgotten::MAX;
         other.listed.iter().map(|(origin, last)| (*origin, *last)).any(is_missing)
             || (names_all && other.forgotten.in_order().any(is_missing))
     }
@@ -124,7 +123,7 @@ impl Contents {
 
 #[cfg(test)]
 mod tests {
-    use super::{Contents, Gap, Life, forgotten};
+    use super::{Contents, Forgotten, Gap, Life};
     use devts_proto::NodeId;
 
     fn life(node: u64) -> Life {
@@ -193,7 +192,7 @@ mod tests {
         let mut old = contents([(1, 1)], []);
         old.forget(life(1), 1);
         let mut many = Contents::default();
-        (2..).take(forgotten::MAX).for_each(|node| _ = many.advance(life(node), 1));
+        (2..).take(Forgotten::MAX).for_each(|node| _ = many.advance(life(node), 1));
         assert!(!many.lacks(&old) && many.lacks(&contents([(1, 1)], [])));
     }
 }

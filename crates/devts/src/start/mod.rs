@@ -221,6 +221,9 @@ fn launch(
     if let Some(shape) = state_hooks.taken.as_ref().filter(|_| state_hooks.snapshot) {
         engine.set_shape("state", shape);
     }
+    if state_hooks.restore {
+        engine.take_states();
+    }
     let (journal, mut stored) = data.unzip();
     let log = stored.as_mut().map(|stored| {
         recovery::restore(&mut engine, stored);

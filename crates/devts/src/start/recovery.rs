@@ -52,6 +52,7 @@ pub(super) fn restore(engine: &mut Engine, stored: &mut Recovered) {
         }
     }
     engine.restore(&stored.contents.listed);
+    stored.contents.forgotten.in_order().for_each(|(origin, last)| engine.restore_forgotten(origin, last));
     stored.ages.iter().for_each(|(origin, age)| engine.restore_age(*origin, *age));
     stored.listed_types().into_iter().for_each(|(origin, types)| engine.restore_types(origin, types));
 }

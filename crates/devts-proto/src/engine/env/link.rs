@@ -128,6 +128,10 @@ pub(crate) struct Link {
 pub(crate) struct EventPeer {
     /// This node has sent its positions.
     pub(crate) synced: bool,
+    /// It has sent those of expired origins.
+    pub(crate) told_expired: bool,
+    /// The peer's positions of expired origins whose events this node has missed.
+    pub(crate) missed: Vec<(Life, u64)>,
     pub(crate) positions: Vector,
     /// How many of these origins this node did not know when the peer named them.
     pub(crate) unknown: usize,

@@ -7,6 +7,7 @@ pub(super) mod checksums;
 pub(super) mod credit;
 pub(super) mod detached;
 pub(super) mod ends;
+pub(super) mod expired;
 pub(super) mod lag;
 pub(super) mod pace;
 pub(super) mod positions;
@@ -21,7 +22,7 @@ use super::env::Env;
 use super::env::link::{AckKind, Link};
 use crate::claim::TypeEntry;
 use crate::config::{Config, MAX_MESSAGE};
-use crate::history::{Accepted, FragmentAccepted, History};
+use crate::history::{Accepted, Forgotten, FragmentAccepted, History};
 use crate::id::{Life, LinkId};
 use crate::table::Table;
 use crate::time::Instant;
@@ -48,6 +49,10 @@ pub(super) struct EventDelivery {
     pub(super) types: Table<Life, Vec<TypeEntry>>,
     /// Origins that are out of the view, and when they are forgotten.
     pub(super) departed: BTreeMap<Life, Instant>,
+    /// The positions of origins with events that the history has forgotten.
+    pub(super) forgotten: Forgotten,
+    /// See [`crate::Engine::take_states`].
+    pub(super) takes_states: bool,
     /// The lives of which this node will get the positions or claims, as peers say.
     pub(super) told_ages: BTreeMap<Life, Announced>,
     pub(super) ends: Ends,
@@ -72,6 +77,8 @@ impl EventDelivery {
             checksums: ChecksumCache::default(),
             types: Table::default(),
             departed: BTreeMap::new(),
+            forgotten: Forgotten::default(),
+            takes_states: false,
             told_ages: BTreeMap::new(),
             ends: Ends::default(),
             window: SendWindow::default(),

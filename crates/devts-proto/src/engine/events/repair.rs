@@ -315,9 +315,7 @@ impl EventDelivery {
             self.resume_origin(env, origin);
             return self.ack_owed(env, origin, owed);
         }
-        env.counters.events_missed = env.counters.events_missed.saturating_add(next - first);
-        env.out.push_back(Output::Gap { origin, first, last: next - 1 });
-        self.history.skip_to(origin, next - 1);
+        self.give_up(env, origin, first, next - 1);
         if !self.is_expired(env, origin) {
             // Other nodes that lack the events would otherwise learn this only from the next comparison of vectors.
             env.broadcast(None, &Frame::Have(alloc::vec![(origin, next - 1)]));
@@ -329,6 +327,13 @@ impl EventDelivery {
         if !self.is_arriving(env, origin) && env.links.get(&link).is_some_and(has_later) {
             self.repairs.insert(origin, Repair { link: Some(link), ..Repair::new(env.now) });
         }
+    }
+
+    /// These events are a gap.
+    pub(super) fn give_up(&mut self, env: &mut Env, origin: Life, first: u64, last: u64) {
+        env.counters.events_missed = env.counters.events_missed.saturating_add(last + 1 - first);
+        env.out.push_back(Output::Gap { origin, first, last });
+        self.history.skip_to(origin, last);
     }
 
     /// The peer that was asked for events of `origin` will not send them.

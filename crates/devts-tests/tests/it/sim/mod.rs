@@ -2,6 +2,7 @@
 
 mod bugs;
 mod child;
+mod days;
 mod diverged;
 mod ends;
 mod faults;

@@ -1,0 +1,93 @@
+//! Origins that ended too long ago to be announced: when a node sends their positions, and which of them are a gap for the receiver.
+
+use crate::local_node::{LocalNode, address, life};
+use crate::world::id;
+use bytes::Bytes;
+use devts_proto::checksum::crc32c;
+use devts_proto::engine::{Me, Output};
+use devts_proto::history::Forgotten;
+use devts_proto::wire::{Frame, Hint};
+use devts_proto::{Config, Engine, Instant, Life, LinkId};
+use std::time::Duration;
+
+const SECOND: Duration = Duration::from_secs(1);
+
+/// Node 1, which takes states, and its link to node 2 of the kind `peer`.
+fn linked(kind: &str, forgotten: impl IntoIterator<Item = (Life, u64)>) -> (LocalNode, LinkId) {
+    let now = Instant::from_origin(SECOND);
+    let me = Me { life: life(1), address: address(1), kind: kind.into(), info: Bytes::new() };
+    let mut engine = Engine::new(now, Config::default(), me, 7);
+    engine.take_states();
+    forgotten.into_iter().for_each(|(origin, last)| engine.restore_forgotten(origin, last));
+    engine.join(now, 0, false);
+    let mut local = LocalNode { engine, now, closed: Vec::new(), outputs: Vec::new(), dialled: Vec::new() };
+    let link = local.connect(2);
+    (local, link)
+}
+
+/// Lets seconds pass in which the peer is heard. Returns how many frames with such positions it gets.
+fn run(local: &mut LocalNode, link: LinkId, seconds: u64) -> usize {
+    let frames = (0..seconds).flat_map(|_| {
+        local.receive_frame(link, &Frame::Heartbeat);
+        local.advance(SECOND);
+        local.sent(link)
+    });
+    frames.filter(|frame| *frame == Frame::Skipped(0xca)).count()
+}
+
+fn tell(local: &mut LocalNode, link: LinkId, positions: Vec<(Life, u64)>) {
+    let mut hint = Vec::new();
+    Hint::Expired(positions).encode(crc32c, &mut hint);
+    local.receive(link, hint);
+}
+
+fn gaps(local: &LocalNode) -> Vec<(Life, u64, u64)> {
+    let gaps = local.outputs.iter().filter_map(|output| match output {
+        Output::Gap { origin, first, last } => Some((*origin, *first, *last)),
+        _ => None,
+    });
+    gaps.collect()
+}
+
+#[test]
+fn a_link_that_lasts_carries_the_positions_once() {
+    let (mut local, link) = linked("peer", (10..310).map(|node| (life(node), 1)));
+    assert_eq!([9, 12, 60].map(|seconds| run(&mut local, link, seconds)), [0, 2, 0]);
+}
+
+/// Nor are its own events a gap, those of a member, or those up to a number that no event has.
+#[test]
+fn the_events_of_an_unknown_origin_are_a_gap_only_if_a_state_of_this_kind_has_them() {
+    for (kind, unknown) in [("peer", Some((life(7), 1, 4))), ("other", None)] {
+        let (mut local, link) = linked(kind, [(life(5), 4), (life(6), 2)]);
+        local.engine.set_ready();
+        let positions = [1, 2, 5, 6, 7].map(|node| (life(node), 4));
+        tell(&mut local, link, [&positions[..], &[(life(8), u64::MAX)]].concat());
+        run(&mut local, link, 90);
+        assert_eq!(gaps(&local), [Some((life(6), 3, 4)), unknown].into_iter().flatten().collect::<Vec<_>>());
+    }
+}
+
+#[test]
+fn events_that_a_snapshot_brings_are_no_gap() {
+    let (mut local, link) = linked("peer", []);
+    tell(&mut local, link, (5..9).map(|node| (life(node), 4)).collect());
+    run(&mut local, link, 30);
+    local.engine.restored(local.now, &[(life(5), 4)].into());
+    local.engine.set_ready();
+    run(&mut local, link, 10);
+    local.engine.restored(local.now, &[(life(7), 4), (life(8), 4)].into());
+    run(&mut local, link, 30);
+    assert_eq!(gaps(&local), [(life(6), 1, 4)], "a joiner has none, and a member one at a time");
+}
+
+/// It may have had the events of older ones.
+#[test]
+fn a_node_that_has_forgotten_very_many_origins_has_a_gap_only_for_younger_ones() {
+    let started = |boot| Life { node: id(9), boot };
+    let (mut local, link) = linked("peer", (0..=Forgotten::MAX as u64).map(|boot| (started(boot), 1)));
+    local.engine.set_ready();
+    tell(&mut local, link, vec![(started(0), 1), (started(5000), 1)]);
+    run(&mut local, link, 30);
+    assert_eq!(gaps(&local), [(started(5000), 1, 1)]);
+}
