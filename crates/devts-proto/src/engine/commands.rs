@@ -71,7 +71,7 @@ impl Engine {
         gossip::announce_self(&mut self.env);
     }
 
-    /// This node takes the states of members of its kind. So all events in these concern it: it gets a gap also for those that are older than itself.
+    /// Declares that this node restores snapshots. So events before its join can be a gap, if a member of its kind has them in its state.
     pub fn take_states(&mut self) {
         self.events.takes_states = true;
     }

@@ -237,7 +237,7 @@ fn on_hint(env: &mut Env, events: &mut EventDelivery, join: &mut Join, id: LinkI
         Hint::Info { of, info, shape } => infos::learn(env, of, info, shape),
         Hint::SeenAt { node, address } => paths::dial_seen(env, node, address),
         Hint::Ended(ages) => events.learn_ages(env, ages),
-        Hint::Expired(positions) => events.learn_expired(env, id, positions),
+        Hint::Expired { has_state, positions } => events.learn_expired(env, id, has_state, positions),
         Hint::KeepData(nodes) => env.members.keep_data(nodes),
         Hint::Shape { of, shape } => {
             env.out.extend(link.active_peer().map(|by| Output::Shape { by, of, shape }));

@@ -14,7 +14,7 @@ pub struct Forgotten {
 }
 
 impl Forgotten {
-    /// How many are kept. Beyond that, lives without events are dropped, and then those that were forgotten first.
+    /// How many are kept. Beyond that, lives without events are evicted, and then those that were forgotten first.
     pub const MAX: usize = 4096;
 
     /// Whether no life is kept.
@@ -51,8 +51,8 @@ impl Forgotten {
         lives.into_iter().map(|(_, life, last)| (life, last))
     }
 
-    /// The boot number up to which lives may have been dropped: none while there is room, else that of the youngest one here.
-    pub(crate) fn dropped_upto(&self) -> Option<u64> {
+    /// The highest boot number, if the table is full. Unknown lives up to it may have been evicted.
+    pub(crate) fn evicted_upto(&self) -> Option<u64> {
         let boots = self.lives.keys().map(|life| life.boot);
         (self.lives.len() == Self::MAX).then(|| boots.max()).flatten()
     }
@@ -70,7 +70,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_forgotten_life_is_dropped_first() {
+    fn the_first_forgotten_life_is_evicted_first() {
         let mut forgotten = Forgotten::default();
         (1..=MAX + 1).rev().for_each(|boot| forgotten.insert(life(boot), boot));
         assert_eq!((forgotten.get(life(MAX + 1)), forgotten.get(life(1))), (None, Some(1)));

@@ -47,8 +47,12 @@ pub enum Hint {
     Ended(Vec<(Life, u64)>),
     /// These nodes keep data on disk, so they get the events that they have missed after their next start. At most as many as fit a frame.
     KeepData(Vec<NodeId>),
-    /// The sender's positions of origins that it no longer announces. It has dropped their events.
-    Expired(Vec<(Life, u64)>),
+    /// The sender's positions of origins that it no longer announces. It has dropped their events. At most as many as fit a frame.
+    Expired {
+        /// Whether the sender has a state, which contains these events.
+        has_state: bool,
+        positions: Vec<(Life, u64)>,
+    },
 }
 
 /// The result of dialling a node at its advertised address.
@@ -101,9 +105,10 @@ impl Hint {
                 put_varint(out, nodes.len() as u64);
                 nodes.iter().for_each(|node| out.extend_from_slice(&node.get().to_le_bytes()));
             }),
-            Hint::Expired(positions) => {
-                lists::encode_positions(checksum, out, HintTag::Expired, positions.iter().copied());
-            }
+            Hint::Expired { has_state, positions } => put_frame(checksum, out, HintTag::Expired, |out| {
+                out.push(u8::from(*has_state));
+                parts::put_positions(out, &mut positions.iter().copied(), positions.len());
+            }),
         }
     }
 
@@ -129,7 +134,10 @@ impl Hint {
             }
             HintTag::Ended => Hint::Ended(parts::positions(&mut reader, "age count").ok()?),
             HintTag::KeepData => Hint::KeepData(parts::nodes(&mut reader, "node count").ok()?),
-            HintTag::Expired => Hint::Expired(parts::positions(&mut reader, "position count").ok()?),
+            HintTag::Expired => {
+                let has_state = parts::flags(&mut reader, 1, "has state").ok()? == 1;
+                Hint::Expired { has_state, positions: parts::positions(&mut reader, "position count").ok()? }
+            }
         };
         reader.end().ok().map(|()| hint)
     }

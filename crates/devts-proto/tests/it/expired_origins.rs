@@ -35,9 +35,9 @@ fn run(local: &mut LocalNode, link: LinkId, seconds: u64) -> usize {
     frames.filter(|frame| *frame == Frame::Skipped(0xca)).count()
 }
 
-fn tell(local: &mut LocalNode, link: LinkId, positions: Vec<(Life, u64)>) {
+fn tell(local: &mut LocalNode, link: LinkId, has_state: bool, positions: Vec<(Life, u64)>) {
     let mut hint = Vec::new();
-    Hint::Expired(positions).encode(crc32c, &mut hint);
+    Hint::Expired { has_state, positions }.encode(crc32c, &mut hint);
     local.receive(link, hint);
 }
 
@@ -58,11 +58,13 @@ fn a_link_that_lasts_carries_the_positions_once() {
 /// Nor are its own events a gap, those of a member, or those up to a number that no event has.
 #[test]
 fn the_events_of_an_unknown_origin_are_a_gap_only_if_a_state_of_this_kind_has_them() {
-    for (kind, unknown) in [("peer", Some((life(7), 1, 4))), ("other", None)] {
+    for (kind, has_state, unknown) in
+        [("peer", true, Some((life(7), 1, 4))), ("peer", false, None), ("other", true, None)]
+    {
         let (mut local, link) = linked(kind, [(life(5), 4), (life(6), 2)]);
         local.engine.set_ready();
         let positions = [1, 2, 5, 6, 7].map(|node| (life(node), 4));
-        tell(&mut local, link, [&positions[..], &[(life(8), u64::MAX)]].concat());
+        tell(&mut local, link, has_state, [&positions[..], &[(life(8), u64::MAX)]].concat());
         run(&mut local, link, 90);
         assert_eq!(gaps(&local), [Some((life(6), 3, 4)), unknown].into_iter().flatten().collect::<Vec<_>>());
     }
@@ -71,7 +73,7 @@ fn the_events_of_an_unknown_origin_are_a_gap_only_if_a_state_of_this_kind_has_th
 #[test]
 fn events_that_a_snapshot_brings_are_no_gap() {
     let (mut local, link) = linked("peer", []);
-    tell(&mut local, link, (5..9).map(|node| (life(node), 4)).collect());
+    tell(&mut local, link, true, (5..9).map(|node| (life(node), 4)).collect());
     run(&mut local, link, 30);
     local.engine.restored(local.now, &[(life(5), 4)].into());
     local.engine.set_ready();
@@ -87,7 +89,7 @@ fn a_node_that_has_forgotten_very_many_origins_has_a_gap_only_for_younger_ones()
     let started = |boot| Life { node: id(9), boot };
     let (mut local, link) = linked("peer", (0..=Forgotten::MAX as u64).map(|boot| (started(boot), 1)));
     local.engine.set_ready();
-    tell(&mut local, link, vec![(started(0), 1), (started(5000), 1)]);
+    tell(&mut local, link, true, vec![(started(0), 1), (started(5000), 1)]);
     run(&mut local, link, 30);
     assert_eq!(gaps(&local), [(started(5000), 1, 1)]);
 }

@@ -183,10 +183,10 @@ fn the_nodes_that_keep_data_have_golden_bytes_and_may_be_skipped() {
 #[test]
 fn the_positions_of_expired_origins_have_golden_bytes_and_may_be_skipped() {
     let origin = devts_proto::Life { node: devts_proto::NodeId::new(7).unwrap(), boot: 9 };
-    let hint = Hint::Expired(vec![(origin, 5)]);
+    let hint = Hint::Expired { has_state: true, positions: vec![(origin, 5)] };
     let mut encoded = Vec::new();
     hint.encode(crc32c::crc32c_append, &mut encoded);
-    assert_eq!(encoded, seal(0xca, &bytes("01 0700000000000000 0900000000000000 0500000000000000")));
+    assert_eq!(encoded, seal(0xca, &bytes("01 01 0700000000000000 0900000000000000 0500000000000000")));
     let mut decoder = greeted();
     decoder.push(encoded.into());
     assert_eq!((decoder.next(), decoder.take_hint()), (Ok(Some(Frame::Skipped(0xca))), Some(hint)));

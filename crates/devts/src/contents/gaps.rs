@@ -71,7 +71,7 @@ impl Gaps {
 
     /// The number of events.
     pub(crate) fn count(&self) -> u64 {
-        self.iter().map(|gap| gap.last - gap.first + 1).sum()
+        self.iter().map(|gap| gap.last - gap.first + 1).fold(0, u64::saturating_add)
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = Gap> {

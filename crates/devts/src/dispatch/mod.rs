@@ -400,7 +400,8 @@ impl Dispatch {
     }
 
     async fn call_gap_hook(&mut self, gap: Gap) {
-        self.core.counted().missed += gap.last + 1 - gap.first;
+        let missed = self.core.counted().missed.saturating_add(gap.last + 1 - gap.first);
+        self.core.counted().missed = missed;
         self.turn(Some(gap.origin), "hook `gap`", |node| node.gap(gap)).await;
     }
 

@@ -10,7 +10,7 @@ use crate::wire::Hint;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-/// Younger links do not carry the positions. By then a member that still has the events has announced them, and most short links have ended.
+/// The delay before a link carries the positions. A repair can begin first, and short links carry none.
 const TELL_AFTER: Duration = Duration::from_secs(10);
 /// The most positions in one frame. A peer on a narrow link must get a whole one before this node counts as silent.
 const PER_FRAME: usize = 256;
@@ -33,42 +33,59 @@ impl EventDelivery {
             let link = env.links.get_mut(&id).expect("found above");
             link.flow.told_expired = true;
             for positions in expired.chunks(PER_FRAME) {
-                link.push_hint(&Hint::Expired(positions.to_vec()));
+                link.push_hint(&Hint::Expired {
+                    has_state: self.takes_states,
+                    positions: positions.to_vec(),
+                });
                 link.request_write(&mut env.out);
             }
         }
     }
 
-    /// The peer of a link has these positions. Keeps those that concern this node.
-    pub(crate) fn learn_expired(&self, env: &mut Env, id: LinkId, mut positions: Vec<(Life, u64)>) {
+    /// The peer of a link has these positions, and perhaps a state with their events. Keeps those that concern this node.
+    pub(crate) fn learn_expired(
+        &self,
+        env: &mut Env,
+        id: LinkId,
+        has_state: bool,
+        mut positions: Vec<(Life, u64)>,
+    ) {
         let me = env.members.me();
-        let peer = env.links.get(&id).and_then(|link| env.members.alive(link.active_peer()?.node));
-        let takes_state = self.takes_states && peer.is_some_and(|peer| peer.kind == me.kind);
-        let dropped_upto = self.forgotten.dropped_upto();
-        positions.retain(|(origin, last)| {
-            let known = self.last_known(*origin);
-            // The events of an unknown origin may be from before this node's join. They concern it only as a part of its state.
-            let concerns = known > 0 || (takes_state && Some(origin.boot) > dropped_upto);
-            concerns && *origin != me.life && (known + 1..=LAST_SEQUENCE).contains(last)
-        });
+        let peer = env.links.get(&id).and_then(|link| env.members.get(link.active_peer()?.node));
+        let is_donor = has_state && self.takes_states && peer.is_some_and(|peer| peer.claim.kind == me.kind);
+        // The events of an unknown origin may be from before this node's join. They concern it only as a part of a state.
+        positions.retain(|(origin, _)| *origin != me.life && (is_donor || self.last_known(*origin) > 0));
+        positions.retain(self.is_missed());
         if let Some(link) = env.links.get_mut(&id) {
             positions.truncate(MAX_MISSED - link.flow.missed.len());
             link.flow.missed.extend(positions);
         }
     }
 
-    /// Reports a gap for one missed origin whose events nobody sends. The snapshot for that gap usually has the others, as does that of a joiner.
+    /// Reports a gap for one missed origin whose events nobody sends. Its snapshot usually covers the other origins, as does that of a joiner.
     pub(crate) fn report_missed(&mut self, env: &mut Env) {
-        for link in env.links.values_mut() {
-            link.flow.missed.retain(|(origin, last)| *last > self.last_known(*origin));
+        let is_missed = self.is_missed();
+        env.links.values_mut().for_each(move |link| link.flow.missed.retain(&is_missed));
+        if self.takes_states && !env.members.me().ready {
+            return;
         }
-        let awaits_state = self.takes_states && !env.members.me().ready;
-        let may_arrive = |origin: Life| env.members.is_alive(origin) || self.repairs.contains_key(&origin);
-        let mut missed = env.links.values().flat_map(|link| link.flow.missed.iter().copied());
-        let next = missed.find(|(origin, _)| !awaits_state && !may_arrive(*origin));
-        drop(missed);
-        if let Some((origin, last)) = next {
-            self.give_up(env, origin, self.last_known(origin) + 1, last);
+        let may_arrive = |origin: &Life| env.members.is_alive(*origin) || self.repairs.contains_key(origin);
+        let next =
+            env.links.values().flat_map(|link| &link.flow.missed).find(|(origin, _)| !may_arrive(origin));
+        let Some(&(origin, last)) = next else { return };
+        self.give_up(env, origin, self.last_known(origin) + 1, last);
+        // A gap is forgotten with its origin. Until then no member with these events takes this node's state.
+        let least = env.forget_at(env.config.forget_after);
+        let until = self.departed.entry(origin).or_insert(least);
+        *until = least.max(*until);
+    }
+
+    /// Tests whether this node surely lacks events up to a position.
+    fn is_missed(&self) -> impl Fn(&(Life, u64)) -> bool {
+        let evicted_upto = self.forgotten.evicted_upto();
+        move |(origin, last)| {
+            let known = self.last_known(*origin);
+            (known + 1..=LAST_SEQUENCE).contains(last) && (known > 0 || Some(origin.boot) > evicted_upto)
         }
     }
 
