@@ -29,4 +29,4 @@ pub use plan::{Left, Plan, PlanError, Reason, Step, StepError};
 pub use rng::Rng;
 pub use shrink::shrink;
 pub use trace::{Change, Difference, KEPT_LINES, Line, Lines, Mode, NOBODY, Trace, What, hash_bytes};
-pub use world::{Running, Settings, Stuck, World};
+pub use world::{Running, Settings, Stuck, Tracer, World};

@@ -83,6 +83,28 @@ pub struct World {
     owner: Arc<Owner>,
 }
 
+/// The time and the trace of a world, for its tasks: a [`World`] in one of them would keep all of them alive.
+#[derive(Clone)]
+pub struct Tracer(Arc<Shared>);
+
+impl Tracer {
+    /// As [`World::now`].
+    pub fn now(&self) -> Duration {
+        Duration::from_nanos(self.0.with(|state| state.now))
+    }
+
+    /// As [`World::record`].
+    pub fn record(&self, what: What) {
+        self.0.with(|state| state.record(what));
+    }
+}
+
+impl fmt::Debug for Tracer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Tracer(at {:?})", self.now())
+    }
+}
+
 /// Drops the tasks of the world with its last clone.
 struct Owner {
     shared: Arc<Shared>,
@@ -175,6 +197,11 @@ impl World {
     /// Adds a line to the trace.
     pub fn record(&self, what: What) {
         self.shared.with(|state| state.record(what));
+    }
+
+    /// See [`Tracer`].
+    pub fn tracer(&self) -> Tracer {
+        Tracer(self.shared.clone())
     }
 
     /// The hash of the trace so far. Equal runs have equal hashes.

@@ -125,7 +125,7 @@ impl<N: Node> SimCluster<N> {
         };
         SimCluster(Arc::new(Inner {
             world: world.clone(),
-            recorder: Recorder::new(world.clone()),
+            recorder: Recorder::new(world.tracer()),
             make: Mutex::new(Box::new(make)),
             after_turn: Mutex::default(),
             ended: Mutex::default(),

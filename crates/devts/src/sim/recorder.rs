@@ -11,7 +11,7 @@ use crate::sync::lock;
 use crate::types::member::PeerEvent;
 use crate::{Life, NodeId, Undeliverable};
 use devts_proto::claim::Vector;
-use devts_sim::{Change, NOBODY, What, World};
+use devts_sim::{Change, NOBODY, Tracer, What};
 use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -54,7 +54,7 @@ impl std::ops::AddAssign for Counts {
 
 /// Everything that is observed in one run.
 pub(crate) struct Recorder {
-    world: World,
+    tracer: Tracer,
     pub(crate) first_failure: FirstFailure,
     records: Mutex<Records>,
     invariants: Mutex<Invariants>,
@@ -84,9 +84,9 @@ impl fmt::Debug for Recorder {
 }
 
 impl Recorder {
-    pub(crate) fn new(world: World) -> Arc<Recorder> {
+    pub(crate) fn new(tracer: Tracer) -> Arc<Recorder> {
         Arc::new(Recorder {
-            world,
+            tracer,
             first_failure: FirstFailure::default(),
             records: Mutex::default(),
             invariants: Mutex::default(),
@@ -118,16 +118,16 @@ impl Recorder {
     /// Records the first failure in the trace. It ends the run.
     pub(crate) fn fail(&self, broken: Broken) {
         let text = broken.to_string();
-        if self.first_failure.set(self.world.now(), broken) {
-            self.world.record(What::Failed(text.into()));
+        if self.first_failure.set(self.tracer.now(), broken) {
+            self.tracer.record(What::Failed(text.into()));
         }
     }
 
     /// Adds a note of the workload.
     pub(crate) fn note(&self, text: &str) {
-        let at = self.world.now().as_secs_f64();
+        let at = self.tracer.now().as_secs_f64();
         self.records().notes.push(format!("at {at:.3} s: {text}"));
-        self.world.record(What::Note { machine: NOBODY, text: text.into() });
+        self.tracer.record(What::Note { machine: NOBODY, text: text.into() });
     }
 
     pub(crate) fn notes(&self) -> Vec<String> {
@@ -215,7 +215,7 @@ impl ProcessObserver {
     }
 
     fn record(&self, what: What) {
-        self.recorder.world.record(what);
+        self.recorder.tracer.record(what);
     }
 
     /// Machine and start of an origin.

@@ -1,8 +1,9 @@
 //! Random runs with all kinds of faults: events are delivered, views become equal, and runs can be repeated.
 
-use devts::sim::{Plan, Run, Sim};
+use devts::sim::{Plan, Run, Sim, SimCluster, World};
 use devts::{Event, Node};
 use serde::{Deserialize, Serialize};
+use std::sync::Arc;
 use std::time::Duration;
 
 #[derive(Clone, Debug, Serialize, Deserialize, Event)]
@@ -63,4 +64,19 @@ fn nodes_that_expect_each_other_and_a_guest_form_a_cluster_before_the_faults() {
         });
         sim.only_delivery();
     });
+}
+
+/// Else a test with many random seeds would keep the nodes of all of them.
+#[test]
+fn the_nodes_of_a_cluster_are_dropped_with_its_world() {
+    struct Holder(#[expect(dead_code, reason = "it is counted")] Arc<()>);
+    #[devts::node("holder")]
+    impl Node for Holder {}
+
+    let (world, counted) = (World::new(1), Arc::new(()));
+    let held = counted.clone();
+    let cluster = SimCluster::new(&world, 2, move |place| devts::join(place.seeds(), Holder(held.clone())));
+    world.block_on(cluster.form(Duration::from_secs(10))).unwrap().unwrap();
+    drop((cluster, world));
+    assert_eq!(Arc::strong_count(&counted), 1);
 }
