@@ -174,6 +174,12 @@ impl Engine {
         self.events.is_expired(&self.env, origin)
     }
 
+    /// Whether a life has been over for so long that members no longer list it, as this node has seen or a donor has just said.
+    pub fn is_forgotten(&self, origin: Life) -> bool {
+        let age = self.events.noted_age(&self.env, origin);
+        age.is_some_and(|age| age >= self.env.config.forget_after * 2) && !self.env.members.is_alive(origin)
+    }
+
     /// Everything known of another node.
     pub fn known_of(&self, node: NodeId) -> Option<&Known> {
         self.env.members.get(node)

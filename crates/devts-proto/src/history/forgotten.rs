@@ -27,15 +27,15 @@ impl Forgotten {
         self.lives.get(&life).map(|(_, last)| *last)
     }
 
-    /// Adds a life as the one that was forgotten last.
-    pub fn insert(&mut self, life: Life, last: u64) {
+    /// Adds a life as the one that was forgotten last. Returns the life that it has evicted.
+    pub fn insert(&mut self, life: Life, last: u64) -> Option<Life> {
         self.count += 1;
         self.lives.insert(life, (self.count, last));
-        if self.lives.len() > Self::MAX
-            && let Some((&first, _)) = self.lives.iter().min_by_key(|(_, (place, last))| (*last > 0, *place))
-        {
-            self.lives.remove(&first);
+        if self.lives.len() <= Self::MAX {
+            return None;
         }
+        let (&first, _) = self.lives.iter().min_by_key(|(_, (place, last))| (*last > 0, *place))?;
+        self.lives.remove(&first).map(|_| first)
     }
 
     /// Removes a life that has returned. Returns its last event.
@@ -72,7 +72,7 @@ mod tests {
     #[test]
     fn the_first_forgotten_life_is_evicted_first() {
         let mut forgotten = Forgotten::default();
-        (1..=MAX + 1).rev().for_each(|boot| forgotten.insert(life(boot), boot));
+        (1..=MAX + 1).rev().for_each(|boot| _ = forgotten.insert(life(boot), boot));
         assert_eq!((forgotten.get(life(MAX + 1)), forgotten.get(life(1))), (None, Some(1)));
         assert_eq!(forgotten.in_order().next(), Some((life(MAX), MAX)));
     }
@@ -81,7 +81,7 @@ mod tests {
     fn lives_without_events_displace_no_emitter() {
         let mut forgotten = Forgotten::default();
         forgotten.insert(life(0), 7);
-        (1..=MAX).for_each(|boot| forgotten.insert(life(boot), 0));
+        (1..=MAX).for_each(|boot| _ = forgotten.insert(life(boot), 0));
         assert_eq!((forgotten.get(life(0)), forgotten.get(life(1))), (Some(7), None));
     }
 }

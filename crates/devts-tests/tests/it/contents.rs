@@ -1,7 +1,7 @@
 //! Which state a node continues with after it was away, and which events it still gets. In virtual time, with short days.
 
 use crate::data::{Booked, Scanned};
-use crate::restarts::{SEEDS, next_worker, worker};
+use crate::restarts::{SEEDS, next_worker, worker, worker_with};
 use devts::sim::{Fault, MachineId, SimCluster, World};
 use devts::{Config, Context, Gap, Node, NodeHandle};
 use std::time::Duration;
@@ -206,6 +206,58 @@ fn a_founder_with_a_new_disk_gets_a_state_that_has_not_changed_for_days() {
         world.sleep(60 * SECOND).await;
         let all = ((0..5).collect(), 0);
         assert_eq!([seen(&first).await, seen(&founder).await], [all.clone(), all]);
+    });
+    ended.unwrap();
+}
+
+/// Each has the events of processes that the other one has never heard of.
+#[test]
+fn nodes_that_diverged_for_days_keep_their_states_and_have_gaps() {
+    let world = World::new(1);
+    let cluster = SimCluster::new(&world, 2, |_| {
+        let mut config = config();
+        config.engine.forget_after = 100 * SECOND;
+        devts::join(&SEEDS[..2], Notes::default()).config(config).data("notes")
+    });
+    let ended = world.block_on(async {
+        for node in 0..2 {
+            start(&cluster, node).await;
+        }
+        cluster.apply(&Fault::isolate(MachineId(0), 2)).unwrap();
+        for (line, node) in (0..).zip([0, 1, 1, 1, 1]) {
+            book(&cluster.node(node).expect("it runs"), line..line + 1).await;
+            stop(&cluster, node).await;
+            start(&cluster, node).await;
+            world.sleep(30 * SECOND).await;
+        }
+        world.sleep(300 * SECOND).await;
+        cluster.heal();
+        world.sleep(300 * SECOND).await;
+        let [first, second] = [0, 1].map(|node| cluster.node(node).expect("it runs"));
+        assert_eq!([seen(&first).await, seen(&second).await], [(vec![0], 4), (vec![1, 2, 3, 4], 1)]);
+    });
+    ended.unwrap();
+}
+
+/// The members have given its event up, and forgotten the emitter since. Nodes that start later do not hear of that gap.
+#[test]
+fn a_node_that_returns_after_days_keeps_events_that_the_members_lack() {
+    let world = World::new(1);
+    let cluster = SimCluster::new(&world, 3, |_| {
+        devts::join("worker:4000", Notes::default()).config(config()).data("notes")
+    });
+    let ended = world.block_on(async {
+        let worker = worker_with(&world, config()).await;
+        book(&start(&cluster, 0).await, 0..1).await;
+        stop(&cluster, 0).await;
+        assert_eq!(seen(&start(&cluster, 1).await).await, (vec![], 1));
+        worker.emit(Booked(1)).await.unwrap();
+        world.sleep(120 * SECOND).await;
+        stop(&cluster, 1).await;
+        assert_eq!(seen(&start(&cluster, 1).await).await, (vec![1], 0));
+        assert_eq!(seen(&start(&cluster, 2).await).await, (vec![1], 0));
+        stop(&cluster, 1).await;
+        assert_eq!(seen(&start(&cluster, 0).await).await, (vec![0], 1));
     });
     ended.unwrap();
 }

@@ -313,6 +313,28 @@ fn events_of_a_process_that_returned_after_days_are_repeated() {
     ended.unwrap();
 }
 
+/// The node has restarted since it forgot the emitter, so only its disk tells which events it has.
+#[test]
+fn the_simulator_misses_no_event_of_a_process_that_returns_after_days() {
+    let world = World::new(1);
+    let cluster = sums(&world, 2, 10 * SECOND);
+    let ended = world.block_on(async {
+        start(&cluster, 0).await;
+        let other = start(&cluster, 1).await;
+        other.emit(Add(1)).include_self().await.unwrap();
+        world.sleep(SECOND).await;
+        cluster.apply(&Fault::partition(MachineId(0), MachineId(1))).unwrap();
+        world.sleep(60 * SECOND).await;
+        restart(&cluster, 0).await;
+        cluster.heal();
+        world.sleep(70 * SECOND).await;
+        other.emit(Add(10)).include_self().await.unwrap();
+        world.sleep(SECOND).await;
+        assert_eq!((all(&cluster, 2).await, cluster.broken()), (vec![11, 11], None));
+    });
+    ended.unwrap();
+}
+
 /// Its join takes so long that it forgets the other one again, which emits while the first one waits for its state.
 #[test]
 fn events_of_a_process_that_returns_during_a_long_join_are_handled() {

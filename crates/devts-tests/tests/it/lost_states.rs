@@ -191,7 +191,7 @@ fn a_node_that_joins_while_its_kind_is_cut_off_reports_the_events_before() {
         worker.emit(Booked(11)).await.unwrap();
         world.sleep(SECOND).await;
         assert_eq!(seen(&cluster, 0).await, (12, vec![]));
-        assert_eq!(seen(&cluster, 1).await, (2, vec![(first.id().get(), 1, 10)]));
+        assert_eq!(seen(&cluster, 1).await, (12, vec![(first.id().get(), 1, 10)]), "the gap has closed");
     });
     ended.unwrap();
 }

@@ -27,6 +27,7 @@ mod foreign_connections;
 mod fuzzed;
 mod gaps;
 mod given_states;
+mod healing;
 mod ipv6;
 mod joining;
 mod journal;

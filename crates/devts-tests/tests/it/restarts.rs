@@ -336,7 +336,7 @@ fn a_merged_state_survives_a_crash_while_another_returned_member_is_busy() {
             cluster.start(returned).unwrap();
             world.sleep(3 * SECOND).await;
         }
-        world.sleep(20 * SECOND).await;
+        world.sleep(30 * SECOND).await;
         later.emit(Noted(100)).await.unwrap();
         world.sleep(SECOND).await;
         let all = (0..50).chain([100]).collect();

@@ -33,7 +33,7 @@ pub trait Node: Sized + Send + 'static {
         async {}
     }
 
-    /// Called when events can no longer be obtained, and no state replaces them.
+    /// Called when events can no longer be obtained, and no state replaces them now. That of a member which appears later may.
     ///
     /// Runs in order: before the later events of the same emitter.
     fn gap(&mut self, gap: Gap, cx: &mut Context<Self>) -> impl Future<Output = ()> + Send {

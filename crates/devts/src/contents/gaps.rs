@@ -74,6 +74,13 @@ impl Gaps {
         self.iter().map(|gap| gap.last - gap.first + 1).fold(0, u64::saturating_add)
     }
 
+    /// A number that is lower for fewer events. Different ranges have different ones, except by chance.
+    pub(crate) fn rank(&self) -> u64 {
+        let mut encoded = Vec::new();
+        self.append_to(&mut encoded);
+        self.count().min(u32::MAX.into()) << 32 | u64::from(crc32c::crc32c(&encoded))
+    }
+
     pub(crate) fn iter(&self) -> impl Iterator<Item = Gap> {
         self.0.iter().map(to_gap)
     }

@@ -53,12 +53,23 @@ impl Contents {
         known
     }
 
-    /// No member lists this life any more. Its events up to `last` are there.
+    /// No member lists this life any more. Its events up to `last` are there, except its gaps.
     pub(crate) fn forget(&mut self, origin: Life, last: u64) {
         let last = last.max(self.last(origin));
         self.listed.remove(&origin);
-        self.gaps.forget(origin);
-        self.forgotten.insert(origin, last);
+        if let Some(evicted) = self.forgotten.insert(origin, last) {
+            self.gaps.forget(evicted);
+        }
+    }
+
+    /// The gaps of the lives that members list. Those of forgotten lives only count when states are compared.
+    pub(crate) fn recent_gaps(&self) -> impl Iterator<Item = Gap> {
+        self.gaps.iter().filter(|gap| self.listed.contains_key(&gap.origin))
+    }
+
+    /// Whether the other one has events of a gap.
+    pub(crate) fn is_filled_by(&self, other: &Contents) -> bool {
+        self.gaps.iter().any(|gap| other.has_some(gap))
     }
 
     /// The events of a life up to `last` that are missing here.
@@ -86,9 +97,12 @@ impl Contents {
     pub(crate) fn follow(&mut self, later: Contents) {
         let (before, gaps) = (std::mem::replace(&mut self.listed, later.listed), later.gaps);
         self.listed.keys().for_each(|origin| _ = self.forgotten.remove(*origin)); // some have returned
-        let gone = before.into_iter().filter(|(origin, _)| !self.listed.contains_key(origin));
-        gone.for_each(|(origin, last)| self.forgotten.insert(origin, last));
         self.gaps = gaps;
+        for (origin, last) in before {
+            if !self.listed.contains_key(&origin) {
+                self.forget(origin, last);
+            }
+        }
     }
 
     /// Replaces the contents by those of a restored state, which has at least the same lives.

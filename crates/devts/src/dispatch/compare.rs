@@ -3,6 +3,7 @@
 use super::Dispatch;
 use crate::contents::{Contents, Gap};
 use devts_proto::Life;
+use devts_proto::claim::Vector;
 
 impl Dispatch {
     /// What the state contains, with all events that this node has emitted.
@@ -28,7 +29,7 @@ impl Dispatch {
 
     /// Whether the state lacks nothing that this node knows of.
     pub(super) fn is_complete(&self) -> bool {
-        self.has_events_before_join() && self.contents.gaps.count() == 0
+        self.has_events_before_join() && self.contents.recent_gaps().next().is_none()
     }
 
     /// Whether another donor may complete the state that was restored: while a part of the gap is missing, or if the donor has emitted what is missing.
@@ -39,20 +40,19 @@ impl Dispatch {
         }
     }
 
-    /// Whether to restore this state: it has events that will not arrive by themselves, and lacks none of this node's. Once the node has the state of another
-    /// member, it takes one that lacks fewer events.
+    /// Whether to restore this state: it has events that will not arrive by themselves, and lacks none of this node's. In place of another member's
+    /// state it is enough that it has fewer gaps.
     pub(super) fn is_better(&self, given: &Contents) -> bool {
-        let Some(transfer) = self.transfer.as_ref().filter(|transfer| !transfer.restored) else {
-            return given.gaps.count() < self.contents.gaps.count();
-        };
+        if let Some(own) = self.transfer.as_ref().and_then(|transfer| transfer.replaced.as_ref()) {
+            return given.gaps.count() < self.contents.gaps.count() && !given.lacks(own);
+        }
         let (own, view, mut new) = (self.own_contents(), self.core.views.view(), given.clone());
-        let mut due = own.listed.clone();
-        due.extend(self.missed_events().map(|gap| (gap.origin, gap.last)));
+        let missed: Vector = self.missed_events().map(|gap| (gap.origin, gap.last)).collect();
         for (origin, last) in &mut new.listed {
             // A joiner gets no events of processes that the members have forgotten. All others follow.
             let is_live = || view.member(origin.node).is_some_and(|member| member.life() == *origin);
-            if transfer.gap.is_some() || is_live() {
-                *last = due.get(origin).copied().unwrap_or(0).min(*last);
+            if self.joined || is_live() {
+                *last = missed.get(origin).copied().unwrap_or(own.last(*origin)).min(*last);
             }
         }
         own.lacks(&new) && !given.lacks(&own)

@@ -6,6 +6,7 @@ mod backlog;
 mod compare;
 mod donor;
 mod event_types;
+mod gaps;
 mod progress;
 mod replay;
 mod run;
@@ -80,8 +81,9 @@ pub(crate) struct Dispatch {
     held: VecDeque<Item>,
     /// The search for a snapshot, while the state is missing or incomplete.
     transfer: Option<Transfer>,
-    /// The members that have given their state to merge, and those that have none.
-    given: BTreeSet<Life>,
+    /// The ranks of the gaps of members, until this node has asked them for their states.
+    ranks: BTreeMap<NodeId, u64>,
+    /// The members that have no state.
     stateless: BTreeSet<Life>,
     /// Members whose state this node would misread, and why.
     state_mismatches: BTreeMap<Life, String>,
@@ -150,7 +152,7 @@ impl Dispatch {
             arrived: VecDeque::new(),
             held: VecDeque::new(),
             transfer: None,
-            given: BTreeSet::new(),
+            ranks: BTreeMap::new(),
             stateless: BTreeSet::new(),
             state_mismatches: BTreeMap::new(),
             last_ask: 0,
@@ -232,6 +234,7 @@ impl Dispatch {
             }
             Item::Types { origin, first, entries } => self.learn_types(origin, first, entries),
             Item::Shape { of, shape } => self.learn_shape(of, &shape).await,
+            Item::Rank { of, rank } => self.learn_rank(of, rank),
             Item::OwnTypes(entries) => self.learn_own_types(entries),
             Item::Events { origin, first, count, events, via } => {
                 self.peer_events((origin, first, count), events, via).await;
@@ -250,7 +253,6 @@ impl Dispatch {
                 self.targets.forget(origin);
                 self.traceparents.retain(|(of, _), _| *of != Some(origin));
                 self.state_mismatches.remove(&origin);
-                self.given.remove(&origin);
                 self.stateless.remove(&origin);
             }
             Item::Calls { from, ty, first, more } => self.calls((from, ty), first, more).await,
@@ -261,15 +263,15 @@ impl Dispatch {
             Item::OwnCall { ty, body, reply } => self.own_call(ty, body, reply).await,
             Item::Peer(event) => {
                 self.peer(event).await;
-                self.search_returned();
+                self.heal();
             }
             Item::Rejected(rejected) => self.rejected(rejected, false).await,
             Item::Job(job) => self.job(job).await,
             Item::StateAsked { from, ask, vector, merge, deadline } => {
                 self.state_asked(StateRequest { from, ask, vector, merge, deadline }).await;
             }
-            Item::StateGiven { from, ask, vector, state } => {
-                self.state_given(from, ask, vector, &state).await
+            Item::StateGiven { from, ask, vector, forgotten, state } => {
+                self.state_given(from, ask, vector, &forgotten, &state).await
             }
             Item::StateArriving { from, ask, received, len } => {
                 self.state_arriving(from, ask, (received, len));
@@ -399,12 +401,6 @@ impl Dispatch {
         .await;
     }
 
-    async fn call_gap_hook(&mut self, gap: Gap) {
-        let missed = self.core.counted().missed.saturating_add(gap.last + 1 - gap.first);
-        self.core.counted().missed = missed;
-        self.turn(Some(gap.origin), "hook `gap`", |node| node.gap(gap)).await;
-    }
-
     async fn job(&mut self, job: Box<dyn Any + Send>) {
         self.turn(None, "with or call", |node| node.job(job)).await;
     }
@@ -449,6 +445,7 @@ fn waits_for_state(item: &Item) -> bool {
         Item::Joined { .. }
         | Item::OwnTypes(_)
         | Item::Shape { .. }
+        | Item::Rank { .. }
         | Item::StateAsked { .. }
         | Item::StateGiven { .. }
         | Item::StateArriving { .. }

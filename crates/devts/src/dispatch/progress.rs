@@ -22,7 +22,7 @@ impl Dispatch {
     }
 
     pub(super) fn state_arriving(&mut self, from: NodeId, ask: u64, (received, len): (usize, usize)) {
-        let accepts = |transfer: &Transfer| !transfer.in_background && transfer.has_asked(ask, from);
+        let accepts = |transfer: &Transfer| !transfer.is_in_background() && transfer.has_asked(ask, from);
         if !self.transfer.as_ref().is_some_and(accepts) {
             return;
         }

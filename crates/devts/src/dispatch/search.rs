@@ -1,7 +1,7 @@
 //! The search for a snapshot: why there is one, the possible donors, and the requests to them.
 
 use super::Dispatch;
-use crate::contents::Gap;
+use crate::contents::{Contents, Gap};
 use crate::types::member::Member;
 use crate::types::views::View;
 use devts_proto::{Life, NodeId};
@@ -25,12 +25,12 @@ pub(super) struct Transfer {
     /// The donor of each request without an answer, and whether it fell silent. Then the node asks the next one, and the answer still counts for
     /// `join_timeout`.
     pub(super) requests: BTreeMap<u64, (NodeId, bool)>,
-    /// Whether a snapshot was restored. No turn has changed it since.
-    pub(super) restored: bool,
+    /// What the node's own state contained, once a snapshot has replaced it. No turn has run since.
+    pub(super) replaced: Option<Contents>,
     /// Whether the node merges the donors' states, because none contains the missing events.
     pub(super) merging: bool,
-    /// Whether turns go on meanwhile. The gap was reported before, and a member has returned that may have had the events on its disk.
-    pub(super) in_background: bool,
+    /// Whether the gap was reported before: see `gaps`.
+    pub(super) heals: bool,
     /// Whether a retry is scheduled.
     pub(super) paused: bool,
     /// Why this node cannot restore the state of a donor. Empty if it can.
@@ -54,9 +54,13 @@ impl Transfer {
         self.donors.iter().copied().find(|donor| donor.node == node)
     }
 
-    /// Whether a later process of this life's node is the only donor.
-    pub(super) fn is_for_next_of(&self, life: Life) -> bool {
-        self.donors.iter().all(|donor| donor.node == life.node && *donor != life)
+    pub(super) fn has_restored(&self) -> bool {
+        self.replaced.is_some()
+    }
+
+    /// Whether turns go on meanwhile.
+    pub(super) fn is_in_background(&self) -> bool {
+        self.heals && self.merging
     }
 
     /// Whether an answer to this request counts.
@@ -71,13 +75,30 @@ impl Transfer {
 }
 
 impl Dispatch {
+    /// Adapts the possible donors to the view, and to the snapshot that was restored.
+    pub(super) fn update_donors(&self, view: &View, transfer: &mut Transfer) {
+        match transfer.gap {
+            _ if transfer.is_in_background() => transfer.donors = self.with_fewer_gaps(view),
+            // After a partition the nodes of the other side return one by one.
+            Some(gap) if !transfer.heals => transfer.donors = self.donors_after_gap(view, gap.origin),
+            _ => transfer.donors.retain(|life| self.may_be_donor(view, *life)),
+        }
+        if !self.has_state() {
+            // Members that joined later may have got the state before this node.
+            let known: BTreeSet<Life> = transfer.donors.iter().copied().collect();
+            transfer.donors.extend(self.ready_donors(view).filter(|life| !known.contains(life)));
+        }
+        if transfer.has_restored() {
+            transfer.donors.retain(|life| self.may_have_more(*life, transfer.gap));
+        }
+    }
+
     /// The members that may have the events of a gap.
     pub(super) fn donors_after_gap(&self, view: &View, origin: Life) -> Vec<Life> {
         let mut donors: Vec<Life> = self.ready_donors(view).collect();
-        if donors.is_empty() && !self.merges_returned() {
-            // A node that returns with its disk tells of its earlier events before it is ready.
-            let next = view.member(origin.node).map(Member::life);
-            donors.extend(next.filter(|next| *next != origin && self.may_be_donor(view, *next)));
+        if donors.is_empty() {
+            // A node that returns with its disk announces its events before it is ready.
+            donors.extend(view.iter().map(Member::life).filter(|life| self.may_be_donor(view, *life)));
         }
         let many = donors.len() > MAX_DONORS;
         // The origin comes first: its state contains all its events. Of many donors each node begins with those after
@@ -87,35 +108,9 @@ impl Dispatch {
         donors
     }
 
-    /// Asks members that have returned for their states, to merge them.
-    pub(super) fn search_returned(&mut self) {
-        if self.transfer.is_some() || !self.merges_returned() {
-            return;
-        }
-        let (donors, gap) = (self.returned(&self.core.views.view()), self.contents.gaps.iter().next());
-        let Some(first) = donors.first().map(|donor| donor.node) else { return };
-        let mut transfer =
-            Transfer { gap, donors, merging: true, in_background: true, ..Transfer::default() };
-        self.request_state(first, &mut transfer);
-        self.transfer = Some(transfer);
-    }
-
-    /// Whether this node merges the states of such members.
-    pub(super) fn merges_returned(&self) -> bool {
-        self.core.log.is_some() && self.hooks.merge && self.joined
-    }
-
-    /// The members whose nodes have emitted events that are missing here. Each is asked once in its life.
-    pub(super) fn returned(&self, view: &View) -> Vec<Life> {
-        let members = self.contents.gaps.iter().filter_map(|gap| view.member(gap.origin.node));
-        let ready = members.filter(|member| member.ready).map(Member::life);
-        let is_new = |life: &Life| !self.given.contains(life) && !self.state_mismatches.contains_key(life);
-        ready.filter(|life| is_new(life) && self.may_be_donor(view, *life)).collect()
-    }
-
     /// Whether turns wait for the state of another member.
     pub(super) fn awaits_snapshot(&self) -> bool {
-        self.transfer.as_ref().is_some_and(|transfer| !transfer.in_background)
+        self.transfer.as_ref().is_some_and(|transfer| !transfer.is_in_background())
     }
 
     /// The other members of the same kind that have a state.

@@ -2,7 +2,7 @@
 //!
 //! The node requests a snapshot from one donor after the other, and no turn runs until it has one that has missing events and lacks none of its own. If
 //! there is none, the node merges the states of all donors, or reports a gap. While it merges, its closures and messages to itself have their turns. All
-//! turns go on while it waits for the states of members that have returned.
+//! turns go on while it waits for a state to merge into an earlier gap (`gaps`).
 
 use super::Dispatch;
 use super::search::Transfer;
@@ -20,7 +20,6 @@ use devts_proto::claim::Vector;
 use devts_proto::engine::StateRefusal;
 use devts_proto::{Life, NodeId};
 use log::Level;
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// The pause after all donors have refused.
@@ -35,7 +34,9 @@ impl Dispatch {
     pub(super) async fn begin(&mut self, life: Life, donors: Vec<NodeId>, baseline: Vector) {
         self.life = Some(life);
         self.core.log.iter().for_each(|log| log.joined(life));
-        self.core.monitor.joined(life, &baseline);
+        let forgotten = self.contents.forgotten.in_order();
+        let forgotten = forgotten.filter(|(origin, last)| baseline.get(origin) < Some(last));
+        self.core.monitor.joined(life, &baseline.clone().into_iter().chain(forgotten).collect());
         self.baseline = baseline;
         self.state_existed = self.has_state() || (self.state_existed && self.hooks.restore);
         if self.has_state() {
@@ -79,42 +80,11 @@ impl Dispatch {
         self.advance().await;
     }
 
-    /// Looks for a snapshot that contains the missing events. Reports the gap if there can be none.
-    pub(super) async fn gap(&mut self, gap: Gap) {
-        if self.contents.position(gap.origin) >= gap.last {
-            return;
-        }
-        let donors = self.donors_after_gap(&self.core.views.view(), gap.origin);
-        let restores = self.hooks.restore;
-        if donors.is_empty() || !(restores || self.hooks.merge) {
-            return self.report_gap(gap).await;
-        }
-        // New events of this node would keep its donors from catching up with it. A state to merge may lack them.
-        self.core.set_gate(Gate::Restoring, restores);
-        self.transfer = Some(Transfer { gap: Some(gap), donors, merging: !restores, ..Transfer::default() });
-        self.advance().await;
-    }
-
     /// Requests a snapshot from the next donor, unless a request is pending. Ends the transfer if no donor is left.
     pub(super) async fn advance(&mut self) {
         let view = self.core.views.view();
         let Some(mut transfer) = self.transfer.take() else { return };
-        match transfer.gap {
-            None => {
-                transfer.donors.retain(|life| self.may_be_donor(&view, *life));
-                if !self.has_state() {
-                    // Members that joined later may have got the state before this node.
-                    let known: BTreeSet<Life> = transfer.donors.iter().copied().collect();
-                    transfer.donors.extend(self.ready_donors(&view).filter(|life| !known.contains(life)));
-                }
-            }
-            Some(_) if transfer.in_background => transfer.donors = self.returned(&view),
-            // After a partition the nodes of the other side return one by one.
-            Some(gap) => transfer.donors = self.donors_after_gap(&view, gap.origin),
-        }
-        if transfer.restored {
-            transfer.donors.retain(|life| self.may_have_more(*life, transfer.gap));
-        }
+        self.update_donors(&view, &mut transfer);
         if let Some(mismatch) = self.remove_mismatched(&view, &mut transfer.donors) {
             transfer.mismatch = mismatch;
         }
@@ -132,7 +102,7 @@ impl Dispatch {
             }
             _ => transfer.requests.retain(|_, (_, is_silent)| *is_silent),
         }
-        if !any_ready && !transfer.restored {
+        if !any_ready && !transfer.has_restored() {
             // All donors are joining. The request shows them that this node waits, too: see `stop_waiting_for`.
             next = transfer.untried(|_| true);
         }
@@ -145,10 +115,10 @@ impl Dispatch {
     async fn no_donor_left(&mut self, mut transfer: Transfer) {
         let has_state = self.has_state();
         match transfer.gap {
-            gap if transfer.restored && (gap.is_none() || transfer.donors.is_empty()) => {
+            gap if transfer.has_restored() && (gap.is_none() || transfer.donors.is_empty()) => {
                 return self.finish(gap, true).await;
             }
-            _ if (!has_state || transfer.in_background) && !transfer.donors.is_empty() => {
+            _ if (!has_state || transfer.is_in_background()) && !transfer.donors.is_empty() => {
                 self.core.awaited.end();
                 self.retry_later(&mut transfer);
             }
@@ -163,7 +133,7 @@ impl Dispatch {
             None if !transfer.mismatch.is_empty() && !self.has_events_before_join() => {
                 return self.fail_join(Error::msg(transfer.mismatch));
             }
-            gap => return self.finish(gap, transfer.restored).await,
+            gap => return self.finish(gap, transfer.has_restored()).await,
         }
         self.transfer = Some(transfer);
     }
@@ -175,7 +145,8 @@ impl Dispatch {
         vector.extend(self.missed_events().chain(transfer.gap).map(|gap| (gap.origin, gap.last)));
         let merge = transfer.merging;
         self.core.command(Command::AskState { donor, ask: self.last_ask, vector, merge });
-        if !transfer.in_background {
+        if !transfer.is_in_background() {
+            self.ranks.remove(&donor); // turns wait for each member only once
             self.await_state(self.last_ask, donor, self.patience(transfer));
         }
     }
@@ -185,18 +156,17 @@ impl Dispatch {
         if self.waits_briefly(transfer) { AT_ONCE } else { self.core.config.donor_timeout }
     }
 
-    /// Whether only the next process of the origin can have the missing events, and turns need not wait for it: its state can also be merged later, between
-    /// turns, or it is not ready and may never be.
+    /// Whether turns of a member wait only for donors that are not ready, and may never be. Their states can still close the gap later.
     pub(super) fn waits_briefly(&self, transfer: &Transfer) -> bool {
-        let Some(Gap { origin, .. }) = transfer.gap else { return false };
-        let is_ready = || self.core.views.view().member(origin.node).is_some_and(|member| member.ready);
-        transfer.is_for_next_of(origin) && (self.merges_returned() || !is_ready())
+        let view = self.core.views.view();
+        let is_ready = |donor: &Life| view.member(donor.node).is_some_and(|member| member.ready);
+        transfer.gap.is_some() && !transfer.donors.iter().any(is_ready)
     }
 
     /// Schedules another request to each donor.
     fn retry_later(&self, transfer: &mut Transfer) {
         if !std::mem::replace(&mut transfer.paused, true) {
-            let pause = if transfer.in_background { ASK_AGAIN } else { RETRY_AFTER };
+            let pause = if transfer.is_in_background() { ASK_AGAIN } else { RETRY_AFTER };
             self.push_after(pause, Item::RetryDonors);
         }
     }
@@ -230,13 +200,22 @@ impl Dispatch {
     }
 
     /// Restores or merges a snapshot, unless another one is needed.
-    pub(super) async fn state_given(&mut self, from: NodeId, ask: u64, vector: Vector, encoded: &Bytes) {
+    pub(super) async fn state_given(
+        &mut self,
+        from: NodeId,
+        ask: u64,
+        vector: Vector,
+        forgotten: &[Life],
+        encoded: &Bytes,
+    ) {
         let Some(transfer) = self.transfer.as_mut().filter(|transfer| transfer.has_asked(ask, from)) else {
             return;
         };
         transfer.end(ask);
-        let in_background = transfer.in_background;
-        self.given.extend(transfer.donor(from).filter(|_| in_background));
+        let in_background = transfer.is_in_background();
+        if in_background {
+            self.ranks.remove(&from);
+        }
         let (gap, merging, had_state) = (transfer.gap, transfer.merging, self.has_state());
         let Some((given, state)) = Contents::split(vector, encoded.clone()) else {
             let text = format!("node {from} sent an invalid snapshot");
@@ -249,16 +228,19 @@ impl Dispatch {
                 false => self.advance().await,
             };
         }
+        if in_background && !self.contents.is_filled_by(&given) {
+            return self.advance().await;
+        }
         match self.call_state_hook(merging, &state) {
             None if self.ended.is_some() && had_state => return,
             Some(Ok(())) if merging => {
-                self.merged(given).await;
+                self.merged(given, forgotten).await;
                 match in_background {
                     true => self.replace_log(), // turns go on, and the log lacks events before theirs
                     false => self.on_disk.merged = true,
                 }
             }
-            Some(Ok(())) => self.restored(from, given, state.len()),
+            Some(Ok(())) => self.restored(from, given, forgotten, state.len()),
             result if had_state => self.refuse(from, result),
             result => return self.fail_join(failure(result)),
         }
@@ -266,12 +248,13 @@ impl Dispatch {
     }
 
     /// A state was restored.
-    fn restored(&mut self, from: NodeId, given: Contents, len: usize) {
+    fn restored(&mut self, from: NodeId, given: Contents, forgotten: &[Life], len: usize) {
+        let before = self.own_contents();
         self.skip_contained(&given);
         self.contents.replace(given);
-        self.note_restored();
+        self.note_restored(forgotten);
         let Some(transfer) = &mut self.transfer else { return };
-        transfer.restored = true;
+        transfer.replaced.get_or_insert(before);
         if transfer.gap.is_none() {
             let (from, size) = (Names::among([]).of(from), bytes(len as u64));
             let text = format!("got the state from {from} ({size})");
@@ -280,18 +263,19 @@ impl Dispatch {
     }
 
     /// Records that this node's state contains another one.
-    pub(super) async fn merged(&mut self, mut given: Contents) {
+    async fn merged(&mut self, mut given: Contents, forgotten: &[Life]) {
         self.life.iter().for_each(|me| given.gaps.forget(*me)); // this node has its own events
         self.skip_contained(&given);
         let gaps = self.contents.merge(given);
-        self.note_restored();
+        self.note_restored(forgotten);
         self.report_state_gaps(gaps).await;
     }
 
-    /// Events that the state contains now are dropped if they arrive later.
-    fn note_restored(&self) {
+    /// Events that the state contains now are dropped if they arrive later. The engine gets the positions of forgotten lives too.
+    fn note_restored(&mut self, forgotten: &[Life]) {
         self.core.monitor.restored(&self.contents.listed);
         self.core.command(Command::Restored(self.contents.listed.clone()));
+        forgotten.iter().for_each(|origin| self.contents.forget(*origin, 0));
     }
 
     /// Passes a state to the `merge` or `restore` hook. Returns `None` if it panicked.
@@ -315,10 +299,10 @@ impl Dispatch {
 
     /// Ends the search for a snapshot without one, so that the waiting turns run. Returns whether there was a search.
     pub(super) async fn give_up_transfer(&mut self) -> bool {
-        let Some(transfer) = self.transfer.as_ref().filter(|transfer| !transfer.in_background) else {
+        let Some(transfer) = self.transfer.as_ref().filter(|transfer| !transfer.is_in_background()) else {
             return false;
         };
-        self.finish(transfer.gap, transfer.restored).await;
+        self.finish(transfer.gap, transfer.has_restored()).await;
         true
     }
 
@@ -353,7 +337,8 @@ impl Dispatch {
                 self.release();
             }
         }
-        self.search_returned();
+        self.tell_rank();
+        self.heal();
     }
 
     /// Goes on after the events before the join, which will not arrive. If a state has existed, but no member has given it, their effects are
@@ -368,32 +353,6 @@ impl Dispatch {
             }
         }
         !gaps.is_empty()
-    }
-
-    fn add_gap(&mut self, gap: Gap) {
-        self.contents.gaps.add(gap);
-        self.core
-            .log
-            .iter()
-            .for_each(|log| log.record(|records| records.gap(gap.origin, gap.first, gap.last)));
-    }
-
-    /// Reports events that are missing in a restored or merged snapshot.
-    async fn report_state_gaps(&mut self, gaps: Vec<Gap>) {
-        for gap in gaps {
-            self.core.monitor.state_gap(gap.origin, gap.first, gap.last);
-            self.call_gap_hook(gap).await;
-        }
-    }
-
-    /// Gives the missing events up, and reports them.
-    async fn report_gap(&mut self, mut gap: Gap) {
-        // A snapshot that was merged meanwhile may contain the first of them.
-        let known = self.advance_to(gap.origin, gap.last);
-        gap.first = gap.first.max(known + 1);
-        self.add_gap(gap);
-        self.core.monitor.gap(gap.origin, gap.first, gap.last);
-        self.call_gap_hook(gap).await;
     }
 
     /// Resolves a mutual wait: two simultaneous joiners may each have the other as a donor. The one with the lower life

@@ -7,7 +7,7 @@ use crate::queues::endpoint::Endpoint;
 use crate::queues::mailbox::{Item, PeerCall};
 use crate::shared::Cause;
 use crate::sync::lock;
-use crate::types::awaited::NO_STATE;
+use crate::types::awaited::{GAPS, NO_STATE};
 use crate::types::member::{Member, PeerEvent};
 use crate::types::names::{Name, Names};
 use crate::types::notice::Rejected;
@@ -90,13 +90,7 @@ impl Driver {
                 self.learn_questions(origin, first, &entries);
                 self.pass(Item::Types { origin, first, entries });
             }
-            Output::Shape { by, of, shape } if of == "state" => {
-                self.pass(Item::Shape { of: by, shape });
-            }
-            Output::Shape { by, of, shape } if of == NO_STATE => self.core.awaited.told(by.node, shape),
-            Output::Shape { by, of, shape } => {
-                self.core.messages.learn(by, of, &shape, |node| self.engine.known_of(*node).is_some());
-            }
+            Output::Shape { by, of, shape } => self.learn_shape(by, of, shape),
             Output::Info { of, info, shape } => {
                 self.core.infos.learn(of, info, shape, |node| self.engine.known_of(*node).is_some());
             }
@@ -145,13 +139,25 @@ impl Driver {
             }
             Output::StateGiven { from, ask, vector, state } => {
                 self.core.awaited.given();
-                self.items.push_back(Item::StateGiven { from, ask, vector, state });
+                let forgotten =
+                    vector.keys().copied().filter(|origin| self.engine.is_forgotten(*origin)).collect();
+                self.items.push_back(Item::StateGiven { from, ask, vector, forgotten, state });
             }
             Output::StateRefused { from, ask, why } => {
                 self.core.awaited.refused(from, why);
                 self.items.push_back(Item::StateRefused { from, ask, why })
             }
             other => debug_assert!(false, "an output that this driver does not know: {other:?}"),
+        }
+    }
+
+    /// A peer describes its state, or the messages of a kind of channel.
+    fn learn_shape(&mut self, by: Life, of: String, shape: String) {
+        match of.as_str() {
+            "state" => self.pass(Item::Shape { of: by, shape }),
+            GAPS => self.items.extend(shape.parse().ok().map(|rank| Item::Rank { of: by.node, rank })),
+            NO_STATE => self.core.awaited.told(by.node, shape),
+            _ => self.core.messages.learn(by, of, &shape, |node| self.engine.known_of(*node).is_some()),
         }
     }
 

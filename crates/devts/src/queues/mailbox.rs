@@ -45,6 +45,8 @@ pub(crate) enum Item {
     OwnTypes(Vec<TypeEntry>),
     /// The shape of a peer's state.
     Shape { of: Life, shape: String },
+    /// The rank of the gaps in a peer's state: see `dispatch::gaps`.
+    Rank { of: NodeId, rank: u64 },
     /// The next events of a peer. `via` gets the credit for them. `None`: it has got that already, see [`Mailbox::prepay`].
     Events { origin: Life, first: u64, count: u32, events: Bytes, via: Option<NodeId> },
     /// The events `first..=last` that this node emitted to itself too, in the same encoding.
@@ -71,8 +73,8 @@ pub(crate) enum Item {
     StateArriving { from: NodeId, ask: u64, received: usize, len: usize },
     /// A donor may have been silent for `donor_timeout`.
     StateLate { ask: u64 },
-    /// A donor's snapshot.
-    StateGiven { from: NodeId, ask: u64, vector: Vector, state: Bytes },
+    /// A donor's snapshot. Members no longer list the `forgotten` lives of its vector.
+    StateGiven { from: NodeId, ask: u64, vector: Vector, forgotten: Vec<Life>, state: Bytes },
     /// A donor's refusal.
     StateRefused { from: NodeId, ask: u64, why: StateRefusal },
     /// The pause after all donors have refused is over.

@@ -33,6 +33,8 @@ impl fmt::Display for Arriving {
 
 /// The kind of value whose shape is why a node could not give its state last. Empty if it could.
 pub(crate) const NO_STATE: &str = "no state";
+/// The kind of value whose shape is the rank of the gaps in a node's state.
+pub(crate) const GAPS: &str = "state gaps";
 
 /// The limit of members whose reasons are kept. An error with more would be too long to read.
 const MAX_TOLD: usize = 16;

@@ -74,10 +74,6 @@ impl EventDelivery {
             env.links.values().flat_map(|link| &link.flow.missed).find(|(origin, _)| !may_arrive(origin));
         let Some(&(origin, last)) = next else { return };
         self.give_up(env, origin, self.last_known(origin) + 1, last);
-        // A gap is forgotten with its origin. Until then no member with these events takes this node's state.
-        let least = env.forget_at(env.config.forget_after);
-        let until = self.departed.entry(origin).or_insert(least);
-        *until = least.max(*until);
     }
 
     /// Tests whether this node surely lacks events up to a position.

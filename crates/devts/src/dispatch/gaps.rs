@@ -1,0 +1,106 @@
+//! Events that no history holds. The node looks for a snapshot with them, and reports a gap if there is none.
+//!
+//! A reported gap can close later. Members tell each other the rank of their gaps, which is lower for fewer events, and a node asks those with a lower
+//! one for their states, once. So a gap that all members have costs nothing.
+
+use super::Dispatch;
+use super::search::Transfer;
+use crate::api::events::StateHooks;
+use crate::contents::Gap;
+use crate::queues::command::Command;
+use crate::queues::outbox::Gate;
+use crate::types::awaited::GAPS;
+use crate::types::views::View;
+use devts_proto::{Life, NodeId};
+
+impl Dispatch {
+    /// Looks for a snapshot that contains the missing events. Reports the gap if there can be none.
+    pub(super) async fn gap(&mut self, gap: Gap) {
+        if self.contents.position(gap.origin) >= gap.last {
+            return;
+        }
+        let donors = self.donors_after_gap(&self.core.views.view(), gap.origin);
+        let restores = self.hooks.restore;
+        if donors.is_empty() || !(restores || self.hooks.merge) {
+            self.report_gap(gap).await;
+            return self.tell_rank();
+        }
+        // New events of this node would keep its donors from catching up with it. A state to merge may lack them.
+        self.core.set_gate(Gate::Restoring, restores);
+        self.transfer = Some(Transfer { gap: Some(gap), donors, merging: !restores, ..Transfer::default() });
+        self.advance().await;
+    }
+
+    pub(super) fn add_gap(&mut self, gap: Gap) {
+        self.contents.gaps.add(gap);
+        self.core
+            .log
+            .iter()
+            .for_each(|log| log.record(|records| records.gap(gap.origin, gap.first, gap.last)));
+    }
+
+    /// Reports events that are missing in a restored or merged snapshot, unless their emitter is forgotten: else each start would, for ever.
+    pub(super) async fn report_state_gaps(&mut self, mut gaps: Vec<Gap>) {
+        gaps.retain(|gap| self.contents.listed.contains_key(&gap.origin));
+        for gap in gaps {
+            self.core.monitor.state_gap(gap.origin, gap.first, gap.last);
+            self.call_gap_hook(gap).await;
+        }
+    }
+
+    /// Gives the missing events up, and reports them.
+    pub(super) async fn report_gap(&mut self, mut gap: Gap) {
+        // A snapshot that was merged meanwhile may contain the first of them.
+        let known = self.advance_to(gap.origin, gap.last);
+        gap.first = gap.first.max(known + 1);
+        self.add_gap(gap);
+        self.core.monitor.gap(gap.origin, gap.first, gap.last);
+        self.call_gap_hook(gap).await;
+    }
+
+    async fn call_gap_hook(&mut self, gap: Gap) {
+        let missed = self.core.counted().missed.saturating_add(gap.last + 1 - gap.first);
+        self.core.counted().missed = missed;
+        self.turn(Some(gap.origin), "hook `gap`", |node| node.gap(gap)).await;
+    }
+
+    /// A peer tells its rank, on a new link or because it has changed.
+    pub(super) fn learn_rank(&mut self, of: NodeId, rank: u64) {
+        let view = self.core.views.view();
+        self.ranks.retain(|node, _| view.member(*node).is_some());
+        self.ranks.insert(of, rank);
+        self.heal();
+    }
+
+    /// Tells the members this node's rank.
+    pub(super) fn tell_rank(&self) {
+        if self.joined && self.hooks.snapshot {
+            self.core
+                .command(Command::Shape { kind: GAPS.into(), shape: self.contents.gaps.rank().to_string() });
+        }
+    }
+
+    /// Begins a search if a member may have events of a gap. A state to merge need not be the latest, so turns go on meanwhile.
+    pub(super) fn heal(&mut self) {
+        let StateHooks { restore, merge, .. } = self.hooks;
+        let Some(gap) = self.contents.gaps.iter().next().filter(|_| restore || merge) else { return };
+        if !self.joined || self.stopping || self.transfer.is_some() {
+            return;
+        }
+        let donors = self.with_fewer_gaps(&self.core.views.view());
+        let Some(first) = donors.first().map(|donor| donor.node) else { return };
+        self.core.set_gate(Gate::Restoring, !merge);
+        let mut transfer =
+            Transfer { gap: Some(gap), donors, merging: merge, heals: true, ..Transfer::default() };
+        self.request_state(first, &mut transfer);
+        self.transfer = Some(transfer);
+    }
+
+    /// The members with a lower rank that this node has not asked since they told it.
+    pub(super) fn with_fewer_gaps(&self, view: &View) -> Vec<Life> {
+        let own = self.contents.gaps.rank();
+        let has_fewer = |life: &Life| self.ranks.get(&life.node).is_some_and(|rank| *rank < own);
+        let donors = self.ready_donors(view).filter(has_fewer);
+        donors.filter(|life| !self.state_mismatches.contains_key(life)).collect()
+    }
+}
