@@ -105,14 +105,22 @@ impl Contents {
         }
     }
 
-    /// Replaces the contents by those of a restored state, which has at least the same lives.
-    pub(crate) fn replace(&mut self, given: Contents) {
+    /// Replaces the contents by those of a restored state, which lacks none of these events. It may not know of the later gaps.
+    pub(crate) fn replace(&mut self, mut given: Contents) {
+        let beyond = |gap: Gap| Gap::between(gap.origin, given.last(gap.origin).max(gap.first - 1), gap.last);
+        let unknown: Vec<Gap> = self.gaps.iter().filter_map(beyond).collect();
+        given.gaps.extend(unknown);
         for (origin, last) in given.listed {
             if self.forgotten.get(origin).is_none_or(|had| had < last) {
                 self.advance(origin, last);
             }
         }
         self.gaps = given.gaps;
+    }
+
+    /// Whether this state has got as far as the other one in each listed life, with or without gaps.
+    pub(crate) fn reaches(&self, other: &Contents) -> bool {
+        other.listed.iter().all(|(origin, last)| self.last(*origin) >= *last)
     }
 
     /// Adds the events of a merged state. Returns the gaps in what is new.
@@ -155,12 +163,13 @@ mod tests {
         contents
     }
 
-    /// All contents of two lives with up to three events each, as the sets of these.
+    /// All contents of two lives with up to three events each, as the sets of these. Each is there twice: the second one knows all three events, and
+    /// has gaps for the last ones too.
     fn all() -> Vec<(Contents, u8)> {
-        let sets = (0..1_u8 << 6).map(|set| {
-            let mut contents = Contents::default();
+        let sets = (0..1_u8 << 7).map(|number| {
+            let (mut contents, set, knows_all) = (Contents::default(), number & 63, number >= 64);
             for (node, events) in [(1, set & 7), (2, set >> 3)] {
-                let last = u64::from(8 - events.leading_zeros());
+                let last = if knows_all { 3 } else { u64::from(8 - events.leading_zeros()) };
                 contents.advance(life(node), last);
                 let missing = (1..=last).filter(|number| events & (1 << (number - 1)) == 0);
                 contents.gaps.extend(missing.map(|number| gap(node, number, number)));
@@ -172,14 +181,27 @@ mod tests {
 
     #[test]
     fn contents_are_compared_and_merged_as_sets_of_events() {
-        for (one, events) in all() {
-            for (other, others) in all() {
-                assert_eq!(one.lacks(&other), others & !events != 0, "{one:?}, {other:?}");
+        let all = all();
+        for (one, events) in &all {
+            for (other, others) in &all {
+                assert_eq!(one.lacks(other), others & !events != 0, "{one:?}, {other:?}");
                 let mut merged = one.clone();
                 let new: u64 = merged.merge(other.clone()).iter().map(|gap| gap.last + 1 - gap.first).sum();
-                let (both, _) = &all()[usize::from(events | others)];
+                let (both, _) = &all[usize::from(events | others)];
                 assert!(!merged.lacks(both) && !both.lacks(&merged), "{one:?}, {other:?}");
-                assert_eq!(new, both.gaps.count() - merged_before(&one, both), "{one:?}, {other:?}");
+                assert_eq!(new, merged.gaps.count() - merged_before(one, &merged), "{one:?}, {other:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_restored_state_has_the_events_of_its_donor_and_no_others() {
+        let all = all();
+        for (one, _) in &all {
+            for (given, _) in all.iter().filter(|(given, _)| !given.lacks(one)) {
+                let mut restored = one.clone();
+                restored.replace(given.clone());
+                assert!(!restored.lacks(given) && !given.lacks(&restored), "{one:?}, {given:?}");
             }
         }
     }
@@ -189,6 +211,12 @@ mod tests {
         let known =
             |gap: &Gap| (gap.first..=gap.last).filter(|number| *number <= one.last(gap.origin)).count();
         both.gaps.iter().map(|gap| known(&gap) as u64).sum()
+    }
+
+    #[test]
+    fn an_older_state_does_not_reach_a_later_one_with_gaps() {
+        let (older, later) = (contents([(1, 90)], []), contents([(1, 100)], [gap(1, 1, 95)]));
+        assert!(later.reaches(&older) && !older.reaches(&later));
     }
 
     #[test]

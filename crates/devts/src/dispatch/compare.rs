@@ -41,10 +41,11 @@ impl Dispatch {
     }
 
     /// Whether to restore this state: it has events that will not arrive by themselves, and lacks none of this node's. In place of another member's
-    /// state it is enough that it has fewer gaps.
+    /// state it is enough that it has fewer gaps, unless it is an older one that comes late.
     pub(super) fn is_better(&self, given: &Contents) -> bool {
         if let Some(own) = self.transfer.as_ref().and_then(|transfer| transfer.replaced.as_ref()) {
-            return given.gaps.count() < self.contents.gaps.count() && !given.lacks(own);
+            let has_fewer = given.gaps.count() < self.contents.gaps.count();
+            return has_fewer && given.reaches(&self.contents) && !given.lacks(own);
         }
         let (own, view, mut new) = (self.own_contents(), self.core.views.view(), given.clone());
         let missed: Vector = self.missed_events().map(|gap| (gap.origin, gap.last)).collect();

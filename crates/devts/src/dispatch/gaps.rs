@@ -1,17 +1,19 @@
 //! Events that no history holds. The node looks for a snapshot with them, and reports a gap if there is none.
 //!
 //! A reported gap can close later. Members tell each other the rank of their gaps, which is lower for fewer events, and a node asks those with a lower
-//! one for their states, once. So a gap that all members have costs nothing.
+//! one for their states: once for each new link or rank. So a gap that all members have costs nothing.
 
 use super::Dispatch;
 use super::search::Transfer;
-use crate::api::events::StateHooks;
 use crate::contents::Gap;
 use crate::queues::command::Command;
 use crate::queues::outbox::Gate;
 use crate::types::awaited::GAPS;
 use crate::types::views::View;
 use devts_proto::{Life, NodeId};
+
+/// The limit of recorded ranks: twice the size of a cluster. Above it, those of nodes out of the view are removed.
+const MAX_RANKS: usize = 4096;
 
 impl Dispatch {
     /// Looks for a snapshot that contains the missing events. Reports the gap if there can be none.
@@ -39,7 +41,7 @@ impl Dispatch {
             .for_each(|log| log.record(|records| records.gap(gap.origin, gap.first, gap.last)));
     }
 
-    /// Reports events that are missing in a restored or merged snapshot, unless their emitter is forgotten: else each start would, for ever.
+    /// Reports events that are missing in a restored or merged snapshot. Skips forgotten origins, which every start would report again.
     pub(super) async fn report_state_gaps(&mut self, mut gaps: Vec<Gap>) {
         gaps.retain(|gap| self.contents.listed.contains_key(&gap.origin));
         for gap in gaps {
@@ -66,15 +68,17 @@ impl Dispatch {
 
     /// A peer tells its rank, on a new link or because it has changed.
     pub(super) fn learn_rank(&mut self, of: NodeId, rank: u64) {
-        let view = self.core.views.view();
-        self.ranks.retain(|node, _| view.member(*node).is_some());
+        if self.ranks.len() >= MAX_RANKS {
+            let view = self.core.views.view();
+            self.ranks.retain(|node, _| view.member(*node).is_some());
+        }
         self.ranks.insert(of, rank);
         self.heal();
     }
 
-    /// Tells the members this node's rank.
+    /// Tells the members this node's rank. A node without `restore` has none: it lacks the events before its join without a gap.
     pub(super) fn tell_rank(&self) {
-        if self.joined && self.hooks.snapshot {
+        if self.joined && self.hooks.snapshot && self.hooks.restore {
             self.core
                 .command(Command::Shape { kind: GAPS.into(), shape: self.contents.gaps.rank().to_string() });
         }
@@ -82,16 +86,15 @@ impl Dispatch {
 
     /// Begins a search if a member may have events of a gap. A state to merge need not be the latest, so turns go on meanwhile.
     pub(super) fn heal(&mut self) {
-        let StateHooks { restore, merge, .. } = self.hooks;
-        let Some(gap) = self.contents.gaps.iter().next().filter(|_| restore || merge) else { return };
-        if !self.joined || self.stopping || self.transfer.is_some() {
+        let Some(gap) = self.contents.gaps.iter().next() else { return };
+        if !self.hooks.restore || !self.joined || self.stopping || self.transfer.is_some() {
             return;
         }
         let donors = self.with_fewer_gaps(&self.core.views.view());
         let Some(first) = donors.first().map(|donor| donor.node) else { return };
-        self.core.set_gate(Gate::Restoring, !merge);
-        let mut transfer =
-            Transfer { gap: Some(gap), donors, merging: merge, heals: true, ..Transfer::default() };
+        let merging = self.hooks.merge;
+        self.core.set_gate(Gate::Restoring, !merging);
+        let mut transfer = Transfer { gap: Some(gap), donors, merging, heals: true, ..Transfer::default() };
         self.request_state(first, &mut transfer);
         self.transfer = Some(transfer);
     }

@@ -26,7 +26,7 @@ use std::time::Duration;
 const RETRY_AFTER: Duration = Duration::from_millis(250);
 /// The same, if turns go on.
 const ASK_AGAIN: Duration = Duration::from_secs(1);
-/// How long turns wait for a state that they need not wait for.
+/// The timeout for donors that are not ready.
 const AT_ONCE: Duration = Duration::from_millis(500);
 
 impl Dispatch {
