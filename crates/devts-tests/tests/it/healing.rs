@@ -1,12 +1,16 @@
-//! Gaps that close again when a member with the events appears, and what it costs while none does. In virtual time.
+//! Gaps that close again when a member with the events appears, and what it costs while none does.
 
+use crate::bad_data::path;
+use crate::common::{ArcRuntime, until};
 use crate::data::Booked;
 use crate::restarts::{SEEDS, worker_with};
 use devts::sim::{SimCluster, World};
-use devts::{Config, Context, Gap, Node};
+use devts::{Config, Context, Gap, Node, NodeHandle};
 use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::time::Duration;
+
+on_every_runtime!(an_empty_founder_gets_the_state_on_the_disk_of_a_joiner);
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -78,6 +82,27 @@ async fn start(cluster: &SimCluster<Notes>, node: usize) {
 async fn seen(cluster: &SimCluster<Notes>, node: usize) -> (usize, u64, u64) {
     let node = cluster.node(node).expect("it runs");
     node.with(|notes, _| (notes.lines.len(), notes.missed, notes.merges)).await.unwrap()
+}
+
+/// The joiner has got the event with a snapshot, so no history holds it.
+async fn an_empty_founder_gets_the_state_on_the_disk_of_a_joiner(runtime: ArcRuntime) {
+    let path = path();
+    let found = async || devts::join((), Notes::default()).runtime(runtime.clone()).await.unwrap();
+    let join = async |seed| {
+        devts::join(seed, Notes::default()).runtime(runtime.clone()).must_join().data(&path).await.unwrap()
+    };
+    let has_it =
+        async |node: &NodeHandle<Notes>| node.with(|notes, _| notes.lines.contains(&7)).await.unwrap();
+    let emitter = found().await;
+    emitter.emit(Booked(7)).include_self().await.unwrap();
+    until(&runtime, || has_it(&emitter)).await;
+    join(emitter.address()).await.stop().await.unwrap();
+    emitter.stop().await.unwrap();
+    let founder = found().await;
+    let joiner = join(founder.address()).await;
+    until(&runtime, || has_it(&founder)).await;
+    joiner.stop().await.unwrap();
+    _ = std::fs::remove_dir_all(path);
 }
 
 /// The joiner announces the event before it is ready.

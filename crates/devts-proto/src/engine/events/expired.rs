@@ -20,17 +20,16 @@ const MAX_MISSED: usize = 1024;
 impl EventDelivery {
     /// Sends the positions over the links that have not carried them yet.
     pub(crate) fn tell_expired(&self, env: &mut Env) {
-        let is_new = |link: &&Link| link.flow.synced && !link.flow.told_expired;
-        let due = env.links.values().filter(is_new).filter(|link| env.now >= link.since + TELL_AFTER);
-        let due: Vec<LinkId> = due.map(|link| link.id).collect();
-        if due.is_empty() {
+        let now = env.now;
+        let is_due =
+            |link: &Link| link.flow.synced && !link.flow.told_expired && now >= link.since + TELL_AFTER;
+        if !env.links.values().any(is_due) {
             return;
         }
         let is_expired = |(origin, last): &(Life, u64)| *last > 0 && self.is_expired(env, *origin);
         let listed = self.history.vector().into_iter().filter(is_expired);
         let expired: Vec<(Life, u64)> = listed.chain(self.forgotten.in_order().rev()).collect();
-        for id in due {
-            let link = env.links.get_mut(&id).expect("found above");
+        for link in env.links.values_mut().filter(|link| is_due(link)) {
             link.flow.told_expired = true;
             for positions in expired.chunks(PER_FRAME) {
                 link.push_hint(&Hint::Expired {
