@@ -33,12 +33,12 @@ impl Dispatch {
         self.advance().await;
     }
 
+    /// Records a gap in the contents and on the disk.
     pub(super) fn add_gap(&mut self, gap: Gap) {
         self.contents.gaps.add(gap);
-        self.core
-            .log
-            .iter()
-            .for_each(|log| log.record(|records| records.gap(gap.origin, gap.first, gap.last)));
+        if let Some(log) = &self.core.log {
+            log.record(|records| records.gap(gap.origin, gap.first, gap.last));
+        }
     }
 
     /// Reports events that are missing in a restored or merged snapshot. Skips forgotten origins, which every start would report again.
@@ -79,8 +79,8 @@ impl Dispatch {
     /// Tells the members this node's rank. A node without `restore` has none: it lacks the events before its join without a gap.
     pub(super) fn tell_rank(&self) {
         if self.joined && self.hooks.snapshot && self.hooks.restore {
-            self.core
-                .command(Command::Shape { kind: GAPS.into(), shape: self.contents.gaps.rank().to_string() });
+            let shape = self.contents.gaps.rank().to_string();
+            self.core.command(Command::Shape { kind: GAPS.into(), shape });
         }
     }
 
