@@ -65,14 +65,8 @@ fn a_node_that_restarts_every_day_forgets_lives_that_ended() {
 
 /// A process of node 1 that has restored something.
 fn restarted(restore: impl FnOnce(&mut Engine)) -> LocalNode {
-    let now = Instant::from_origin(Duration::from_secs(1));
     let life = Life { node: id(1), boot: 1000 };
-    let me = Me { life, address: address(1), kind: "local".into(), info: Bytes::new() };
-    let mut engine = Engine::new(now, Config::default(), me, 7);
-    restore(&mut engine);
-    engine.join(now, 0, false);
-    let mut local = LocalNode { engine, now, closed: Vec::new(), outputs: Vec::new(), dialled: Vec::new() };
-    local.drain();
+    let mut local = LocalNode::prepared((life, "local"), Config::default(), 0, restore);
     (0..20).for_each(|_| local.advance(SECOND));
     local
 }

@@ -1,26 +1,22 @@
 //! Origins that ended too long ago to be announced: when a node sends their positions, and which of them are a gap for the receiver.
 
-use crate::local_node::{LocalNode, address, life};
+use crate::local_node::{LocalNode, life};
 use crate::world::id;
-use bytes::Bytes;
 use devts_proto::checksum::crc32c;
-use devts_proto::engine::{Me, Output};
+use devts_proto::engine::Output;
 use devts_proto::history::Forgotten;
 use devts_proto::wire::{Frame, Hint};
-use devts_proto::{Config, Engine, Instant, Life, LinkId};
+use devts_proto::{Config, Life, LinkId};
 use std::time::Duration;
 
 const SECOND: Duration = Duration::from_secs(1);
 
 /// Node 1, which takes states, and its link to node 2 of the kind `peer`.
 fn linked(kind: &str, forgotten: impl IntoIterator<Item = (Life, u64)>) -> (LocalNode, LinkId) {
-    let now = Instant::from_origin(SECOND);
-    let me = Me { life: life(1), address: address(1), kind: kind.into(), info: Bytes::new() };
-    let mut engine = Engine::new(now, Config::default(), me, 7);
-    engine.take_states();
-    forgotten.into_iter().for_each(|(origin, last)| engine.restore_forgotten(origin, last));
-    engine.join(now, 0, false);
-    let mut local = LocalNode { engine, now, closed: Vec::new(), outputs: Vec::new(), dialled: Vec::new() };
+    let mut local = LocalNode::prepared((life(1), kind), Config::default(), 0, |engine| {
+        engine.take_states();
+        forgotten.into_iter().for_each(|(origin, last)| engine.restore_forgotten(origin, last));
+    });
     let link = local.connect(2);
     (local, link)
 }

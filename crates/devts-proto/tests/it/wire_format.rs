@@ -93,6 +93,17 @@ fn every_frame_type_has_a_sample() {
     assert_eq!(tags, (1..0xc0).filter(is_known).collect::<Vec<u8>>());
 }
 
+/// A hint has these bytes, which decode to a skipped frame of this type and to the hint.
+#[track_caller]
+fn assert_golden_hint(hint: Hint, number: u8, golden: Vec<u8>) {
+    let mut encoded = Vec::new();
+    hint.encode(crc32c::crc32c_append, &mut encoded);
+    assert_eq!(encoded, golden);
+    let mut decoder = greeted();
+    decoder.push(golden.into());
+    assert_eq!((decoder.next(), decoder.take_hint()), (Ok(Some(Frame::Skipped(number))), Some(hint)));
+}
+
 /// Older nodes skip it, so it is not among the golden frames above.
 #[test]
 fn the_result_of_a_dial_back_has_golden_bytes_and_may_be_skipped() {
@@ -111,25 +122,14 @@ fn the_result_of_a_dial_back_has_golden_bytes_and_may_be_skipped() {
 
 #[test]
 fn padding_has_golden_bytes_and_may_be_skipped() {
-    let mut encoded = Vec::new();
-    Hint::Padding { len: 3 }.encode(crc32c::crc32c_append, &mut encoded);
-    assert_eq!(encoded, seal(0xc2, &[0; 3]));
-    let mut decoder = greeted();
-    decoder.push(encoded.into());
-    assert_eq!(decoder.next(), Ok(Some(Frame::Skipped(0xc2))));
-    assert_eq!(decoder.take_hint(), Some(Hint::Padding { len: 3 }));
+    assert_golden_hint(Hint::Padding { len: 3 }, 0xc2, seal(0xc2, &[0; 3]));
 }
 
 #[test]
 fn the_shape_of_a_state_has_golden_bytes_and_may_be_skipped() {
     let golden = bytes("11000000 c3 057374617465 055b7536345d c93a7f70");
     let hint = Hint::Shape { of: "state".into(), shape: "[u64]".into() };
-    let mut encoded = Vec::new();
-    hint.encode(crc32c::crc32c_append, &mut encoded);
-    assert_eq!(encoded, golden);
-    let mut decoder = greeted();
-    decoder.push(golden.into());
-    assert_eq!((decoder.next(), decoder.take_hint()), (Ok(Some(Frame::Skipped(0xc3))), Some(hint)));
+    assert_golden_hint(hint, 0xc3, golden);
 }
 
 #[test]
@@ -137,59 +137,42 @@ fn the_shape_of_an_info_has_golden_bytes_and_may_be_skipped() {
     let golden = bytes("15000000 c4 0700000000000000 04030201 03753634 2add6de4");
     let hint =
         Hint::Info { of: devts_proto::NodeId::new(7).unwrap(), info: 0x0102_0304, shape: "u64".into() };
-    let mut encoded = Vec::new();
-    hint.encode(crc32c::crc32c_append, &mut encoded);
-    assert_eq!(encoded, golden);
-    let mut decoder = greeted();
-    decoder.push(golden.into());
-    assert_eq!((decoder.next(), decoder.take_hint()), (Ok(Some(Frame::Skipped(0xc4))), Some(hint)));
+    assert_golden_hint(hint, 0xc4, golden);
 }
 
 #[test]
 fn an_address_where_a_node_was_seen_has_golden_bytes_and_may_be_skipped() {
     let address = "10.0.0.7:2233".parse().unwrap();
     let hint = Hint::SeenAt { node: devts_proto::NodeId::new(7).unwrap(), address };
-    let mut encoded = Vec::new();
-    hint.encode(crc32c::crc32c_append, &mut encoded);
-    assert_eq!(encoded, seal(0xc5, &bytes("0700000000000000 04 0a000007 b908")));
-    let mut decoder = greeted();
-    decoder.push(encoded.into());
-    assert_eq!((decoder.next(), decoder.take_hint()), (Ok(Some(Frame::Skipped(0xc5))), Some(hint)));
+    assert_golden_hint(hint, 0xc5, seal(0xc5, &bytes("0700000000000000 04 0a000007 b908")));
 }
 
 #[test]
 fn the_ages_of_lives_have_golden_bytes_and_may_be_skipped() {
     let origin = devts_proto::Life { node: devts_proto::NodeId::new(7).unwrap(), boot: 9 };
     let hint = Hint::Ended(vec![(origin, 60)]);
-    let mut encoded = Vec::new();
-    hint.encode(crc32c::crc32c_append, &mut encoded);
-    assert_eq!(encoded, seal(0xc6, &bytes("01 0700000000000000 0900000000000000 3c00000000000000")));
-    let mut decoder = greeted();
-    decoder.push(encoded.into());
-    assert_eq!((decoder.next(), decoder.take_hint()), (Ok(Some(Frame::Skipped(0xc6))), Some(hint)));
+    assert_golden_hint(
+        hint,
+        0xc6,
+        seal(0xc6, &bytes("01 0700000000000000 0900000000000000 3c00000000000000")),
+    );
 }
 
 #[test]
 fn the_nodes_that_keep_data_have_golden_bytes_and_may_be_skipped() {
     let hint = Hint::KeepData(vec![devts_proto::NodeId::new(7).unwrap()]);
-    let mut encoded = Vec::new();
-    hint.encode(crc32c::crc32c_append, &mut encoded);
-    assert_eq!(encoded, seal(0xc9, &bytes("01 0700000000000000")));
-    let mut decoder = greeted();
-    decoder.push(encoded.into());
-    assert_eq!((decoder.next(), decoder.take_hint()), (Ok(Some(Frame::Skipped(0xc9))), Some(hint)));
+    assert_golden_hint(hint, 0xc9, seal(0xc9, &bytes("01 0700000000000000")));
 }
 
 #[test]
 fn the_positions_of_expired_origins_have_golden_bytes_and_may_be_skipped() {
     let origin = devts_proto::Life { node: devts_proto::NodeId::new(7).unwrap(), boot: 9 };
     let hint = Hint::Expired { has_state: true, positions: vec![(origin, 5)] };
-    let mut encoded = Vec::new();
-    hint.encode(crc32c::crc32c_append, &mut encoded);
-    assert_eq!(encoded, seal(0xca, &bytes("01 01 0700000000000000 0900000000000000 0500000000000000")));
-    let mut decoder = greeted();
-    decoder.push(encoded.into());
-    assert_eq!((decoder.next(), decoder.take_hint()), (Ok(Some(Frame::Skipped(0xca))), Some(hint)));
+    assert_golden_hint(
+        hint,
+        0xca,
+        seal(0xca, &bytes("01 01 0700000000000000 0900000000000000 0500000000000000")),
+    );
 }
 
 #[test]

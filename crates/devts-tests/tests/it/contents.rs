@@ -1,5 +1,6 @@
 //! Which state a node continues with after it was away, and which events it still gets. In virtual time, with short days.
 
+use crate::common::with_day;
 use crate::data::{Booked, Scanned};
 use crate::restarts::{SEEDS, next_worker, worker, worker_with};
 use devts::sim::{Fault, MachineId, SimCluster, World};
@@ -58,9 +59,7 @@ impl Node for Reader {
 
 /// Nodes that forget a life when it has been over for 20 s.
 fn config() -> Config {
-    let mut config = Config::lan();
-    config.engine.forget_after = 10 * SECOND;
-    config
+    with_day(10 * SECOND)
 }
 
 async fn start(cluster: &SimCluster<Notes>, node: usize) -> NodeHandle<Notes> {
@@ -215,8 +214,7 @@ fn a_founder_with_a_new_disk_gets_a_state_that_has_not_changed_for_days() {
 fn nodes_that_diverged_for_days_keep_their_states_and_have_gaps() {
     let world = World::new(1);
     let cluster = SimCluster::new(&world, 2, |_| {
-        let mut config = config();
-        config.engine.forget_after = 100 * SECOND;
+        let config = with_day(100 * SECOND);
         devts::join(&SEEDS[..2], Notes::default()).config(config).data("notes")
     });
     let ended = world.block_on(async {

@@ -1,7 +1,8 @@
 //! What a node with data on disk has after its process was killed: each event once, and each change.
 
+use crate::common::with_day;
 use devts::sim::{Fault, MachineId, SimCluster, World};
-use devts::{Bytes, Config, Context, Event, Node, NodeHandle};
+use devts::{Bytes, Context, Event, Node, NodeHandle};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -84,8 +85,7 @@ async fn state(node: &NodeHandle<Total>) -> (u64, u64) {
 #[test]
 fn the_events_of_a_forgotten_node_are_applied_once() {
     let world = World::new(1);
-    let mut config = Config::lan();
-    config.engine.forget_after = 10 * SECOND;
+    let config = with_day(10 * SECOND);
     let clock = world.clone();
     let cluster = SimCluster::new(&world, 2, move |place| {
         devts::join(place.seeds(), Total::new(&clock)).config(config.clone()).data("total")

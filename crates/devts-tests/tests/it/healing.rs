@@ -1,7 +1,7 @@
 //! Gaps that close again when a member with the events appears, and what it costs while none does.
 
 use crate::bad_data::path;
-use crate::common::{ArcRuntime, until};
+use crate::common::{ArcRuntime, until, with_day};
 use crate::data::Booked;
 use crate::restarts::{SEEDS, worker_with};
 use devts::sim::{SimCluster, World};
@@ -49,9 +49,7 @@ impl Node for Notes {
 
 /// Nodes that forget a member after 100 s.
 fn config() -> Config {
-    let mut config = Config::lan();
-    config.engine.forget_after = 100 * SECOND;
-    config
+    with_day(100 * SECOND)
 }
 
 /// Three nodes. The first one has a new disk from its second start on.

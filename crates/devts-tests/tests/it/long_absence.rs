@@ -1,9 +1,10 @@
 //! Nodes with data that were away for longer than lives are remembered, and nodes that restart every day. In virtual time, with short
 //! days.
 
+use crate::common::with_day;
 use crate::restarts::worker;
 use devts::sim::{Fault, MachineId, SimCluster, World};
-use devts::{Config, Context, Event, Gap, Node, NodeHandle};
+use devts::{Context, Event, Gap, Node, NodeHandle};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -53,8 +54,7 @@ fn sums(world: &World, count: usize, day: Duration) -> SimCluster<Sum> {
 
 /// Nodes that forget a life when it has been over for two days.
 fn nodes(world: &World, count: usize, day: Duration, is_event_sourced: bool) -> SimCluster<Sum> {
-    let mut config = Config::lan();
-    config.engine.forget_after = day;
+    let config = with_day(day);
     SimCluster::new(world, count, move |place| {
         let sum = Sum { total: 0, missed: 0, is_event_sourced };
         devts::join(place.seeds(), sum).config(config.clone()).data("sum")
@@ -241,8 +241,7 @@ fn a_node_that_restarts_every_day_forgets_its_earlier_processes() {
 #[test]
 fn an_old_state_replaces_no_newer_one() {
     let world = World::new(1);
-    let mut config = Config::lan();
-    config.engine.forget_after = 10 * SECOND;
+    let config = with_day(10 * SECOND);
     let cluster = SimCluster::new(&world, 2, move |_| {
         let sum = Sum { total: 0, missed: 0, is_event_sourced: false };
         devts::join("n1:4000,n2:4000", sum).config(config.clone()).data("sum")
@@ -339,8 +338,7 @@ fn the_simulator_misses_no_event_of_a_process_that_returns_after_days() {
 #[test]
 fn events_of_a_process_that_returns_during_a_long_join_are_handled() {
     let world = World::new(1);
-    let mut config = Config::lan();
-    config.engine.forget_after = 10 * SECOND;
+    let config = with_day(10 * SECOND);
     let cluster = SimCluster::new(&world, 2, move |place| {
         let sum = Sum { total: 0, missed: 0, is_event_sourced: true };
         let sum = devts::join(place.seeds(), sum).config(config.clone()).data("sum");
@@ -369,8 +367,7 @@ fn events_of_a_process_that_returns_during_a_long_join_are_handled() {
 #[test]
 fn events_of_a_process_that_returns_during_an_exchange_are_handled() {
     let world = World::new(1);
-    let mut config = Config::lan();
-    config.engine.forget_after = 10 * SECOND;
+    let config = with_day(10 * SECOND);
     let cluster = SimCluster::new(&world, 2, move |place| {
         let sum = Sum { total: 0, missed: 0, is_event_sourced: true };
         let seeds = if place.start() > 1 { vec!["worker:4000".to_owned()] } else { place.seeds() };

@@ -1,9 +1,10 @@
 //! Nodes that join while no member has their state, although a disk or a node that is cut off has it. In virtual time.
 
+use crate::common::with_day;
 use crate::data::{Booked, Ledger};
 use crate::restarts::{SEEDS, book, later_worker, lines, stop, worker, worker_with};
 use devts::sim::{Fault, MachineId, SimCluster, World};
-use devts::{Config, Context, Gap, Node};
+use devts::{Context, Gap, Node};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -71,8 +72,7 @@ fn a_node_without_a_state_replaces_none_of_nodes_that_are_forgotten() {
 #[test]
 fn a_node_without_a_state_replaces_none_of_a_node_that_ended_long_ago() {
     let world = World::new(1);
-    let mut config = Config::lan();
-    config.engine.forget_after = 20 * SECOND;
+    let config = with_day(20 * SECOND);
     let of_worker = config.clone();
     let cluster = SimCluster::new(&world, 2, move |_| {
         devts::join("worker:4000", Ledger::default()).config(config.clone()).data("ledger")

@@ -2,7 +2,8 @@
 
 #![expect(clippy::disallowed_types, reason = "their shapes are the question")]
 
-use super::value::Traced;
+mod aliases;
+
 use super::{Fingerprint, fnv1a, trace};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer};
@@ -63,6 +64,10 @@ types! {
 
 fn text<T: DeserializeOwned>() -> String {
     trace::<T>(false)
+}
+
+fn full<T: DeserializeOwned>() -> String {
+    super::of_taken::<T>()
 }
 
 /// As a codec has it that names fields.
@@ -417,86 +422,4 @@ fn common_kinds_of_texts_have_a_sample() {
     assert_eq!(full::<(Picky<3>, u8)>(), "(str,u8)");
     assert_eq!(full::<(Picky<26>, u8)>(), "(str,u8)");
     assert_eq!(full::<(Picky<27>, u8)>(), "(!Picky<27>:str,_)");
-}
-
-fn full<T: DeserializeOwned>() -> String {
-    super::of_taken::<T>()
-}
-
-/// The type of an earlier program, and of a later one.
-macro_rules! changed {
-    ($($earlier:item $later:item)*) => {$(
-        #[allow(dead_code, reason = "they are traced, never made")] #[derive(Deserialize)] $earlier
-        #[allow(dead_code, reason = "they are traced, never made")] #[derive(Deserialize)] $later
-    )*};
-}
-
-changed! {
-    struct Tea { tea: u32 }
-    struct Green { #[serde(alias = "tea")] green: i64 }
-    enum Plan { Basic, Pro(u8) }
-    enum NewPlan { #[serde(alias = "Basic")] Free, Pro(u8) }
-    struct Sold { by: Picky<27>, tea: u32, at: i8 }
-    struct SoldGreen { by: Picky<27>, #[serde(alias = "tea")] green: u32, at: i8 }
-    struct Bought { tea: u32, by: Picky<27>, at: i8 }
-    struct BoughtGreen { #[serde(alias = "tea")] green: u32, #[serde(alias = "of")] by: Picky<27>, at: i8 }
-    struct Stock { #[serde(alias = "tea")] green: u32, stock: u32, reserved: u32 }
-    struct Swapped { #[serde(alias = "tea")] green: u32, reserved: u32, stock: u32 }
-    struct Plain { plan: Plan, by: Picky<27> }
-    struct Booked { plan: NewPlan, by: Picky<27> }
-    enum Order { Open, #[serde(alias = "Paid")] Settled, Closed }
-    enum Refundable { Open, Refunded, #[serde(alias = "Paid")] Settled, Closed }
-    enum Known { #[serde(alias = "Basic")] Free, Pro(u8), #[serde(other)] Unknown }
-    enum Longer { #[serde(alias = "Basic")] Free, Pro(u8), Unknown, Team }
-}
-
-fn misread<Earlier: DeserializeOwned, Later: DeserializeOwned>() -> Option<String> {
-    super::state_misread(&full::<Earlier>(), &full::<Later>())
-}
-
-/// serde lists aliases among the names of fields and variants.
-#[test]
-fn types_with_aliases_are_compared() {
-    assert_eq!(misread::<Tea, Green>().as_deref(), Some("`tea`: u32 is read as i64"));
-    assert_eq!((misread::<Plan, NewPlan>(), misread::<NewPlan, Plan>()), (None, None));
-    assert_eq!((misread::<NewPlan, Longer>(), misread::<Longer, NewPlan>()), (None, None));
-    assert_eq!((misread::<Known, Longer>(), misread::<Longer, Known>()), (None, None));
-    assert_eq!((misread::<Sold, SoldGreen>(), misread::<SoldGreen, Sold>()), (None, None));
-    assert_eq!((misread::<Bought, BoughtGreen>(), misread::<BoughtGreen, Bought>()), (None, None));
-    assert_eq!(full::<BoughtGreen>(), "{green=tea:u32,by=of:!Picky<27>:str,at:i8}");
-    assert_eq!(misread::<Stock, Swapped>().as_deref(), Some("field `stock` is read as `reserved`"));
-    assert_eq!(
-        misread::<Order, Refundable>().as_deref(),
-        Some("variant `Paid=Settled` is read as `Refunded`")
-    );
-}
-
-/// The shapes of earlier programs have no aliases.
-#[test]
-fn earlier_programs_and_this_one_understand_states_with_aliases() {
-    fn check<T: DeserializeOwned>() {
-        let (earlier, taken) =
-            (super::taken(Traced::taken::<T>()).marked_text(), super::of_restored::<T>().shape);
-        assert_eq!(super::state_misread(&earlier, &taken), None, "{earlier} {taken}");
-        assert_eq!(super::state_renamed(&earlier, &taken), None, "{earlier} {taken}");
-        assert_eq!(
-            super::Form::of(&taken),
-            super::Form::of(&earlier),
-            "they compare the form that they know"
-        );
-    }
-    let taken = super::of_restored::<(NewPlan, u64, u64)>().shape;
-    assert_eq!(taken, "!<(<Basic=Free|Pro:u8>,u64*2)#>:(<Basic|Free:u8|Pro:!NewPlan>,u64*2)");
-    let is_misread = |earlier| super::state_misread(earlier, &taken).is_some();
-    assert!(!is_misread("(<Basic|Free:u8|Pro:!Plan>,u32,u64)"), "other changes are allowed");
-    assert!(is_misread("(<Basic|Free:u8|Pro:!Plan>,i64,u64)"));
-    assert!(is_misread("(<Basic|Free:u8|Pro:u8>,u64,u64)"), "it had three variants");
-    let taken = super::of_restored::<Booked>().shape;
-    let merged = super::state_misread("{plan:<Basic|Free:u8|Pro:u8>,by:!Picky<27>:str}", &taken);
-    assert!(merged.is_some(), "{taken}");
-    check::<NewPlan>();
-    check::<Refundable>();
-    check::<Known>();
-    check::<BoughtGreen>();
-    check::<Stock>();
 }

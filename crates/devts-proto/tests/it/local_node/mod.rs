@@ -41,9 +41,20 @@ impl LocalNode {
 
     /// A node that dials so many seed addresses.
     pub fn joining(config: Config, seeds: usize) -> LocalNode {
+        LocalNode::prepared((life(1), "local"), config, seeds, |_| {})
+    }
+
+    /// A process of this kind, whose engine is prepared before it joins.
+    pub fn prepared(
+        (life, kind): (Life, &str),
+        config: Config,
+        seeds: usize,
+        prepare: impl FnOnce(&mut Engine),
+    ) -> LocalNode {
         let now = Instant::from_origin(Duration::from_secs(1));
-        let me = Me { life: life(1), address: address(1), kind: "local".into(), info: Bytes::new() };
+        let me = Me { life, address: address(1), kind: kind.into(), info: Bytes::new() };
         let mut engine = Engine::new(now, config, me, 7);
+        prepare(&mut engine);
         engine.join(now, seeds, false);
         let mut local =
             LocalNode { engine, now, closed: Vec::new(), outputs: Vec::new(), dialled: Vec::new() };

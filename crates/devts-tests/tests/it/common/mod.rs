@@ -7,7 +7,8 @@ pub mod cut;
 pub mod pki;
 
 use devts::{
-    Builder, Bytes, Context, Event, Life, Node, NodeHandle, OnPanic, Profile, Rejected, Runtime, Smol, Tokio,
+    Builder, Bytes, Config, Context, Event, Life, Node, NodeHandle, OnPanic, Profile, Rejected, Runtime,
+    Smol, Tokio,
 };
 use devts_sim::World;
 use futures_util::future::{Either, select};
@@ -86,6 +87,13 @@ pub fn tokio(test: Body) {
 pub fn tokio_current_thread(test: Body) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(async { limited(Arc::new(Tokio::current().unwrap()), PATIENCE, test).await });
+}
+
+/// Nodes that forget a member after so long a day, and a life after two.
+pub fn with_day(day: Duration) -> Config {
+    let mut config = Config::lan();
+    config.engine.forget_after = day;
+    config
 }
 
 /// The random seeds of a test: three, or `DEVTS_SEEDS`.

@@ -1,6 +1,6 @@
 //! Random stories with short days: nodes write, stop, crash, lose their disks and are cut off, for moments or for longer than lives are remembered.
 
-use crate::common::seeds;
+use crate::common::{seeds, with_day};
 use crate::restarts::{SEEDS, Worker};
 use devts::sim::{Fault, Machine, MachineId, SimCluster, World};
 use devts::{Answer, Config, Context, Event, Events, Gap, Handler, Node, NodeHandle};
@@ -74,9 +74,7 @@ struct Story<const MERGES: bool> {
 }
 
 fn config() -> Config {
-    let mut config = Config::lan();
-    config.engine.forget_after = DAY;
-    config
+    with_day(DAY)
 }
 
 async fn worker(machine: Machine) -> NodeHandle<Worker> {
