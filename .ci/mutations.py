@@ -125,7 +125,7 @@ TESTED = [
      "a node that was cut off for days keeps its old state, and gets no gap",
      "-p devts-tests --test it a_running_node_that_was_away_for_days_gets_the_new_state"),
     ("forgotten-not-restored", f"{PROTO}/engine/restore.rs",
-     "if last > 0 {", "if last == u64::MAX {",
+     "self.events.forgotten.raise(origin, last);", "let _ = (origin, last);",
      "a founder with a new disk stays empty if the last event of the others is days old",
      "-p devts-tests --test it a_founder_with_a_new_disk_gets_a_state_that_has_not_changed_for_days"),
     ("gaps-expire", f"{DEVTS}/contents/mod.rs",

@@ -13,6 +13,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::Waker;
+use std::time::Duration;
 
 /// The wall time at the start of a world: 2026-01-01 00:00 UTC.
 const EPOCH: Nanos = 1_767_225_600 * 1_000_000_000;
@@ -60,6 +61,11 @@ impl Shared {
             ready: Ready::default(),
             foreign: Mutex::default(),
         }
+    }
+
+    /// The virtual time since the start of the world.
+    pub(crate) fn now(&self) -> Duration {
+        Duration::from_nanos(self.with(|state| state.now))
     }
 
     /// Calls `act` with the state, and afterwards wakes tasks without holding the lock.

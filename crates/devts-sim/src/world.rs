@@ -90,7 +90,7 @@ pub struct Tracer(Arc<Shared>);
 impl Tracer {
     /// As [`World::now`].
     pub fn now(&self) -> Duration {
-        Duration::from_nanos(self.0.with(|state| state.now))
+        self.0.now()
     }
 
     /// As [`World::record`].
@@ -175,7 +175,7 @@ impl World {
 
     /// The virtual time since the start of the world. It does not depend on any machine's clock.
     pub fn now(&self) -> Duration {
-        Duration::from_nanos(self.shared.with(|state| state.now))
+        self.shared.now()
     }
 
     /// Completes after this duration of virtual time. It does not depend on any machine's clock.

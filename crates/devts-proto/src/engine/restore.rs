@@ -25,9 +25,7 @@ impl Engine {
 
     /// The state also contains the events of this life up to `last`, which was forgotten. Call it in the order in which lives were forgotten.
     pub fn restore_forgotten(&mut self, origin: Life, last: u64) {
-        if last > 0 {
-            self.events.forgotten.insert(origin, last);
-        }
+        self.events.forgotten.raise(origin, last);
     }
 
     /// These events follow, and members that lack them can get them from this node. `false` if events before them are missing: then this node gets

@@ -38,6 +38,13 @@ impl Forgotten {
         self.lives.remove(&first).map(|_| first)
     }
 
+    /// Adds a life if it has more events than are known here. So lives without events take no room.
+    pub(crate) fn raise(&mut self, life: Life, last: u64) {
+        if last > self.get(life).unwrap_or(0) {
+            self.insert(life, last);
+        }
+    }
+
     /// Removes a life that has returned. Returns its last event.
     pub fn remove(&mut self, life: Life) -> Option<u64> {
         self.lives.remove(&life).map(|(_, last)| last)

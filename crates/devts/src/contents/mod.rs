@@ -62,9 +62,9 @@ impl Contents {
         }
     }
 
-    /// The gaps of the lives that members list. Those of forgotten lives only count when states are compared.
-    pub(crate) fn recent_gaps(&self) -> impl Iterator<Item = Gap> {
-        self.gaps.iter().filter(|gap| self.listed.contains_key(&gap.origin))
+    /// Whether members list the origin of a gap. Other gaps only count when states are compared.
+    pub(crate) fn is_recent(&self, gap: &Gap) -> bool {
+        self.listed.contains_key(&gap.origin)
     }
 
     /// Whether the other one has events of a gap.

@@ -29,7 +29,7 @@ impl Dispatch {
 
     /// Whether the state lacks nothing that this node knows of.
     pub(super) fn is_complete(&self) -> bool {
-        self.has_events_before_join() && self.contents.recent_gaps().next().is_none()
+        self.has_events_before_join() && !self.contents.gaps.iter().any(|gap| self.contents.is_recent(&gap))
     }
 
     /// Whether another donor may complete the state that was restored: while a part of the gap is missing, or if the donor has emitted what is missing.

@@ -9,11 +9,9 @@ use crate::contents::Gap;
 use crate::queues::command::Command;
 use crate::queues::outbox::Gate;
 use crate::types::awaited::GAPS;
+use crate::types::info::make_room;
 use crate::types::views::View;
 use devts_proto::{Life, NodeId};
-
-/// The limit of recorded ranks: twice the size of a cluster. Above it, those of nodes out of the view are removed.
-const MAX_RANKS: usize = 4096;
 
 impl Dispatch {
     /// Looks for a snapshot that contains the missing events. Reports the gap if there can be none.
@@ -43,7 +41,7 @@ impl Dispatch {
 
     /// Reports events that are missing in a restored or merged snapshot. Skips forgotten origins, which every start would report again.
     pub(super) async fn report_state_gaps(&mut self, mut gaps: Vec<Gap>) {
-        gaps.retain(|gap| self.contents.listed.contains_key(&gap.origin));
+        gaps.retain(|gap| self.contents.is_recent(gap));
         for gap in gaps {
             self.core.monitor.state_gap(gap.origin, gap.first, gap.last);
             self.call_gap_hook(gap).await;
@@ -61,17 +59,16 @@ impl Dispatch {
     }
 
     async fn call_gap_hook(&mut self, gap: Gap) {
-        let missed = self.core.counted().missed.saturating_add(gap.last + 1 - gap.first);
-        self.core.counted().missed = missed;
+        {
+            let missed = &mut self.core.counted().missed;
+            *missed = missed.saturating_add(gap.last + 1 - gap.first);
+        }
         self.turn(Some(gap.origin), "hook `gap`", |node| node.gap(gap)).await;
     }
 
     /// A peer tells its rank, on a new link or because it has changed.
     pub(super) fn learn_rank(&mut self, of: NodeId, rank: u64) {
-        if self.ranks.len() >= MAX_RANKS {
-            let view = self.core.views.view();
-            self.ranks.retain(|node, _| view.member(*node).is_some());
-        }
+        make_room(&mut self.ranks, &of, |node| self.core.views.view().member(*node).is_some());
         self.ranks.insert(of, rank);
         self.heal();
     }

@@ -215,15 +215,7 @@ fn launch(
     config.engine.checksum = crc32c::crc32c_append;
     config.engine.encrypted = options.security.as_ref().is_some_and(Protection::encrypts);
     let mut engine = Engine::new(Instant::from_origin(runtime.now()), config.engine.clone(), me, seed);
-    if !shape.is_empty() {
-        engine.set_shape("info", &shape);
-    }
-    if let Some(shape) = state_hooks.taken.as_ref().filter(|_| state_hooks.snapshot) {
-        engine.set_shape("state", shape);
-    }
-    if state_hooks.restore {
-        engine.take_states();
-    }
+    describe(&mut engine, &shape, &state_hooks);
     let (journal, mut stored) = data.unzip();
     let log = stored.as_mut().map(|stored| {
         recovery::restore(&mut engine, stored);
@@ -268,6 +260,19 @@ fn launch(
     let running = Running { core: core.clone(), driver: Some(driver), left: false };
     core.runtime.spawn(Box::pin(drive(running)));
     Ok(core)
+}
+
+/// Gives the engine the shapes of the node's info and state, and whether it restores states.
+fn describe(engine: &mut Engine, info_shape: &str, hooks: &StateHooks) {
+    if !info_shape.is_empty() {
+        engine.set_shape("info", info_shape);
+    }
+    if let Some(shape) = hooks.taken.as_ref().filter(|_| hooks.snapshot) {
+        engine.set_shape("state", shape);
+    }
+    if hooks.restore {
+        engine.take_states();
+    }
 }
 
 /// The types that the node handles are the first ones in its table.

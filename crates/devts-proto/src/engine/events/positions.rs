@@ -86,10 +86,7 @@ impl EventDelivery {
                 self.history.drop_events(*origin);
             }
             if now >= *until {
-                let last = self.history.position(*origin);
-                if last > self.forgotten.get(*origin).unwrap_or(0) {
-                    self.forgotten.insert(*origin, last);
-                }
+                self.forgotten.raise(*origin, self.history.position(*origin));
                 self.history.forget(*origin);
                 self.types.remove(origin);
                 self.repairs.remove(origin);
