@@ -94,7 +94,9 @@ impl<N> NodeHandle<N> {
 
     /// Stops the node and waits until nothing of it is running.
     ///
-    /// The node answers the requests that it has accepted, runs its queued turns and the `stopping` hook, waits for
+    /// The node first waits for its [stop guards](Cluster::delay_stop), if it has any.
+    ///
+    /// Then it answers the requests that it has accepted, runs its queued turns and the `stopping` hook, waits for
     /// acknowledgements, and leaves the cluster. Waiting is limited to `Config::stop_timeout`, and a second more for each 8 MiB of a state that
     /// goes to the disk ([`crate::Builder::data`]). This can be called repeatedly, and from several tasks.
     ///
@@ -118,7 +120,7 @@ impl<N> NodeHandle<N> {
 
     /// Waits until the future ends, then stops the node. Returns early if the node stops by itself. [`run_until`] does so for several nodes.
     ///
-    /// The future's output is dropped.
+    /// The future's output is discarded. If it is a `Result`, use [`try_run_until`](NodeHandle::try_run_until).
     ///
     /// ```no_run
     /// # struct Quiet;
@@ -139,7 +141,7 @@ impl<N> NodeHandle<N> {
 }
 
 /// See [`NodeHandle::stop`].
-async fn stop(core: &Core) -> std::result::Result<(), StopError> {
+async fn stop(core: &Arc<Core>) -> std::result::Result<(), StopError> {
     let turn = turn::on_thread(core);
     if let Some(Mark { task: Some(task), .. }) = turn {
         core.tasks.release(task); // before the stop can end it
@@ -155,6 +157,7 @@ async fn stop(core: &Core) -> std::result::Result<(), StopError> {
 async fn stopped(core: &Core) -> std::result::Result<(), StopError> {
     match core.wait_for_end().await {
         Cause::Requested => Ok(()),
+        Cause::Failed(text) => Err(StopError::Failed { text }),
         Cause::Panicked(text) => Err(StopError::Panicked { text }),
         Cause::DuplicateId(address) => Err(StopError::DuplicateId { address }),
         Cause::ClockSetBack => Err(StopError::ClockSetBack),
@@ -384,11 +387,17 @@ pub enum StopError {
         /// What happened.
         text: String,
     },
+    /// The node called [`Cluster::stop_with_error`].
+    Failed {
+        /// The error that it reported.
+        text: String,
+    },
 }
 
 impl fmt::Display for StopError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
+            StopError::Failed { text } => write!(f, "the node stopped after an error: {text}"),
             StopError::Panicked { text } => write!(f, "the node stopped because a turn panicked: {text}"),
             StopError::DuplicateId { address } => write!(
                 f,

@@ -15,4 +15,5 @@ pub(crate) mod request;
 pub(crate) mod returned;
 pub(crate) mod run;
 pub(crate) mod send;
+pub(crate) mod shutdown;
 pub(crate) mod unaccepted;

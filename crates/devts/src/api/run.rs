@@ -1,14 +1,18 @@
-//! `run_until`: the main task of a program with several nodes.
+//! `run_until` and `try_run_until`: the main task of a program with one or more nodes.
 
-use crate::Result;
 use crate::api::cluster::Cluster;
 use crate::api::handle::NodeHandle;
-use futures_util::future::{select, select_all};
+use crate::{Error, Result};
+use futures_util::future::{Either, select, select_all};
+use std::error::Error as StdError;
 use std::pin::pin;
 
-/// Waits until the future ends, or one of the nodes stops by itself. Then stops all nodes, one after the other in this order.
+/// Runs the nodes until the future completes or one of them stops by itself, then stops them all.
 ///
-/// So a node that uses another one comes before it. The future's output is dropped.
+/// The nodes first wait together for their [stop guards](Cluster::delay_stop), so work that is still running can
+/// use any of them. Then they stop in the given order: list a node before the nodes that it uses.
+///
+/// The future's output is discarded. If it is a `Result`, as that of a server, use [`try_run_until`].
 ///
 /// ```
 /// # use devts::{Node, Result};
@@ -26,11 +30,79 @@ use std::pin::pin;
 ///
 /// # Errors
 ///
-/// That of the first node which did not stop on request. See [`NodeHandle::stop`].
+/// Returns the error of the first node that did not stop on request. See [`NodeHandle::stop`].
 pub async fn run_until<const COUNT: usize>(future: impl Future, nodes: [&Cluster; COUNT]) -> Result {
     const { assert!(COUNT > 0, "there is no node to run") };
-    let ends = nodes.map(|node| Box::pin(node.core.wait_for_end()));
-    select(select_all(ends), pin!(future)).await;
+    output_unless_stopped(future, &nodes).await;
+    stop_all(&nodes).await
+}
+
+/// Like [`run_until`], for a future that can fail, such as a server.
+///
+/// ```
+/// # struct Shop;
+/// # #[devts::node("shop")] impl devts::Node for Shop {}
+/// # fn main() -> devts::Result { devts::block_on(async {
+/// let shop = devts::join((), Shop).await?;
+/// let server = async { Err::<(), _>(std::io::Error::other("port 8080 is in use")) };
+/// let error = devts::try_run_until(server, [&shop]).await.unwrap_err();
+/// assert_eq!(error.to_string(), "port 8080 is in use");
+/// # Ok(()) }) }
+/// ```
+///
+/// # Errors
+///
+/// Returns the future's error once all nodes have stopped. If the future did not fail, returns the error of the
+/// first node that did not stop on request.
+pub async fn try_run_until<T, E, const COUNT: usize>(
+    future: impl IntoFuture<Output = std::result::Result<T, E>>,
+    nodes: [&Cluster; COUNT],
+) -> Result
+where
+    E: Into<Box<dyn StdError + Send + Sync>>,
+{
+    const { assert!(COUNT > 0, "there is no node to run") };
+    let error = output_unless_stopped(future.into_future(), &nodes)
+        .await
+        .and_then(|output| output.err())
+        .map(|error| Error::from_boxed(error.into()));
+    let stopped = stop_all(&nodes).await;
+    error.map_or(stopped, Err)
+}
+
+impl<N> NodeHandle<N> {
+    /// Like [`run_until`](NodeHandle::run_until), for a future that can fail, such as a server.
+    ///
+    /// # Errors
+    ///
+    /// See [`try_run_until`].
+    pub async fn try_run_until<T, E>(
+        &self,
+        future: impl IntoFuture<Output = std::result::Result<T, E>>,
+    ) -> Result
+    where
+        E: Into<Box<dyn StdError + Send + Sync>>,
+    {
+        try_run_until(future, [self]).await
+    }
+}
+
+/// The future's output, or `None` if one of the nodes stops first.
+async fn output_unless_stopped<F: Future>(future: F, nodes: &[&Cluster]) -> Option<F::Output> {
+    let ends = select_all(nodes.iter().map(|node| Box::pin(node.core.wait_for_end())));
+    match select(ends, pin!(future)).await {
+        Either::Left(_) => None,
+        Either::Right((output, _)) => Some(output),
+    }
+}
+
+async fn stop_all(nodes: &[&Cluster]) -> Result {
+    for node in nodes {
+        node.core.start_grace_period();
+    }
+    for node in nodes {
+        node.core.wait_for_stop_guards().await;
+    }
     let mut result = Ok(());
     for node in nodes {
         let stopped = NodeHandle::<()>::new(node.core.clone()).stop().await;

@@ -1,20 +1,26 @@
 //! The life of a node: it joins, runs, stops for a cause, and has stopped.
 
-use super::Core;
+use super::grace::Grace;
+use super::{Core, turn};
 use crate::JoinError;
 use crate::queues::command::{Command, Commands};
 use crate::queues::outbox::Shut;
 use crate::sync::lock;
 use crate::sync::waiters::{Waiters, Woken};
+use log::Level;
 use std::future::poll_fn;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::task::Poll;
+use std::time::Duration;
 
 /// Why a node stops or has stopped.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Cause {
     /// `stop` was called, or the `joined` hook failed, in which case `join` returns its error.
     Requested,
+    /// The node called `stop_with_error`.
+    Failed(String),
     /// A turn panicked.
     Panicked(String),
     /// A newer process with this id is in the cluster, at this address.
@@ -46,6 +52,8 @@ enum Stage {
 #[derive(Debug, Default)]
 pub(super) struct Lifecycle {
     stage: Stage,
+    grace: Grace,
+    /// Woken when the stage or the grace period changes.
     waiters: Waiters,
 }
 
@@ -71,11 +79,71 @@ impl Core {
         lock(&self.lifecycle).stage != Stage::Running
     }
 
-    /// A caller or a turn asks the node to stop. A repeated turn did so in its own process.
-    pub(crate) fn request_stop(&self) {
-        if !(self.is_replay() && self.in_turn()) {
+    /// Stops the node once its stop guards are gone. A replayed turn has already stopped the process that first
+    /// ran it, and is ignored.
+    pub(crate) fn request_stop(self: &Arc<Core>) {
+        if self.is_replay() && self.in_turn() {
+            return;
+        }
+        self.start_grace_period();
+        self.change_grace(|grace| grace.stops_afterwards = true);
+    }
+
+    /// Notifies the tasks that wait for a stop request, and starts the timer of each stop guard.
+    pub(crate) fn start_grace_period(self: &Arc<Core>) {
+        let task = self.current_task();
+        let timers = self.change_grace(|grace| {
+            // The calling task is about to wait for the stop, so it could never drop its own guards.
+            for id in task.map(|task| grace.of_task(task)).unwrap_or_default() {
+                grace.remove(id);
+            }
+            grace.start()
+        });
+        for (id, grace) in timers {
+            let core = self.clone();
+            self.tasks.spawn(async move {
+                core.runtime.sleep(grace).await;
+                if core.remove_stop_guard(id) {
+                    let text =
+                        format_args!("stops without waiting for work that exceeded its grace of {grace:?}");
+                    core.log_line(Level::Warn, module_path!(), text);
+                }
+            });
+        }
+    }
+
+    /// Adds a stop guard and returns its id, unless a stop has been requested.
+    pub(crate) fn add_stop_guard(&self, grace: Duration) -> Option<u64> {
+        let task = self.current_task();
+        let mut lifecycle = lock(&self.lifecycle);
+        if lifecycle.stage == Stage::Running { lifecycle.grace.add(grace, task) } else { None }
+    }
+
+    /// Removes a stop guard. Returns `false` if it was already gone.
+    pub(crate) fn remove_stop_guard(&self, id: u64) -> bool {
+        self.change_grace(|grace| grace.remove(id))
+    }
+
+    /// The task of this node that runs on this thread, if any.
+    fn current_task(&self) -> Option<u64> {
+        turn::on_thread(self)?.task
+    }
+
+    /// Changes the grace period, and stops the node if that was all that a requested stop waited for.
+    fn change_grace<T>(&self, change: impl FnOnce(&mut Grace) -> T) -> T {
+        let mut lifecycle = lock(&self.lifecycle);
+        let result = change(&mut lifecycle.grace);
+        if !lifecycle.grace.has_started() {
+            return result;
+        }
+        let stops = lifecycle.grace.stops_afterwards && lifecycle.grace.is_over();
+        let woken = lifecycle.waiters.take();
+        drop(lifecycle);
+        if stops {
             self.stop(Cause::Requested);
         }
+        woken.wake();
+        result
     }
 
     /// Whether nothing of the node is running any more.
@@ -100,6 +168,9 @@ impl Core {
         let running = lifecycle.stage == Stage::Running;
         if running {
             lifecycle.stage = Stage::Stopping(cause);
+            let woken = lifecycle.waiters.take();
+            drop(lifecycle);
+            woken.wake();
         }
         running
     }
@@ -156,13 +227,31 @@ impl Core {
         woken.wake();
     }
 
+    /// Waits until a stop has been requested, or the node is stopping for another cause.
+    pub(crate) async fn wait_for_stop_request(&self) {
+        self.wait_for(|life| (life.grace.has_started() || life.stage != Stage::Running).then_some(())).await;
+    }
+
+    /// Waits until the grace period is over, or the node is stopping for another cause.
+    pub(crate) async fn wait_for_stop_guards(&self) {
+        self.wait_for(|life| (life.grace.is_over() || life.stage != Stage::Running).then_some(())).await;
+    }
+
     /// Waits until the node has stopped, and returns the cause.
     pub(crate) async fn wait_for_end(&self) -> Cause {
+        self.wait_for(|life| match &life.stage {
+            Stage::Stopped(cause) => Some(cause.clone()),
+            Stage::Running | Stage::Stopping(_) => None,
+        })
+        .await
+    }
+
+    async fn wait_for<T>(&self, condition: fn(&Lifecycle) -> Option<T>) -> T {
         let mut waiting = Waiting { core: self, key: None };
         poll_fn(|cx| {
             let mut lifecycle = lock(&self.lifecycle);
-            if let Stage::Stopped(cause) = &lifecycle.stage {
-                return Poll::Ready(cause.clone());
+            if let Some(result) = condition(&lifecycle) {
+                return Poll::Ready(result);
             }
             lifecycle.waiters.register(&mut waiting.key, cx.waker());
             Poll::Pending
@@ -171,7 +260,7 @@ impl Core {
     }
 }
 
-/// Removes the waker of a caller that no longer waits for the end.
+/// Removes the waker of a caller that has stopped waiting.
 struct Waiting<'a> {
     core: &'a Core,
     key: Option<u64>,

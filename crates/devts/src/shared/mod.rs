@@ -2,6 +2,7 @@
 //! path of its events and calls into the outbox.
 
 mod driver_waker;
+mod grace;
 mod lifecycle;
 mod lines;
 pub(crate) mod lookups;

@@ -1,0 +1,96 @@
+//! Taking part in a node's shutdown: delaying a requested stop, and stopping with an error.
+
+use crate::api::cluster::Cluster;
+use crate::shared::{Cause, Core};
+use log::Level;
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Delays a requested stop of a node until it is dropped. Created by [`Cluster::delay_stop`].
+#[must_use = "the guard delays the stop only while it is alive"]
+pub struct StopGuard {
+    core: Arc<Core>,
+    id: u64,
+}
+
+impl Drop for StopGuard {
+    fn drop(&mut self) {
+        self.core.remove_stop_guard(self.id);
+    }
+}
+
+impl fmt::Debug for StopGuard {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("StopGuard").field("node", &self.core.node).finish_non_exhaustive()
+    }
+}
+
+impl Cluster {
+    /// Makes a requested stop wait for the returned guard, for at most `grace` after the request.
+    ///
+    /// While it waits, the node works normally: it handles events, answers requests and runs its tasks. Use
+    /// this for work that should finish before a deployment replaces the process. A node that fails does not
+    /// wait. Neither does a stop wait for a guard that the stopping task itself has created.
+    ///
+    /// Returns `None` if a stop has already been requested, in which case new work should not start.
+    ///
+    /// ```
+    /// # use std::time::Duration;
+    /// # struct Mailer;
+    /// # #[devts::node("mailer")] impl devts::Node for Mailer {}
+    /// # async fn send_batch() {}
+    /// # fn main() -> devts::Result { devts::block_on(async {
+    /// let node = devts::join((), Mailer).await?;
+    /// if let Some(guard) = node.delay_stop(Duration::from_secs(20)) {
+    ///     node.spawn(async move {
+    ///         send_batch().await;
+    ///         drop(guard);
+    ///     });
+    /// }
+    /// node.stop().await?; // returns after the batch has been sent
+    /// # Ok(()) }) }
+    /// ```
+    pub fn delay_stop(&self, grace: Duration) -> Option<StopGuard> {
+        let id = self.core.add_stop_guard(grace)?;
+        Some(StopGuard { core: self.core.clone(), id })
+    }
+
+    /// Waits until a stop has been requested or the node has failed.
+    ///
+    /// A task of the node is aborted when the node stops. To act on the request, hold a guard from
+    /// [`delay_stop`](Cluster::delay_stop) while waiting.
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is cancel safe.
+    pub async fn stop_requested(&self) {
+        self.core.wait_for_stop_request().await;
+    }
+
+    /// Logs the error and stops the node after its queued turns, without waiting for stop guards.
+    ///
+    /// [`stop`](crate::NodeHandle::stop), [`stopped`](crate::NodeHandle::stopped) and
+    /// [`run_until`](crate::run_until) then return [`StopError::Failed`](crate::StopError::Failed). A `main`
+    /// that returns this error exits with a non-zero code, so that a supervisor sees the failure.
+    ///
+    /// ```
+    /// # struct Sensor;
+    /// # #[devts::node("sensor")] impl devts::Node for Sensor {}
+    /// # fn main() -> devts::Result { devts::block_on(async {
+    /// let node = devts::join((), Sensor).await?;
+    /// node.with(|_, cx| cx.stop_with_error("the device was unplugged")).await?;
+    /// assert!(node.stopped().await.unwrap_err().to_string().contains("unplugged"));
+    /// # Ok(()) }) }
+    /// ```
+    pub fn stop_with_error(&self, error: impl fmt::Display) {
+        // A turn that is replayed from the write-ahead log has already stopped the process that first ran it.
+        if self.core.is_replay() && self.core.in_turn() {
+            return;
+        }
+        let text = format!("{error:#}");
+        self.core.log_line(Level::Error, module_path!(), format_args!("is stopping after an error: {text}"));
+        self.core.stop(Cause::Failed(text.clone()));
+        self.core.blame(Cause::Failed(text)); // a requested stop may already be under way
+    }
+}

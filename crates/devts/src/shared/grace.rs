@@ -1,0 +1,64 @@
+//! The grace period of a requested stop, during which the node works normally until its stop guards are gone.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// A live `StopGuard`.
+#[derive(Debug)]
+struct Guard {
+    /// How long the guard may delay the stop, counted from the start of the grace period.
+    grace: Duration,
+    /// The task of the node that created the guard, if any.
+    task: Option<u64>,
+}
+
+/// The stop guards of a node.
+///
+/// No guard can be added once the grace period has started, so the longest grace bounds the whole period.
+#[derive(Debug, Default)]
+pub(super) struct Grace {
+    guards: BTreeMap<u64, Guard>,
+    next_id: u64,
+    has_started: bool,
+    /// Whether the node stops as soon as the last guard is gone. `run_until` starts the grace period without
+    /// this, because a node must keep working while the guards of the other nodes are alive.
+    pub(super) stops_afterwards: bool,
+}
+
+impl Grace {
+    /// Adds a guard and returns its id, unless the grace period has started.
+    pub(super) fn add(&mut self, grace: Duration, task: Option<u64>) -> Option<u64> {
+        if self.has_started {
+            return None;
+        }
+        self.next_id += 1;
+        self.guards.insert(self.next_id, Guard { grace, task });
+        Some(self.next_id)
+    }
+
+    /// Removes a guard. Returns `false` if it was already gone.
+    pub(super) fn remove(&mut self, id: u64) -> bool {
+        self.guards.remove(&id).is_some()
+    }
+
+    /// The ids of the guards that this task created.
+    pub(super) fn of_task(&self, task: u64) -> Vec<u64> {
+        self.guards.iter().filter(|(_, guard)| guard.task == Some(task)).map(|(id, _)| *id).collect()
+    }
+
+    /// Starts the grace period. The first call returns the id and grace of each guard that needs a timer.
+    pub(super) fn start(&mut self) -> Vec<(u64, Duration)> {
+        if std::mem::replace(&mut self.has_started, true) {
+            return Vec::new();
+        }
+        self.guards.iter().map(|(id, guard)| (*id, guard.grace)).collect()
+    }
+
+    pub(super) fn has_started(&self) -> bool {
+        self.has_started
+    }
+
+    pub(super) fn is_over(&self) -> bool {
+        self.has_started && self.guards.is_empty()
+    }
+}
