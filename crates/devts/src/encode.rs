@@ -1,6 +1,6 @@
 //! Encodes values at the end of a buffer, and decodes them. The default codec is postcard. An event can choose CBOR.
 
-mod cbor;
+pub(crate) mod cbor;
 mod depth;
 mod lossless;
 mod readable;

@@ -275,6 +275,21 @@ pub mod __private {
         readable(|| In(Cbor, value).to_vec().map_err(|error| error.to_string()), read)
     }
 
+    /// Decodes a value in CBOR with a seed.
+    ///
+    /// # Errors
+    /// If the bytes are not exactly one such value.
+    #[cfg(feature = "cbor")]
+    pub fn from_cbor_seed<'de, S: serde::de::DeserializeSeed<'de>>(
+        bytes: &'de [u8],
+        seed: S,
+    ) -> Result<S::Value, crate::DecodeError> {
+        match crate::encode::cbor::decode_seed(bytes, seed).map_err(crate::DecodeError::Serde)? {
+            (value, 0) => Ok(value),
+            (_, left) => Err(crate::DecodeError::Trailing(left)),
+        }
+    }
+
     /// A number of bytes as the log has it.
     pub fn size(bytes: usize) -> String {
         crate::types::stats::bytes(bytes as u64)

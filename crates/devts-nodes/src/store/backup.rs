@@ -90,8 +90,7 @@ impl AskBackup {
 
 /// A backup with all that was acknowledged before.
 async fn make<M: Machine>(store: StoreHandle<M>) -> Result<Bytes, StoreError> {
-    let map = store.see(|store| Some((store.applied(), store.map_at(0)?.clone()))).await?;
-    let (index, map) = map.ok_or(StoreError::NoMajority)?;
+    let (index, map) = store.map_for_backup().await?;
     Ok(on_disk(store.node(), move || write(index, &map)).await.into())
 }
 

@@ -5,10 +5,8 @@ use super::machine::Machine;
 use super::members::short;
 use super::node::Store;
 use super::replica::Conflict;
-use devts::__private::log_line;
 use devts::{Context, Event, NodeId};
 use futures_util::future::join_all;
-use log::Level;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -70,10 +68,9 @@ impl<M: Machine> Store<M> {
         self.halt(format!("{why}. {text}"), cx);
     }
 
-    /// Stops the node, which can neither store nor answer anything from now on.
+    /// Stops the node with an error. It neither stores nor answers anything from now on.
     pub(super) fn halt(&mut self, why: String, cx: &Context<Store<M>>) {
-        log_line(cx, Level::Error, module_path!(), why);
         (self.replica, self.journal) = (None, JournalState::Closed);
-        cx.stop();
+        cx.stop_with_error(why);
     }
 }

@@ -5,7 +5,7 @@ use super::machine::{Loaded, Machine};
 use super::members::Members;
 use super::node::Store;
 use super::perform::discard;
-use super::record::{Saved, read};
+use super::record::{Saved, Stored, read};
 use super::replica::{Output, Replica};
 use super::writers::Writers;
 use bytes::Bytes;
@@ -170,6 +170,9 @@ impl<M: Machine> Store<M> {
             let state = (!self.writes_checkpoint && replica.is_long(MAX_LOG)).then(|| replica.checkpoint());
             // A snapshot leaves the commands of a follower's callers in doubt, so with a machine the log is kept for longer.
             replica.shorten(MAX_LOG, M::MAX_BYTES / 4, |disk| self.members.node(disk).is_some());
+            if !M::NAME.is_empty() {
+                replica.drop_first_entry();
+            }
             if !output.has_records() && state.is_none() {
                 match self.perform(output, cx) {
                     ControlFlow::Continue(()) => continue,
@@ -251,22 +254,37 @@ fn identity<M: Machine>(cx: &mut Context<Store<M>>) -> Identity {
 fn open<M: Machine>(disk: Arc<dyn Disk>, new: Identity) -> Result<Opened<M>, DataError> {
     let owner = Owner { cluster: String::new(), kind: Store::<M>::KIND.into(), node: None };
     let (new, backup) = backup::find(&*disk, new)?;
-    let (journal, (stored, logged, backup)) = Journal::open_with(disk, &owner, new, |found| {
+    let (mut journal, (stored, logged, backup)) = Journal::open_with(disk, &owner, new, |found| {
         let stored = read(&found)?;
         let backup = backup.filter(|_| stored.is_none()).map(|backup| backup::read(&backup)).transpose()?;
         Ok((stored, found.commits.iter().map(Bytes::len).sum(), backup))
     })?;
     let held = match (stored, backup) {
-        (Some(stored), _) => {
-            let replica = Box::new(Replica::restart(journal.identity().disk, stored, logged));
-            Loaded::of(&replica.map().machine).map(|loaded| Held::Replica(replica, loaded))
-        }
-        (None, Some(saved)) => {
-            Loaded::of(&saved.map.machine).map(|loaded| Held::Backup(saved.into(), loaded))
+        (Some(mut stored), _) => load::<M>(&mut journal, &mut stored).map(|loaded| {
+            Held::Replica(Box::new(Replica::restart(journal.identity().disk, stored, logged)), loaded)
+        }),
+        (None, Some(mut saved)) => {
+            Loaded::of(&mut saved.map.machine).map(|loaded| Held::Backup(saved.into(), loaded))
         }
         (None, None) => Ok(Held::Nothing),
     };
     Ok((journal, held))
+}
+
+/// Loads the machine of a disk. If an earlier release has not stored the initial state, this does.
+fn load<M: Machine>(journal: &mut Journal, stored: &mut Stored) -> Result<Loaded<M>, String> {
+    let had_base = stored.saved.map.machine.has_base();
+    let loaded = Loaded::of(&mut stored.saved.map.machine)?;
+    if stored.saved.map.machine.has_base() && !had_base {
+        journal.push(&stored.to_records());
+        // On a full disk the records stay buffered, and the next commit retries them.
+        if let Err(error) = journal.commit()
+            && !is_full(&error)
+        {
+            return Err(format!("cannot store the initial state of `{}`: {error}", M::NAME));
+        }
+    }
+    Ok(loaded)
 }
 
 /// A checkpoint that can be stored while the journal continues, and its state.

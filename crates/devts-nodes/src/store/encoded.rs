@@ -44,7 +44,7 @@ impl Drop for Long {
 /// A state with the commands up to an index.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Base {
-    /// Empty for the first state of a machine, which is not stored.
+    /// Empty in data of releases that did not store the initial state, and without a machine.
     pub(super) head: Bytes,
     pub(super) state: Bytes,
     pub(super) index: u64,
@@ -66,6 +66,11 @@ pub(super) struct Encoded {
 impl Encoded {
     pub(super) fn base(&self) -> &Base {
         &self.base
+    }
+
+    /// Whether there is a state to which the commands apply.
+    pub(super) fn has_base(&self) -> bool {
+        !self.base.head.is_empty()
     }
 
     /// The length of the state before the commands.

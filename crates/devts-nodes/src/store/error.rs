@@ -34,7 +34,8 @@ pub enum StoreError {
         /// Why not.
         text: &'static str,
     },
-    /// This node runs an earlier program, which does not know the command of a [`Machine`](super::Machine) yet, or does not tell. Nothing has happened.
+    /// A node runs an older binary that does not know this command of a [`Machine`](super::Machine). The command was
+    /// not applied.
     NotYet {
         /// The node to update first.
         node: NodeId,
@@ -43,6 +44,17 @@ pub enum StoreError {
     Stopped,
     /// A turn of the node cannot wait for the store: use a task, as with [`devts::Context::then`].
     InTurn,
+    /// A node did not confirm in time that it knows this command of a [`Machine`](super::Machine). It may be paused
+    /// or overloaded. The command was not applied and can be retried.
+    Unresponsive {
+        /// The node that did not respond.
+        node: NodeId,
+    },
+    /// The closure of a read panicked. The store is unaffected.
+    Panicked {
+        /// The panic's message.
+        message: String,
+    },
 }
 
 impl StoreError {
@@ -86,8 +98,12 @@ impl fmt::Display for StoreError {
             }
             StoreError::Invalid { text } => return write!(f, "{text}; {NOTHING}"),
             StoreError::NotYet { node } => {
-                return write!(f, "node {node} does not know this command, or does not answer, and {NOTHING}: update its program first");
+                return write!(f, "node {node} does not know this command, and {NOTHING}: upgrade that node first");
             }
+            StoreError::Unresponsive { node } => {
+                return write!(f, "node {node} did not respond, and {NOTHING}: retry, and check whether it is paused or overloaded");
+            }
+            StoreError::Panicked { message } => return write!(f, "the closure of a read panicked: {message}"),
             StoreError::Stopped => "the node of the store has stopped",
             StoreError::InTurn => "a turn of the node cannot wait for its store: use a task, as with `Context::then`",
         })

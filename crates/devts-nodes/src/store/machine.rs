@@ -11,15 +11,22 @@
 //! | `format` | commands and states as bytes |
 //! | `replay` | a state from an earlier one and its commands |
 //! | `compaction` | when a later state replaces these |
-//! | `programs`, `digest` | nodes whose programs or states differ |
+//! | `fields`, `filter` | which fields of a stored state an older binary may drop |
+//! | `programs` | polling the other nodes |
+//! | `digest`, `divergence` | nodes whose states differ |
+//! | `clock` | the timestamp of a command |
 //! | `check` | a test verifies that a machine is linearizable |
 
 mod callers;
 mod calls;
 mod check;
+mod clock;
 mod commands;
 mod compaction;
 mod digest;
+mod divergence;
+mod fields;
+mod filter;
 mod format;
 mod hosted;
 mod programs;
@@ -79,16 +86,21 @@ use std::time::Duration;
 /// # Ok(()) }) }
 /// ```
 ///
-/// # Changes of a machine
+/// # Upgrades
 ///
-/// Disks and other nodes have the state and the commands in CBOR, with their names. Each node applies the last commands again after a restart, with the
-/// program that it has then. So while a cluster has data:
+/// States and commands are stored in CBOR, with the names of their fields and variants. After a restart, a node
+/// replays its last commands with the binary that it runs then. So once a store has data:
 ///
-/// - A new command is a new variant. Until all running nodes know it, [`StoreHandle::apply`] returns [`StoreError::NotYet`].
-/// - A new field of the state needs `#[serde(default)]`.
-/// - A command keeps its meaning, and never changes a new field of the state. What is new gets a variant of its own.
+/// - Never change what a command does. Add a variant instead. Until all running nodes know it,
+///   [`StoreHandle::apply`] returns [`StoreError::NotYet`].
+/// - Give a new field of the state `#[serde(default)]`, and let only new commands change it. Old and new binaries can
+///   run side by side and replace each other until the first new command is applied.
+/// - To remove a field, first release a version in which it has `#[serde(default)]` and no command reads it. In the
+///   next version, declare it as `#[serde(default, skip_serializing)] name: serde::de::IgnoredAny`.
+/// - `Default` may change. It is used once, when the store is founded.
 ///
-/// A program stops if it does not know a field. It cannot notice that inside of `#[serde(flatten)]` and `#[serde(tag = "..")]`.
+/// A node refuses a state with an unknown field that holds data. It cannot see unknown fields inside
+/// `#[serde(flatten)]`, `#[serde(tag = "..")]` and `#[serde(untagged)]`.
 ///
 /// [`StoreHandle::apply`]: super::StoreHandle::apply
 /// [`StoreError::NotYet`]: super::StoreError::NotYet
@@ -98,7 +110,7 @@ pub trait Machine: Default + Serialize + DeserializeOwned + Send + 'static {
     /// The most bytes of the state in CBOR: up to 2 GiB. It is measured now and then, as if each command added its own length. So
     /// the last commands can exceed that, and one that adds much more must check for room itself.
     ///
-    /// A node needs memory for the state twice, and for its encoding four times.
+    /// A node needs memory for the state twice, and for its encoding up to five times.
     const MAX_BYTES: usize = 256 << 20;
     /// What changes the state: at most 1 MiB.
     type Command: Serialize + DeserializeOwned + Send + 'static;
@@ -108,10 +120,11 @@ pub trait Machine: Default + Serialize + DeserializeOwned + Send + 'static {
     /// Applies a command. Each node does so twice, for its callers and for the state that it stores, and again after a restart. So the result must follow
     /// from the state, the command and `at` alone: without clocks, random numbers, files, or the order of a `HashMap`. Each field that it needs must be serialized.
     ///
-    /// Nodes compare the states that they store each minute, long ones less often, and log if they differ. One stops if a majority has the same other state.
-    /// Up to 2 MiB a node also compares the state that it stores with the one that runs.
+    /// Nodes compare their states about once a minute, large ones less often, and log any difference. A node stops only
+    /// if a majority is known to serve one and the same other state.
     ///
-    /// It must not panic. If it does, each node stops at this command, and goes on with it once it has a corrected program.
+    /// It must not panic. If it does, each node stops with an error at this command, and resumes there once it runs a
+    /// corrected binary.
     fn apply(&mut self, command: Self::Command, at: &mut At) -> Self::Reply;
 
     /// Whether a command only removes data. Once the state has more than [`MAX_BYTES`](Machine::MAX_BYTES), others are refused as [`StoreError::Full`](super::StoreError::Full).
@@ -134,9 +147,10 @@ impl At {
         self.index
     }
 
-    /// The time since the Unix epoch, by the clock of the caller's node. It never goes back: if an earlier command had a later time, it is that.
+    /// When the command was issued, as the time since the Unix epoch.
     ///
-    /// So after a command of a node whose clock was ahead, it stands still until then. Meanwhile nodes do not compare their states.
+    /// This is the median of the wall clocks of the store's nodes, so with three nodes or more, one wrong clock does
+    /// not move it. It never goes back: if an earlier command had a later time, this is that time.
     pub fn time(&self) -> Duration {
         self.time
     }

@@ -3,7 +3,7 @@
 use super::machine::{Loaded, Machine};
 use super::message::Hello;
 use super::node::Store;
-use super::record::{DiskId, Voters};
+use super::record::{DiskId, Saved, Voters};
 use super::replica::Replica;
 use super::voters::Votes;
 use devts::__private::log_line;
@@ -28,6 +28,10 @@ pub(super) struct Members {
     pub(super) alike: BTreeSet<NodeId>,
     /// The disks whose nodes have stopped as they were asked to.
     pub(super) left: BTreeSet<DiskId>,
+    /// The nodes that have announced their stop, with their disks and the time of the first announcement.
+    stopping: BTreeMap<NodeId, (DiskId, Duration)>,
+    /// Whether a node has joined the store or restarted since the last tick.
+    pub(super) has_newcomer: bool,
     /// When to look at them next.
     next: Duration,
     /// Since when the store decides nothing because nodes are missing, or when the log last said so.
@@ -43,6 +47,20 @@ impl Members {
     /// The member that has this disk.
     pub(super) fn node(&self, disk: DiskId) -> Option<NodeId> {
         self.known.iter().find(|(_, hello)| hello.disk == disk).map(|(node, _)| *node)
+    }
+
+    /// The disk of this member.
+    pub(super) fn disk(&self, node: NodeId) -> Option<DiskId> {
+        self.known.get(&node).map(|hello| hello.disk)
+    }
+
+    pub(super) fn set_stopping(&mut self, node: NodeId, disk: DiskId, now: Duration) {
+        self.stopping.entry(node).or_insert((disk, now));
+    }
+
+    /// When the running node with this disk announced its stop, if it has.
+    pub(super) fn stopping_since(&self, disk: DiskId) -> Option<Duration> {
+        self.stopping.values().find(|(stopping, _)| *stopping == disk).map(|(_, since)| *since)
     }
 
     /// A disk as the log has it.
@@ -72,6 +90,7 @@ impl Members {
     pub(super) fn forget(&mut self, node: NodeId) {
         self.known.remove(&node);
         self.alike.remove(&node);
+        self.stopping.remove(&node);
         self.next = Duration::ZERO;
     }
 }
@@ -137,18 +156,15 @@ impl<M: Machine> Store<M> {
                 return; // it may be the process that had this directory before: only a running copy answers
             }
             let text = format!(
-                "node {} has a copy of this node's directory, and two nodes with one vote can lose data: this one stops. Start one of them \
+                "node {} has a copy of this node's directory, and two nodes with one vote can lose data. Start one of them \
                  with an empty directory",
                 short(cx.from())
             );
-            log_line(cx, Level::Error, module_path!(), text);
-            return cx.stop();
+            return cx.stop_with_error(text);
         }
         // A store without a majority may never go on, and the disk would be bound to it.
         if self.replica.is_none() && hello.decides.is_some() {
-            let replica = Replica::new_store(self.me, hello.founders.clone());
-            self.begin(replica, Loaded::default(), cx);
-            self.restart_timer(cx); // the founder is the first to ask for votes
+            self.start_replica(hello.founders.clone(), Saved::default(), None, cx);
             if self.backup.take().is_some() {
                 let text = "joins a store that begins without its file `backup`. For a new store with that map start all nodes with empty \
                             directories, and this one with the file";
@@ -159,6 +175,8 @@ impl<M: Machine> Store<M> {
             self.members.last.insert(hello.disk, member.clone());
         }
         self.members.left.remove(&hello.disk);
+        let before = self.members.known.get(&cx.from());
+        self.members.has_newcomer |= before.is_none_or(|before| before.founders != hello.founders);
         // A disk that is in a new process is no longer in the old one.
         self.members.known.retain(|_, other| other.disk != hello.disk);
         let (wants_answer, blank) = (hello.wants_answer, hello.blank.clone());
@@ -171,6 +189,22 @@ impl<M: Machine> Store<M> {
         if self.can_begin() {
             self.deadline = cx.now();
         }
+    }
+
+    /// Starts the first replica of this disk. `loaded` is the machine in `saved`, if that is already decoded.
+    fn start_replica(
+        &mut self,
+        founders: BTreeSet<DiskId>,
+        mut saved: Saved,
+        loaded: Option<Loaded<M>>,
+        cx: &mut Context<Store<M>>,
+    ) {
+        match loaded.map_or_else(|| Loaded::of(&mut saved.map.machine), Ok) {
+            Ok(loaded) => self.begin(Replica::begin(self.me, founders, saved), loaded, cx),
+            Err(why) => self.halt(why, cx),
+        }
+        // The founder calls the first election itself, as soon as a majority has joined.
+        self.restart_timer(cx);
     }
 
     /// Tells the others that this disk belongs to a store now.
@@ -264,9 +298,13 @@ impl<M: Machine> Store<M> {
         {
             let text = format!("founds a store of {expected} nodes");
             log_line(cx, Level::Info, module_path!(), text);
-            let (backup, loaded) = self.backup.take().unwrap_or_default();
-            self.begin(Replica::begin(self.me, blank, backup), loaded, cx);
-            self.restart_timer(cx); // a majority has to join first
+            match self.backup.take() {
+                Some((backup, loaded)) => self.start_replica(blank, backup, Some(loaded), cx),
+                None if M::NAME.is_empty() => self.start_replica(blank, Saved::default(), None, cx),
+                // The log starts after an entry that never existed, so all other nodes get the founder's initial
+                // state in a snapshot, instead of each using the `Default` of its own binary.
+                None => self.start_replica(blank, Saved::starting_after(1), None, cx),
+            }
             return None;
         }
         let new = blank.len();

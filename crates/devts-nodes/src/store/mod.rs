@@ -32,6 +32,7 @@
 //! | `writers`, `watchers` | the callers that wait for a majority, and those that follow changes |
 //! | `election` | when a node asks for votes |
 //! | `members`, `voters` | who is there, the first voters, and later changes |
+//! | `handover` | a stopping node leaves a quorum behind |
 //! | `compare` | nodes whose maps differ |
 //! | `convert` | the types of the Raft core, and those of files and messages |
 //! | `replica` | the log and the map, without I/O: a Raft core with the writes of its entries |
@@ -59,6 +60,7 @@ mod error;
 mod from_seeds;
 mod grant;
 mod handle;
+mod handover;
 mod holding;
 mod lease;
 mod machine;

@@ -4,6 +4,7 @@ use super::backup::{AskBackup, OpenBackup, Piece};
 use super::compare::{AskDigest, COMPARE};
 use super::disk::JournalState;
 use super::election::CONFIRMED;
+use super::handover::{Release, Stopping};
 use super::holding::Holding;
 use super::machine::{AskProgram, Commands, Hosted, Knows, Loaded, Machine, Program, Taken};
 use super::members::Members;
@@ -187,12 +188,16 @@ impl<M: Machine> Store<M> {
     // ---- time ----------------------------------------------------------------------------------------------------
 
     fn tick(&mut self, cx: &mut Context<Store<M>>) {
+        self.pace.observe(cx.now());
         if cx.now() >= self.deadline {
             self.restart_timer(cx);
             self.time_is_up(cx);
         }
         if self.journal.get().is_some() {
             self.look_after_members(cx);
+        }
+        if std::mem::take(&mut self.members.has_newcomer) {
+            self.compare_programs(cx); // commands wait for the responses
         }
         self.machine.tick(self.replica.as_ref().map(Replica::applied_at).unwrap_or_default(), cx.now());
         self.advance(cx);
@@ -221,7 +226,8 @@ impl<M: Machine> Store<M> {
             Ok(Some(old)) => {
                 self.watchers.replaced(&old, replica.map(), replica.applied());
                 self.writers.forget(replica.applied_at());
-                match loaded.take().map_or_else(|| Loaded::of(&replica.map().machine), Ok) {
+                // Only a store without a machine gets its snapshots as plain messages.
+                match loaded.take().map_or_else(|| Loaded::of(&mut replica.map().machine.clone()), Ok) {
                     Ok(loaded) => self.machine.restore(loaded, cx),
                     Err(why) => return self.halt(why, cx),
                 }
@@ -297,6 +303,7 @@ impl<M: Machine> devts::Node for Store<M> {
         cx.every(GAUGES, Status::publish);
         cx.every(COMPARE, Store::compare_maps);
         cx.every(COMPARE, Store::compare_programs);
+        Store::prepare_handover(cx);
         Ok(())
     }
 
@@ -353,7 +360,7 @@ impl<M: Machine> devts::Node for Store<M> {
 
     #[on]
     fn commands(&mut self, commands: Commands, cx: &mut Context<Self>) -> Taken {
-        let taken = self.take(commands);
+        let taken = self.take_from(cx.from(), commands);
         self.advance(cx);
         taken
     }
@@ -361,6 +368,11 @@ impl<M: Machine> devts::Node for Store<M> {
     #[on]
     fn place(&mut self, Place { id, at }: Place) {
         self.writers.placed(id, at, self.applied());
+    }
+
+    #[on]
+    fn peer_stopping(&mut self, _: Stopping, cx: &mut Context<Self>) -> Release {
+        self.on_stopping(cx)
     }
 
     #[on]
@@ -389,8 +401,8 @@ impl<M: Machine> devts::Node for Store<M> {
     }
 
     #[on]
-    fn program(&mut self, ask: AskProgram) -> Program {
-        ask.answer(self)
+    fn program(&mut self, ask: AskProgram, cx: &mut Context<Self>) -> Program {
+        ask.answer(self, cx.wall())
     }
 
     #[on]

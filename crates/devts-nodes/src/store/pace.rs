@@ -14,6 +14,9 @@ const SLOW: Duration = Duration::from_millis(500);
 /// Longer writes count as this.
 const LONGEST: Duration = Duration::from_secs(5);
 
+/// A node that runs observes the time at every tick. A longer gap means that the process was paused.
+const PAUSED: Duration = Duration::from_millis(250);
+
 /// How long the disk takes.
 #[derive(Debug, Default)]
 pub(super) struct Pace {
@@ -22,11 +25,24 @@ pub(super) struct Pace {
     took: Duration,
     /// When the next message is due that does not wait for the disk.
     next: Duration,
+    /// When the node was last seen running.
+    observed: Duration,
 }
 
 impl Pace {
     pub(super) fn begin(&mut self, now: Duration) {
-        (self.began, self.next) = (now, now + HEARTBEAT);
+        self.began = now;
+        self.observed = now;
+        self.next = now + HEARTBEAT;
+    }
+
+    /// Excludes a pause of the process from the duration of the current write. A pause says nothing about the disk,
+    /// and counting it would lengthen the election timeout just when the store needs a leader.
+    pub(super) fn observe(&mut self, now: Duration) {
+        let gap = now - std::mem::replace(&mut self.observed, now);
+        if gap > PAUSED {
+            self.began += gap;
+        }
     }
 
     /// The time that a candidate needs in addition: it stores its own vote, and then each voter its own.
@@ -61,7 +77,8 @@ impl<M: Machine> Store<M> {
 
     /// A write has ended.
     pub(super) fn has_written(&mut self, cx: &mut Context<Store<M>>) {
-        let took = cx.now() - self.pace.began;
+        self.pace.observe(cx.now());
+        let took = self.pace.observed - self.pace.began;
         self.pace.took = took.min(LONGEST);
         if took > SLOW {
             let text = format!(

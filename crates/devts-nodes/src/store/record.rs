@@ -53,6 +53,13 @@ pub(super) struct Saved {
     pub(super) map: Map,
 }
 
+impl Saved {
+    /// An empty map, and an empty log that starts after this index.
+    pub(super) fn starting_after(index: u64) -> Saved {
+        Saved { start: Position { term: 0, index }, applied: index, ..Saved::default() }
+    }
+}
+
 /// A record of the journal.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Record {
@@ -75,6 +82,19 @@ pub(super) struct Stored {
     pub(super) saved: Saved,
     /// The entries up to this index are committed.
     pub(super) committed: u64,
+}
+
+impl Stored {
+    /// Records that replace the journal's content with this.
+    pub(super) fn to_records(&self) -> Vec<u8> {
+        let mut records = encode(&Record::State(self.saved.clone()));
+        // The record of the commit index cuts the log there, so the entries after it are appended again.
+        Record::committed(self.committed).add_to(&mut records);
+        let committed_entries = (self.committed - self.saved.start.index) as usize;
+        let entries = self.saved.entries[committed_entries..].to_vec();
+        Record::Append { after: self.committed, entries }.add_to(&mut records);
+        records
+    }
 }
 
 impl From<Saved> for Stored {

@@ -99,15 +99,16 @@ pub(super) struct Replica {
 }
 
 impl Replica {
-    /// The first replica of a disk.
+    /// The first replica of a disk, with an empty map.
+    #[cfg(test)]
     pub(super) fn new_store(me: DiskId, founders: BTreeSet<DiskId>) -> Replica {
         Replica::begin(me, founders, Saved::default())
     }
 
-    /// The first replica of a disk, with the map of a backup.
-    pub(super) fn begin(me: DiskId, founders: BTreeSet<DiskId>, backup: Saved) -> Replica {
+    /// The first replica of a disk, with an initial map.
+    pub(super) fn begin(me: DiskId, founders: BTreeSet<DiskId>, initial: Saved) -> Replica {
         let voters = Voters { voters: founders.clone(), ..Voters::default() };
-        let saved = Saved { founders, voters, ..backup };
+        let saved = Saved { founders, voters, ..initial };
         let mut replica = Replica::restart(me, saved.clone().into(), 0);
         replica.output.state = Some(saved);
         replica

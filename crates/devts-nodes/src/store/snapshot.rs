@@ -85,11 +85,12 @@ impl<M: Machine> Store<M> {
         }
         let arrived = async move {
             let Offer { mut packet, parts } = offer;
-            let encoded = receive(&channel, parts).await?;
-            *machine(&mut packet)? = encoded.clone();
+            let mut encoded = receive(&channel, parts).await?;
             let text = format!("has got the state from node {}, {}", short(channel.peer()), length(&encoded));
             log_line(&node, Level::Info, module_path!(), text);
-            Some((packet, on_disk(&node, move || Loaded::of(&encoded)).await, channel))
+            let (loaded, encoded) = on_disk(&node, move || (Loaded::of(&mut encoded), encoded)).await;
+            *machine(&mut packet)? = encoded;
+            Some((packet, loaded, channel))
         };
         cx.then(arrived, |store, cx, arrived| {
             store.snapshots.arrives = false;

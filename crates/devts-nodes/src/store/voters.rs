@@ -48,13 +48,14 @@ impl<M: Machine> Store<M> {
     /// Lets new disks follow, and changes one vote at a time. An even number of voters tolerates no more failures than one voter less. So a ready
     /// disk gets a vote then, even above `expect`.
     pub(super) fn change_voters(&mut self, cx: &Context<Store<M>>) {
-        let (now, members) = (cx.now(), &mut self.members);
+        let now = cx.now();
+        let there = self.present();
+        let shortage = self.shortage(now).filter(|shortage| shortage.is_settled);
+        let members = &mut self.members;
         let Some(replica) = self.replica.as_mut().filter(|replica| replica.is_leader()) else {
             members.votes = Votes::default();
             return;
         };
-        let mut there = members.of_store(replica.founders());
-        there.insert(self.me);
         let Voters { voters, others, .. } = replica.voters();
         let committed = members.votes.committed.replace(replica.committed());
         members.votes.away.retain(|disk, _| !there.contains(disk));
@@ -75,11 +76,12 @@ impl<M: Machine> Store<M> {
         let rank = |disk: &DiskId| (!replica.founders().contains(disk), *disk);
         let last = voters.iter().copied().filter(|disk| *disk != self.me).max_by_key(rank);
         let has_all = |disk: &DiskId| committed.is_some_and(|index| replica.matched(*disk) >= index);
-        let ready =
-            others.iter().copied().filter(|disk| there.contains(disk) && has_all(disk)).min_by_key(rank);
+        let stays = |disk: &DiskId| there.contains(disk) && members.stopping_since(*disk).is_none();
+        let ready = others.iter().copied().filter(|disk| stays(disk) && has_all(disk)).min_by_key(rank);
         let (is_large, is_even) = (voters.len() > cx.expected(), voters.len().is_multiple_of(2));
         let leaving = last.filter(|disk| is_large && members.left.contains(disk));
         let (from, to) = match (leaving.or(voters.iter().copied().find(is_lost)), ready) {
+            (_, Some(ready)) if shortage.is_some() => (shortage.map(|shortage| shortage.voter), Some(ready)),
             (Some(lost), _) if is_large => (Some(lost), None),
             (Some(lost), Some(ready)) => (Some(lost), Some(ready)),
             (None, Some(ready)) if voters.len() < cx.expected() || is_even => (None, Some(ready)),

@@ -1,4 +1,4 @@
-//! The log lines of stores in this process, and all warnings.
+//! The log lines of stores in this process, and all warnings and errors.
 
 use log::{Level, LevelFilter, Log, Metadata, Record};
 use std::sync::{Mutex, Once};
@@ -10,7 +10,7 @@ struct Lines;
 
 impl Log for Lines {
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
-        metadata.target().starts_with("devts_nodes::store") || metadata.level() == Level::Warn
+        metadata.target().starts_with("devts_nodes::store") || metadata.level() <= Level::Warn
     }
 
     fn log(&self, record: &Record<'_>) {

@@ -16,11 +16,6 @@ use std::time::Duration;
 fn a_copy_and_its_original_both_stop() -> Result {
     let [original, copy] = ["original", "copy"]
         .map(|name| std::env::temp_dir().join(format!("devts-store-{name}-{}", std::process::id())));
-    let ended = async |node: &NodeHandle<Store>| {
-        while node.with(|_, _| ()).await.is_ok() {
-            node.sleep(Duration::from_millis(10)).await;
-        }
-    };
     devts::block_on(async {
         let node = devts::join((), Store::open(&original)?).expect(1).await?;
         StoreHandle::from(node.clone()).put("a", "1").await?;
@@ -32,8 +27,10 @@ fn a_copy_and_its_original_both_stop() -> Result {
         }
         let node = devts::join((), Store::open(&original)?).expect(1).await?;
         let second = devts::join(node.address(), Store::open(&copy)?).expect(1).await?;
-        ended(&node).await;
-        ended(&second).await;
+        for node in [node, second] {
+            let error = node.stopped().await.unwrap_err().to_string();
+            assert!(error.contains("a copy of this node's directory"), "{error}");
+        }
         Ok(())
     })?;
     fs::remove_dir_all(original)?;

@@ -113,7 +113,7 @@ fn a_new_command_waits_until_all_nodes_know_it() {
         // The earlier program stops rather than lose the rice.
         one.node().stop().await?;
         if let Ok(old) = start::<Stock>(&runtime, 1).await {
-            old.node().stopped().await?;
+            assert!(old.node().stopped().await.is_err());
         }
         assert_eq!(new.apply(LaterOrder::Tea(1)).await?, 3);
         Result::Ok(())
@@ -131,7 +131,8 @@ fn a_node_whose_state_differs_stops() {
         );
         let (one, two, wrong) = nodes.await?;
         assert_eq!(one.apply(Order::Tea(1)).await?, 1);
-        wrong.node().stopped().await?;
+        let error = wrong.node().stopped().await.unwrap_err().to_string();
+        assert!(error.contains("different states of `stock`"), "{error}");
         assert_eq!(two.apply(Order::Tea(1)).await?, 2);
         Result::Ok(())
     })

@@ -47,6 +47,7 @@ mod secure;
 mod seeds;
 mod several;
 mod shapes;
+mod shutdown;
 mod sim;
 mod single_thread;
 mod slow_disk;

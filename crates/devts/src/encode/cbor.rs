@@ -9,10 +9,12 @@ use cbor4ii::core::dec::Error as ReadError;
 use cbor4ii::core::enc::Write;
 use cbor4ii::serde::{DecodeError, EncodeError, Serializer};
 use reader::Reader;
-use serde::{Serialize, de::DeserializeOwned};
+use serde::Serialize;
+use serde::de::{DeserializeOwned, DeserializeSeed};
 use std::cell::Cell;
 use std::convert::Infallible;
 use std::fmt::Debug;
+use std::marker::PhantomData;
 
 impl Write for InPlace<'_> {
     type Error = Infallible;
@@ -37,8 +39,16 @@ pub(super) fn write<T: Serialize>(value: &T, out: InPlace<'_>) -> Result<usize, 
 
 /// Decodes the value at the start of `bytes`. Also returns the number of bytes after it.
 pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, usize), CodecError> {
+    decode_seed(bytes, PhantomData)
+}
+
+/// Like [`decode`], with a seed.
+pub(crate) fn decode_seed<'de, S: DeserializeSeed<'de>>(
+    bytes: &'de [u8],
+    seed: S,
+) -> Result<(S::Value, usize), CodecError> {
     let mut reader = Reader::new(bytes, depth::limit());
-    match T::deserialize(&mut reader) {
+    match seed.deserialize(&mut reader) {
         Ok(value) => Ok((value, reader.bytes.len())),
         Err(DecodeError::Custom(text)) => Err(CodecError::Cbor(text)),
         Err(DecodeError::Core(ReadError::DepthOverflow { .. })) => Err(CodecError::too_deep()),

@@ -26,6 +26,8 @@ struct Caller<R> {
     end: Duration,
     /// Once it is sent: the command is in the log up to here, or nowhere.
     latest: Option<Position>,
+    /// A snapshot was installed after the command was sent, and may contain it.
+    may_be_skipped: bool,
 }
 
 /// After all entries of a term, and before those of later ones.
@@ -73,7 +75,7 @@ impl<R> Callers<R> {
     pub(super) fn add(&mut self, id: u64, value: Bytes, end: Duration) -> Ending<R> {
         let (reply, ending) = channel();
         self.bytes += value.len();
-        self.callers.insert(id, Caller { value, reply, end, latest: None });
+        self.callers.insert(id, Caller { value, reply, end, latest: None, may_be_skipped: false });
         self.queue.push_back(id);
         ending
     }
@@ -123,6 +125,7 @@ impl<R> Callers<R> {
         for id in batch.ids.split_off(taken.min(batch.ids.len())).into_iter().rev() {
             if let Some(caller) = self.sent(id, term) {
                 caller.latest = None;
+                caller.may_be_skipped = false;
                 self.queue.push_front(id);
             }
         }
@@ -155,6 +158,10 @@ impl<R> Callers<R> {
     pub(super) fn tick(&mut self, applied: Position, now: Duration) {
         let mut ended = Vec::new();
         for (id, caller) in &mut self.callers {
+            if caller.may_be_skipped && caller.latest.is_some_and(|latest| latest <= applied) {
+                ended.push((*id, StoreError::Unknown));
+                continue;
+            }
             if caller.latest.take_if(|latest| *latest <= applied).is_some() {
                 self.queue.push_back(*id);
             }
@@ -168,11 +175,14 @@ impl<R> Callers<R> {
         self.pauses = false;
     }
 
-    /// Another state has replaced that of this node. Nobody here knows whether it has the commands that were sent.
-    pub(super) fn forget_sent(&mut self) {
-        let sent = self.callers.iter().filter(|(_, caller)| caller.latest.is_some());
-        let sent: Vec<u64> = sent.map(|(id, _)| *id).collect();
-        sent.into_iter().for_each(|id| self.end(id, Err(StoreError::Unknown)));
+    /// A snapshot has replaced the state, so not seeing a command no longer proves that it was not applied.
+    ///
+    /// The commands that were sent must not be retried, unless the leader refuses them. Their callers keep waiting,
+    /// because a command can still arrive after the snapshot.
+    pub(super) fn skipped_entries(&mut self) {
+        for caller in self.callers.values_mut() {
+            caller.may_be_skipped = caller.latest.is_some();
+        }
     }
 }
 
@@ -216,6 +226,18 @@ mod tests {
         callers.answered(early, 0, Some(StoreError::Busy), Some(5));
         callers.answered(late, 1, None, Some(7));
         assert!(sent_at(&mut callers, 2, 6).is_none());
+    }
+
+    #[test]
+    fn snapshot_leaves_only_accepted_commands_in_doubt() {
+        let mut callers = Callers::default();
+        let mut accepted = callers.add(1, "a".into(), END);
+        let _refused = callers.add(2, "b".into(), END);
+        let (batch, _) = sent_at(&mut callers, 1, 5).unwrap();
+        callers.skipped_entries();
+        callers.answered(batch, 1, Some(StoreError::Busy), Some(6));
+        assert_eq!(sent_at(&mut callers, 1, 6).unwrap().1, "b");
+        assert_eq!(accepted.try_recv(), Ok(Some(Err(StoreError::Unknown))));
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Commands and reads of a machine, from any task.
 
 use super::callers::Ending;
-use super::format::{Sent, encode, encode_checked};
+use super::format::{Sent, catch, encode, encode_checked};
 use super::programs::Knows;
 use super::{Check, Machine};
 use crate::feed::Listeners;
@@ -12,7 +12,7 @@ use crate::store::node::Store;
 use crate::store::state::Map;
 use bytes::Bytes;
 use devts::__private::warn;
-use devts::{Context, Feed};
+use devts::{Context, Feed, NodeId};
 use futures_util::future::join_all;
 use std::time::Duration;
 
@@ -66,13 +66,36 @@ impl<M: Machine> Store<M> {
         if !(call.is_known || self.sees_majority() && self.strangers().is_empty()) {
             return Ok(Admission::Unsure);
         }
+        let clocks = &self.machine.clocks;
+        let has_clock = |disk| disk == self.me || clocks.has_heard(disk);
+        if !self.replica.as_ref().is_some_and(|replica| replica.is_majority(has_clock)) {
+            return Ok(Admission::Later(StoreError::NoMajority));
+        }
+        let time = clocks.median(cx.wall(), cx.now());
         let (id, check) = (cx.random(), self.machine.check.clone());
         check.iter().for_each(|check| check.begins(id));
-        let sent = Sent::Command { id, time: cx.wall(), command: call.command };
+        let sent = Sent::Command { id, time, command: call.command };
         let ending =
             self.machine.callers.add(id, encode(&sent).expect("numbers and bytes can be encoded"), call.end);
         self.advance(cx);
         Ok(Admission::Taken { id, ending, check })
+    }
+
+    /// The error of a call that has waited in vain for these nodes to say whether they know its command.
+    fn blame_silence(&self, silent: &[NodeId]) -> StoreError {
+        let responds =
+            |disk| disk == self.me || self.members.node(disk).is_some_and(|node| !silent.contains(&node));
+        match silent.first() {
+            Some(node) if self.replica.as_ref().is_some_and(|replica| replica.is_majority(responds)) => {
+                StoreError::Unresponsive { node: *node }
+            }
+            _ => StoreError::NoMajority,
+        }
+    }
+
+    /// Runs a closure that only reads the state. It cannot have changed anything, so a panic fails only its call.
+    fn read_state<T>(&self, read: impl FnOnce(&M) -> T) -> Result<T, StoreError> {
+        catch(|| read(self.machine.state())).map_err(|message| StoreError::Panicked { message })
     }
 }
 
@@ -131,21 +154,28 @@ impl<M: Machine> StoreHandle<M> {
             };
             let ask = |node| self.node().request(node, Knows { command: command.clone() }).timeout(PATIENCE);
             let answers = join_all(strangers.iter().copied().map(ask)).await;
-            let unsure = strangers.into_iter().zip(answers).filter(|(_, knows)| *knows != Ok(true));
-            match unsure.max_by_key(|(_, knows)| knows.is_ok()) {
-                None if has_majority => return Ok(()),
-                Some((node, Ok(_))) => return Err(StoreError::NotYet { node }),
-                _ if self.node().now() < end => self.node().sleep(RETRY).await,
-                Some((node, Err(_))) => return Err(StoreError::NotYet { node }),
-                None => return Err(StoreError::NoMajority),
+            let mut silent = Vec::new();
+            for (node, knows) in strangers.into_iter().zip(answers) {
+                match knows {
+                    Ok(true) => {}
+                    Ok(false) => return Err(StoreError::NotYet { node }),
+                    Err(_) => silent.push(node),
+                }
             }
+            if has_majority && silent.is_empty() {
+                return Ok(());
+            }
+            if self.node().now() >= end {
+                return Err(self.node().with(move |store, _| store.blame_silence(&silent)).await?);
+            }
+            self.node().sleep(RETRY).await;
         }
     }
 
     /// Reads the state, with all commands that had ended before. The closure holds up the node, so keep it short.
     ///
     /// # Errors
-    /// See [`StoreError`].
+    /// See [`StoreError`]. If the closure panics, this call returns [`StoreError::Panicked`] and the node keeps running.
     pub async fn read<T, F>(&self, read: F) -> Result<T, StoreError>
     where
         T: Send + 'static,
@@ -156,9 +186,9 @@ impl<M: Machine> StoreHandle<M> {
             if let (Some(check), Some(known)) = (&store.machine.check, known) {
                 check.read(known, store.applied());
             }
-            read(store.machine.state())
+            store.read_state(read)
         };
-        self.see(read).await
+        self.see(read).await?
     }
 
     /// Reads the state as this node has it, without a message. It has each command of this node that has returned a reply, and may lack the last ones of
@@ -166,12 +196,13 @@ impl<M: Machine> StoreHandle<M> {
     ///
     /// # Errors
     /// `NoMajority` if this node has no state in time, as before the first start of the store. `Stopped` if it has stopped.
+    /// `Panicked` if the closure panics.
     pub async fn read_local<T, F>(&self, read: F) -> Result<T, StoreError>
     where
         T: Send + 'static,
         F: FnOnce(&M) -> T + Send + 'static,
     {
-        self.see_here(|store| read(store.machine.state())).await
+        self.see_here(|store| store.read_state(read)).await?
     }
 
     /// Follows a part of the state, as this node has it: its value now, and each later one that differs. If commands come fast, it skips some
@@ -188,8 +219,11 @@ impl<M: Machine> StoreHandle<M> {
         let observe = move |store: &mut Store<M>| {
             let mut told = Listeners::new(OBSERVED);
             let feed = told.listen(String::new());
-            let mut last = see(store.machine.state());
-            told.tell("", &last, 1);
+            let mut last = store.read_state(|state| {
+                let first = see(state);
+                told.tell("", &first, 1);
+                first
+            })?;
             let observer = move |state: &M| {
                 let new = see(state);
                 if new != last {
@@ -199,9 +233,9 @@ impl<M: Machine> StoreHandle<M> {
                 told.count() > 0
             };
             store.machine.follow(Box::new(observer), &node);
-            feed
+            Ok(feed)
         };
-        self.see_here(observe).await
+        self.see_here(observe).await?
     }
 
     /// Reads on this node, once its state is no earlier one than it has shown before. After an error of the disk it is, for a while.

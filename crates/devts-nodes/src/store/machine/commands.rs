@@ -9,7 +9,7 @@ use crate::store::node::Store;
 use crate::store::replica::Replica;
 use crate::store::state::{MACHINE, Only, Write};
 use bytes::Bytes;
-use devts::{Context, Event, RequestError};
+use devts::{Context, Event, NodeId, RequestError};
 use serde::{Deserialize, Serialize};
 
 /// The values of entries, for the leader of this term.
@@ -38,8 +38,20 @@ impl Taken {
 }
 
 impl<M: Machine> Store<M> {
+    /// Handles the commands of another node.
+    ///
+    /// The sender computes the replies by applying the commands itself, which it cannot do if they reach it inside
+    /// a snapshot. So a sender that needs a snapshot is refused, and retries until it has caught up.
+    pub(in crate::store) fn take_from(&mut self, sender: NodeId, commands: Commands) -> Taken {
+        let disk = self.members.disk(sender);
+        if self.replica.as_ref().zip(disk).is_some_and(|(replica, disk)| replica.needs_snapshot(disk)) {
+            return Taken::none(Refused::NotLeader);
+        }
+        self.take(commands)
+    }
+
     /// Adds commands to the log. Those for another term are void there: see `Replica::apply_next`.
-    pub(in crate::store) fn take(&mut self, Commands { term, values }: Commands) -> Taken {
+    fn take(&mut self, Commands { term, values }: Commands) -> Taken {
         let mut taken = Taken { count: 0, refused: None, last: None };
         for value in values {
             let write = Write { key: MACHINE.into(), value: Some(value), only: Only::Version(term) };

@@ -2,7 +2,7 @@
 //! compare.
 
 use super::Machine;
-use super::digest::Digest;
+use super::digest::Sample;
 use super::format::encode;
 use super::replay::{Compacted, Loaded, compact};
 use crate::store::encoded::Encoded;
@@ -17,18 +17,27 @@ use std::time::Duration;
 
 /// Fewer bytes of commands are not worth a compaction.
 const LEAST: usize = 1 << 20;
-/// A turn can encode a state of this length.
-const SHORT: usize = 2 << 20;
-/// All nodes look at the state after the first command of each minute, by the time that commands have.
-const LOOK: u64 = 60;
-/// The time between two looks doubles with twice this length of the state, and with each further doubling.
+/// The largest state that a turn encodes routinely. A larger one is sampled from a replay on another thread.
+const ROUTINE_LEN: usize = 2 << 20;
+/// The largest state that a turn encodes when the store is idle, or after states were found to differ.
+const EXCEPTIONAL_LEN: usize = 32 << 20;
+/// All nodes sample the state after the first command of each such period, by the commands' timestamps.
+const PERIOD: Duration = Duration::from_secs(60);
+/// The period doubles at twice this length of the state, and with each further doubling.
 const LONG: usize = 16 << 20;
-/// The least time between two looks. After a restart a node may apply the commands of many minutes at once.
+/// The least time between two samples. After a restart a node may apply the commands of many minutes at once.
 const PAUSE: Duration = Duration::from_secs(1);
-/// So many digests are kept for nodes that are a little behind.
-const DIGESTS: usize = 64;
+/// How many samples are kept for nodes that are a little behind.
+const SAMPLES: usize = 64;
 
-/// The compactions of a state. They begin anew if it is replaced. A *look* is one at the same command on all nodes, which keeps the digest.
+/// A compaction that also takes a sample. All nodes choose the same commands for this, so they can compare.
+struct Sampling {
+    index: u64,
+    /// The encoding of the running state after that command, unless the state is too large.
+    served: Option<Bytes>,
+}
+
+/// The compactions of a state. This is reset when the state is replaced.
 #[derive(Default)]
 pub(super) struct Compaction {
     /// The index up to which the last one went, and whether it failed.
@@ -36,37 +45,68 @@ pub(super) struct Compaction {
     fails: bool,
     /// After a failure the next one begins no earlier.
     rests: Duration,
-    /// The command after which the next one looks at the state, with the running state there, if that is short.
-    look: Option<(u64, Option<Bytes>)>,
-    next_look: Duration,
-    /// The digests of the last looks, with the indexes of their commands.
-    digests: VecDeque<(u64, Digest)>,
+    planned: Option<Sampling>,
+    next_sample: Duration,
+    /// The last command, and when to sample the state after it if no other command follows.
+    idle: (u64, Option<Duration>),
+    /// The last samples with the indexes of their commands, newest first.
+    samples: VecDeque<(u64, Sample)>,
+}
+
+fn period(encoded: &Encoded) -> Duration {
+    PERIOD * (1 << (encoded.state_len() / LONG).max(1).ilog2())
+}
+
+/// An estimate of the running state's encoded length.
+fn running_len(encoded: &Encoded) -> usize {
+    encoded.state_len() + encoded.commands_len()
 }
 
 impl Compaction {
-    /// The index of the last look at the state.
-    pub(super) fn last_look(&self) -> Option<u64> {
-        self.digests.front().map(|(index, _)| *index)
+    /// The command after which the newest sample was taken.
+    pub(super) fn last_sampled(&self) -> Option<u64> {
+        self.samples.front().map(|(index, _)| *index)
     }
 
-    /// The digest of the state after this command, if this node has looked at it.
-    pub(super) fn digest(&self, index: u64) -> Option<Digest> {
-        self.digests.iter().find(|(at, _)| *at == index).map(|(_, digest)| *digest)
+    /// The sample of the state after this command, if this node has taken one.
+    pub(super) fn sample(&self, index: u64) -> Option<Sample> {
+        self.samples.iter().find(|(at, _)| *at == index).map(|(_, sample)| *sample)
     }
 
-    /// The last command has moved the time of the machine on from `before`. Plans a look, if all nodes do so there.
+    /// Plans a sample if the last command has moved the time from `before` into a new period.
     pub(super) fn applied<M: Machine>(
         &mut self,
-        (before, after): (Duration, &Loaded<M>),
+        before: Duration,
+        running: &Loaded<M>,
         encoded: &Encoded,
+        has_diverged: bool,
         now: impl Fn() -> Duration,
     ) {
-        let period = LOOK << (encoded.state_len() / LONG).max(1).ilog2();
-        if after.time.as_secs() / period > before.as_secs() / period && now() >= self.next_look {
-            let is_short = encoded.state_len() + encoded.commands_len() <= SHORT;
-            self.look = Some((encoded.last(), is_short.then(|| encode(&after.state).ok()).flatten()));
-            self.next_look = now() + PAUSE;
+        let period = period(encoded).as_secs();
+        if running.time.as_secs() / period > before.as_secs() / period && now() >= self.next_sample {
+            self.plan(running, encoded, if has_diverged { EXCEPTIONAL_LEN } else { ROUTINE_LEN });
+            self.next_sample = now() + PAUSE;
         }
+    }
+
+    /// Plans a sample once no command has arrived for a whole period. Otherwise a divergence in the last commands
+    /// would stay unnoticed for as long as the store only serves reads.
+    fn plan_if_idle<M: Machine>(&mut self, running: &Loaded<M>, encoded: &Encoded, now: Duration) {
+        let last = encoded.last();
+        if self.idle.0 != last {
+            self.idle = (last, Some(now + period(encoded)));
+        }
+        if self.idle.1.take_if(|due| now >= *due).is_some() {
+            let cannot_improve = |sample: Sample| sample.is_served || running_len(encoded) > EXCEPTIONAL_LEN;
+            if !self.sample(last).is_some_and(cannot_improve) {
+                self.plan(running, encoded, EXCEPTIONAL_LEN);
+            }
+        }
+    }
+
+    fn plan<M: Machine>(&mut self, running: &Loaded<M>, encoded: &Encoded, max_len: usize) {
+        let served = (running_len(encoded) <= max_len).then(|| encode(&running.state).ok()).flatten();
+        self.planned = Some(Sampling { index: encoded.last(), served });
     }
 
     /// Why the state takes only commands that make room.
@@ -78,7 +118,7 @@ impl Compaction {
             return Some(StoreError::Full);
         }
         // Commands can come faster than a compaction ends.
-        (encoded.state_len() + encoded.commands_len() > M::MAX_BYTES / 4 * 5).then_some(StoreError::Busy)
+        (running_len(encoded) > M::MAX_BYTES / 4 * 5).then_some(StoreError::Busy)
     }
 
     /// Whether the last one has seen all commands.
@@ -99,15 +139,17 @@ impl<M: Machine> Store<M> {
     pub(in crate::store) fn begin_compaction(&mut self, cx: &mut Context<Store<M>>) {
         let (machine, begun) = (&mut self.machine, cx.now());
         let Some(replica) = self.replica.as_ref().filter(|_| !machine.compacts) else { return };
-        let (encoded, look) = (&replica.map().machine, machine.compaction.look.take());
-        let is_look = look.is_some();
-        if !is_look && !machine.compaction.is_due::<M>(encoded, begun) {
+        let encoded = &replica.map().machine;
+        machine.compaction.plan_if_idle(&machine.running, encoded, begun);
+        let planned = machine.compaction.planned.take();
+        let takes_sample = planned.is_some();
+        if !takes_sample && !machine.compaction.is_due::<M>(encoded, begun) {
             return;
         }
-        let (index, running) = look.unwrap_or((encoded.last(), None));
+        let Sampling { index, served } = planned.unwrap_or(Sampling { index: encoded.last(), served: None });
         let (encoded, restores) = (encoded.clone(), machine.restores);
         machine.compacts = true;
-        cx.then(on_disk(cx, move || compact::<M>(&encoded, index, running)), move |store, cx, compacted| {
+        cx.then(on_disk(cx, move || compact::<M>(&encoded, index, served)), move |store, cx, compacted| {
             store.machine.compacts = false;
             if store.machine.restores != restores {
                 return discard(cx, compacted);
@@ -115,7 +157,7 @@ impl<M: Machine> Store<M> {
             let compaction = &mut store.machine.compaction;
             (compaction.tried, compaction.fails) = (index, compacted.is_err());
             match compacted {
-                Ok(compacted) => store.compacted(compacted, is_look, cx),
+                Ok(compacted) => store.compacted(compacted, takes_sample, cx),
                 Err(why) => {
                     compaction.rests = cx.now() + 9 * (cx.now() - begun);
                     let text = format_args!(
@@ -128,13 +170,15 @@ impl<M: Machine> Store<M> {
         });
     }
 
-    fn compacted(&mut self, compacted: Compacted, is_look: bool, cx: &mut Context<Store<M>>) {
+    fn compacted(&mut self, compacted: Compacted, takes_sample: bool, cx: &mut Context<Store<M>>) {
         let Compacted { base, digest, replayed } = compacted;
-        if is_look {
-            self.machine.compaction.digests.truncate(DIGESTS - 1);
-            self.machine.compaction.digests.push_front((base.index, digest));
+        if takes_sample {
+            let samples = &mut self.machine.compaction.samples;
+            samples.truncate(SAMPLES - 1);
+            samples.push_front((base.index, Sample { digest, is_served: replayed.is_some() }));
         }
-        if digest.content != replayed.content {
+        if replayed.is_some_and(|replayed| replayed.content != digest.content) {
+            self.machine.has_diverged = true;
             let text = format!(
                 "the stored state of `{}` and the commands up to {} give another state than the one that runs, so a restart would change it. `apply` must \
                  follow from the state and the command alone, and each field that it needs must be serialized",

@@ -20,6 +20,14 @@ pub(super) struct Digest {
     pub(super) order: u64,
 }
 
+/// The digest of a node's state after some command.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Sample {
+    pub(super) digest: Digest,
+    /// Whether it was taken from the state that serves reads, rather than from a replay of the commands.
+    pub(super) is_served: bool,
+}
+
 impl Digest {
     /// The digest of a value that this node has encoded.
     pub(super) fn of(mut value: &[u8]) -> Digest {

@@ -1,10 +1,12 @@
 //! Commands and states as disks and other nodes have them: in CBOR, with the names of their fields.
 
+use super::fields::FieldUsage;
+use super::filter::{Field, Filtered};
 use bytes::Bytes;
-use devts::__private::{to_cbor, to_cbor_unchecked};
-use devts::Codec;
-use serde::de::{DeserializeOwned, Deserializer, Error};
+use devts::__private::{from_cbor_seed, to_cbor, to_cbor_unchecked};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use std::marker::PhantomData;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
@@ -27,30 +29,35 @@ pub(super) struct Head {
     pub(super) state: Bytes,
     /// The time of the last command.
     pub(super) time: Duration,
+    /// Missing in states that earlier releases wrote.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) fields: Option<FieldUsage>,
 }
 
-/// A value of which this program knows all fields. Else it would lose some, and differ from the other nodes.
-struct Whole<T>(T);
-
-impl<'de, T: Deserialize<'de>> Deserialize<'de> for Whole<T> {
-    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Whole<T>, D::Error> {
-        let mut unknown = None;
-        let value = serde_ignored::deserialize(from, |field| unknown = Some(field.to_string()))?;
-        match unknown {
-            None => Ok(Whole(value)),
-            Some(field) => Err(D::Error::custom(format_args!("unknown field `{field}`"))),
-        }
-    }
+/// Runs user code, and turns a panic into an error with the panic's message.
+pub(super) fn catch<T>(run: impl FnOnce() -> T) -> Result<T, String> {
+    catch_unwind(AssertUnwindSafe(run)).map_err(|panic| {
+        let message = panic.downcast_ref::<String>().map(String::as_str);
+        message.or(panic.downcast_ref::<&str>().copied()).unwrap_or("no message").to_owned()
+    })
 }
 
-/// Runs code of the user. After a panic nobody knows what it has done, so that is an error, also with `OnPanic::Continue`.
+/// Runs fallible user code. A panic is an error too, even with `OnPanic::Continue`, because its effects are unknown.
 pub(super) fn guard<T>(run: impl FnOnce() -> Result<T, String>) -> Result<T, String> {
-    catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|_| Err("its program has panicked".into()))
+    catch(run).unwrap_or_else(|message| Err(format!("user code panicked: {message}")))
 }
 
-/// Decodes a value of the user.
+/// Decodes a user's value. Fails on an unknown field, because dropping it would make this node diverge.
 pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
-    guard(|| Codec::Cbor.decode(bytes).map(|Whole(value)| value).map_err(|error| error.to_string()))
+    decode_hiding(bytes, &|_| false)
+}
+
+/// Like [`decode`], as if the input did not contain the fields for which `hides` returns true.
+pub(super) fn decode_hiding<T: DeserializeOwned>(
+    bytes: &[u8],
+    hides: &dyn Fn(Field<'_>) -> bool,
+) -> Result<T, String> {
+    guard(|| from_cbor_seed(bytes, Filtered::new(PhantomData, hides)).map_err(|error| error.to_string()))
 }
 
 /// Encodes a value, without a check of what others will read.
@@ -67,7 +74,7 @@ pub(super) fn encode_checked<T: Serialize + DeserializeOwned>(value: &T) -> Resu
 
 #[cfg(test)]
 mod tests {
-    use super::{Head, Sent, decode, encode, encode_checked};
+    use super::{Field, FieldUsage, Head, Sent, decode, encode, encode_checked};
     use crate::store::At;
     use devts::__private::to_cbor;
     use devts::Codec;
@@ -104,13 +111,27 @@ mod tests {
         assert_eq!(to_cbor(&sent).unwrap(), COMMAND);
         assert_eq!(Codec::Cbor.decode::<Sent>(COMMAND).unwrap(), sent);
         assert_eq!(Codec::Cbor.decode::<Sent>(LATER_COMMAND).unwrap(), sent);
-        let head = Head { state: encode(&Stock { tea: 2 }).unwrap(), time };
+        let head = Head { state: encode(&Stock { tea: 2 }).unwrap(), time, fields: None };
         assert_eq!(to_cbor(&head).unwrap(), STATE);
         assert_eq!(Codec::Cbor.decode::<Head>(STATE).unwrap(), head);
         assert_eq!(Codec::Cbor.decode::<Head>(LATER_STATE).unwrap(), head);
         assert_eq!(decode(&head.state), Ok(Stock { tea: 2 }));
         let mut at = At { index: 1, time, random: 7 };
         assert_eq!([at.random(), at.random()], [0x896c_0d1a_9bb5_b720, 0x08f6_64b1_7b9b_e7c7]);
+    }
+
+    /// Every later release must read these bytes.
+    #[test]
+    fn head_with_field_usage_keeps_its_format() {
+        const HEAD: &[u8] = b"\xa3\x65state\x40\x64time\xa2\x64secs\x00\x65nanos\x00\
+            \x66fields\xa2\x68defaults\xa1\x60\x81\x64rice\x66in_use\xa1\x60\x81\x63tea";
+        let field = |name| Field { parent: "", name, is_known: true };
+        let mut fields = FieldUsage::default();
+        fields.defaults.insert(field("rice"));
+        fields.in_use.insert(field("tea"));
+        let head = Head { fields: Some(fields), ..Head::default() };
+        assert_eq!(encode(&head).unwrap(), HEAD);
+        assert_eq!(Codec::Cbor.decode::<Head>(HEAD).unwrap(), head);
     }
 
     #[derive(Debug, PartialEq, Serialize, Deserialize)]

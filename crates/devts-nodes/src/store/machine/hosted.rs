@@ -1,6 +1,7 @@
 //! The machine of a node: it applies what is committed, and shows the results to callers and observers.
 
 use super::callers::Callers;
+use super::clock::Clocks;
 use super::compaction::Compaction;
 use super::format::guard;
 use super::replay::{Done, Loaded};
@@ -16,15 +17,15 @@ use devts::Cluster;
 use std::fmt;
 use std::time::Duration;
 
-/// A clock that is ahead by more than this gets a line in the log.
-const AHEAD: Duration = Duration::from_secs(60);
-
 /// Is called with each new state, and returns false once nobody follows it.
 pub(super) type Observer<M> = Box<dyn FnMut(&M) -> bool + Send>;
 
 /// See the module.
 pub(in crate::store) struct Hosted<M: Machine> {
-    running: Loaded<M>,
+    pub(super) running: Loaded<M>,
+    /// Whether this node has seen two different states after the same command.
+    pub(super) has_diverged: bool,
+    pub(super) clocks: Clocks,
     /// How often another state has replaced it.
     pub(super) restores: u64,
     pub(super) compaction: Compaction,
@@ -44,6 +45,8 @@ impl<M: Machine> Default for Hosted<M> {
         let forms = if M::NAME.is_empty() { Default::default() } else { [form::<M::Command>(), form::<M>()] };
         Hosted {
             running: Loaded::default(),
+            has_diverged: false,
+            clocks: Clocks::default(),
             restores: 0,
             compaction: Compaction::default(),
             compacts: false,
@@ -82,26 +85,17 @@ impl<M: Machine> Hosted<M> {
         }
         let before = self.running.time;
         let Done { id, command, at, reply } = self.running.apply(*index, value)?;
-        if let Some(ahead) =
-            at.time.checked_sub(node.wall()).filter(|ahead| at.time > before && *ahead > AHEAD)
-        {
-            let text = format_args!(
-                "a command of `{}` has a time that is {ahead:?} ahead of this node. `At::time` stands still until then: correct the clock of the caller's node",
-                M::NAME
-            );
-            warn(node, module_path!(), "clock", text);
-        }
         if let Some(check) = &self.check {
             check.applied((id, &at), &command, self.state(), &reply);
         }
         self.callers.end(id, Ok(reply));
-        self.compaction.applied((before, &self.running), encoded, || node.now());
+        self.compaction.applied(before, &self.running, encoded, self.has_diverged, || node.now());
         Ok(())
     }
 
-    /// Takes another state. Nobody here knows what the commands before it have done, so callers that wait for them learn no reply.
+    /// Replaces the running state, from a snapshot or from the disk.
     pub(in crate::store) fn restore(&mut self, loaded: Loaded<M>, node: &Cluster) {
-        self.callers.forget_sent();
+        self.callers.skipped_entries();
         (self.restores, self.compaction) = (self.restores + 1, Compaction::default());
         discard(node, std::mem::replace(&mut self.running, loaded));
     }

@@ -1,7 +1,8 @@
-//! Nodes whose programs differ, as during an upgrade, and nodes whose states differ, as after a change of `apply`.
+//! Each node polls the others for their command schema, their clock and a sample of their state.
 
 use super::Machine;
-use super::digest::Digest;
+use super::clock::Reading;
+use super::digest::{Digest, Sample};
 use super::format::decode;
 use crate::store::node::Store;
 use crate::store::record::DiskId;
@@ -12,8 +13,10 @@ use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// For so long a node waits for the answers.
-const PATIENCE: Duration = Duration::from_secs(1);
+/// How long a node waits for the responses.
+const TIMEOUT: Duration = Duration::from_secs(1);
+/// A node logs a warning if its wall clock is further than this from the median.
+const CLOCK_TOLERANCE: Duration = Duration::from_secs(10);
 
 /// Asks a node about its machine. Fields go by their names, so that other releases can ask, too.
 #[derive(Debug, Serialize, Deserialize, Event)]
@@ -26,12 +29,30 @@ pub(in crate::store) struct AskProgram {
 #[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(in crate::store) struct Program {
-    /// A hash of the form of its commands.
+    /// The fingerprint of the command schema.
     commands: u64,
-    /// A hash of the form of its state. States of another form have another digest.
+    /// The fingerprint of the state's schema. Digests are comparable only if this is equal.
     form: u64,
-    /// That of its state, if it has looked at that.
+    /// The digest of the requested state, if the node has sampled it.
     digest: Option<Digest>,
+    /// See [`Sample::is_served`]. Earlier releases do not say, so their digests never stop this node.
+    is_served: bool,
+    /// The node's wall clock. Earlier releases do not report it.
+    wall: Option<Duration>,
+}
+
+impl Program {
+    fn sample(&self) -> Option<Sample> {
+        Some(Sample { digest: self.digest?, is_served: self.is_served })
+    }
+}
+
+/// The response of one node to [`AskProgram`].
+struct Response {
+    disk: DiskId,
+    life: Life,
+    program: Program,
+    received: Duration,
 }
 
 /// Asks a node whether it can apply a command, which is in CBOR.
@@ -48,9 +69,16 @@ impl Knows {
 }
 
 impl AskProgram {
-    pub(in crate::store) fn answer<M: Machine>(&self, store: &Store<M>) -> Program {
+    pub(in crate::store) fn answer<M: Machine>(&self, store: &Store<M>, wall: Duration) -> Program {
         let [commands, form] = store.machine.forms;
-        Program { commands, form, digest: store.machine.compaction.digest(self.index) }
+        let sample = store.machine.compaction.sample(self.index);
+        Program {
+            commands,
+            form,
+            digest: sample.map(|sample| sample.digest),
+            is_served: sample.is_some_and(|sample| sample.is_served),
+            wall: Some(wall),
+        }
     }
 }
 
@@ -60,71 +88,76 @@ impl<M: Machine> Store<M> {
         self.members.nodes().filter(|node| !self.members.alike.contains(node)).collect()
     }
 
-    /// Asks the others for their programs and their states.
+    /// Polls the other nodes of the store.
     pub(in crate::store) fn compare_programs(&mut self, cx: &mut Context<Store<M>>) {
         let Some(replica) = self.replica.as_ref().filter(|_| !M::NAME.is_empty()) else { return };
-        let (node, index) = (cx.handle(), self.machine.compaction.last_look().unwrap_or_default());
-        let disks = self.members.of_store(replica.founders()).into_iter();
+        let node = cx.handle();
+        let index = self.machine.compaction.last_sampled().unwrap_or_default();
+        let disks = self.members.of_store(replica.founders());
+        let voters = replica.voters();
+        self.machine.clocks.retain(|disk| disks.contains(&disk) || voters.voters.contains(&disk));
         let life = |disk| cx.view().member(self.members.node(disk)?).map(Member::life);
-        let others: Vec<(DiskId, Life)> = disks.filter_map(|disk| Some((disk, life(disk)?))).collect();
-        let answers = async move {
-            let ask = async |(disk, to): (DiskId, Life)| {
-                let program = node.request(to.node, AskProgram { index }).timeout(PATIENCE).await.ok()?;
-                Some((disk, to, program))
+        let others: Vec<(DiskId, Life)> =
+            disks.into_iter().filter_map(|disk| Some((disk, life(disk)?))).collect();
+        let responses = async move {
+            let ask = async |(disk, life): (DiskId, Life)| {
+                let program = node.request(life.node, AskProgram { index }).timeout(TIMEOUT).await.ok()?;
+                Some(Response { disk, life, program, received: node.now() })
             };
             join_all(others.into_iter().map(ask)).await
         };
-        cx.then(answers, move |store, cx, answers| {
-            let own = AskProgram { index }.answer(store);
-            let known: Vec<(DiskId, Life, Program)> = answers.into_iter().flatten().collect();
-            let is_here = |life: &Life| cx.view().member(life.node).is_some_and(|now| now.life() == *life);
-            let alike =
-                known.iter().filter(|(_, of, program)| program.commands == own.commands && is_here(of));
-            store.members.alike.extend(alike.map(|(_, of, _)| of.node));
-            let same_form = known.iter().filter(|(.., program)| program.form == own.form);
-            let mut states: Vec<(DiskId, Digest)> =
-                same_form.filter_map(|(disk, _, program)| Some((*disk, program.digest?))).collect();
-            if let Some(state) = own.digest {
-                states.push((store.me, state));
-                store.compare_states(index, state, &states, cx);
-            }
+        cx.then(responses, move |store, cx, responses| {
+            store.on_programs(index, responses.into_iter().flatten(), cx);
         });
     }
 
-    /// Stops this node only if a majority has one and the same other state. So a majority always goes on, whatever the cause is.
-    fn compare_states(
+    fn on_programs(
         &mut self,
         index: u64,
-        own: Digest,
-        states: &[(DiskId, Digest)],
+        responses: impl Iterator<Item = Response>,
         cx: &mut Context<Store<M>>,
     ) {
-        let Some(replica) = &self.replica else { return };
-        if states.iter().any(|(_, state)| state.content == own.content && state.order != own.order) {
+        let local = AskProgram { index }.answer(self, cx.wall());
+        let mut samples = Vec::new();
+        for Response { disk, life, program, received } in responses {
+            // The node may have restarted with another binary since it responded.
+            let is_running = cx.view().member(life.node).is_some_and(|member| member.life() == life);
+            if is_running && program.commands == local.commands {
+                self.members.alike.insert(life.node);
+            }
+            self.machine.clocks.record(disk, program.wall.map(|wall| Reading { wall, received }));
+            if program.form == local.form {
+                samples.extend(program.sample().map(|sample| (disk, sample)));
+            }
+        }
+        self.check_clock(cx);
+        if let Some(sample) = local.sample() {
+            samples.push((self.me, sample));
+            self.compare_states(index, sample, &samples, cx);
+        }
+    }
+
+    fn check_clock(&self, cx: &Context<Store<M>>) {
+        let wall = cx.wall();
+        let median = self.machine.clocks.median(wall, cx.now());
+        let offset = wall.abs_diff(median);
+        if offset > CLOCK_TOLERANCE {
+            let direction = if wall > median { "ahead of" } else { "behind" };
             let text = format_args!(
-                "the nodes have the state of `{}` in different orders. A `HashSet` does that: use a `BTreeSet`. Else `apply` depends on the order of a \
-                 `HashMap`, and answers can differ",
+                "the wall clock of this node is {offset:.0?} {direction} the median of its store's nodes. \
+                 Commands get the median as their time; check the time synchronisation of these machines"
+            );
+            warn(cx, module_path!(), "clock offset", text);
+        }
+        // This takes a store of one node, a majority of wrong clocks, or a caller of an earlier release.
+        let ahead = self.machine.running.time.saturating_sub(median.max(wall));
+        if ahead > CLOCK_TOLERANCE {
+            let text = format_args!(
+                "a command of `{}` has a time that is {ahead:.0?} in the future, and `At::time` stands still until \
+                 then. Check the time synchronisation of the store's machines",
                 M::NAME
             );
-            warn(cx, module_path!(), "order", text);
+            warn(cx, module_path!(), "frozen time", text);
         }
-        let has = |disk, content| states.iter().any(|(of, state)| (*of, state.content) == (disk, content));
-        let is_agreed = |state: Digest| replica.is_majority(|disk| has(disk, state.content));
-        if states.iter().all(|(_, state)| state.content == own.content) || is_agreed(own) {
-            return;
-        }
-        let what = format!(
-            "the nodes have different states of `{}` after the command {index}. Either `apply` does not follow from the state and the command alone, or \
-             an upgrade has changed what it does with a stored command",
-            M::NAME
-        );
-        if states.iter().any(|(_, state)| is_agreed(*state)) {
-            let text = "This node stops, since a majority has one and the same other state. Correct the program, and start this node with a new directory: it \
-                        gets that state. Keep the old directory until you know that the others are right";
-            return self.halt(format!("{what}. {text}"), cx);
-        }
-        let text = "No majority has the same, so all go on, and their answers differ. Correct the program. Then choose the node whose state is right, write \
-                    it into a file with `devts backup`, and begin a new store with that";
-        warn(cx, module_path!(), "state", format_args!("{what}. {text}"));
     }
 }

@@ -1,11 +1,14 @@
 //! Makes a state from an earlier one and the commands after it. That takes long for a long state, so it happens beside the turns.
 
 use super::digest::Digest;
-use super::format::{Head, Sent, decode, encode, guard};
+use super::fields::{FieldSet, FieldUsage};
+use super::filter::Field;
+use super::format::{Head, Sent, decode, decode_hiding, encode, guard};
 use super::{At, Machine};
 use crate::store::encoded::{Base, Encoded, long};
 use bytes::Bytes;
 use devts::Codec;
+use std::cell::RefCell;
 use std::fmt;
 use std::time::Duration;
 
@@ -33,30 +36,50 @@ pub(super) struct Done<R> {
 }
 
 impl<M: Machine> Loaded<M> {
-    /// The state with all commands. Fails if this program cannot read the one or apply the others.
-    pub(in crate::store) fn of(encoded: &Encoded) -> Result<Loaded<M>, String> {
-        if M::NAME.is_empty() && *encoded != Encoded::default() {
-            return Err("the data is that of a `Store` with a machine: add `.machine::<..>()`".into());
+    /// Replays all commands. Fails if this binary cannot read the state or apply a command.
+    ///
+    /// If `encoded` has no initial state, it gets `M::default()`, and the caller must persist that. From then on the
+    /// state no longer depends on the `Default` of the running binary.
+    pub(in crate::store) fn of(encoded: &mut Encoded) -> Result<Loaded<M>, String> {
+        if M::NAME.is_empty() {
+            return match *encoded == Encoded::default() {
+                true => Ok(Loaded::default()),
+                false => Err("the data is that of a `Store` with a machine: add `.machine::<..>()`".into()),
+            };
         }
-        Loaded::until(encoded, u64::MAX)
+        if !encoded.has_base() {
+            let (base, _) =
+                guard(|| to_base::<M>(encode(&M::default())?, Duration::ZERO, 0, FieldSet::default()))
+                    .map_err(|why| format!("cannot store the initial state of `{}`: {why}", M::NAME))?;
+            encoded.replace_base(base);
+        }
+        Ok(Loaded::until(encoded, u64::MAX)?.0)
     }
 
-    fn until(encoded: &Encoded, until: u64) -> Result<Loaded<M>, String> {
-        let mut loaded = Loaded::read(encoded.base()).map_err(|why| {
-            format!("cannot read the state of `{}`, so this node needs another program: {why}", M::NAME)
+    /// The state after the commands up to this index, and the fields that the base is known to use.
+    fn until(encoded: &Encoded, until: u64) -> Result<(Loaded<M>, FieldSet), String> {
+        let (mut loaded, in_use) = Loaded::read(encoded.base()).map_err(|why| {
+            format!(
+                "cannot read the stored state of `{}`: {why}. Run a binary whose state type can hold this data",
+                M::NAME
+            )
         })?;
         for (index, value) in encoded.commands().take_while(|(index, _)| *index <= until) {
             loaded.apply(index, value)?;
         }
-        Ok(loaded)
+        Ok((loaded, in_use))
     }
 
-    fn read(base: &Base) -> Result<Loaded<M>, String> {
-        if base.head.is_empty() {
-            return Ok(Loaded::default());
-        }
-        let Head { state, time } = Codec::Cbor.decode(&base.head).map_err(|error| error.to_string())?;
-        Ok(Loaded { state: decode(if state.is_empty() { &base.state } else { &state })?, time })
+    fn read(base: &Base) -> Result<(Loaded<M>, FieldSet), String> {
+        let head: Head = Codec::Cbor.decode(&base.head).map_err(|error| error.to_string())?;
+        let bytes = if head.state.is_empty() { &base.state } else { &head.state };
+        let (state, in_use) = match head.fields {
+            Some(FieldUsage { defaults, in_use }) => {
+                (decode_hiding(bytes, &|field| !field.is_known && defaults.contains(field))?, in_use)
+            }
+            None => decode_with_fields(bytes)?,
+        };
+        Ok((Loaded { state, time: head.time }, in_use))
     }
 
     /// Applies the value of the entry with this index.
@@ -71,7 +94,8 @@ impl<M: Machine> Loaded<M> {
         });
         applied.map_err(|why| {
             format!(
-                "cannot apply the command {index} of `{}`: {why}. The store goes on there once this node has a program that can",
+                "cannot apply command {index} of `{}`: {why}. The store resumes at this command once the node runs a \
+                 binary that can apply it",
                 M::NAME
             )
         })
@@ -82,31 +106,54 @@ impl<M: Machine> Loaded<M> {
 pub(super) struct Compacted {
     pub(super) base: Base,
     pub(super) digest: Digest,
-    /// The digest of the state that the commands gave.
-    pub(super) replayed: Digest,
+    /// The digest of the replayed state, if the base was made of the served state instead.
+    pub(super) replayed: Option<Digest>,
 }
 
-/// The state with the commands up to this index. `running` is that state as callers have seen it: it counts, if the two differ.
-///
-/// Each value is dropped before the next one is made, so this needs the memory of a state and of its encoding.
+/// Folds the commands up to this index into a new base. If `served` is given, it is the encoding of the running
+/// state at that index, and takes precedence over the replay.
 pub(super) fn compact<M: Machine>(
     encoded: &Encoded,
     index: u64,
-    running: Option<Bytes>,
+    served: Option<Bytes>,
 ) -> Result<Compacted, String> {
-    let Loaded { state, time } = Loaded::<M>::until(encoded, index)?;
+    let (Loaded { state, time }, in_use) = Loaded::<M>::until(encoded, index)?;
     let written = into_bytes(state)?;
-    let replayed = Digest::of(&written);
-    let digest = running.as_ref().map_or(replayed, |running| Digest::of(running));
-    let written = running.unwrap_or(written);
-    let copy = decode::<M>(&written)?;
+    let replayed = served.is_some().then(|| Digest::of(&written));
+    let (base, digest) = to_base::<M>(served.unwrap_or(written), time, index, in_use)?;
+    Ok(Compacted { base, digest, replayed })
+}
+
+/// Makes a base of an encoded state, after checking that the state survives a round trip.
+///
+/// Each value is dropped before the next one is made, to keep the peak memory low.
+pub(super) fn to_base<M: Machine>(
+    written: Bytes,
+    time: Duration,
+    index: u64,
+    in_use: FieldSet,
+) -> Result<(Base, Digest), String> {
+    let digest = Digest::of(&written);
+    let (copy, present) = decode_with_fields::<M>(&written)?;
     drop(written);
     let state = into_bytes(copy)?;
     if Digest::of(&state).content != digest.content {
         return Err("it is read back as another value".into());
     }
-    let head = encode(&Head { time, ..Head::default() })?;
-    Ok(Compacted { base: Base { head, state, index }, digest, replayed })
+    let fields = FieldUsage::of::<M>(&state, digest, &present, in_use);
+    let head = encode(&Head { state: Bytes::new(), time, fields: Some(fields) })?;
+    Ok((Base { head, state, index }, digest))
+}
+
+/// Decodes a state, and collects the fields that occur in it.
+fn decode_with_fields<M: Machine>(bytes: &[u8]) -> Result<(M, FieldSet), String> {
+    let present = RefCell::new(FieldSet::default());
+    let collect = |field: Field<'_>| {
+        present.borrow_mut().insert(field);
+        false
+    };
+    let state = decode_hiding(bytes, &collect)?;
+    Ok((state, present.into_inner()))
 }
 
 fn into_bytes<M: Machine>(state: M) -> Result<Bytes, String> {
@@ -161,11 +208,11 @@ mod tests {
     fn a_state_is_the_same_after_each_compaction() {
         let mut encoded = stored(&[10, 100, 1000]);
         for index in 1..=3 {
-            let Loaded { state, time } = Loaded::<Stock>::of(&encoded).unwrap();
+            let Loaded { state, time } = Loaded::<Stock>::of(&mut encoded).unwrap();
             assert_eq!((state.tea, time.as_secs()), (1112, 300));
             encoded.replace_base(compact::<Stock>(&encoded, index, None).unwrap().base);
         }
-        assert_eq!((Loaded::<Stock>::of(&encoded).unwrap().state.tea, encoded.commands_len()), (1112, 0));
+        assert_eq!((Loaded::<Stock>::of(&mut encoded).unwrap().state.tea, encoded.commands_len()), (1112, 0));
     }
 
     #[test]

@@ -1,12 +1,15 @@
-//! Commands whose answers are lost.
+//! Tests that need private messages or records: lost responses, and data of an earlier release.
 
 use super::commands::Commands;
 use super::format::Sent;
 use super::{At, Check, Machine};
+use crate::store::record::{Entry, Record, Saved, Voters};
+use crate::store::state::{MACHINE, Only, Write};
 use crate::store::{Status, Store, StoreHandle};
 use devts::__private::to_cbor;
 use devts::Context;
-use devts::sim::{Fault, Faults, MachineId, Run, Shared, Sim, seeds};
+use devts::data::{Identity, Journal, Owner};
+use devts::sim::{Fault, Faults, MachineId, Run, Shared, Sim, block_on, seeds};
 use futures_util::future::{join, join_all};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -107,4 +110,69 @@ fn a_command_whose_answer_is_lost_happens_once() {
             Ok(())
         });
     });
+}
+
+/// A sum that starts at `START`.
+#[derive(Serialize, Deserialize)]
+struct Sum<const START: u64>(u64);
+
+impl<const START: u64> Default for Sum<START> {
+    fn default() -> Self {
+        Sum(START)
+    }
+}
+
+impl<const START: u64> Machine for Sum<START> {
+    const NAME: &'static str = "sum";
+    type Command = u64;
+    type Reply = ();
+
+    fn apply(&mut self, amount: u64, _at: &mut At) {
+        self.0 += amount;
+    }
+}
+
+/// The journal of a single node of a release that did not store the initial state, after it has added 1 and 2.
+fn write_journal_without_initial_state(disk: std::sync::Arc<dyn devts::rt::Disk>) -> devts::Result {
+    const DISK: u64 = 7;
+    let owner = Owner { cluster: String::new(), kind: "raft-store/sum".into(), node: None };
+    let identity = Identity { node: devts::NodeId::new(1).expect("it is not zero"), disk: DISK };
+    let (mut journal, _) = Journal::open(disk, &owner, identity)?;
+    let add = |amount: u64| -> devts::Result<Entry> {
+        let sent = Sent::Command { id: amount, time: Duration::ZERO, command: to_cbor(&amount)?.into() };
+        let value = Some(to_cbor(&sent)?.into());
+        Ok(Entry::Write(Write { key: MACHINE.into(), value, only: Only::Version(1) }))
+    };
+    let voters = Voters { voters: [DISK].into(), ..Voters::default() };
+    let mut records = Vec::new();
+    for record in [
+        Record::State(Saved { founders: [DISK].into(), voters, ..Saved::default() }),
+        Record::Vote { term: 1, vote: Some(DISK) },
+        Record::Append { after: 0, entries: vec![Entry::Term(1), add(1)?] },
+        Record::committed(2),
+        Record::Append { after: 2, entries: vec![add(2)?] },
+    ] {
+        record.add_to(&mut records);
+    }
+    journal.push(&records);
+    Ok(journal.commit()?)
+}
+
+#[test]
+fn existing_store_keeps_the_default_with_which_it_is_first_opened() {
+    let result = block_on(1, async |runtime| {
+        let store = |directory: &str| runtime.disk(Path::new(directory)).map(Store::on);
+        write_journal_without_initial_state(runtime.disk(Path::new("old"))?)?;
+        let node = devts::join((), store("old")?.machine::<Sum<10>>()).expect(1).runtime(runtime.clone());
+        node.await?.stop().await?;
+
+        let old =
+            devts::join((), store("old")?.machine::<Sum<20>>()).expect(1).runtime(runtime.clone()).await?;
+        assert_eq!(StoreHandle::from(old.clone()).read(|sum| sum.0).await?, 13);
+        let new = devts::join(old.address(), store("new")?.machine::<Sum<20>>()).expect(1);
+        let new = StoreHandle::from(new.runtime(runtime.clone()).await?);
+        assert_eq!(new.read(|sum| sum.0).await?, 13);
+        devts::Result::Ok(())
+    });
+    result.expect("the store works");
 }

@@ -19,6 +19,23 @@ impl Replica {
         Some(Packet { store_id: self.store_id(), from: self.me, term: self.raft.current_term().get(), body })
     }
 
+    /// Whether, as far as this leader knows, the follower's log ends before this one starts.
+    pub(in crate::store) fn needs_snapshot(&self, follower: DiskId) -> bool {
+        self.matched(follower) < self.raft.log().snapshot_position().index.get()
+    }
+
+    /// Drops the first entry once it is applied, so that a follower with an empty log gets a snapshot. Replaying
+    /// the whole log would not tell it the initial state of a machine.
+    pub(in crate::store) fn drop_first_entry(&mut self) {
+        let log = self.raft.log();
+        if log.snapshot_position().index == LogIndex::ZERO
+            && self.applied > 0
+            && let Some((at, config)) = log.get_position_and_config(LogIndex::new(1))
+        {
+            self.raft.handle_snapshot_installed(at, config.clone());
+        }
+    }
+
     /// A longer log costs more than the map, on a disk and for a follower.
     fn longest_log(&self) -> usize {
         2 * self.map.bytes() + self.map.machine.state_len()

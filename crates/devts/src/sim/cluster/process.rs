@@ -160,6 +160,8 @@ async fn run_process<N: Node>(
     let Some(here) = inner.upgrade() else { return false };
     match stopped {
         Ok(()) | Err(StopError::TurnsDropped) => false,
+        // A node that catches a panic in user code reports it this way.
+        Err(StopError::Failed { .. }) if here.recorder.allowed().panics => false,
         Err(error) => {
             let passes = matches!(
                 error,

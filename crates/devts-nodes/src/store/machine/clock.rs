@@ -1,0 +1,50 @@
+//! The time that a node puts into its commands: the median of the wall clocks of the store's nodes.
+//!
+//! [`At::time`](super::At::time) never goes back, so a single timestamp from the future would freeze it on all
+//! nodes. A median is not moved by one wrong clock, whether that is the caller's or the leader's.
+
+use crate::store::record::DiskId;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// A peer's wall clock, and our monotonic clock when the reading arrived.
+///
+/// Extrapolating with the monotonic clock makes the estimate independent of our own wall clock. A delayed response
+/// or a suspended machine can only make the estimate too early, which at worst holds the time back briefly.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Reading {
+    pub(super) wall: Duration,
+    pub(super) received: Duration,
+}
+
+/// The clocks of the other nodes. The last reading of a node that is down still counts, and breaks the tie between
+/// the two remaining nodes of a store of three.
+#[derive(Debug, Default)]
+pub(super) struct Clocks {
+    /// `None` for a node of a release that does not report its clock.
+    peers: BTreeMap<DiskId, Option<Reading>>,
+}
+
+impl Clocks {
+    pub(super) fn record(&mut self, disk: DiskId, reading: Option<Reading>) {
+        self.peers.insert(disk, reading);
+    }
+
+    pub(super) fn retain(&mut self, is_member: impl Fn(DiskId) -> bool) {
+        self.peers.retain(|disk, _| is_member(*disk));
+    }
+
+    pub(super) fn has_heard(&self, disk: DiskId) -> bool {
+        self.peers.contains_key(&disk)
+    }
+
+    /// The median of all clocks. Of two middle values it takes the earlier one, because a timestamp that is too
+    /// early has no lasting effect.
+    pub(super) fn median(&self, own_wall: Duration, now: Duration) -> Duration {
+        let estimate = |reading: &Reading| reading.wall.saturating_add(now.saturating_sub(reading.received));
+        let mut times: Vec<Duration> =
+            self.peers.values().flatten().map(estimate).chain([own_wall]).collect();
+        times.sort_unstable();
+        times[(times.len() - 1) / 2]
+    }
+}
