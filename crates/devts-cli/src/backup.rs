@@ -2,9 +2,8 @@
 
 use crate::access::{Access, Guest};
 use crate::failure::Failure;
+use crate::files;
 use crate::map::{Kind, explain, store};
-use std::fs::{self, File};
-use std::io::{self, Write};
 use std::path::PathBuf;
 
 /// Writes all data of a cluster's `Store` nodes into a file
@@ -14,7 +13,7 @@ use std::path::PathBuf;
 pub(crate) struct Backup {
     #[command(flatten)]
     access: Access,
-    /// The file. An earlier one is replaced once the new one is whole
+    /// The file. An existing file is replaced atomically and keeps its permissions
     file: PathBuf,
 }
 
@@ -26,20 +25,8 @@ impl Backup {
     async fn back_up(&self, guest: &Guest) -> Result<(), Failure> {
         Kind::of(guest, true).await?; // fails at once if there is no such node
         let backup = store(guest, self.access.timeout()).await?.backup().await.map_err(explain)?;
-        self.write(&backup).map_err(|error| {
+        files::replace(&self.file, &backup).map_err(|error| {
             Failure::other(format!("cannot write the backup {}: {error}", self.file.display()))
         })
-    }
-
-    fn write(&self, backup: &[u8]) -> io::Result<()> {
-        let file = fs::canonicalize(&self.file).unwrap_or_else(|_| self.file.clone()); // links stay
-        if fs::metadata(&file).is_ok_and(|found| !found.is_file()) {
-            return fs::write(file, backup); // a pipe, such as `/dev/stdout`
-        }
-        let mut new = file.clone().into_os_string();
-        new.push(format!(".{}", std::process::id())); // another command may write the same backup
-        let written =
-            File::create(&new).and_then(|mut new| new.write_all(backup).and_then(|()| new.sync_all()));
-        written.and_then(|()| fs::rename(&new, file)).inspect_err(|_| drop(fs::remove_file(&new)))
     }
 }

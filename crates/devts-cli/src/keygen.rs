@@ -1,5 +1,6 @@
 //! `devts keygen`: a new key for a cluster.
 
+use crate::files::sync_parent;
 use clap::Args;
 use devts::{Error, Result};
 use std::fs::OpenOptions;
@@ -26,7 +27,11 @@ impl Keygen {
         options.write(true).create_new(true); // a key that is in use must not be lost
         #[cfg(unix)]
         std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
-        let written = options.open(&path).and_then(|mut file| file.write_all(text.as_bytes()));
+        let written = options.open(&path).and_then(|mut file| {
+            file.write_all(text.as_bytes())?;
+            file.sync_all()?;
+            sync_parent(&path)
+        });
         written
             .map_err(|error| Error::msg(format!("cannot write the new key file {}: {error}", path.display())))
     }

@@ -8,6 +8,7 @@ mod call;
 mod changes;
 mod completions;
 mod failure;
+mod files;
 mod keygen;
 mod kv;
 mod leases;

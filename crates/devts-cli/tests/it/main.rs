@@ -2,6 +2,8 @@
 
 #![allow(clippy::unwrap_used, reason = "a test that panics has failed")]
 
+#[cfg(unix)]
+mod backup;
 mod calls;
 mod cluster;
 mod keygen;

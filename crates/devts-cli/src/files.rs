@@ -1,0 +1,102 @@
+//! Writes files durably.
+
+use std::fs::{self, File, Metadata};
+use std::io::{self, ErrorKind, Write};
+use std::path::{Path, PathBuf};
+use std::time::UNIX_EPOCH;
+
+/// Linux follows this many symbolic links before it reports a loop.
+const MAX_LINKS: usize = 40;
+
+/// Creates or replaces a file atomically. A replaced file keeps its permissions, and symbolic links are
+/// followed, even if their target does not exist yet.
+pub(crate) fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
+    let existing = match fs::metadata(path) {
+        Ok(existing) => Some(existing),
+        Err(error) if error.kind() == ErrorKind::NotFound => None,
+        Err(error) => return Err(error),
+    };
+    let target = follow_links(path)?;
+    if existing.is_some() && !target.is_file() {
+        // A pipe, a device or an unlinked file, such as `/dev/stdout` can be: there is no name to replace.
+        return fs::write(path, content);
+    }
+    let temporary = temporary_name(&target);
+    let mut file = create(&temporary, existing.as_ref())?;
+    let written = existing
+        .map_or(Ok(()), |existing| copy_permissions(&existing, &file))
+        .and_then(|()| file.write_all(content))
+        .and_then(|()| file.sync_all())
+        .and_then(|()| fs::rename(&temporary, &target));
+    written.inspect_err(|_| drop(fs::remove_file(&temporary)))?;
+    sync_parent(&target)
+}
+
+/// Fsyncs the directory that contains an existing file, so that its name survives a power loss.
+pub(crate) fn sync_parent(file: &Path) -> io::Result<()> {
+    let file = std::path::absolute(file)?;
+    let Some(parent) = file.parent() else { return Ok(()) };
+    match devts::rt::directory(parent)?.sync() {
+        // A write-only drop directory cannot be opened, so there is no way to fsync it.
+        Err(error) if error.kind() == ErrorKind::PermissionDenied => Ok(()),
+        synced => synced,
+    }
+}
+
+/// The path that a chain of symbolic links leads to. Unlike with `canonicalize`, it need not exist.
+fn follow_links(path: &Path) -> io::Result<PathBuf> {
+    let mut path = path.to_path_buf();
+    for _ in 0..=MAX_LINKS {
+        if !path.is_symlink() {
+            return Ok(path);
+        }
+        let target = fs::read_link(&path)?;
+        path.pop(); // a relative target starts in the directory of the link
+        path.push(target);
+    }
+    Err(io::Error::other("too many levels of symbolic links"))
+}
+
+/// A name next to `target` that no concurrent command uses. Process ids alone repeat across containers.
+fn temporary_name(target: &Path) -> PathBuf {
+    let nanos = UNIX_EPOCH.elapsed().unwrap_or_default().subsec_nanos();
+    let mut name = target.as_os_str().to_owned();
+    name.push(format!(".{}.{nanos}", std::process::id()));
+    name.into()
+}
+
+/// Creates the temporary file. If it replaces a file, it starts out private: a reader that opened it before
+/// its permissions are set would keep access.
+fn create(path: &Path, replaces: Option<&Metadata>) -> io::Result<File> {
+    let mut options = File::options();
+    options.write(true).create_new(true);
+    if replaces.is_some() {
+        #[cfg(unix)]
+        std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
+    }
+    options.open(path)
+}
+
+#[cfg(unix)]
+fn copy_permissions(from: &Metadata, to: &File) -> io::Result<()> {
+    use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
+
+    // Only root can give a file away. For other users the new file is their own.
+    _ = fchown(to, Some(from.uid()), None);
+    _ = fchown(to, None, Some(from.gid()));
+    let created = to.metadata()?;
+    let mut mode = from.mode() & 0o777;
+    if created.gid() != from.gid() {
+        mode &= !0o070; // these permissions were meant for another group
+    }
+    // File systems without permissions, such as FAT, report one mode for all files and refuse to change it.
+    if created.mode() & 0o777 == mode {
+        return Ok(());
+    }
+    to.set_permissions(fs::Permissions::from_mode(mode))
+}
+
+#[cfg(not(unix))]
+fn copy_permissions(from: &Metadata, to: &File) -> io::Result<()> {
+    to.set_permissions(from.permissions())
+}
