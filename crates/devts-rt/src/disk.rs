@@ -54,7 +54,10 @@ pub fn is_full(error: &io::Error) -> bool {
 }
 
 /// Opens a directory of the file system, and creates it with all above it if it does not exist.
+///
+/// A relative path is resolved once, so a later change of the working directory does not move the data.
 pub fn directory(path: &Path) -> io::Result<Arc<dyn Disk>> {
+    let path = &absolute(path);
     let is_new = |path: &&Path| !path.as_os_str().is_empty() && !path.is_dir();
     let new: Vec<&Path> = path.ancestors().take_while(is_new).collect();
     if !new.is_empty() {
@@ -66,6 +69,44 @@ pub fn directory(path: &Path) -> io::Result<Arc<dyn Disk>> {
         new.iter().filter_map(|path| path.parent()).try_for_each(sync_names)?;
     }
     Ok(Arc::new(Directory { path: path.to_path_buf(), names: Mutex::default() }))
+}
+
+/// The absolute form of a path, or the path itself if it has none.
+pub(crate) fn absolute(path: &Path) -> PathBuf {
+    std::path::absolute(path).unwrap_or_else(|_| path.to_path_buf())
+}
+
+/// The canonical paths of the directories in which this process holds a lock. The operating system does not
+/// report who holds a file lock.
+static LOCKED: Mutex<Vec<PathBuf>> = Mutex::new(Vec::new());
+
+fn locked() -> MutexGuard<'static, Vec<PathBuf>> {
+    LOCKED.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Whether this process holds a lock in a directory of the file system. Blocks. For diagnostics only.
+#[doc(hidden)]
+pub fn is_locked_by_this_process(directory: &Path) -> bool {
+    fs::canonicalize(directory).is_ok_and(|directory| locked().contains(&directory))
+}
+
+/// An entry in [`LOCKED`], removed on drop.
+struct LockedHere(PathBuf);
+
+impl LockedHere {
+    fn register(directory: PathBuf) -> LockedHere {
+        locked().push(directory.clone());
+        LockedHere(directory)
+    }
+}
+
+impl Drop for LockedHere {
+    fn drop(&mut self) {
+        let mut locked = locked();
+        if let Some(index) = locked.iter().position(|directory| *directory == self.0) {
+            locked.swap_remove(index);
+        }
+    }
 }
 
 #[derive(Debug)]
@@ -88,6 +129,13 @@ impl Directory {
 impl Disk for Directory {
     fn open(&self, name: &str) -> io::Result<Box<dyn File>> {
         Ok(Box::new(self.file(name)?))
+    }
+
+    // Unlike `open`, this needs no write permission and never creates the file.
+    fn read(&self, name: &str) -> io::Result<Vec<u8>> {
+        let path = self.path.join(name);
+        // Not all systems use this error kind for a directory.
+        fs::read(&path).map_err(|error| if path.is_dir() { ErrorKind::IsADirectory.into() } else { error })
     }
 
     fn list(&self) -> io::Result<Vec<String>> {
@@ -122,7 +170,8 @@ impl Disk for Directory {
         }
         let names = open_names(&self.path)?.map(Arc::new);
         *self.names() = names.as_ref().map(Arc::downgrade).unwrap_or_default();
-        Ok(Box::new((file, names)))
+        let registered = fs::canonicalize(&self.path).ok().map(LockedHere::register);
+        Ok(Box::new((file, names, registered)))
     }
 }
 

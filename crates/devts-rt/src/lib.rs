@@ -7,7 +7,7 @@ pub mod conformance;
 mod disk;
 mod threads;
 
-pub use disk::{Disk, File, Lock, directory, is_full};
+pub use disk::{Disk, File, Lock, directory, is_full, is_locked_by_this_process};
 pub use threads::{Work, on_own_thread};
 
 use futures_io::{AsyncRead, AsyncWrite};
@@ -15,7 +15,7 @@ use std::fmt::Debug;
 use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::pin::Pin;
 use std::sync::{Arc, Once};
 use std::task::Waker;
@@ -61,6 +61,17 @@ pub trait Runtime: Send + Sync + Debug + 'static {
     /// Opens a directory for a node's files, and creates it if it does not exist. Blocks. By default it is one of the file system.
     fn disk(&self, path: &Path) -> io::Result<Arc<dyn Disk>> {
         directory(path)
+    }
+    /// The path by which logs and errors refer to the directory that [`disk`](Runtime::disk) opens. By default
+    /// it is the absolute path. A runtime with a virtual file system returns `path` unchanged.
+    ///
+    /// ```
+    /// # fn log(runtime: &dyn devts_rt::Runtime) {
+    /// println!("data in {}", runtime.disk_location("data".as_ref()).display());
+    /// # }
+    /// ```
+    fn disk_location(&self, path: &Path) -> PathBuf {
+        disk::absolute(path)
     }
 }
 
@@ -112,6 +123,10 @@ impl<R: Runtime + ?Sized> Runtime for Arc<R> {
 
     fn disk(&self, path: &Path) -> io::Result<Arc<dyn Disk>> {
         (**self).disk(path)
+    }
+
+    fn disk_location(&self, path: &Path) -> PathBuf {
+        (**self).disk_location(path)
     }
 }
 

@@ -13,7 +13,7 @@ use std::future::Future;
 use std::io;
 use std::net::IpAddr;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
@@ -203,6 +203,10 @@ impl Runtime for Machine {
 
     fn disk(&self, path: &Path) -> io::Result<Arc<dyn devts_rt::Disk>> {
         Ok(Arc::new(Folder::new(Machine::disk(self), path)))
+    }
+
+    fn disk_location(&self, path: &Path) -> PathBuf {
+        path.to_path_buf()
     }
 }
 

@@ -150,7 +150,8 @@ fn a_copy_over_an_earlier_one_opens_with_the_newest_state() {
     }
 }
 
-/// Copies each file at another moment, as `cp -r` does. A copy that opens has all records up to some moment.
+/// Copies each file at another moment, as `cp -r` does. A copy that opens has every record that was
+/// durable when copying started.
 #[test]
 fn a_copy_of_a_running_node_opens_whole_or_says_what_it_is() {
     let (mut opened, mut refused) = (0, 0);
@@ -167,11 +168,15 @@ fn a_copy_of_a_running_node_opens_whole_or_says_what_it_is() {
                     _ => process.step(&Disk::new(), &mut rng).unwrap(),
                 }
             }
+            process.durable
         };
-        run(30);
+        let durable = run(30);
         let source = Runtime::disk(&machine, Path::new("data")).unwrap();
         let mut copy = Files::new();
-        for name in source.list().unwrap() {
+        let mut rng_order = Rng::new(!seed);
+        let mut names = source.list().unwrap();
+        names.sort_by_cached_key(|_| rng_order.below(1000)); // file systems list in any order
+        for name in names {
             copy.extend(source.read(&name).ok().map(|content| (name, content))); // it may be gone
             run(5);
         }
@@ -179,7 +184,7 @@ fn a_copy_of_a_running_node_opens_whole_or_says_what_it_is() {
         match try_open(&other) {
             Ok((_, found)) => {
                 opened += 1;
-                last(&found); // fails for a hole
+                assert!(last(&found) >= durable, "seed {seed}"); // `last` also fails for a hole
             }
             Err(error @ DataError::Incomplete { .. }) => {
                 refused += 1;

@@ -1,24 +1,29 @@
 //! The files of a journal: which of them make it up, and how they are written.
 
 use super::format::{self, Content, Header, Identity, Owner};
-use super::{DataError, Found};
+use super::manifest::Manifest;
+use super::{DataError, Found, first_start};
 use devts_rt::{Disk, File, is_full};
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 
 /// A file with this name lets the next node have the directory, whatever it belonged to.
 pub(super) const TAKE_OVER: &str = "take-over";
+/// The running node holds a lock on this file.
+pub(super) const LOCK: &str = "lock";
 /// For people who look into the directory.
-const README: &str = "README";
+pub(super) const README: &str = "README";
+/// The first sentence of the README. It identifies the file as written by devts, so it must never change.
+pub(super) const README_TITLE: &str = "A node of devts keeps its data here.";
 const EXPLANATION: &str = "\
-A node of devts keeps its data here. It needs each file whose name begins with `log-` or `state-`.
+It needs each file whose name begins with `log-` or `state-`.
 
 - Copy the directory only while the node is stopped: a copy of a running node lacks parts. Never start two nodes with one and its copy.
 - To start the node without this data, stop it and move the directory away.
 - To give the data to another cluster, kind or node id, stop the node, create an empty file `take-over` here, and start it with the new one.
 ";
 /// The end of the name of a file that is being written.
-const NEW: &str = ".new";
+pub(super) const NEW: &str = ".new";
 
 /// The checkpoint and the segments that make up a journal.
 pub(super) struct Chain {
@@ -42,23 +47,28 @@ impl Chain {
         let segments = numbered.map(|number| Ok((number, read(disk, &segment_name(number), number)?)));
         let segments = segments.collect::<Result<BTreeMap<_, _>, DataError>>()?;
         let Some((&last, Content { header, end, .. })) = segments.last_key_value() else {
-            return match states.first() {
-                Some(state) => Err(DataError::Incomplete { file: segment_name(*state) }),
-                None => Ok(Chain {
-                    found: Found::default(),
-                    header: Header::of(owner, new),
-                    last: 0,
-                    end: None,
-                    unused: unfinished.collect(),
-                }),
-            };
+            if let Some(state) = states.first() {
+                return Err(DataError::Incomplete { file: segment_name(*state) });
+            }
+            first_start::check_is_new(disk, &names)?;
+            let header = Header::of(owner, new);
+            return Ok(Chain {
+                found: Found::default(),
+                header,
+                last: 0,
+                end: None,
+                unused: unfinished.collect(),
+            });
         };
         let (header, end) = (header.clone(), *end);
         if !names.iter().any(|name| name == TAKE_OVER) {
             format::check(&header, owner)?;
         }
         let first = states.pop().unwrap_or(0); // a journal without a checkpoint begins with segment 0
-        if let Some(missing) = (first..=last.max(first)).find(|number| !segments.contains_key(number)) {
+        let manifest =
+            Manifest::read(disk).filter(|found| found.header.identity.disk == header.identity.disk);
+        let newest = last.max(first).max(manifest.map_or(0, |manifest| manifest.segment));
+        if let Some(missing) = (first..=newest).find(|number| !segments.contains_key(number)) {
             return Err(DataError::Incomplete { file: segment_name(missing) });
         }
         let check = |name: &str, content: &Content| match content.header.identity.disk == header.identity.disk
@@ -92,6 +102,20 @@ impl Chain {
     }
 }
 
+/// The error for a directory that another node has locked.
+///
+/// Waiting for the lock makes sense only if the holder is this node's predecessor. If the data belongs to
+/// another owner, the directory would be refused even after the holder has stopped.
+pub(super) fn in_use(disk: &dyn Disk, owner: &Owner, names: &[String]) -> DataError {
+    let may_take_over = names.iter().any(|name| name == TAKE_OVER);
+    match Manifest::read(disk) {
+        Some(Manifest { header, .. }) if !may_take_over && format::check(&header, owner).is_err() => {
+            DataError::Shared { kind: header.kind }
+        }
+        _ => DataError::InUse,
+    }
+}
+
 fn read(disk: &dyn Disk, name: &str, number: u64) -> Result<Content, DataError> {
     let bytes = disk.read(name).map_err(DataError::io(name))?;
     format::read(name, number, bytes.into())
@@ -118,7 +142,7 @@ fn number_after(name: &str, prefix: &str) -> Option<u64> {
 }
 
 /// Whether a process ended while it wrote this file.
-fn is_unfinished(name: &str) -> bool {
+pub(super) fn is_unfinished(name: &str) -> bool {
     name.strip_suffix(NEW).is_some_and(|name| number(name).is_some())
 }
 
@@ -195,6 +219,6 @@ pub(super) fn end_take_over(disk: &dyn Disk) -> io::Result<()> {
 /// Says in a file what the directory holds. A node needs no such file, so it goes on without it.
 pub(super) fn explain(disk: &dyn Disk) {
     if disk.read(README).is_err_and(|error| error.kind() == ErrorKind::NotFound) {
-        _ = create(disk, README, EXPLANATION.as_bytes());
+        _ = create(disk, README, format!("{README_TITLE} {EXPLANATION}").as_bytes());
     }
 }

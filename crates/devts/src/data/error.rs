@@ -5,6 +5,7 @@ use devts_rt::is_full;
 use std::error::Error as StdError;
 use std::fmt;
 use std::io::{self, ErrorKind};
+use std::net::SocketAddr;
 
 /// Why the data in a directory cannot be used. Nothing in it was changed.
 #[derive(Debug)]
@@ -42,7 +43,7 @@ pub enum DataError {
     },
     /// Parts are missing, as in a copy of the directory that was made while its node ran.
     Incomplete {
-        /// The first file that is missing or too short.
+        /// The first file that is missing or too short, or `log-*` if the whole log is missing.
         file: String,
     },
     /// Files of two directories were put into one.
@@ -51,6 +52,16 @@ pub enum DataError {
         file: String,
         /// A file of the other.
         other: String,
+    },
+    /// A running node of another cluster, kind or node id uses the directory, in this process or another.
+    Shared {
+        /// The kind of the running node.
+        kind: String,
+    },
+    /// The directory is a copy of that of a running node, so both have the same node id.
+    Copied {
+        /// The address of the running node.
+        address: SocketAddr,
     },
 }
 
@@ -130,6 +141,16 @@ impl fmt::Display for DataError {
                 f,
                 "`{file}` or its end is missing, as in a copy that was made while the node ran: copy the directory again while it \
                  is stopped. Without a whole copy move the directory away, and the node gets the state from other members"
+            ),
+            DataError::Shared { kind } => write!(
+                f,
+                "a different node, of kind {kind:?}, is running in this directory: give each node its own \
+                 directory, even if the nodes are in the same process"
+            ),
+            DataError::Copied { address } => write!(
+                f,
+                "the directory is a copy: the running node at {address} has the node id that is stored here. To add \
+                 a node, start it with an empty directory. To move a node, stop the original first"
             ),
             DataError::Mixed { file, other } => {
                 write!(

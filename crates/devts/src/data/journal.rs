@@ -1,12 +1,16 @@
 //! A directory that keeps records: segments `log-N`, and checkpoints `state-N`, each of which holds what was before `log-N`.
 
-use super::directory::{Chain, TAKE_OVER, create, end_take_over, explain, no_room, rewrite, segment_name};
+use super::directory::{
+    Chain, LOCK, TAKE_OVER, create, end_take_over, explain, in_use, no_room, rewrite, segment_name,
+};
 use super::format::{FRAME, Header, Identity, MAX_PAYLOAD, Owner, seal};
+use super::manifest::Manifest;
 use super::reserve::Reserve;
-use super::{Checkpoint, DataError};
+use super::{Checkpoint, DataError, first_start};
 use bytes::Bytes;
 use devts_rt::{Disk, File, Lock, is_full};
 use std::io::{self, ErrorKind};
+use std::path::Path;
 use std::sync::Arc;
 
 /// A longer segment is followed by a new one. The last one is written again at each start.
@@ -52,6 +56,8 @@ pub struct Journal {
     /// Why a write or sync has failed. Nobody knows what the disk holds then, until the journal is opened again.
     failed: Option<String>,
     lock: Arc<Locked>,
+    /// If this process created the journal: the entries that were already in the directory.
+    leftovers: Vec<String>,
 }
 
 /// The lock of the directory. Checkpoints share it: they remove files, which a later process would miss.
@@ -73,7 +79,8 @@ pub struct Found {
 }
 
 impl Journal {
-    /// Opens the journal of a directory. A new one gets the identity `new`.
+    /// Opens the journal of a directory. A new one gets the identity `new`. A directory that has lost its log
+    /// does not count as new.
     ///
     /// # Errors
     /// Says why the data cannot be used. The directory is unchanged then.
@@ -91,12 +98,15 @@ impl Journal {
         new: Identity,
         read: impl FnOnce(Found) -> Result<T, DataError>,
     ) -> Result<(Journal, T), DataError> {
-        let lock = disk.lock("lock").map_err(|error| match error.kind() {
-            ErrorKind::WouldBlock => DataError::InUse,
+        // Listed first, because locking creates a file. `Chain::find` reports a directory that cannot be listed.
+        let names = disk.list().unwrap_or_default();
+        let lock = disk.lock(LOCK).map_err(|error| match error.kind() {
+            ErrorKind::WouldBlock => in_use(&*disk, owner, &names),
             _ => DataError::io("`lock`")(error),
         })?;
         let Chain { found, header, last, end, unused } = Chain::find(&*disk, owner, new)?;
         let found = read(found)?;
+        let leftovers = if end.is_none() { first_start::leftovers(names) } else { Vec::new() };
         let (file, end) = match end {
             Some(end) => (rewrite(&*disk, &segment_name(last), end), end),
             None => {
@@ -116,7 +126,9 @@ impl Journal {
             buffer: vec![0; FRAME],
             failed: None,
             lock: Arc::new(Locked(lock)),
+            leftovers,
         };
+        Manifest::write(&*journal.disk, journal.number, &journal.header);
         journal.take_over(owner)?;
         explain(&*journal.disk);
         Ok((journal, found))
@@ -130,6 +142,24 @@ impl Journal {
             self.begin().map_err(DataError::io(segment_name(self.number + 1)))?;
         }
         end_take_over(&*self.disk).map_err(DataError::io(format!("`{TAKE_OVER}`")))
+    }
+
+    /// Logs a warning if the journal is new although its directory was not empty. Call it when a node starts
+    /// without data.
+    #[doc(hidden)]
+    pub fn warn_of_leftovers(&self, directory: &Path) {
+        const LISTED: usize = 5;
+        if self.leftovers.is_empty() {
+            return;
+        }
+        let (listed, rest) = self.leftovers.split_at(LISTED.min(self.leftovers.len()));
+        let more = if rest.is_empty() { String::new() } else { format!(" and {} more", rest.len()) };
+        log::warn!(
+            target: "devts",
+            "starting without data in {}: the directory has no log, but contains {listed:?}{more}. If this is not \
+             the node's first start, stop it and check the path and the files",
+            directory.display()
+        );
     }
 
     /// The identity of the directory.
@@ -238,6 +268,7 @@ impl Journal {
         let header = self.header.encode(number);
         let file = create(&*self.disk, &segment_name(number), &header).map_err(no_room);
         self.file = self.note(file)?;
+        Manifest::write(&*self.disk, number, &self.header);
         (self.number, self.end) = (number, header.len() as u64);
         Ok(())
     }

@@ -3,9 +3,11 @@
 mod checkpoint;
 mod directory;
 mod error;
+mod first_start;
 mod format;
 mod journal;
 pub(crate) mod log;
+mod manifest;
 pub(crate) mod record;
 mod recovered;
 mod reserve;

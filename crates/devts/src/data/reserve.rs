@@ -7,7 +7,7 @@ use std::io;
 use std::sync::Arc;
 
 /// The name of the file.
-const NAME: &str = "reserve";
+pub(super) const RESERVE: &str = "reserve";
 
 #[derive(Debug)]
 pub(super) struct Reserve {
@@ -39,16 +39,16 @@ impl Reserve {
         }
         let mut content = vec![0; self.len as usize];
         Rng::new(self.seed).fill(&mut content);
-        let file = self.disk.open(NAME).map_err(no_room)?;
+        let file = self.disk.open(RESERVE).map_err(no_room)?;
         let written = file.write_at(0, &content).and_then(|()| file.sync());
-        written.inspect_err(|_| _ = self.disk.remove(NAME))?;
+        written.inspect_err(|_| _ = self.disk.remove(RESERVE))?;
         self.is_low = false;
         Ok(())
     }
 
     /// Removes the file. Returns whether that has made room.
     pub(super) fn give_up(&mut self) -> bool {
-        let had_room = !self.is_low && self.len > 0 && self.disk.remove(NAME).is_ok();
+        let had_room = !self.is_low && self.len > 0 && self.disk.remove(RESERVE).is_ok();
         self.is_low |= had_room;
         had_room
     }

@@ -1,32 +1,47 @@
-//! Waits for the end of another process that uses a directory.
+//! Waits for another node to release a directory.
 
 use super::DataError;
 use crate::sync::on_disk;
-use devts_rt::Runtime;
+use devts_rt::{Runtime, is_locked_by_this_process};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How often to look whether the other process still has the directory.
+/// How often to retry the lock.
 const RETRY: Duration = Duration::from_millis(100);
 
-/// Opens a directory. If another process uses it, this waits for its end, at most for `patience`.
+/// Opens a directory. While another node uses it, this retries for at most `timeout`.
 pub(crate) async fn when_unused<T: Send + 'static>(
     runtime: &Arc<dyn Runtime>,
     path: &Path,
-    patience: Duration,
+    timeout: Duration,
     open: impl Fn() -> Result<T, DataError> + Clone + Send + 'static,
 ) -> Result<T, DataError> {
-    let (mut waits, until) = (false, runtime.now().saturating_add(patience));
+    let deadline = runtime.now().saturating_add(timeout);
+    let mut has_warned = false;
     loop {
         match on_disk(runtime.clone(), open.clone()).await {
-            Err(DataError::InUse) if runtime.now() < until => {
-                if !std::mem::replace(&mut waits, true) {
-                    log::warn!(target: "devts", "another node uses {}: waiting for its end", path.display());
+            Err(DataError::InUse) if runtime.now() < deadline => {
+                if !std::mem::replace(&mut has_warned, true) {
+                    warn_in_use(runtime, path).await;
                 }
                 runtime.sleep(RETRY).await;
             }
             result => return result,
         }
+    }
+}
+
+async fn warn_in_use(runtime: &Arc<dyn Runtime>, path: &Path) {
+    let directory = path.to_path_buf();
+    let is_here = on_disk(runtime.clone(), move || is_locked_by_this_process(&directory)).await;
+    let path = path.display();
+    if is_here {
+        log::warn!(
+            target: "devts",
+            "another node in this process uses {path}: waiting for it to stop. Each node needs its own directory"
+        );
+    } else {
+        log::warn!(target: "devts", "another node uses {path}: waiting for it to stop");
     }
 }

@@ -1,0 +1,52 @@
+//! Decides whether a directory without log segments is new, or has lost its data.
+//!
+//! A first start creates `lock`, writes `log-0.new`, renames it to `log-0` and fsyncs the directory. It
+//! creates every other file after that, and from then on there is always at least one segment. So a crash
+//! during a first start can leave only `lock` and `log-0.new`, and any other file that devts writes proves
+//! that a log has existed.
+
+use super::DataError;
+use super::directory::{NEW, README, README_TITLE, is_unfinished, segment_name};
+use super::format;
+use super::manifest::{MANIFEST, Manifest};
+use super::reserve::RESERVE;
+use devts_rt::Disk;
+
+/// Checks that a directory without segments has never held a log.
+pub(super) fn check_is_new(disk: &dyn Disk, names: &[String]) -> Result<(), DataError> {
+    if !names.iter().any(|name| proves_earlier_log(disk, name)) {
+        return Ok(());
+    }
+    let newest = Manifest::read(disk).map(|manifest| segment_name(manifest.segment));
+    Err(DataError::Incomplete { file: newest.unwrap_or_else(|| "log-*".into()) })
+}
+
+fn proves_earlier_log(disk: &dyn Disk, name: &str) -> bool {
+    match name {
+        MANIFEST | RESERVE => true,
+        // The user may keep a README of their own here.
+        README => disk.read(name).is_ok_and(|text| text.starts_with(README_TITLE.as_bytes())),
+        // Each restart rewrites the last segment under this name. Only then does the file contain records.
+        _ if is_unfinished_first_segment(name) => {
+            let content = disk.read(name).ok().and_then(|file| format::read(name, 0, file.into()).ok());
+            content.is_some_and(|content| !content.frames.is_empty())
+        }
+        _ => is_unfinished(name),
+    }
+}
+
+fn is_unfinished_first_segment(name: &str) -> bool {
+    name.strip_suffix(NEW) == Some(&segment_name(0))
+}
+
+/// Selects the entries of a new directory that deserve a warning. `names` is the listing from before this
+/// process created the lock file.
+///
+/// These entries prove nothing, but they may be data under another name (`log-3.gz`), data one level down
+/// (`cp -r` into an existing directory), or the lock file of a directory whose log was deleted.
+pub(super) fn leftovers(mut names: Vec<String>) -> Vec<String> {
+    // File systems and deployment tools put these on empty volumes.
+    names.retain(|name| !name.starts_with('.') && name != "lost+found");
+    names.sort();
+    names
+}
