@@ -1,7 +1,14 @@
 //! Chooses the runtime of a node, and has two functions for `main`: `block_on` and `ctrl_c`.
 
+#[cfg(all(unix, any(feature = "tokio", feature = "smol")))]
+mod hangup;
+#[cfg(all(unix, any(feature = "tokio", feature = "smol")))]
+mod signals;
+
 use crate::Result;
 use devts_rt::Runtime;
+#[cfg(all(unix, any(feature = "tokio", feature = "smol")))]
+use signals::exit_on_next_signal;
 use std::fmt;
 use std::future::Future;
 use std::pin::Pin;
@@ -110,6 +117,14 @@ pub fn block_on<T>(future: impl Future<Output = Result<T>>) -> Result<T> {
 /// status 130 or 143, unless `ctrl_c` was called again in between. Signals within 100 ms count as one. If signals cannot be registered, this logs an
 /// error and never completes, and signals end the process.
 ///
+/// # `SIGHUP`
+///
+/// On Linux, `SIGHUP` (the terminal was closed) is treated as `SIGTERM`, unless the process ignores the signal,
+/// as under `nohup`, or has its own handler for it. That is decided once, shortly after a node has joined and
+/// this future is first polled. A program that reloads on `SIGHUP` must install its handler before then.
+///
+/// # Examples
+///
 /// ```no_run
 /// # use devts::{Node, Result};
 /// # struct Quiet;
@@ -121,79 +136,28 @@ pub fn block_on<T>(future: impl Future<Output = Result<T>>) -> Result<T> {
 /// # }) }
 /// ```
 pub fn ctrl_c() -> impl Future<Output = ()> + Send + 'static {
-    next_signal_ends(false);
+    exit_on_next_signal(false);
     let signal = listen();
     async move {
+        #[cfg(all(unix, any(feature = "tokio", feature = "smol")))]
+        hangup::reached(hangup::Milestone::AwaitsCtrlC);
         if let Err(error) = signal.await {
             log::error!(target: "devts", "cannot listen for ctrl-c and SIGTERM, which now end the process \
                                           at once: {error}");
-            next_signal_ends(true);
+            exit_on_next_signal(true);
             std::future::pending::<()>().await;
         }
     }
 }
 
-/// Sets whether the next signal ends the process. A moment after each signal this becomes true.
-///
-/// The signal handler itself ends the process, so this works while all threads of the runtime are blocked.
-#[cfg(all(unix, any(feature = "tokio", feature = "smol")))]
-fn next_signal_ends(ends: bool) {
-    use std::sync::OnceLock;
-    use std::sync::atomic::Ordering;
-
-    static SIGNALS: OnceLock<Signals> = OnceLock::new();
-    let signals = SIGNALS.get_or_init(|| {
-        let signals = Signals::default();
-        if let Err(error) = signals.listen() {
-            log::warn!(target: "devts", "a second ctrl-c will not end the process: {error}");
-        }
-        signals
-    });
-    signals.came.store(false, Ordering::SeqCst);
-    signals.ends.store(ends, Ordering::SeqCst);
-}
-
-/// What signals do besides completing [`ctrl_c`].
-#[cfg(all(unix, any(feature = "tokio", feature = "smol")))]
-#[derive(Clone, Default)]
-struct Signals {
-    /// A signal came since the last call of [`ctrl_c`].
-    came: Arc<std::sync::atomic::AtomicBool>,
-    /// The next one ends the process.
-    ends: Arc<std::sync::atomic::AtomicBool>,
-}
-
-#[cfg(all(unix, any(feature = "tokio", feature = "smol")))]
-impl Signals {
-    /// Signals within this time count as one: `timeout` sends `SIGTERM` to the process and at once to its group, too.
-    const ONE: std::time::Duration = std::time::Duration::from_millis(100);
-
-    #[allow(clippy::disallowed_methods, reason = "the thread waits for signals, which no simulation has")]
-    fn listen(&self) -> std::io::Result<()> {
-        use signal_hook::consts::{SIGINT, SIGTERM};
-        use signal_hook::{flag, low_level::pipe};
-        use std::io::Read;
-        use std::sync::atomic::Ordering;
-
-        let (mut signals, sender) = std::os::unix::net::UnixStream::pair()?;
-        let Signals { came, ends } = self.clone();
-        std::thread::Builder::new().name("devts-signals".into()).spawn(move || {
-            while signals.read_exact(&mut [0]).is_ok() {
-                std::thread::sleep(Signals::ONE);
-                ends.fetch_or(came.load(Ordering::SeqCst), Ordering::SeqCst);
-            }
-        })?;
-        for signal in [SIGINT, SIGTERM] {
-            flag::register_conditional_shutdown(signal, 128 + signal, self.ends.clone())?;
-            flag::register(signal, self.came.clone())?;
-            pipe::register(signal, sender.try_clone()?)?;
-        }
-        Ok(())
-    }
+/// Records that a node of this process has joined, so there is a cluster to leave on `SIGHUP`.
+pub(crate) fn node_joined() {
+    #[cfg(all(unix, any(feature = "tokio", feature = "smol")))]
+    hangup::reached(hangup::Milestone::NodeJoined);
 }
 
 #[cfg(not(all(unix, any(feature = "tokio", feature = "smol"))))]
-fn next_signal_ends(_: bool) {}
+fn exit_on_next_signal(_: bool) {}
 
 type Signal = Pin<Box<dyn Future<Output = std::io::Result<()>> + Send>>;
 

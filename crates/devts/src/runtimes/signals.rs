@@ -1,0 +1,62 @@
+//! Makes a second ctrl-c or `SIGTERM` terminate the process immediately.
+//!
+//! The signal handler itself exits, so this works even while all threads of the runtime are blocked.
+
+use signal_hook::consts::{SIGINT, SIGTERM};
+use signal_hook::{flag, low_level::pipe};
+use std::io::{self, Read};
+use std::os::unix::net::UnixStream;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+/// Signals within this time count as one: `timeout` sends `SIGTERM` to the process and then to its group.
+const DEBOUNCE: Duration = Duration::from_millis(100);
+
+static SIGNALS: OnceLock<Signals> = OnceLock::new();
+
+#[derive(Clone, Default)]
+struct Signals {
+    /// A signal has arrived since the last call of [`super::ctrl_c`].
+    received: Arc<AtomicBool>,
+    /// The next signal terminates the process.
+    exit_on_next: Arc<AtomicBool>,
+}
+
+/// Sets whether the next signal terminates the process. Shortly after each signal this becomes true.
+pub(super) fn exit_on_next_signal(exit: bool) {
+    let signals = SIGNALS.get_or_init(|| {
+        let signals = Signals::default();
+        if let Err(error) = signals.listen() {
+            log::warn!(target: "devts", "a second ctrl-c will not end the process: {error}");
+        }
+        signals
+    });
+    signals.received.store(false, Ordering::SeqCst);
+    signals.exit_on_next.store(exit, Ordering::SeqCst);
+}
+
+/// Whether a signal has already requested a graceful stop.
+pub(super) fn is_stopping() -> bool {
+    SIGNALS.get().is_some_and(|signals| signals.received.load(Ordering::SeqCst))
+}
+
+impl Signals {
+    #[allow(clippy::disallowed_methods, reason = "the thread waits for signals, which no simulation has")]
+    fn listen(&self) -> io::Result<()> {
+        let (mut signals, sender) = UnixStream::pair()?;
+        let Signals { received, exit_on_next } = self.clone();
+        std::thread::Builder::new().name("devts-signals".into()).spawn(move || {
+            while signals.read_exact(&mut [0]).is_ok() {
+                std::thread::sleep(DEBOUNCE);
+                exit_on_next.fetch_or(received.load(Ordering::SeqCst), Ordering::SeqCst);
+            }
+        })?;
+        for signal in [SIGINT, SIGTERM] {
+            flag::register_conditional_shutdown(signal, 128 + signal, self.exit_on_next.clone())?;
+            flag::register(signal, self.received.clone())?;
+            pipe::register(signal, sender.try_clone()?)?;
+        }
+        Ok(())
+    }
+}
