@@ -3,22 +3,16 @@
 use crate::JoinError;
 use crate::address::{can_be_dialled, parse};
 use crate::error::line;
-use crate::shared::Core;
 use crate::shared::lookups::no_answer;
-use crate::sync::{lock, within};
+use crate::sync::within;
 use crate::types::config::NotLoopback;
 use devts_rt::{Listener, Runtime, Transport};
-use log::Level;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::sync::Arc;
 use std::time::Duration;
 
 /// The pause between two lookups of a name that does not resolve.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
-
-/// The first and the longest pause between lookups of an advertised name that perhaps leads nowhere.
-const CORRECT_AFTER: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(60));
 
 /// The configured addresses, as `host:port`.
 pub(crate) struct ListenAddresses {
@@ -69,7 +63,7 @@ pub(crate) async fn listen(
 
 /// The address that other nodes most likely reach: no link-local one, of the bound family, the bound address itself if it is among them, and no loopback
 /// address unless that is bound.
-fn best(all: &[SocketAddr], bound: SocketAddr) -> Option<SocketAddr> {
+pub(super) fn best(all: &[SocketAddr], bound: SocketAddr) -> Option<SocketAddr> {
     let differs = |address: &&SocketAddr| {
         let (ip, own) = (address.ip(), bound.ip());
         (is_link_local(ip), ip.is_ipv4() != own.is_ipv4(), ip != own, ip.is_loopback() != own.is_loopback())
@@ -78,7 +72,7 @@ fn best(all: &[SocketAddr], bound: SocketAddr) -> Option<SocketAddr> {
 }
 
 /// Whether the address needs an interface, which other nodes cannot know.
-fn is_link_local(ip: IpAddr) -> bool {
+pub(super) fn is_link_local(ip: IpAddr) -> bool {
     matches!(ip, IpAddr::V6(ip) if ip.is_unicast_link_local())
 }
 
@@ -87,31 +81,6 @@ fn put_first_what_ports_mean(all: &mut [SocketAddr]) {
     let of_this_machine = |address: &SocketAddr| address.ip() == Ipv4Addr::LOCALHOST;
     if let Some(place) = all.iter().position(of_this_machine).filter(|_| all[0].ip().is_loopback()) {
         all[..=place].rotate_right(1);
-    }
-}
-
-/// Resolves the advertised name until a member reaches this node there, or the name stands for another address. After a machine was replaced, a name
-/// service can name the old one for a while.
-pub(super) async fn correct_address(core: Arc<Core>) {
-    let mut pause = CORRECT_AFTER.0;
-    loop {
-        core.runtime.sleep(pause).await;
-        pause = CORRECT_AFTER.1.min(pause * 2);
-        let Some((name, bound)) = lock(&core.untested_name).clone() else { return };
-        let all = within(&*core.runtime, pause, core.transport.resolve(name.clone())).await;
-        let all = all.and_then(Result::ok).unwrap_or_default();
-        let Some(address) = best(&all, bound).filter(|_| !all.contains(&*lock(&core.address))) else {
-            continue;
-        };
-        if lock(&core.untested_name).take().is_some() {
-            core.log_line(
-                Level::Info,
-                "devts::membership",
-                format_args!("`{name}` now stands for {address}, where others can dial this node"),
-            );
-            core.set_address(address);
-        }
-        return;
     }
 }
 

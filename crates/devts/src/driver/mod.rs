@@ -4,6 +4,7 @@
 //! costs only the ready links.
 
 pub(crate) mod accept;
+mod advertised;
 mod answers;
 mod buffer;
 mod calls;
@@ -11,6 +12,7 @@ mod close;
 mod commands;
 pub(crate) mod descriptors;
 pub(crate) mod dial;
+mod duplicates;
 mod ends;
 mod isolation;
 mod link;
@@ -32,6 +34,7 @@ use crate::secure::Secure;
 use crate::shared::{Cause, Core};
 use crate::types::member::PeerEvent;
 use accept::HandshakeBudget;
+use advertised::NameWatcher;
 use answers::Answers;
 use buffer::Buffer;
 use calls::Calls;
@@ -117,6 +120,7 @@ pub(crate) struct Driver {
     stopping: Option<Stopping>,
     watchdog: Watchdog,
     isolation: Isolation,
+    name_watcher: NameWatcher,
     /// When the periodic checks are overdue.
     checks_at: Instant,
     ended_noted: Instant,
@@ -220,6 +224,7 @@ impl Driver {
             stopping: None,
             watchdog: Watchdog::default(),
             isolation: Isolation::default(),
+            name_watcher: NameWatcher::default(),
             checks_at: now + WATCHDOG_INTERVAL,
             ended_noted: now,
             #[cfg(feature = "metrics")]

@@ -1,6 +1,5 @@
 //! Performs the engine's outputs, in their order.
 
-use super::listen::correct_address;
 use super::{Driver, seeds};
 use crate::driver::dial::{Goal, dial};
 use crate::queues::endpoint::Endpoint;
@@ -174,6 +173,9 @@ impl Driver {
             self.note_seed(id, why);
         }
         let peer = self.links.get(&id).map(|link| link.peer);
+        if peer.is_some() {
+            self.name_watcher.link_closed();
+        }
         let name = || peer.map_or("a relayed node".into(), |peer| peer.to_string());
         let machine = || peer.map_or(String::new(), |peer| peer.ip().to_string());
         match reason {
@@ -211,9 +213,7 @@ impl Driver {
         self.publish_view();
         let baseline = self.engine.vector();
         self.awaits_dial_back = true;
-        if lock(&self.core.untested_name).is_some() {
-            self.core.tasks.spawn(correct_address(self.core.clone()));
-        }
+        self.name_watcher.start(&self.core);
         let state_existed = self.state_existed(&baseline);
         let was_away = self.engine.was_away();
         self.items.push_back(Item::Joined { life, donors, baseline, state_existed, was_away });
@@ -289,7 +289,7 @@ impl Driver {
     /// Another member has dialled this node at its advertised address.
     fn dialled_back(&self, address: SocketAddr, result: DialBack) {
         let why = match result {
-            DialBack::Reached => return drop(lock(&self.core.untested_name).take()),
+            DialBack::Reached => return,
             DialBack::Refused => "nobody listens there",
             DialBack::NoAnswer => "nothing answers there; a firewall may drop the connections",
             DialBack::OtherNode => "another node is there",
@@ -297,53 +297,6 @@ impl Driver {
         let error = JoinError::Unreachable { address, why: why.into() };
         self.core.log_line(Level::Warn, "devts::membership", &error);
         self.core.dialled_back(Err(error));
-    }
-
-    /// A newer process has this node's id, so this one stops.
-    fn superseded(&self, address: SocketAddr) {
-        if address == *lock(&self.core.address) {
-            self.core.log_line(Level::Warn, "devts::membership", StopError::ClockSetBack);
-            return self.core.stop(Cause::ClockSetBack);
-        }
-        self.core.log_line(Level::Warn, "devts::membership", StopError::DuplicateId { address });
-        let text = format!("it is at {address}");
-        self.core.joined(Err(JoinError::Refused { refusal: Refusal::Superseded, text }));
-        self.core.stop(Cause::DuplicateId(address));
-    }
-
-    /// Another process with this node's id runs, and this one waits for its end.
-    fn id_in_use(&self, address: SocketAddr) {
-        if lock(&self.core.duplicate).replace(address) != Some(address) {
-            self.core.log_line(
-                Level::Warn,
-                "devts::membership",
-                format_args!("its node id is in use at {address}: joining once that node has stopped"),
-            );
-        }
-    }
-
-    /// An older process with this node's id stops. With boot number 0 it is a new process that waits for this one's
-    /// end.
-    fn supersedes(&mut self, older: Life, address: SocketAddr) {
-        if older.boot == 0 {
-            let text = format!(
-                "a new process has the same node id, at {address}: it waits until this one has stopped"
-            );
-            return self.core.log_problem(Level::Warn, "devts::membership", &text, &text);
-        }
-        self.core.log_line(
-            Level::Warn,
-            "devts::membership",
-            format_args!(
-                "an older process at {address} has the same node id, and stops: give each node its own id"
-            ),
-        );
-        let event = PeerEvent::DuplicateId { older, address };
-        if self.joined {
-            self.items.push_back(Item::Peer(event));
-        } else {
-            self.duplicate_id = Some(event);
-        }
     }
 
     fn member_changed(&mut self, change: &MemberChange) {

@@ -51,6 +51,7 @@ impl Driver {
 
     pub(super) fn drop_link(&mut self, now: Instant, id: LinkId) {
         self.links.remove(&id);
+        self.name_watcher.link_closed();
         self.note_seed(id, SeedFault::Ended("the connection was closed".into()));
         self.engine.handle_link_down(now, id);
     }

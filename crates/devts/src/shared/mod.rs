@@ -57,8 +57,8 @@ pub(crate) struct Core {
     pub(crate) node: NodeId,
     /// The address at which others dial this node.
     pub(crate) address: Mutex<SocketAddr>,
-    /// The advertised name and the address on which this node listens, until a member has dialled this node there or another address is set.
-    pub(crate) untested_name: Mutex<Option<(String, SocketAddr)>>,
+    /// The advertised name and the address on which this node listens, until the user sets another address.
+    pub(crate) advertised_name: Mutex<Option<(String, SocketAddr)>>,
     /// Another process with this node's id, while this one waits for its end.
     pub(crate) duplicate: Mutex<Option<SocketAddr>>,
     pub(crate) kind: String,
@@ -161,7 +161,7 @@ impl Core {
         Core {
             node: parts.node,
             address: Mutex::new(parts.address),
-            untested_name: Mutex::new(parts.advertised),
+            advertised_name: Mutex::new(parts.advertised),
             duplicate: Mutex::new(None),
             kind: parts.kind,
             on_panic: parts.on_panic,
@@ -275,14 +275,27 @@ impl Core {
         self.driver.release();
     }
 
-    /// Changes the address at which others dial this node.
+    /// Changes the address at which others dial this node, and stops following the advertised name.
     pub(crate) fn set_address(&self, address: SocketAddr) {
         let mut outbox = self.outbox(); // held meanwhile, so that the last address is the same in both
         *lock(&self.address) = address;
-        *lock(&self.untested_name) = None;
+        *lock(&self.advertised_name) = None;
         let is_first = outbox.push(Command::SetAddress(address));
         drop(outbox);
         self.driver.queued(is_first);
+    }
+
+    /// Applies a new address of the advertised name. Returns `false` if the user has set an address meanwhile.
+    pub(crate) fn set_resolved_address(&self, address: SocketAddr) -> bool {
+        let mut outbox = self.outbox(); // excludes a concurrent `set_address`
+        if lock(&self.advertised_name).is_none() {
+            return false;
+        }
+        *lock(&self.address) = address;
+        let is_first = outbox.push(Command::SetAddress(address));
+        drop(outbox);
+        self.driver.queued(is_first);
+        true
     }
 
     /// Opens or closes a gate for callers outside of turns.

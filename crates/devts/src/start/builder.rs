@@ -220,6 +220,9 @@ impl<N: Node> Builder<N> {
     /// member that admits this node dials it there. If that fails or another node answers, this node logs a warning; with
     /// [`Builder::must_join`] the join fails.
     ///
+    /// The node keeps resolving the name while it runs, and advertises the new address when that changes. Bind
+    /// `0.0.0.0` or `[::]` so that the node also listens there.
+    ///
     /// ```no_run
     /// # #[cfg(feature = "tls")] {
     /// # use devts::{Events, Keyring, Node, NodeId, Result};

@@ -67,6 +67,8 @@ pub(crate) async fn start(mut options: Options, node: NewNode) -> Result<Arc<Cor
     };
     descriptors::check(&options.config);
     let transport = options.transport.take().unwrap_or_else(|| runtime.transport());
+    let id_stored_in = options.data.as_ref().filter(|_| options.id.is_none());
+    let id_stored_in = id_stored_in.map(|path| runtime.disk_location(path));
     let data = match options.data.take() {
         Some(path) => {
             Some(recovery::open(&runtime, &path, owner(&options), options.config.join_timeout).await?)
@@ -85,7 +87,9 @@ pub(crate) async fn start(mut options: Options, node: NewNode) -> Result<Arc<Cor
     let joining = Joining { core: Some(core.clone()), until };
     joining
         .wait(joined.1, must_be_reached.then_some(dialled_back.1), may_wait_for_others.then_some(seeds))
-        .await?;
+        .await
+        .map_err(|error| recovery::blame_copy(error, id_stored_in))?;
+    runtimes::node_joined();
     Ok(core)
 }
 

@@ -7,7 +7,7 @@ use crate::date::date;
 use devts_proto::NodeId;
 use devts_proto::engine::Engine;
 use devts_rt::Runtime;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,15 +21,34 @@ pub(super) async fn open(
     let random = || super::random(&**runtime);
     let new = Identity { node: NodeId::new(random()?.max(1)).expect("it is at least 1"), disk: random()? };
     let (directory, files) = (path.to_path_buf(), runtime.clone());
-    let opened = when_unused(runtime, path, patience, move || read(&*files, &directory, &owner, new)).await;
-    let (journal, stored) = opened.map_err(|source| JoinError::Data { directory: path.into(), source })?;
+    // A relative path depends on who starts the process, so messages show where it leads.
+    let location = runtime.disk_location(path);
+    let opened =
+        when_unused(runtime, &location, patience, move || read(&*files, &directory, &owner, new)).await;
+    let (journal, stored) =
+        opened.map_err(|source| JoinError::Data { directory: location.clone(), source })?;
+    journal.warn_of_leftovers(&location);
     // Without its volume, a node begins anew and needs no error.
     let left = match stored.last_boot(journal.identity().node) {
         0 => "none yet".to_owned(),
         boot => format!("left by the process that started at {}", date(Duration::from_micros(boot))),
     };
-    log::info!(target: "devts", "data in {}: {left}", path.display());
+    log::info!(target: "devts", "data in {}: {left}", location.display());
     Ok((journal, stored))
+}
+
+/// Explains a duplicate node id that was read from `directory` rather than configured.
+///
+/// This process holds the directory's lock, so the other one must have read the id from another copy. The
+/// resulting error is not retryable: a clone that keeps retrying would take the id as soon as the original
+/// restarts, and lock the original out.
+pub(super) fn blame_copy(error: JoinError, directory: Option<PathBuf>) -> JoinError {
+    match (error, directory) {
+        (JoinError::IdInUse { address, .. }, Some(directory)) => {
+            JoinError::Data { directory, source: DataError::Copied { address } }
+        }
+        (error, _) => error,
+    }
 }
 
 fn read(

@@ -217,7 +217,8 @@ impl fmt::Display for JoinError {
             ),
             JoinError::IdInUse { id, address, after } => write!(
                 f,
-                "node id {id} is in use: the node at {address} still runs after {after:?}. Stop it, or give each node its own id"
+                "node id {id} is in use: the node at {address} still runs after {after:?}. Stop it, or give each node its own id, \
+                 and an empty data directory if its directory is a copy"
             ),
             JoinError::NobodyAnswered { seeds, after } => write!(
                 f,

@@ -1,0 +1,72 @@
+//! Reports other processes that have this node's id.
+
+use super::Driver;
+use crate::queues::mailbox::Item;
+use crate::shared::Cause;
+use crate::sync::lock;
+use crate::types::member::PeerEvent;
+use crate::{JoinError, StopError};
+use devts_proto::Life;
+use devts_proto::engine::Refusal;
+use log::Level;
+use std::net::SocketAddr;
+
+const TARGET: &str = "devts::membership";
+
+impl Driver {
+    /// A newer process has this node's id, so this one stops.
+    pub(super) fn superseded(&self, address: SocketAddr) {
+        if address == *lock(&self.core.address) {
+            self.core.log_line(Level::Warn, TARGET, StopError::ClockSetBack);
+            return self.core.stop(Cause::ClockSetBack);
+        }
+        let hint = self.copy_hint();
+        self.core.log_line(Level::Warn, TARGET, format_args!("{}{hint}", StopError::DuplicateId { address }));
+        let text = format!("it is at {address}{hint}");
+        self.core.joined(Err(JoinError::Refused { refusal: Refusal::Superseded, text }));
+        self.core.stop(Cause::DuplicateId(address));
+    }
+
+    /// Another process with this node's id is running, and this one waits for it to stop.
+    pub(super) fn id_in_use(&self, address: SocketAddr) {
+        if lock(&self.core.duplicate).replace(address) != Some(address) {
+            let hint = self.copy_hint();
+            let text =
+                format!("its node id is in use at {address}: joining once that node has stopped{hint}");
+            self.core.log_line(Level::Warn, TARGET, text);
+        }
+    }
+
+    /// An older process with this node's id stops. Boot number 0 instead identifies a new process that waits
+    /// for this one to stop.
+    pub(super) fn supersedes(&mut self, older: Life, address: SocketAddr) {
+        let hint = self.copy_hint();
+        if older.boot == 0 {
+            let text = format!(
+                "a new process has the same node id, at {address}: it waits until this one has stopped{hint}"
+            );
+            return self.core.log_problem(Level::Warn, TARGET, &text, &text);
+        }
+        let text = format!(
+            "an older process at {address} has the same node id, and stops: give each node its own id{hint}"
+        );
+        self.core.log_line(Level::Warn, TARGET, text);
+        let event = PeerEvent::DuplicateId { older, address };
+        if self.joined {
+            self.items.push_back(Item::Peer(event));
+        } else {
+            self.duplicate_id = Some(event);
+        }
+    }
+
+    /// The likely cause of a duplicate id for a node with a data directory, as a suffix for messages.
+    fn copy_hint(&self) -> &'static str {
+        match self.core.log {
+            Some(_) => {
+                ". The id is stored in the data directory: if one directory is a copy of the other, start that \
+                 node with an empty directory"
+            }
+            None => "",
+        }
+    }
+}
