@@ -11,20 +11,23 @@ use super::record::{Position, Saved, encode};
 use super::state::Map;
 use crate::hash::hash_bytes;
 use bytes::Bytes;
-use devts::__private::on_disk;
+use devts::__private::{log_line, on_disk};
 use devts::data::{DataError, Identity};
 use devts::rt::Disk;
 use devts::{Context, Deferred, Error, Event};
+use log::Level;
 use serde::{Deserialize, Serialize};
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
 use std::time::Duration;
 
 /// A new store begins with the file of this name, in the directory of one node.
 pub(super) const FILE: &str = "backup";
 /// The file begins with this and a hash of the rest: the index of the last entry in the map, and the map.
 const HEAD: &[u8; 16] = b"devts store 1\r\n\0";
-/// The versions of the new store begin so much later. So they are greater than those after the backup.
-const LATER: u64 = 1 << 32;
+/// A wall clock before this time (2020-01-01) has not been set.
+const EARLIEST_VALID_TIME: Duration = Duration::from_secs(1_577_836_800);
+/// Without a usable clock, a restored store skips at least this many versions.
+const SKIPPED_VERSIONS: u64 = 1 << 32;
 /// A reply has so many bytes of the file.
 const PIECE: usize = 4 << 20;
 /// A node keeps a longer file for this time after a piece.
@@ -113,28 +116,65 @@ fn write(index: u64, map: &Map) -> Vec<u8> {
     file
 }
 
-/// What the first disk of a new store begins with.
-pub(super) fn read(backup: &[u8]) -> Result<Saved, DataError> {
-    parse(backup).ok_or_else(|| DataError::Damaged { file: FILE.into(), at: 0 })
+/// The file `backup` in a store's directory.
+pub(super) struct Backup {
+    /// A read error is deferred, because the file matters only if the directory holds no store yet.
+    content: io::Result<Vec<u8>>,
 }
 
-fn parse(backup: &[u8]) -> Option<Saved> {
+/// Looks for a backup, and returns it with the identity for a new disk. The disk with the lowest id founds the
+/// store, so a disk with a backup gets an id below all others.
+pub(super) fn find(disk: &dyn Disk, new: Identity) -> (Identity, Option<Backup>) {
+    // A dangling symbolic link is listed but not found. The user meant to restore from it.
+    let is_listed = || disk.list().is_ok_and(|names| names.iter().any(|name| name == FILE));
+    match disk.read(FILE) {
+        Err(error) if error.kind() == ErrorKind::IsADirectory => (new, None),
+        Err(error) if error.kind() == ErrorKind::NotFound && !is_listed() => (new, None),
+        content => (Identity { disk: new.disk & u64::from(u32::MAX), ..new }, Some(Backup { content })),
+    }
+}
+
+impl Backup {
+    /// The initial content of a store that is restored from this backup at wall-clock time `now`.
+    pub(super) fn restore(self, now: Duration) -> Result<Saved, DataError> {
+        let content = self.content.map_err(|source| DataError::Io { file: FILE.into(), source })?;
+        let (index, map) = parse(&content).ok_or_else(|| DataError::Damaged { file: FILE.into(), at: 0 })?;
+        let index = first_index(index, now);
+        Ok(Saved { start: Position { term: 0, index }, applied: index, map, ..Saved::default() })
+    }
+}
+
+fn parse(backup: &[u8]) -> Option<(u64, Map)> {
     let (head, rest) = backup.split_first_chunk::<16>()?;
     let (hash, body) = rest.split_first_chunk::<8>()?;
     if head != HEAD || hash_bytes(body).to_le_bytes() != *hash {
         return None;
     }
-    let (index, map): (u64, Map) = postcard::from_bytes(body).ok()?;
-    let index = index + LATER;
-    Some(Saved { start: Position { term: 0, index }, applied: index, map, ..Saved::default() })
+    postcard::from_bytes(body).ok()
 }
 
-/// The identity of a new disk, and the backup beside it, which matters only if the disk is new. Older disks have lower ids, and one with a backup has
-/// the lowest: so it founds the store.
-pub(super) fn find(disk: &dyn Disk, new: Identity) -> Result<(Identity, Option<Vec<u8>>), DataError> {
-    match disk.read(FILE) {
-        Ok(backup) => Ok((Identity { disk: new.disk & u64::from(u32::MAX), ..new }, Some(backup))),
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok((new, None)),
-        Err(source) => Err(DataError::Io { file: FILE.into(), source }),
+/// The Raft log index at which a restored store starts. Versions and fencing tokens are log indexes.
+///
+/// The index must exceed all that were used after the backup was taken, by the original store and by every
+/// earlier restore. The backup cannot know those, so the index is the wall-clock time in microseconds: no store
+/// sustains a million writes per second, so no log overtakes the clock. The result stays below 2^53, which
+/// JSON clients represent exactly.
+fn first_index(last_in_backup: u64, now: Duration) -> u64 {
+    match now >= EARLIEST_VALID_TIME && micros(now) > last_in_backup {
+        true => micros(now),
+        false => last_in_backup + SKIPPED_VERSIONS + micros(now),
     }
+}
+
+/// Warns if the first index of a restored store could not be taken from the clock.
+pub(super) fn check_clock<M: Machine>(restored: &Saved, cx: &Context<Store<M>>) {
+    if restored.applied > micros(cx.wall()) {
+        let text = "restoring a backup, but this host's clock is behind, or a clock was ahead during an earlier \
+                    restore: fencing tokens may be lower than those of another restore of the same data";
+        log_line(cx, Level::Warn, module_path!(), text);
+    }
+}
+
+fn micros(time: Duration) -> u64 {
+    u64::try_from(time.as_micros()).unwrap_or(0)
 }
