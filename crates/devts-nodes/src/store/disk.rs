@@ -77,7 +77,8 @@ impl<M: Machine> Store<M> {
         cx: &mut Context<Store<M>>,
     ) -> impl Future<Output = Result<Opened<M>, DataError>> + use<M> {
         let (disk, new) = (self.disk.clone(), identity(cx));
-        when_unused(Cluster::clone(cx), self.directory.clone(), move || open::<M>(disk.clone(), new))
+        let now = cx.wall();
+        when_unused(Cluster::clone(cx), self.directory.clone(), move || open::<M>(disk.clone(), new, now))
     }
 
     /// The remedy differs from that of other nodes: an old copy of the directory would give votes twice.
@@ -105,6 +106,7 @@ impl<M: Machine> Store<M> {
         (journal, held): Opened<M>,
         cx: &Context<Store<M>>,
     ) -> Result<(), String> {
+        self.log_contents(&journal, &held, cx);
         if std::mem::replace(&mut self.me, journal.identity().disk) != journal.identity().disk {
             self.members = Members::default(); // they know this node with another disk
             self.watchers.begin_anew();
@@ -121,6 +123,30 @@ impl<M: Machine> Store<M> {
             }
         }
         Ok(())
+    }
+
+    /// Logs what the directory holds. A wrong path or an unmounted volume looks like a new directory.
+    fn log_contents(&self, journal: &Journal, held: &Result<Held<M>, String>, cx: &Context<Store<M>>) {
+        let contents = match held {
+            Ok(Held::Nothing) => {
+                journal.warn_of_leftovers(&self.directory);
+                "none yet"
+            }
+            Ok(Held::Backup(restored, _)) => {
+                backup::check_clock(restored, cx);
+                "a backup to restore"
+            }
+            Ok(Held::Replica(..)) => "a replica of a store",
+            Err(_) => return,
+        };
+        if !self.directory.as_os_str().is_empty() {
+            log_line(
+                cx,
+                Level::Info,
+                "devts",
+                format_args!("data in {}: {contents}", self.directory.display()),
+            );
+        }
     }
 
     /// Follows the log with this replica, and with the state that its map has.
@@ -251,12 +277,12 @@ fn identity<M: Machine>(cx: &mut Context<Store<M>>) -> Identity {
 }
 
 /// The data belongs to a store, whatever the name of its cluster and the id of its node are.
-fn open<M: Machine>(disk: Arc<dyn Disk>, new: Identity) -> Result<Opened<M>, DataError> {
+fn open<M: Machine>(disk: Arc<dyn Disk>, new: Identity, now: Duration) -> Result<Opened<M>, DataError> {
     let owner = Owner { cluster: String::new(), kind: Store::<M>::KIND.into(), node: None };
-    let (new, backup) = backup::find(&*disk, new)?;
+    let (new, backup) = backup::find(&*disk, new);
     let (mut journal, (stored, logged, backup)) = Journal::open_with(disk, &owner, new, |found| {
         let stored = read(&found)?;
-        let backup = backup.filter(|_| stored.is_none()).map(|backup| backup::read(&backup)).transpose()?;
+        let backup = backup.filter(|_| stored.is_none()).map(|backup| backup.restore(now)).transpose()?;
         Ok((stored, found.commits.iter().map(Bytes::len).sum(), backup))
     })?;
     let held = match (stored, backup) {

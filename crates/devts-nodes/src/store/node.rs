@@ -97,7 +97,7 @@ impl Store {
     /// # Errors
     /// If the directory cannot be created. Whether its data can be used turns out when the node joins.
     pub fn open(directory: impl AsRef<Path>) -> io::Result<Store> {
-        let directory = directory.as_ref();
+        let directory = &std::path::absolute(&directory).unwrap_or_else(|_| directory.as_ref().into());
         let named = |error: io::Error| {
             io::Error::new(error.kind(), format!("cannot keep data in {}: {error}", directory.display()))
         };

@@ -28,5 +28,6 @@ mod store_mistakes;
 mod store_programs;
 mod store_scaling;
 mod store_schedule;
+mod store_startup;
 mod store_status;
 mod store_upgrades;

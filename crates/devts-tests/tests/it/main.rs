@@ -9,6 +9,7 @@ mod common;
 mod local_node;
 
 mod admission;
+mod advertised_names;
 mod apps;
 mod bad_data;
 mod calls;
@@ -18,6 +19,7 @@ mod codecs;
 mod contents;
 mod crashes;
 mod data;
+mod data_directories;
 mod disk_writes;
 mod errors;
 mod events;
