@@ -106,9 +106,9 @@ pub(crate) async fn run(copy: u16, port: u16, directory: PathBuf, stop: impl Fut
         sleep(Duration::from_secs(5)).await;
     };
     let served = async {
-        tokio::select! { _ = server.into_future() => {}, () = last_requests => {} }
+        tokio::select! { result = server.into_future() => result, () = last_requests => Ok(()) }
     };
-    devts::run_until(served, [&store, &chat, &kv]).await // and then stops them in this order
+    devts::try_run_until(served, [&store, &chat, &kv]).await // and then stops them in this order
 }
 
 /// The first node founds the cluster with those of the other copies, and the next ones join through it.

@@ -3,7 +3,8 @@
 use devts::sim::{self, World};
 use devts::{Result, Runtime};
 use devts_nodes::store::{Machine, Store, StoreHandle};
-use futures_util::future::try_join_all;
+use futures_util::future::{Either, select, try_join_all};
+use std::pin::pin;
 use std::time::Duration;
 
 pub(crate) const SECOND: Duration = Duration::from_secs(1);
@@ -12,7 +13,13 @@ pub(crate) const SECOND: Duration = Duration::from_secs(1);
 pub(crate) fn with_hosts(seed: u64, test: impl AsyncFnOnce(&World, &[sim::Machine]) -> Result) {
     let world = World::new(seed);
     let hosts = ["n1", "n2", "n3", "n4", "n5"].map(|name| world.machine(name));
-    world.block_on(test(&world, &hosts)).unwrap().unwrap();
+    let limited = async {
+        match select(pin!(test(&world, &hosts)), pin!(world.sleep(600 * SECOND))).await {
+            Either::Left((result, _)) => result,
+            Either::Right(_) => panic!("the test did not finish in ten virtual minutes"),
+        }
+    };
+    world.block_on(limited).unwrap().unwrap();
 }
 
 /// Starts a node of a store with three voters.

@@ -5,7 +5,7 @@ use crate::store_hosts::{SECOND, start, start_all, start_in, stop_all, with_host
 use devts::sim::{self, Fault};
 use devts::{Result, Runtime, StopError};
 use devts_nodes::store::{At, Machine, RemoteStore, StoreError, StoreHandle, status};
-use futures_util::future::{join, join3, try_join, try_join_all};
+use futures_util::future::{join3, try_join, try_join_all};
 use serde::{Deserialize, Serialize};
 use std::future::pending;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -77,7 +77,9 @@ fn panic_in_a_read_fails_only_that_call() {
 #[test]
 fn panic_in_apply_ends_main_with_its_message() {
     with_hosts(2, async |world, hosts| {
-        let ledger = start_all::<Ledger>(&hosts[..3]).await?.remove(0);
+        let ledgers = start_all::<Ledger>(&hosts[..3]).await?;
+        ledgers[0].apply(Entry::Add(1)).await?;
+        let ledger = &ledgers[leader(&ledgers).await];
         assert!(ledger.apply(Entry::Panic).await.is_err());
         let error = ledger.node().run_until(pending::<()>()).await.unwrap_err();
         assert!(error.to_string().contains("division by zero"), "{error}");
@@ -199,28 +201,6 @@ fn first_command_after_a_restart_gets_its_reply_although_the_node_needs_a_snapsh
             Ok(())
         });
     }
-}
-
-#[test]
-fn node_that_does_not_respond_is_not_taken_for_an_old_binary() {
-    with_hosts(7, async |world, hosts| {
-        let ledgers = start_all::<Ledger>(&hosts[..3]).await?;
-        grow(&ledgers[0], 1).await?;
-        let spare = start::<Ledger>(&hosts[3]).await?;
-        // Its introduction goes out with its first tick, and then it handles nothing for a while.
-        let hang = spare.node().call(|_, cx| {
-            Box::pin(async move {
-                cx.sleep(20 * SECOND).await;
-            })
-        });
-        let apply = async {
-            world.sleep(SECOND / 10).await;
-            ledgers[0].apply(Entry::Add(1)).await
-        };
-        let (_, applied) = join(hang, apply).await;
-        assert_eq!(applied, Err(StoreError::Unresponsive { node: spare.node().id() }));
-        Ok(())
-    });
 }
 
 /// The pause hits while the disks are writing.

@@ -1,6 +1,7 @@
 //! A machine whose program changes, and its limits: a few nodes in virtual time.
 
 use crate::lines;
+use crate::store_hosts::{start_all, with_hosts};
 use devts::Result;
 use devts::rt::Runtime;
 use devts::sim::{self, Fault, MachineId, World, block_on};
@@ -19,12 +20,12 @@ use std::time::Duration;
 const SECOND: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default, Serialize, Deserialize)]
-struct Stock {
+pub(crate) struct Stock {
     tea: u64,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-enum Order {
+pub(crate) enum Order {
     Tea(u64),
 }
 
@@ -272,6 +273,22 @@ fn a_new_command_waits_for_nodes_that_do_not_answer() {
         Result::Ok(())
     });
     ended.unwrap().unwrap();
+}
+
+#[test]
+fn node_that_does_not_respond_is_not_taken_for_an_old_binary() {
+    with_hosts(7, async |world, hosts| {
+        let (new, old) = join(start_all::<Later>(&hosts[..2]), start_all::<Stock>(&hosts[2..3])).await;
+        let (new, old) = (new?.remove(0), old?.remove(0));
+        assert_eq!(new.apply(LaterOrder::Tea(1)).await?, 1);
+        let hang = old.node().call(|_, cx| Box::pin(cx.sleep(20 * SECOND)));
+        let apply = async {
+            world.sleep(SECOND).await;
+            new.apply(LaterOrder::Tea(1)).await
+        };
+        assert_eq!(join(hang, apply).await.1, Err(StoreError::Unresponsive { node: old.node().id() }));
+        Ok(())
+    });
 }
 
 /// Its directory is still in use, so its hook `joined` waits.

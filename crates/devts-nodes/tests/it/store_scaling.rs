@@ -1,38 +1,24 @@
 //! A store with three voters is scaled to five instances and back, with unchanged settings.
 
 use crate::store_hosts::{SECOND, start, start_all, stop_all, with_hosts};
+use crate::store_programs::{Order, Stock};
 use devts::sim::{self, World};
 use devts::{Result, Runtime};
-use devts_nodes::store::{At, Machine, Store, StoreHandle, status};
+use devts_nodes::store::{Store, StoreHandle, status};
 use futures_util::future::try_join_all;
-use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-#[derive(Default, Serialize, Deserialize)]
-struct Counter(u64);
-
-impl Machine for Counter {
-    const NAME: &'static str = "counter";
-    type Command = ();
-    type Reply = u64;
-
-    fn apply(&mut self, (): (), _: &mut At) -> u64 {
-        self.0 += 1;
-        self.0
-    }
-}
-
 /// Three voters, followed by two spares.
-async fn five(world: &World, hosts: &[sim::Machine]) -> Result<Vec<StoreHandle<Counter>>> {
+async fn five(world: &World, hosts: &[sim::Machine]) -> Result<Vec<StoreHandle<Stock>>> {
     let mut stores = start_all(&hosts[..3]).await?;
-    assert_eq!(stores[0].apply(()).await?, 1);
+    assert_eq!(stores[0].apply(Order::Tea(1)).await?, 1);
     stores.extend(start_all(&hosts[3..]).await?);
     world.sleep(3 * SECOND).await;
     Ok(stores)
 }
 
 /// The indexes of the stores that vote.
-async fn voters(stores: &[StoreHandle<Counter>]) -> Vec<usize> {
+async fn voters(stores: &[StoreHandle<Stock>]) -> Vec<usize> {
     let all = status(stores[4].node()).await;
     let votes = |at: &usize| {
         all.iter().any(|(id, status)| *id == stores[*at].node().id() && status.as_ref().unwrap().votes)
@@ -55,7 +41,7 @@ fn any_two_of_five_instances_can_stop() {
                 assert!(world.now() - started < 4 * SECOND, "a stop ran into its timeout");
                 let stays = (0..5).find(|at| ![first, second].contains(at)).unwrap();
                 assert_eq!(
-                    stores[stays].apply(()).await,
+                    stores[stays].apply(Order::Tea(1)).await,
                     Ok(2),
                     "{first} and {second} stopped {gap:?} apart"
                 );
@@ -70,7 +56,7 @@ fn all_three_voters_can_stop_at_once() {
     with_hosts(2, async |world, hosts| {
         let stores = five(world, hosts).await?;
         stop_all(&stores[..3]).await?;
-        assert_eq!(stores[3].apply(()).await, Ok(2));
+        assert_eq!(stores[3].apply(Order::Tea(1)).await, Ok(2));
         Ok(())
     });
 }
@@ -82,7 +68,7 @@ fn vote_does_not_return_to_a_node_that_finishes_its_work_before_it_stops() {
         let stores = five(world, hosts).await?;
         let _guards = [0, 1].map(|at| stores[at].node().delay_stop(8 * SECOND));
         stop_all(&stores[..2]).await?;
-        assert_eq!(stores[3].apply(()).await, Ok(2));
+        assert_eq!(stores[3].apply(Order::Tea(1)).await, Ok(2));
         Ok(())
     });
 }
@@ -111,7 +97,7 @@ fn stopping_all_instances_moves_no_vote() {
         let started = world.now();
         stop_all(&stores).await?;
         assert!(world.now() - started < 2 * SECOND, "a stop waited for a handover");
-        assert_eq!(start_all::<Counter>(&hosts[1..3]).await?[0].apply(()).await, Ok(2));
+        assert_eq!(start_all::<Stock>(&hosts[1..3]).await?[0].apply(Order::Tea(1)).await, Ok(2));
         Ok(())
     });
 }
@@ -121,14 +107,14 @@ fn only_voter_hands_its_vote_to_a_spare() {
     with_hosts(6, async |world, hosts| {
         let mut stores = Vec::new();
         for (host, seed) in hosts.iter().zip(["", "n1:4000"]) {
-            let store = Store::on(Runtime::disk(host, "store".as_ref())?).machine::<Counter>();
+            let store = Store::on(Runtime::disk(host, "store".as_ref())?).machine::<Stock>();
             let node = devts::join(seed, store).expect(1).bind(4000).runtime(host.clone()).await?;
             stores.push(StoreHandle::from(node));
-            stores[0].apply(()).await?;
+            stores[0].apply(Order::Tea(1)).await?;
         }
         world.sleep(3 * SECOND).await;
         stores[0].node().stop().await?;
-        assert_eq!(stores[1].apply(()).await, Ok(3));
+        assert_eq!(stores[1].apply(Order::Tea(1)).await, Ok(3));
         Ok(())
     });
 }
