@@ -1,50 +1,35 @@
-//! Entries that end. Each node measures their time with its own monotonic clock, from the moment at which it gets them, so wall clocks may differ. The
-//! node that has run longest deletes them on all nodes.
+//! TTL expiry.
+//!
+//! Each node counts an entry's TTL down on its own monotonic clock, so wall clocks may differ. The countdown
+//! starts when the write arrives, and snapshots pass it on (`countdowns`). Where it was interrupted, a node
+//! estimates the deadline from wall clocks, and asks the other members for a better one (`estimates`).
+//!
+//! The longest-running node deletes expired entries on all nodes. The others step in if it does not.
 
+use crate::countdowns::{self, Countdowns};
+use crate::deadlines::{Deadline, Deadlines, Source};
 use crate::entry::{Entry, Version};
 use crate::kv::{Kv, KvError};
-use crate::map::Write;
+use crate::map::{Snapshot, Write};
 use bytes::Bytes;
 use devts::{Cluster, Context, Member, Node};
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// How long a node waits for each one that has run longer, before it deletes in its place.
 const TURN: Duration = Duration::from_secs(1);
-/// By how much wall clocks may differ. They count only for entries that came with a state.
+/// The clock skew that an estimate from another node's timestamp allows for.
 const SKEW: Duration = Duration::from_secs(24 * 3600);
 /// The most keys that one turn deletes.
 const BATCH: usize = 1000;
 
-/// When the entries with a lifetime end, by the monotonic clock of this node.
+/// The expiry state of a `Kv`.
 #[derive(Debug, Default)]
-pub(crate) struct Ends {
-    /// Replaced entries stay until they would have ended.
-    by_key: BTreeMap<String, (Version, Duration)>,
-    by_time: BTreeSet<(Duration, String)>,
-}
-
-impl Ends {
-    /// Notes the end of an entry, unless it is known.
-    fn note(&mut self, key: &str, version: Version, end: Duration) {
-        if self.by_key.get(key).is_none_or(|(known, _)| *known != version) {
-            self.forget(key);
-            self.by_key.insert(key.to_owned(), (version, end));
-            self.by_time.insert((end, key.to_owned()));
-        }
-    }
-
-    fn forget(&mut self, key: &str) {
-        if let Some((_, end)) = self.by_key.remove(key) {
-            self.by_time.remove(&(end, key.to_owned()));
-        }
-    }
-
-    /// The keys that have ended by then, each with the version that has.
-    fn until(&self, now: Duration) -> impl Iterator<Item = (String, Version)> {
-        let ended = self.by_time.iter().take_while(move |(end, _)| *end <= now);
-        ended.map(|(_, key)| (key.clone(), self.by_key[key].0))
-    }
+pub(crate) struct Expiry {
+    pub(crate) deadlines: Deadlines,
+    /// The countdowns of snapshots that have not become deadlines yet. A node has no clock before it has joined.
+    pub(crate) received: Vec<Countdowns>,
+    /// Whether estimates are being checked with other members.
+    pub(crate) is_checking: bool,
 }
 
 impl Kv {
@@ -79,41 +64,85 @@ impl Kv {
         Ok(true)
     }
 
-    /// Notes when an entry ends that has just been written.
-    pub(crate) fn note_end(&mut self, key: &str) {
-        if let (Some(cluster), Some(entry)) = (&self.reports.cluster, self.map.entry(key))
-            && let Some(lifetime) = entry.lifetime()
-        {
-            self.ends.note(key, entry.version, cluster.now().saturating_add(lifetime));
+    /// Starts the countdown of a write that has just been applied, if it is the current one and has a TTL.
+    pub(crate) fn start_countdown(&mut self, key: &str, version: Version, source: Source) {
+        let Some(cluster) = &self.reports.cluster else { return }; // `joined` estimates the deadline
+        let deadlines = &mut self.expiry.deadlines;
+        match self.map.entry(key).map(|entry| (entry.version, entry.lifetime())) {
+            Some((current, Some(ttl))) => {
+                // A duplicate says nothing about when the entry was written.
+                if current == version && deadlines.get(key, version).is_none() {
+                    deadlines.offer(key, Deadline { version, source, at: cluster.now().saturating_add(ttl) });
+                }
+            }
+            _ => deadlines.remove(key),
         }
     }
 
-    /// Notes when the entries of a state end. How long ago they were written is certain for this node's own writes only, so others may have their whole
-    /// lifetime again: a node that has run longer knows better, and deletes them first. If there is none at the start, the wall clock decides.
-    pub(crate) fn note_ends(&mut self, is_start: bool) {
-        let Some(cluster) = &self.reports.cluster else { return }; // `joined` follows
-        let (now, wall, own) = (cluster.now(), cluster.wall(), cluster.id().get());
-        let is_first = is_start && self.elders(cluster) == 0;
-        for (key, entry) in self.map.writes() {
-            if let Some(lifetime) = entry.lifetime() {
-                let skew = if is_first || entry.version.node == own { Duration::ZERO } else { SKEW };
-                let end = entry.began().saturating_add(lifetime).saturating_add(skew);
-                self.ends.note(
-                    key,
-                    entry.version,
-                    now.saturating_add(lifetime.min(end.saturating_sub(wall))),
-                );
+    /// The countdowns for a snapshot of this node, as markers.
+    pub(crate) fn countdown_markers(&self, map: &Snapshot) -> Vec<(Write, i64)> {
+        let Some(cluster) = &self.reports.cluster else { return Vec::new() };
+        let now = cluster.now();
+        countdowns::encode(map, cluster.id().get(), cluster.wall(), |key, entry| {
+            match self.expiry.deadlines.get(key, entry.version) {
+                Some(deadline) => (deadline.source, deadline.at.saturating_sub(now)),
+                None => (Source::Estimated, entry.lifetime().unwrap_or_default()),
+            }
+        })
+    }
+
+    /// Gives every entry with a TTL a deadline, after snapshots were restored or merged.
+    pub(crate) fn resume_countdowns(&mut self, is_start: bool) {
+        let Some(cluster) = self.reports.cluster.clone() else { return }; // `joined` follows
+        for countdowns in std::mem::take(&mut self.expiry.received) {
+            self.adopt_countdowns(countdowns, &cluster);
+        }
+        self.estimate_missing_deadlines(is_start && self.elders(&cluster) == 0, &cluster);
+    }
+
+    fn adopt_countdowns(&mut self, Countdowns { node, wall, entries }: Countdowns, cluster: &Cluster) {
+        // A donor's snapshot is fresh. One with this node's id comes from its disk, and only the wall clock
+        // knows how long the node was down.
+        let is_from_disk = node == cluster.id().get();
+        let downtime = if is_from_disk { cluster.wall().saturating_sub(wall) } else { Duration::ZERO };
+        let now = cluster.now();
+        for countdown in entries {
+            if self.map.entry(&countdown.key).is_some_and(|entry| entry.version == countdown.version) {
+                let source = if is_from_disk { Source::Estimated } else { countdown.source };
+                let at = now.saturating_add(countdown.remaining.saturating_sub(downtime));
+                self.expiry
+                    .deadlines
+                    .offer(&countdown.key, Deadline { version: countdown.version, source, at });
             }
         }
     }
 
-    /// Deletes entries that have ended, on all nodes. Those for which the outgoing buffer has no room follow later.
+    /// Estimates deadlines from the timestamps of the writes. Another node's clock may be wrong, so its writes
+    /// get up to their whole TTL again, unless this node `is_first` and no member can know better.
+    fn estimate_missing_deadlines(&mut self, is_first: bool, cluster: &Cluster) {
+        let now = cluster.now();
+        let wall = cluster.wall();
+        let deadlines = &mut self.expiry.deadlines;
+        for (key, entry) in self.map.writes() {
+            let version = entry.version;
+            if let Some(ttl) = entry.lifetime()
+                && deadlines.get(key, version).is_none()
+            {
+                let skew = if is_first || version.node == cluster.id().get() { Duration::ZERO } else { SKEW };
+                let remaining = entry.began().saturating_add(ttl).saturating_add(skew).saturating_sub(wall);
+                let at = now.saturating_add(remaining.min(ttl));
+                deadlines.offer(key, Deadline { version, source: Source::Estimated, at });
+            }
+        }
+    }
+
+    /// Deletes expired entries on all nodes. Those that do not fit the outgoing buffer follow later.
     pub(crate) fn end_entries(&mut self, cx: &mut Context<Self>) {
         let now = cx.now();
-        if self.ends.until(now).next().is_none() {
+        if self.expiry.deadlines.due(now).next().is_none() {
             return;
         }
-        let ended = self.ends.until(now.saturating_sub(TURN * self.elders(cx)));
+        let ended = self.expiry.deadlines.due(now.saturating_sub(TURN * self.elders(cx)));
         let ended: Vec<(String, Version)> = ended.take(BATCH).collect();
         let is_full = ended.len() == BATCH;
         for (key, version) in ended {
@@ -123,7 +152,7 @@ impl Kv {
             {
                 return;
             }
-            self.ends.forget(&key);
+            self.expiry.deadlines.remove(&key);
         }
         if is_full {
             cx.then(async {}, |kv, cx, ()| kv.end_entries(cx)); // other turns come in between

@@ -2,9 +2,12 @@
 
 use crate::client::KvHandle;
 use crate::clock::Stamp;
+use crate::countdowns;
+use crate::deadlines::Source;
 use crate::deprecated::ClockTooFarAhead;
 use crate::entry::Version;
-use crate::expiry::Ends;
+use crate::estimates::{AskRemaining, Remaining};
+use crate::expiry::Expiry;
 use crate::limits::{KEY_MAX, Limits, WriteError};
 use crate::map::{Change, KvMap, Snapshot, Write};
 use crate::notice::{Notice, Reports};
@@ -45,7 +48,9 @@ impl Default for KvConfig {
 
 /// What a `Kv` publishes about itself, at most half a second after a change. Nodes with equal digests hold the same map.
 ///
-/// Read it with [`devts::Member::info`].
+/// Read it with [`devts::Member::info`] from a current view. A new digest is not a membership change, so neither
+/// [`devts::Cluster::membership`] nor the `peer` hook reports it.
+// `devts` recognises this info by the names and types of its fields, so they must not change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KvInfo {
     /// The number of keys, deleted ones included.
@@ -135,8 +140,7 @@ impl From<TurnError> for KvError {
 pub struct Kv {
     pub(crate) map: KvMap,
     pub(crate) reports: Reports,
-    /// When entries end.
-    pub(crate) ends: Ends,
+    pub(crate) expiry: Expiry,
     /// This process's boot number, known once it has joined.
     pub(crate) boot: u64,
     published: Option<KvInfo>,
@@ -153,9 +157,12 @@ pub struct Kv {
 #[derive(Debug, Serialize, Deserialize)]
 struct Given {
     map: Snapshot,
-    /// In release 0.1: writes that were refused for their timestamps, each with its age in milliseconds.
+    /// Extra writes, each with a number. They carry what the frozen schema has no field for:
     ///
-    /// Now at most one, which changes nothing, because `map` has it too. In place of the age it has [`KvMap::forgotten`].
+    /// * a copy of one write of `map`, with [`KvMap::forgotten`] as its number;
+    /// * the markers of [`countdowns`].
+    ///
+    /// A snapshot of release 0.1 has the writes that it refused for their timestamps, with their age in ms.
     refused: Vec<(Write, i64)>,
 }
 
@@ -171,7 +178,7 @@ impl Node for Kv {
         self.reports.cluster = Some((**cx).clone());
         self.reports.changes.wait_for_disk(cx);
         self.boot = cx.origin().boot;
-        self.note_ends(true);
+        self.resume_countdowns(true);
         self.tend(cx);
         cx.every(PERIOD, Kv::tend);
         cx.set_event_sourced();
@@ -179,8 +186,17 @@ impl Node for Kv {
     }
 
     #[on]
-    fn written(&mut self, event: Written) {
-        event.writes.into_iter().for_each(|write| self.apply(write));
+    fn written(&mut self, event: Written, cx: &mut Context<Self>) {
+        // Events of a process that has exited may have waited on its disk for any length of time.
+        let is_late = event.writes.iter().any(|write| write.entry.lifetime().is_some())
+            && cx.view().member(cx.from()).is_none_or(|writer| writer.life() != cx.origin());
+        let source = if is_late { Source::Estimated } else { Source::Measured };
+        event.writes.into_iter().for_each(|write| self.apply(write, source));
+    }
+
+    #[on]
+    fn remaining(&mut self, ask: AskRemaining, cx: &mut Context<Self>) -> Vec<Option<Remaining>> {
+        self.answer_remaining(&ask, cx.now())
     }
 
     #[on]
@@ -222,7 +238,7 @@ impl Node for Kv {
             let write = Write { key: key.to_owned(), entry: entry.clone() };
             (write, i64::try_from(stamp.get()).unwrap_or(i64::MAX))
         });
-        Given { refused: forgotten.into_iter().collect(), map }
+        Given { refused: forgotten.into_iter().chain(self.countdown_markers(&map)).collect(), map }
     }
 
     #[restore]
@@ -233,14 +249,16 @@ impl Node for Kv {
 
     #[merge]
     fn merge(&mut self, Given { map, refused }: Given) -> devts::Result {
+        let countdowns = countdowns::decode(&map, &refused);
         self.map.merge(map, |applied| self.reports.applied(applied))?;
-        for (write, forgotten) in refused {
+        self.expiry.received.extend(countdowns);
+        for (write, forgotten) in refused.into_iter().filter(|(write, _)| !countdowns::is_marker(write)) {
             // An age is less than any timestamp, and does no harm here.
             let forgotten = u64::try_from(forgotten).ok().map(Stamp::of);
             self.map.forgotten = self.map.forgotten.max(forgotten);
-            self.apply(write);
+            self.apply_to_map(write);
         }
-        self.note_ends(false);
+        self.resume_countdowns(false);
         Ok(())
     }
 }
@@ -251,7 +269,7 @@ impl Kv {
         Kv {
             map: KvMap::new(config.limits),
             reports: Reports::new(config.watch_bound),
-            ends: Ends::default(),
+            expiry: Expiry::default(),
             boot: 0,
             published: None,
             jobs: VecDeque::new(),
@@ -324,7 +342,7 @@ impl Kv {
     /// Emits writes, and then applies them: if the first fails, nothing is changed here either.
     pub(crate) fn send(&mut self, writes: Vec<Write>, cx: &mut Context<Self>) -> Result<(), KvError> {
         cx.emit(Written { writes: writes.clone() })?;
-        writes.into_iter().for_each(|write| self.apply(write));
+        writes.into_iter().for_each(|write| self.apply(write, Source::Measured));
         Ok(())
     }
 
@@ -365,16 +383,26 @@ impl Kv {
         }
     }
 
-    fn apply(&mut self, write: Write) {
-        let (key, version) = (write.key.clone(), write.entry.version);
+    /// Applies the write of an event, and starts its countdown.
+    fn apply(&mut self, write: Write, source: Source) {
+        let version = write.entry.version;
+        let key = self.apply_to_map(write);
+        self.start_countdown(&key, version, source);
+    }
+
+    /// Applies a write and reports the outcome. Returns its key.
+    fn apply_to_map(&mut self, write: Write) -> String {
+        let key = write.key.clone();
+        let version = write.entry.version;
         match self.map.apply(write) {
             Ok(applied) => self.reports.applied(applied),
-            Err(error) => return self.reports.refused(key, version, error),
+            Err(error) => self.reports.refused(key.clone(), version, error),
         }
-        self.note_end(&key);
+        key
     }
 
     fn tend(&mut self, cx: &mut Context<Self>) {
+        self.check_estimates(cx);
         self.end_entries(cx);
         self.publish(cx);
     }

@@ -21,8 +21,11 @@
 
 mod client;
 mod clock;
+mod countdowns;
+mod deadlines;
 mod deprecated;
 mod entry;
+mod estimates;
 mod expiry;
 mod feed;
 mod hash;

@@ -53,7 +53,10 @@ fn a_joiner_replaces_the_deletes_that_its_donor_has_forgotten() -> devts::Result
     let mut donor = Kv::default();
     let mut write = |key: u64, millis, value| {
         let version = Version { stamp: Stamp::at(Duration::from_millis(millis)), node: 1, boot: 1 };
-        donor.apply(Write { key: key.to_string(), entry: Entry { version, value, saw: Saw::default() } });
+        donor.apply_to_map(Write {
+            key: key.to_string(),
+            entry: Entry { version, value, saw: Saw::default() },
+        });
     };
     (0..=100_000).for_each(|key| write(key, 5 + key, None));
     (1..=100_000).for_each(|key| write(key, 200_000, Some("used again".into())));
