@@ -6,6 +6,7 @@ use crate::shape::{self, Form};
 use crate::sync::lock;
 use bytes::Bytes;
 use devts_proto::NodeId;
+use devts_proto::claim::Claim;
 use devts_proto::config::MAX_INFO;
 use serde::{Serialize, de::DeserializeOwned};
 use std::any::type_name;
@@ -16,6 +17,10 @@ use std::sync::Mutex;
 
 /// The limit of nodes, and of results: twice the size of a cluster.
 const MAX_ENTRIES: usize = 4096;
+
+/// The kind of `devts_nodes::Kv`, and the schema of its `KvInfo`.
+const KV_KIND: &str = "kv";
+const KV_DIGEST_SHAPE: &str = "{entries:u64,digest:u64}";
 
 /// An encoded info and its shape.
 #[derive(Clone, Debug, Default)]
@@ -63,6 +68,22 @@ impl Infos {
         let shapes = &mut lock(&self.0).shapes;
         make_room(shapes, &of, is_known);
         shapes.insert(of, (info, shape));
+    }
+
+    /// Records the schema of this node's own info. The engine reports it too, but only after the change.
+    pub(crate) fn learn_own(&self, node: NodeId, info: &[u8], shape: &str) {
+        lock(&self.0).shapes.insert(node, (crc32c::crc32c(info), shape.to_owned()));
+    }
+
+    /// Whether a member's info is the digest of a `Kv`, which changes with every write.
+    ///
+    /// Programs read that digest with `Member::info`, so it has to travel as info, and a claim has no flag to
+    /// mark it. It is recognised by kind and schema instead, whichever release has published it.
+    pub(crate) fn is_kv_digest(&self, claim: &Claim) -> bool {
+        let is_digest = |(checksum, shape): &(u32, String)| {
+            shape == KV_DIGEST_SHAPE && *checksum == crc32c::crc32c(&claim.info)
+        };
+        claim.kind == KV_KIND && lock(&self.0).shapes.get(&claim.life.node).is_some_and(is_digest)
     }
 
     /// Describes what would be misread if this info of a node was decoded as `T`.

@@ -32,6 +32,8 @@ pub struct Member {
 #[derive(Clone)]
 struct Info {
     bytes: Bytes,
+    /// See [`Infos::is_kv_digest`].
+    is_kv_digest: bool,
     infos: Arc<Infos>,
 }
 
@@ -51,8 +53,19 @@ impl Member {
             kind: claim.kind.clone(),
             address: claim.address,
             ready: claim.ready,
-            info: Info { bytes: claim.info.clone(), infos: infos.clone() },
+            info: Info {
+                bytes: claim.info.clone(),
+                is_kv_digest: infos.is_kv_digest(claim),
+                infos: infos.clone(),
+            },
         }
+    }
+
+    /// Whether this differs from `previous` in nothing but the digest of a `Kv`.
+    pub(crate) fn is_digest_update_of(&self, previous: &Member) -> bool {
+        self.info.is_kv_digest
+            && previous.info.is_kv_digest
+            && (self.life(), self.address, self.ready) == (previous.life(), previous.address, previous.ready)
     }
 
     /// The node id and boot number: the origin of the node's events.
@@ -72,7 +85,7 @@ impl Member {
     ///
     /// If the node publishes nothing, or something that is not a `T`.
     pub fn info<T: DeserializeOwned>(&self) -> Result<T, DecodeError> {
-        let Info { bytes, infos } = &self.info;
+        let Info { bytes, infos, .. } = &self.info;
         let info = decode(bytes)?;
         match infos.misread::<T>(self.id, bytes) {
             Some(misread) => Err(DecodeError::Serde(CodecError::Misread(misread.into()))),
@@ -94,7 +107,7 @@ impl fmt::Debug for Member {
 pub enum PeerEvent {
     /// A node joined. The members that were there before this node are in its first view.
     Joined(Member),
-    /// The member became ready, or its info or address changed.
+    /// The member became ready, or its info or address changed. A new digest of a `Kv` is not reported.
     Updated(Member),
     /// The member left the cluster.
     Left(Member),
@@ -189,7 +202,7 @@ pub(super) mod tests {
     pub(in crate::types) fn member(number: u64) -> Member {
         let id = NodeId::new(number).unwrap();
         let address = ([127, 0, 0, 1], 1).into();
-        let info = Info { bytes: Bytes::from_static(&[5]), infos: Arc::default() };
+        let info = Info { bytes: Bytes::from_static(&[5]), is_kv_digest: false, infos: Arc::default() };
         Member { id, boot: 1, kind: "k".into(), address, ready: true, info }
     }
 

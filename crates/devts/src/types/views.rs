@@ -9,7 +9,7 @@ use futures_util::Stream;
 use std::fmt;
 use std::ops::Deref;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::task::{Context, Poll, ready};
 
 /// The longest queue of changes for one reader of [`Membership`]. Beyond it the reader gets
@@ -25,29 +25,37 @@ impl View {
         View(Arc::new((version, members)))
     }
 
-    /// Applies these changes. The first view may contain some already, so changes of an older life are ignored.
-    fn change(&mut self, version: u64, changes: &[(PeerEvent, u64)]) {
-        let (current, members) = Arc::make_mut(&mut self.0);
-        *current = version;
-        for (event, _) in changes {
-            let (member, stays) = match event {
-                PeerEvent::Joined(member) | PeerEvent::Updated(member) | PeerEvent::Rejoined(member) => {
-                    (member, true)
-                }
-                PeerEvent::Left(member) | PeerEvent::Failed(member) => (member, false),
-                PeerEvent::Incompatible(_) | PeerEvent::DuplicateId { .. } => continue,
-            };
-            match (members.binary_search_by_key(&member.id, |known| known.id), stays) {
-                (Ok(at), _) if member.boot < members[at].boot => {}
-                (Ok(at), true) => members[at] = member.clone(),
-                (Ok(at), false) => _ = members.remove(at),
-                (Err(at), true) => members.insert(at, member.clone()),
-                (Err(_), false) => {}
+    /// Applies a change. The first view may contain it already, so changes of an older life are ignored.
+    fn apply(&mut self, event: &PeerEvent) {
+        let (member, stays) = match event {
+            PeerEvent::Joined(member) | PeerEvent::Updated(member) | PeerEvent::Rejoined(member) => {
+                (member, true)
             }
+            PeerEvent::Left(member) | PeerEvent::Failed(member) => (member, false),
+            PeerEvent::Incompatible(_) | PeerEvent::DuplicateId { .. } => return,
+        };
+        let (_, members) = Arc::make_mut(&mut self.0);
+        match (members.binary_search_by_key(&member.id, |known| known.id), stays) {
+            (Ok(at), _) if member.boot < members[at].boot => {}
+            (Ok(at), true) => members[at] = member.clone(),
+            (Ok(at), false) => _ = members.remove(at),
+            (Err(at), true) => members.insert(at, member.clone()),
+            (Err(_), false) => {}
         }
     }
 
-    /// The version of this view. Each change raises it by one. Other nodes count differently.
+    fn set_version(&mut self, version: u64) {
+        Arc::make_mut(&mut self.0).0 = version;
+    }
+
+    /// Whether this event changes nothing in the view but the digest of a `Kv`.
+    fn is_digest_update(&self, event: &PeerEvent) -> bool {
+        let PeerEvent::Updated(member) = event else { return false };
+        self.member(member.id).is_some_and(|previous| member.is_digest_update_of(previous))
+    }
+
+    /// The version of this view. Each change that [`Membership`] reports raises it by one. Other nodes count
+    /// differently.
     pub fn version(&self) -> u64 {
         self.0.0
     }
@@ -156,6 +164,8 @@ struct Shown {
     readers: Vec<Weak<Changes>>,
     /// The number of changes that slow readers have lost.
     dropped: u64,
+    /// The number of digest updates. The engine's versions count them, but those that readers see do not.
+    unreported: u64,
     closed: bool,
 }
 
@@ -168,7 +178,13 @@ impl Shown {
 impl Views {
     pub(crate) fn new() -> Arc<Views> {
         let view = View::new(0, Vec::new());
-        Arc::new(Views(Mutex::new(Shown { view, readers: Vec::new(), dropped: 0, closed: false })))
+        Arc::new(Views(Mutex::new(Shown {
+            view,
+            readers: Vec::new(),
+            dropped: 0,
+            unreported: 0,
+            closed: false,
+        })))
     }
 
     /// The current view.
@@ -192,17 +208,45 @@ impl Views {
 
     /// Publishes the first view, and the changes for its readers.
     pub(crate) fn begin(&self, view: View, changes: &[(PeerEvent, u64)]) {
-        self.alter(|shown| *shown = view, changes);
-    }
-
-    /// Applies changes to the view and publishes each with its version.
-    pub(crate) fn change(&self, version: u64, changes: &[(PeerEvent, u64)]) {
-        self.alter(|shown| shown.change(version, changes), changes);
-    }
-
-    fn alter(&self, alter: impl FnOnce(&mut View), changes: &[(PeerEvent, u64)]) {
         let mut shown = lock(&self.0);
-        alter(&mut shown.view);
+        shown.view = view;
+        shown.unreported = 0;
+        self.notify(shown, changes);
+    }
+
+    /// Applies changes to the view and publishes each with its version. Digest updates only change the view.
+    pub(crate) fn change(&self, version: u64, changes: &[(PeerEvent, u64)]) {
+        let mut shown = lock(&self.0);
+        let mut reported = Vec::new();
+        for (event, version) in changes {
+            match shown.view.is_digest_update(event) {
+                true => shown.unreported += 1,
+                false => reported.push((event.clone(), version - shown.unreported)),
+            }
+            shown.view.apply(event);
+        }
+        let version = version - shown.unreported;
+        shown.view.set_version(version);
+        self.notify(shown, &reported);
+    }
+
+    /// Whether the last of these changes, none of which is published yet, is only a digest update.
+    pub(crate) fn ends_with_digest_update(&self, pending: &[(PeerEvent, u64)]) -> bool {
+        let Some(((last @ PeerEvent::Updated(member), _), earlier)) = pending.split_last() else {
+            return false;
+        };
+        match earlier.iter().rfind(|(event, _)| event.id() == member.id) {
+            Some((
+                PeerEvent::Joined(previous) | PeerEvent::Rejoined(previous) | PeerEvent::Updated(previous),
+                _,
+            )) => member.is_digest_update_of(previous),
+            Some(_) => false,
+            None => lock(&self.0).view.is_digest_update(last),
+        }
+    }
+
+    /// Queues changes for all readers. Releases the lock first, since a waker may run its reader at once.
+    fn notify(&self, shown: MutexGuard<'_, Shown>, changes: &[(PeerEvent, u64)]) {
         let readers = shown.readers();
         drop(shown);
         let push =
