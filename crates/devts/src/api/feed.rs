@@ -107,6 +107,7 @@ pub(crate) fn follow<E: Event>(cluster: &Cluster) -> Feed<E> {
     let (queue, is_new) = core.followers.add::<E>();
     if is_new {
         core.declare::<E>();
+        E::older(&mut Declare(&core));
     }
     let decoded = move |next| match next {
         Fed::Item(event) => decode(&core, &event),
@@ -114,6 +115,18 @@ pub(crate) fn follow<E: Event>(cluster: &Cluster) -> Feed<E> {
     };
     let source = move |last, cx: &Context<'_>| queue.poll_next(last, cx).map_ok(|next| next.map(&decoded));
     Feed::new(Box::new(source), Arc::new(cluster.clone().into()))
+}
+
+/// Publishes the older versions that a subscriber reads, so that their schemas are compared like a handler's.
+struct Declare<'a>(&'a Core);
+
+impl<E: Event> Older<E> for Declare<'_> {
+    fn version<O: Event<Reply = E::Reply>>(&mut self)
+    where
+        E: From<O>,
+    {
+        self.0.declare::<O>();
+    }
 }
 
 fn decode<E: Event>(core: &Core, event: &Encoded) -> Fed<E> {

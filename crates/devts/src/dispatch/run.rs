@@ -8,6 +8,7 @@ use crate::contents::Contents;
 use crate::data::record::skip;
 use crate::queues::command::{Command, Replied};
 use crate::queues::endpoint::Endpoint;
+use crate::queues::followers::Delivery;
 use crate::queues::mailbox::{Item, PeerCall};
 use crate::queues::outbox::Own;
 use crate::shared::turn::{Guarded, Mark};
@@ -18,7 +19,7 @@ use crate::types::traces;
 use crate::types::traces::{MAX_TRACEPARENT, TRACEPARENT};
 use crate::{Codec, OnPanic, encode};
 use bytes::Bytes;
-use devts_proto::claim::event_at;
+use devts_proto::claim::{TypeEntry, event_at};
 use devts_proto::engine::{ChannelEnd, Outcome};
 use devts_proto::{Life, NodeId};
 use log::Level;
@@ -220,17 +221,28 @@ impl Dispatch {
         }
     }
 
-    /// Passes the events of this turn on to the tasks that follow them. Returns whether their type is or was followed.
-    fn pass_on(&mut self, origin: Option<Life>, ty: u16) -> bool {
-        let (followers, events) = (&self.core.followers, self.node.turn().reader.handled());
-        let Some(target) = self.targets.get(origin, ty) else { return false };
+    /// Passes the events of this turn on to their subscribers.
+    fn pass_on(&mut self, origin: Option<Life>, ty: u16) -> Delivery {
+        let followers = &self.core.followers;
+        let events = self.node.turn().reader.handled();
         let types = followers.types();
-        let is_followed =
-            target.unfollowed != types && followers.push(&target.ty, &target.fingerprint, events);
-        if !is_followed {
+        let Some(target) = self.targets.get(origin, ty).filter(|target| target.unfollowed != types) else {
+            return Delivery::default();
+        };
+        let delivery = followers.push(&target.ty, &target.fingerprint, events);
+        if !delivery.is_followed {
             target.unfollowed = types;
         }
-        is_followed
+        // Events that nothing on this node can read are reported by `no_handler`.
+        if delivery.is_missed && (delivery.is_readable || target.handler.is_some()) {
+            let TypeEntry { name, version, .. } = &target.ty;
+            let text = format!(
+                "a subscriber cannot read event `{name}` version {version} and gets `Lagged` instead: follow \
+                 a type that has the same schema for this version"
+            );
+            self.core.log_problem(Level::Warn, "devts::node", &format!("unreadable {name} {version}"), text);
+        }
+        delivery
     }
 
     #[cold]
@@ -258,7 +270,8 @@ impl Dispatch {
         while self.node.turn().reader.body().is_some() {
             count += 1;
         }
-        if is_event && self.pass_on(origin, ty) {
+        let delivery = if is_event { self.pass_on(origin, ty) } else { Delivery::default() };
+        if delivery.is_readable {
             return;
         }
         self.core.counted().unknown += count;
@@ -267,13 +280,16 @@ impl Dispatch {
         }
         let from = self.node.turn().from;
         let Some(target) = self.targets.get(origin, ty) else {
+            self.core.followers.skip(count);
             let text = format!("node {} sent an event without its type", from.node);
             return self.core.log_problem(Level::Warn, "devts::node", &text, &text);
         };
         if self.core.is_replay() && self.unreadable.no_handler(target) {
             return;
         }
-        if std::mem::replace(&mut target.reported, true) {
+        // As for a handler, a peer's different schema has been reported as `PeerEvent::Incompatible`.
+        let is_incompatible = delivery.has_other_schema && origin.is_some() && target.ty.shape != 0;
+        if std::mem::replace(&mut target.reported, true) || is_incompatible {
             return;
         }
         let (name, version) = (target.ty.name.clone(), target.ty.version);
@@ -292,9 +308,11 @@ impl Dispatch {
         }
     }
 
-    /// Whether this node handles no event of the same area, such as `chat` in `chat.said`.
+    /// Whether this node neither handles nor follows an event of the same area, such as `chat` in `chat.said`.
     fn is_of_other_area(&self, name: &str) -> bool {
-        self.targets.handlers.iter().all(|handler| area(&handler.name) != area(name))
+        let is_same_area = |other: &str| area(other) == area(name);
+        !self.targets.handlers.iter().any(|handler| is_same_area(&handler.name))
+            && !self.core.followers.follows(is_same_area)
     }
 
     /// Calls the `rejected` hook in the middle of a run, which continues afterwards.

@@ -25,6 +25,19 @@ pub(crate) struct Encoded {
 
 pub(crate) type EventQueue = FeedQueue<Encoded>;
 
+/// What [`Followers::push`] has found for one type of events.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Delivery {
+    /// A type with this name is or was followed.
+    pub(crate) is_followed: bool,
+    /// One such type can read the events.
+    pub(crate) is_readable: bool,
+    /// One such type has the same version, but a different schema.
+    pub(crate) has_other_schema: bool,
+    /// A subscriber got `Lagged` instead of the events.
+    pub(crate) is_missed: bool,
+}
+
 /// The followers of all events.
 #[derive(Debug, Default)]
 pub(crate) struct Followers {
@@ -55,7 +68,7 @@ struct Type {
 impl Type {
     fn reads(&self, ty: &TypeEntry, theirs: &Fingerprint) -> bool {
         let reads = |of: &Definition| of.version == ty.version && of.fingerprint.reads(theirs);
-        self.name == ty.name && self.versions.iter().any(reads)
+        self.versions.iter().any(reads)
     }
 }
 
@@ -104,32 +117,46 @@ impl Followers {
         self.types.load(Relaxed)
     }
 
-    /// Passes events of one type on. Returns whether it is or was followed.
+    /// Passes events of one type on. Subscribers of that name which cannot read them get `Lagged` instead.
     pub(crate) fn push(
         &self,
         ty: &TypeEntry,
         theirs: &Fingerprint,
         events: impl Iterator<Item = Bytes>,
-    ) -> bool {
-        let followed = lock(&self.followed);
-        let mut types = followed.types.iter().filter(|of| of.reads(ty, theirs)).peekable();
-        if types.peek().is_none() {
-            return false;
+    ) -> Delivery {
+        let mut delivery = Delivery::default();
+        let mut readers = Vec::new();
+        let mut lagging = Vec::new();
+        for followed in lock(&self.followed).types.iter().filter(|followed| followed.name == ty.name) {
+            let subscribers = followed.followers.iter().filter_map(Weak::upgrade);
+            delivery.is_followed = true;
+            if followed.reads(ty, theirs) {
+                delivery.is_readable = true;
+                readers.extend(subscribers);
+            } else {
+                delivery.has_other_schema |= followed.versions.iter().any(|ours| ours.version == ty.version);
+                lagging.extend(subscribers);
+            }
         }
-        let followers = types.flat_map(|of| &of.followers).filter_map(Weak::upgrade).collect::<Vec<_>>();
-        drop(followed);
-        if followers.is_empty() {
-            return true;
+        delivery.is_missed = !lagging.is_empty();
+        if readers.is_empty() && lagging.is_empty() {
+            return delivery;
         }
         let mut dropped = 0;
         for body in events {
-            for follower in &followers {
+            for subscriber in &readers {
                 let event = Encoded { version: ty.version, body: body.clone() };
-                dropped += follower.push(event, OVERHEAD + body.len());
+                dropped += subscriber.push(event, OVERHEAD + body.len());
             }
+            lagging.iter().for_each(|subscriber| subscriber.skip(1));
         }
         lock(&self.followed).dropped += dropped;
-        true
+        delivery
+    }
+
+    /// Whether the name of a type that is or was followed matches the predicate.
+    pub(crate) fn follows(&self, matches: impl Fn(&str) -> bool) -> bool {
+        lock(&self.followed).types.iter().any(|followed| matches(followed.name))
     }
 
     /// This node will not handle some events, whose types are unknown: its state contains them, or they are lost.

@@ -10,8 +10,8 @@ use std::task::{Context, Poll, Waker};
 pub enum Fed<T> {
     /// The next item.
     Item(T),
-    /// This many items before the next one are missing, because the reader was slow. If the node itself lacks events, they count too, whatever their
-    /// type.
+    /// This many items before the next one are missing, because the reader was slow or cannot decode them. If
+    /// the node itself is missing events, they count too, whatever their type.
     Lagged(u64),
 }
 

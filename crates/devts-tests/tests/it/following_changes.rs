@@ -1,0 +1,105 @@
+//! `follow` while an event type changes: subscribers get the same reports as handlers. In virtual time.
+
+use devts::sim::World;
+use devts::{Context, Event, Fed, Feed, Node, PeerEvent, Rejected};
+use futures_util::FutureExt;
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+
+#[derive(Default, Serialize, Deserialize, Event)]
+#[event("chat.said")]
+struct First(String);
+
+/// A new schema without a new version.
+#[derive(Default, Serialize, Deserialize, Event)]
+#[event("chat.said")]
+struct Changed(String, u32);
+
+#[derive(Default, Serialize, Deserialize, Event)]
+#[event("chat.said", version = 2, from(1 = First))]
+struct Second(String, u32);
+
+impl From<First> for Second {
+    fn from(First(text): First) -> Second {
+        Second(text, 0)
+    }
+}
+
+/// Records its reports, and has no handler.
+#[derive(Default)]
+struct Chat(Vec<&'static str>);
+
+#[devts::node("chat")]
+impl Node for Chat {
+    async fn peer(&mut self, event: PeerEvent, _: &mut Context<Self>) {
+        self.0.extend(matches!(event, PeerEvent::Incompatible(_)).then_some("incompatible"));
+    }
+    async fn rejected(&mut self, rejected: Rejected, _: &mut Context<Self>) {
+        self.0.push(if matches!(rejected, Rejected::Unknown { .. }) { "unknown" } else { "other" });
+    }
+}
+
+struct Handling;
+
+#[devts::node("handling")]
+impl Node for Handling {
+    #[on]
+    fn said(&mut self, _: Second) {}
+}
+
+/// The entries of a feed: `None` for an event, or the number of missed ones.
+fn drain<E>(feed: &mut Feed<E>) -> Vec<Option<u64>> {
+    let missed = |fed| if let Fed::Lagged(count) = fed { Some(count) } else { None };
+    std::iter::from_fn(|| feed.next().now_or_never().flatten()).map(missed).collect()
+}
+
+/// A subscriber of `Followed` gets three events of the type `Emitted` between two of its own node's.
+fn assert_lags<Followed: Event + Default, Emitted: Event + Default>(report: &str) {
+    let world = World::new(1);
+    let ran = world.block_on(async {
+        let node = devts::join((), Chat::default()).runtime(world.machine("a")).await.unwrap();
+        let mut feed = node.follow::<Followed>();
+        let emitter = devts::join(node.address(), Chat::default()).runtime(world.machine("b")).await.unwrap();
+        assert!(node.emit(Followed::default()).include_self().await.is_ok());
+        for _ in 0..2 {
+            assert!(emitter.emit(Emitted::default()).await.is_ok());
+        }
+        assert!(emitter.send(node.id(), Emitted::default()).await.is_ok());
+        world.sleep(Duration::from_secs(1)).await;
+        assert!(node.emit(Followed::default()).include_self().await.is_ok());
+        assert_eq!(node.with(|chat, _| chat.0.clone()).await.unwrap(), [report]);
+        assert_eq!(drain(&mut feed), [None, Some(3), None]);
+        assert_eq!(node.counted().unknown, 3);
+    });
+    ran.unwrap();
+}
+
+#[test]
+fn a_subscriber_lags_by_the_events_of_a_newer_version() {
+    assert_lags::<First, Second>("unknown");
+}
+
+#[test]
+fn a_subscriber_lags_by_the_events_with_another_schema() {
+    assert_lags::<First, Changed>("incompatible");
+}
+
+#[test]
+fn a_subscriber_lags_by_the_events_of_an_older_version_with_another_schema() {
+    assert_lags::<Second, Changed>("incompatible");
+}
+
+#[test]
+fn a_subscriber_lags_although_a_handler_and_another_subscriber_can_read_the_events() {
+    let world = World::new(1);
+    let ran = world.block_on(async {
+        let node = devts::join((), Handling).runtime(world.machine("a")).await.unwrap();
+        let mut old = node.follow::<First>();
+        let mut new = node.follow::<Second>();
+        node.emit(Second::default()).include_self().await.unwrap();
+        node.emit(First::default()).include_self().await.unwrap();
+        world.sleep(Duration::from_secs(1)).await;
+        assert_eq!([drain(&mut old), drain(&mut new)], [[Some(1), None], [None, None]]);
+    });
+    ran.unwrap();
+}
