@@ -324,8 +324,14 @@ impl EventDelivery {
         owed.retain(|waiting| *waiting != link); // it goes on
         self.ack_owed(env, origin, owed);
         let has_later = |link: &Link| link.flow.positions.get(&origin).is_some_and(|last| *last >= next);
-        if !self.is_arriving(env, origin) && env.links.get(&link).is_some_and(has_later) {
+        // What the origin has sent meanwhile was dropped as out of order. An idle origin sends nothing more
+        // unless it is asked, which happens when the repair completes.
+        let bypasses_origin = tree::direct(env, origin).is_some_and(|direct| direct != link);
+        if (bypasses_origin || !self.is_arriving(env, origin)) && env.links.get(&link).is_some_and(has_later)
+        {
             self.repairs.insert(origin, Repair { link: Some(link), ..Repair::new(env.now) });
+        } else if bypasses_origin {
+            self.resume_origin(env, origin);
         }
     }
 
