@@ -21,6 +21,7 @@ use serde::Serialize;
 use std::fmt;
 use std::future::Future;
 use std::net::SocketAddr;
+use std::panic::Location;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -71,7 +72,13 @@ impl Cluster {
         self.view().iter().find(|member| predicate(member)).cloned()
     }
 
-    /// One of the members that match the predicate, and with each call another one: requests to it are shared among them. Read from memory.
+    /// Picks one of the members that match the predicate, round-robin, to spread requests over them. Returns
+    /// `None` if no member matches. Read from memory.
+    ///
+    /// Each call site rotates through each set of matching members independently of all other calls.
+    ///
+    /// Members that are still joining, members that are stopping, and [guests](Member::is_guest) are skipped,
+    /// unless no other member matches.
     ///
     /// ```
     /// # struct Quiet;
@@ -83,15 +90,25 @@ impl Cluster {
     /// assert_ne!(picked[0], picked[1]);
     /// # other.stop().await?; Ok(node.stop().await?) }) }
     /// ```
+    #[track_caller]
     pub fn pick_node(&self, mut predicate: impl FnMut(&Member) -> bool) -> Option<Member> {
+        let core = &self.core;
         let view = self.view();
-        let found: Vec<&Member> = view.iter().filter(|member| predicate(member)).collect();
-        // Nodes that ask only once begin with different members, too.
-        let turn = self.core.node.get().wrapping_add(self.core.picked.fetch_add(1, Relaxed));
-        found.get((turn % found.len().max(1) as u64) as usize).map(|member| (*member).clone())
+        let now = self.now();
+        let is_available = |member: &&Member| match member.id == core.node {
+            // This node's own entry in the view lags behind its `join` and `stop`.
+            true => core.has_joined.load(Relaxed) && !core.is_stopping() && !member.is_guest(),
+            false => core.picks.is_available(member, now),
+        };
+        let (available, unavailable): (Vec<&Member>, Vec<&Member>) =
+            view.iter().filter(|member| predicate(member)).partition(is_available);
+        let candidates = if available.is_empty() { unavailable } else { available };
+        core.picks.next(core.node, Location::caller(), &candidates).cloned()
     }
 
     /// The members as a stream: the current view, then every change. [Guests](Member::is_guest) are members too.
+    ///
+    /// Writes to a `Kv` are not membership changes, although they update the digest in its [`Member::info`].
     ///
     /// ```
     /// # use devts::MembershipEvent;
@@ -201,8 +218,14 @@ impl Cluster {
     /// with [`Emit::include_self`], and none from before this call. Requests and channels still need a handler. Called in a turn of
     /// [`with`](crate::NodeHandle::with), it begins exactly after the state that the turn sees.
     ///
-    /// Up to 4 MiB wait for a slow reader. Then it loses the oldest events, and gets [`Fed::Lagged`](crate::Fed::Lagged) with their number, as it does for
-    /// events that this node itself lacks or has got only in a state. The stream ends when the node has stopped.
+    /// [`Fed::Lagged`](crate::Fed::Lagged) counts every event that the subscriber misses:
+    ///
+    /// * the oldest events, once 4 MiB are queued for a slow subscriber;
+    /// * events that this node is missing, or has only received as part of a state;
+    /// * events named like `E` that have an unknown version or a different schema, or cannot be decoded.
+    ///   These are logged, too.
+    ///
+    /// The stream ends when the node has stopped.
     ///
     /// ```
     /// # use devts::{Event, Node, Result};

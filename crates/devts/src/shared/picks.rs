@@ -1,0 +1,89 @@
+//! Round-robin load balancing for [`Cluster::pick_node`](crate::Cluster::pick_node).
+
+use crate::sync::lock;
+use crate::types::info::make_room;
+use crate::types::member::Member;
+use devts_proto::{Life, NodeId};
+use std::collections::BTreeMap;
+use std::panic::Location;
+use std::sync::Mutex;
+use std::time::Duration;
+
+/// The hint with which a node tells its neighbours that it does not serve requests. An empty value withdraws
+/// it.
+///
+/// [`Member::ready`] alone does not cover this: a node with a stored state is ready as a donor before its
+/// `joined` hook has run, and a stopping node stays ready until it leaves.
+pub(crate) const UNAVAILABLE: &str = "unavailable";
+
+/// How long that hint is honoured. Its withdrawal is lost if the two nodes are no longer neighbours by then.
+const HINT_TTL: Duration = Duration::from_secs(120);
+/// The maximum number of cursors. When it is reached, all rotations start afresh.
+const MAX_CURSORS: usize = 1024;
+
+/// A call site and a checksum of its candidates. Calls that differ in either must not share a cursor: two of
+/// them made alternately would each advance it by two, and never reach every other member.
+type Rotation = (&'static Location<'static>, u32);
+
+/// The state of `pick_node`.
+#[derive(Debug, Default)]
+pub(crate) struct Picks(Mutex<State>);
+
+#[derive(Debug, Default)]
+struct State {
+    cursors: BTreeMap<Rotation, u64>,
+    /// The initial position of the next new cursor.
+    next_start: u64,
+    /// The boot number of each member that has sent [`UNAVAILABLE`], and when its hint expires.
+    unavailable: BTreeMap<NodeId, (u64, Duration)>,
+}
+
+impl Picks {
+    /// Records a member's [`UNAVAILABLE`] hint, or its withdrawal.
+    pub(crate) fn learn_hint(&self, member: Life, hint: &str, now: Duration) {
+        let unavailable = &mut lock(&self.0).unavailable;
+        unavailable.retain(|node, (_, expiry)| *node != member.node && now < *expiry);
+        if !hint.is_empty() {
+            make_room(unavailable, &member.node, |_| true);
+            unavailable.insert(member.node, (member.boot, now + HINT_TTL));
+        }
+    }
+
+    /// Whether another member serves requests, as far as this node knows.
+    pub(crate) fn is_available(&self, member: &Member, now: Duration) -> bool {
+        let hint = lock(&self.0).unavailable.get(&member.id).copied();
+        member.ready && hint.is_none_or(|(boot, expiry)| boot != member.boot || now >= expiry)
+    }
+
+    /// The next of `candidates` for this call site. The `picker`'s id offsets the rotation, so that
+    /// short-lived clients do not all start with the same member.
+    pub(crate) fn next<'a>(
+        &self,
+        picker: NodeId,
+        caller: &'static Location<'static>,
+        candidates: &[&'a Member],
+    ) -> Option<&'a Member> {
+        let ids = candidates.iter().map(|member| member.id.get().to_le_bytes());
+        let checksum = ids.fold(0, |sum, id| crc32c::crc32c_append(sum, &id));
+        let position = lock(&self.0).advance((caller, checksum)).wrapping_add(picker.get());
+        let index = position.checked_rem(candidates.len() as u64)?;
+        Some(candidates[index as usize])
+    }
+}
+
+impl State {
+    /// Returns the position of a cursor, and advances it.
+    fn advance(&mut self, rotation: Rotation) -> u64 {
+        if self.cursors.len() >= MAX_CURSORS && !self.cursors.contains_key(&rotation) {
+            self.cursors.clear();
+            // A caller that cycles through more rotations than fit must not get the same starts in each cycle.
+            self.next_start = crc32c::crc32c(&self.next_start.to_le_bytes()).into();
+        }
+        let cursor = self.cursors.entry(rotation).or_insert_with(|| {
+            self.next_start += 1;
+            self.next_start
+        });
+        *cursor += 1;
+        *cursor
+    }
+}
