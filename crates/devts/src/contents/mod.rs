@@ -67,6 +67,26 @@ impl Contents {
         self.listed.contains_key(&gap.origin)
     }
 
+    /// Whether one of these events is in a gap.
+    pub(crate) fn has_gap_in(&self, events: Gap) -> bool {
+        self.gaps.of(events.origin, events.last).any(|gap| gap.last >= events.first)
+    }
+
+    /// If the events of an origin end with a gap that overlaps `events`, moves the position back to just before
+    /// the overlap. The state contains the same events afterwards, but no longer claims those as lost.
+    pub(crate) fn trim_trailing_gap(&mut self, events: Gap) {
+        let Some(position) = self.listed.get_mut(&events.origin) else { return };
+        let last_gap = self.gaps.of(events.origin, *position).next_back();
+        if let Some(gap) = last_gap.filter(|gap| gap.last == *position)
+            && gap.first <= events.last
+            && events.first <= gap.last
+        {
+            let first = gap.first.max(events.first);
+            self.gaps.take(gap.origin, first, gap.last);
+            *position = first - 1;
+        }
+    }
+
     /// Whether the other one has events of a gap.
     pub(crate) fn is_filled_by(&self, other: &Contents) -> bool {
         self.gaps.iter().any(|gap| other.has_some(gap))

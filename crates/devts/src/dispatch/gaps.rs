@@ -5,13 +5,16 @@
 
 use super::Dispatch;
 use super::search::Transfer;
-use crate::contents::Gap;
+use crate::contents::{Contents, Gap};
 use crate::queues::command::Command;
 use crate::queues::outbox::Gate;
 use crate::types::awaited::GAPS;
 use crate::types::info::make_room;
 use crate::types::views::View;
 use devts_proto::{Life, NodeId};
+
+/// How often one search retries donors that have not reached a gap yet. Each retry costs a snapshot.
+const MAX_EARLY_ANSWERS: u32 = 5;
 
 impl Dispatch {
     /// Looks for a snapshot that contains the missing events. Reports the gap if there can be none.
@@ -84,7 +87,8 @@ impl Dispatch {
     /// Begins a search if a member may have events of a gap. A state to merge need not be the latest, so turns go on meanwhile.
     pub(super) fn heal(&mut self) {
         let Some(gap) = self.contents.gaps.iter().next() else { return };
-        if !self.hooks.restore || !self.joined || self.stopping || self.transfer.is_some() {
+        let takes_states = self.hooks.restore || self.hooks.merge;
+        if !takes_states || !self.joined || self.stopping || self.transfer.is_some() {
             return;
         }
         let donors = self.with_fewer_gaps(&self.core.views.view());
@@ -94,6 +98,22 @@ impl Dispatch {
         let mut transfer = Transfer { gap: Some(gap), donors, merging, heals: true, ..Transfer::default() };
         self.request_state(first, &mut transfer);
         self.transfer = Some(transfer);
+    }
+
+    /// A donor has sent a state that could be merged. It is not asked again until it announces another rank.
+    ///
+    /// The exception is a donor that has not reached a gap yet. The missing events may be in its queue, and
+    /// handling them will not change its rank.
+    pub(super) fn note_answer(&mut self, donor: NodeId, given: &Contents) {
+        let Some(transfer) = self.transfer.as_mut().filter(|_| self.hooks.merge) else { return };
+        let mut gaps =
+            self.contents.gaps.iter().filter(|gap| self.contents.is_recent(gap)).chain(transfer.gap);
+        let is_early = gaps.any(|gap| given.last(gap.origin) < gap.last);
+        if is_early && transfer.early_answers < MAX_EARLY_ANSWERS {
+            transfer.early_answers += 1;
+        } else {
+            self.ranks.remove(&donor);
+        }
     }
 
     /// The members with a lower rank that this node has not asked since they told it.

@@ -31,6 +31,8 @@ pub(super) struct Transfer {
     pub(super) merging: bool,
     /// Whether the gap was reported before: see `gaps`.
     pub(super) heals: bool,
+    /// How many states have come from donors that had not reached a gap yet. Each doubles the next pause.
+    pub(super) early_answers: u32,
     /// Whether a retry is scheduled.
     pub(super) paused: bool,
     /// Why this node cannot restore the state of a donor. Empty if it can.

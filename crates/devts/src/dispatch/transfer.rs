@@ -10,6 +10,7 @@ use crate::contents::{Contents, Gap};
 use crate::queues::command::Command;
 use crate::queues::mailbox::Item;
 use crate::queues::outbox::Gate;
+use crate::shared::picks::UNAVAILABLE;
 use crate::shared::turn::{Mark, guard, timed};
 use crate::types::member::Member;
 use crate::types::names::Names;
@@ -40,6 +41,7 @@ impl Dispatch {
         self.baseline = baseline;
         self.state_existed = self.has_state() || (self.state_existed && self.hooks.restore);
         if self.has_state() {
+            self.announce_availability(false);
             self.core.command(Command::SetReady); // the others may need what only this disk holds
         }
         let view = self.core.views.view();
@@ -51,6 +53,12 @@ impl Dispatch {
             return self.core.command(Command::Exchange);
         }
         self.complete(donors).await;
+    }
+
+    /// Tells the neighbours whether `pick_node` should choose this node although it is ready.
+    pub(super) fn announce_availability(&self, is_available: bool) {
+        let shape = if is_available { "" } else { "yes" };
+        self.core.command(Command::Shape { kind: UNAVAILABLE.into(), shape: shape.into() });
     }
 
     /// Whether this node has a state that others may need: from its disk, or since it has joined.
@@ -146,7 +154,11 @@ impl Dispatch {
         let merge = transfer.merging;
         self.core.command(Command::AskState { donor, ask: self.last_ask, vector, merge });
         if !transfer.is_in_background() {
-            self.ranks.remove(&donor); // turns wait for each member only once
+            // Turns wait for each member only once. With `merge`, a member that does not answer in time is
+            // asked again in the background.
+            if !self.hooks.merge {
+                self.ranks.remove(&donor);
+            }
             self.await_state(self.last_ask, donor, self.patience(transfer));
         }
     }
@@ -166,7 +178,11 @@ impl Dispatch {
     /// Schedules another request to each donor.
     fn retry_later(&self, transfer: &mut Transfer) {
         if !std::mem::replace(&mut transfer.paused, true) {
-            let pause = if transfer.is_in_background() { ASK_AGAIN } else { RETRY_AFTER };
+            let pause = if transfer.is_in_background() {
+                ASK_AGAIN * (1 << transfer.early_answers)
+            } else {
+                RETRY_AFTER
+            };
             self.push_after(pause, Item::RetryDonors);
         }
     }
@@ -213,15 +229,15 @@ impl Dispatch {
         };
         transfer.end(ask);
         let in_background = transfer.is_in_background();
-        if in_background {
-            self.ranks.remove(&from);
-        }
         let (gap, merging, had_state) = (transfer.gap, transfer.merging, self.has_state());
-        let Some((given, state)) = Contents::split(vector, encoded.clone()) else {
+        let Some((mut given, state)) = Contents::split(vector, encoded.clone()) else {
             let text = format!("node {from} sent an invalid snapshot");
             self.core.log_problem(Level::Warn, "devts::node", &text, &text);
+            self.ranks.remove(&from);
             return self.advance().await;
         };
+        self.note_answer(from, &given);
+        let endangered = self.spare_queued_events(&mut given);
         if !merging && had_state && !self.is_better(&given) {
             return match self.is_complete() && !given.lacks(&self.own_contents()) {
                 true => self.finish(gap, false).await, // nobody has more
@@ -230,6 +246,10 @@ impl Dispatch {
         }
         if in_background && !self.contents.is_filled_by(&given) {
             return self.advance().await;
+        }
+        // Without `merge` the state could never be taken after those events, since it would be missing them.
+        if let Some(queued) = endangered.filter(|_| self.joined && self.hooks.merge) {
+            return self.defer_state(from, queued).await;
         }
         match self.call_state_hook(merging, &state) {
             None if self.ended.is_some() && had_state => return,
@@ -306,6 +326,18 @@ impl Dispatch {
         true
     }
 
+    /// Ends a transfer that has restored nothing, without reporting its gap, and lets turns run.
+    pub(super) fn abandon_transfer(&mut self) {
+        self.transfer = None;
+        self.core.awaited.end();
+        if std::mem::take(&mut self.on_disk.merged) {
+            self.replace_log();
+        }
+        self.core.set_gate(Gate::Restoring, false);
+        self.release();
+        self.tell_rank();
+    }
+
     /// Ends the transfer and lets turns run.
     async fn finish(&mut self, gap: Option<Gap>, restored: bool) {
         self.transfer = None;
@@ -319,6 +351,7 @@ impl Dispatch {
             None => {
                 self.enter().await;
                 if self.joined {
+                    self.announce_availability(true);
                     if skipped {
                         self.replace_log(); // else a later process would miss the events from here on
                     }

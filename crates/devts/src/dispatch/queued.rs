@@ -1,0 +1,74 @@
+//! Protects queued events from the gaps in another member's state.
+//!
+//! Taking a state advances this node to the donor's positions, and queued events below those positions are
+//! skipped. That is right for events that the state contains. Events in the donor's gaps would be lost,
+//! although this node has received them.
+
+use super::Dispatch;
+use crate::contents::{Contents, Gap, Gaps};
+use crate::queues::mailbox::Item;
+use devts_proto::NodeId;
+use std::collections::VecDeque;
+
+impl Dispatch {
+    /// The events that wait for their turn and that the state does not contain yet.
+    fn queued_events(&self) -> Gaps {
+        let mut queued = Gaps::default();
+        let mut add = |item: &Item| {
+            let (origin, first, last) = match (item, self.life) {
+                (Item::Events { origin, first, count, .. }, _) => {
+                    (*origin, *first, first + u64::from(*count) - 1)
+                }
+                (Item::OwnEvents { first, last, .. }, Some(life)) => (life, *first, *last),
+                _ => return,
+            };
+            queued.extend(Gap::between(origin, self.contents.last(origin).max(first - 1), last));
+        };
+        self.held.iter().chain(self.backlog.iter()).for_each(&mut add);
+        self.core.mailbox.each(add);
+        queued
+    }
+
+    /// Lowers the positions of a donor's state to just before the queued events that it is missing at its
+    /// end, so that those keep their turns.
+    ///
+    /// Returns queued events in a gap in the middle of that state, if there are any. They can only be handled
+    /// in their emitter's order before the state is taken.
+    pub(super) fn spare_queued_events(&self, given: &mut Contents) -> Option<Gap> {
+        given.gaps.iter().next()?;
+        let queued = self.queued_events();
+        queued.iter().for_each(|events| given.trim_trailing_gap(events));
+        queued.iter().find(|events| given.has_gap_in(*events))
+    }
+
+    /// Declines the state of `donor` until the `queued` events have had their turns. It is merged then.
+    pub(super) async fn defer_state(&mut self, donor: NodeId, queued: Gap) {
+        let blocking = self.transfer.as_ref().filter(|transfer| !transfer.heals && !transfer.has_restored());
+        let is_next_of_origin = queued.first == self.contents.last(queued.origin) + 1;
+        match blocking.and_then(|transfer| transfer.gap) {
+            Some(gap)
+                if is_next_of_origin && ![gap.origin.node, self.core.node].contains(&queued.origin.node) =>
+            {
+                self.requeue_gap_behind(gap, queued.origin.node);
+            }
+            _ => {
+                // Either turns go on already, or the events wait behind a gap that has to be reported first.
+                // The lowest rank makes `heal` ask this donor again in the background.
+                self.ranks.insert(donor, 0);
+                self.advance().await;
+            }
+        }
+    }
+
+    /// Ends the search for `gap` without reporting it, and starts it again after the held items of `emitter`.
+    /// Events of different emitters have no common order, so they may overtake the gap.
+    fn requeue_gap_behind(&mut self, Gap { origin, first, last }: Gap, emitter: NodeId) {
+        let is_of_emitter = |item: &Item| item.life().is_some_and(|life| life.node == emitter);
+        let (mut reordered, others): (VecDeque<Item>, VecDeque<Item>) =
+            std::mem::take(&mut self.held).into_iter().partition(is_of_emitter);
+        reordered.push_back(Item::Gap { origin, first, last });
+        reordered.extend(others);
+        self.held = reordered;
+        self.abandon_transfer();
+    }
+}
