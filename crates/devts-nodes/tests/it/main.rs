@@ -4,6 +4,8 @@
 
 mod cluster;
 mod convergence;
+mod countdowns;
+mod digests;
 mod everywhere;
 mod expiry;
 #[path = "../../src/store/from_seeds.rs"]

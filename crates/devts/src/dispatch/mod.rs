@@ -8,6 +8,7 @@ mod donor;
 mod event_types;
 mod gaps;
 mod progress;
+mod queued;
 mod replay;
 mod run;
 mod search;

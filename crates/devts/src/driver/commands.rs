@@ -90,6 +90,7 @@ impl Driver {
             Command::ChannelClose { endpoint, why } => calls.channel_close(engine, &endpoint, why),
             Command::ChannelConsumed { endpoint, bytes } => calls.channel_consumed(engine, &endpoint, bytes),
             Command::SetInfo(Published { info, shape }) => {
+                self.core.infos.learn_own(self.core.node, &info, &shape);
                 engine.set_info(info);
                 engine.set_shape("info", &shape);
                 self.own_info_changed();

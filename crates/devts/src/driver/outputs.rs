@@ -5,6 +5,7 @@ use crate::driver::dial::{Goal, dial};
 use crate::queues::endpoint::Endpoint;
 use crate::queues::mailbox::{Item, PeerCall};
 use crate::shared::Cause;
+use crate::shared::picks::UNAVAILABLE;
 use crate::sync::lock;
 use crate::types::awaited::{GAPS, NO_STATE};
 use crate::types::member::{Member, PeerEvent};
@@ -155,6 +156,7 @@ impl Driver {
         match of.as_str() {
             "state" => self.pass(Item::Shape { of: by, shape }),
             GAPS => self.items.extend(shape.parse().ok().map(|rank| Item::Rank { of: by.node, rank })),
+            UNAVAILABLE => self.core.picks.learn_hint(by, &shape, self.core.runtime.now()),
             NO_STATE => self.core.awaited.told(by.node, shape),
             _ => self.core.messages.learn(by, of, &shape, |node| self.engine.known_of(*node).is_some()),
         }
@@ -329,7 +331,7 @@ impl Driver {
         }
         self.changes.push((event.clone(), change.version));
         match change.kind {
-            _ if !self.joined => {}
+            _ if !self.joined || self.core.views.ends_with_digest_update(&self.changes) => {}
             ChangeKind::Left | ChangeKind::Failed => {
                 self.end_after_events(change.member.life, Item::Peer(event));
             }

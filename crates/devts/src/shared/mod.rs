@@ -8,6 +8,7 @@ mod lines;
 pub(crate) mod lookups;
 pub(crate) mod monitor;
 pub(crate) mod outgoing;
+pub(crate) mod picks;
 mod problems;
 pub(crate) mod tasks;
 pub(crate) mod turn;
@@ -25,6 +26,7 @@ use crate::shared::lifecycle::Lifecycle;
 use crate::shared::lines::Lines;
 use crate::shared::lookups::Lookups;
 use crate::shared::monitor::Observer;
+use crate::shared::picks::Picks;
 use crate::shared::problems::Problems;
 use crate::shared::tasks::Tasks;
 use crate::sync::lock;
@@ -102,8 +104,7 @@ pub(crate) struct Core {
     /// Every change of the state follows from an event.
     pub(crate) event_sourced: AtomicBool,
     calls: AtomicU64,
-    /// How often a member was picked for a caller.
-    pub(crate) picked: AtomicU64,
+    pub(crate) picks: Picks,
     /// Requests of this node to itself that wait for their reply.
     own_requests: AtomicUsize,
     /// What the node still has to write to its disk, if it keeps data.
@@ -194,7 +195,7 @@ impl Core {
             has_joined: AtomicBool::new(false),
             event_sourced: AtomicBool::new(false),
             calls: AtomicU64::new(0),
-            picked: AtomicU64::new(0),
+            picks: Picks::default(),
             own_requests: AtomicUsize::new(0),
             log: parts.log,
             runtime: parts.runtime,
