@@ -14,6 +14,7 @@ use crate::queues::mailbox::PeerCall;
 use crate::shape::{Check, ReadBack};
 use crate::shared::Core;
 use crate::sync::oneshot::oneshot;
+use crate::sync::scope::untraced;
 use crate::sync::{lock, unblock};
 use crate::{Codec, Event};
 use devts_proto::engine::Outcome;
@@ -272,6 +273,8 @@ impl<N> Context<N> {
     }
 
     /// Runs a future beside the node's turns, until it ends or the node stops. It may wait for other nodes.
+    ///
+    /// The future runs in the current `tracing` span, unless it is spawned inside [`untraced`].
     pub fn spawn(&self, future: impl Future<Output = ()> + Send + 'static) -> Task {
         Task(self.core().spawn(future))
     }
@@ -372,7 +375,7 @@ impl<N: Send + 'static> Context<N> {
 
     /// Runs a turn periodically, until the task is cancelled or the node stops.
     ///
-    /// A late turn runs once, not once for each missed period.
+    /// A late turn runs once, not once for each missed period. The turns are not part of the current trace.
     ///
     /// ```
     /// # use std::time::Duration;
@@ -398,7 +401,7 @@ impl<N: Send + 'static> Context<N> {
         turn: impl FnMut(&mut N, &mut Context<N>) + Send + 'static,
     ) -> Task {
         let (handle, turn) = (self.handle(), Arc::new(Mutex::new(turn)));
-        Task(self.core().spawn_with(|task| async move {
+        let timer = |task: AbortHandle| async move {
             let runtime = handle.core.runtime.clone();
             let mut next = runtime.now().saturating_add(period);
             loop {
@@ -420,7 +423,8 @@ impl<N: Send + 'static> Context<N> {
                 let (now, due) = (runtime.now(), next.saturating_add(period));
                 next = if due > now { due } else { now.saturating_add(period) };
             }
-        }))
+        };
+        Task(untraced(|| self.core().spawn_with(timer)))
     }
 }
 

@@ -8,6 +8,7 @@ use crate::queues::mailbox::Item;
 use crate::queues::outbox::{Own, Refused};
 use crate::shared::turn::{self, Mark};
 use crate::shared::{Cause, Core};
+use crate::sync::scope::Scope;
 use crate::sync::{lock, oneshot};
 use crate::{Context, Result};
 use futures_util::FutureExt;
@@ -28,6 +29,8 @@ pub(crate) type BoxTurn<'a, T = ()> = Pin<Box<dyn Future<Output = T> + Send + 'a
 pub(crate) type Job<N> = Box<dyn for<'a> FnOnce(&'a mut N, &'a mut Context<N>) -> BoxTurn<'a> + Send>;
 
 /// The job of a caller that waits for its turn. It is dropped with the caller.
+///
+/// The mutex also keeps the futures of `with` and `call` `Sync`, which a bare [`Job`] is not.
 struct Waiting<N>(Arc<Mutex<Option<Job<N>>>>);
 
 impl<N> Drop for Waiting<N> {
@@ -171,8 +174,11 @@ async fn stopped(core: &Core) -> std::result::Result<(), StopError> {
 }
 
 impl<N: Send + 'static> NodeHandle<N> {
-    /// Queues a job. Returns `false`, and drops the job, if dispatch has ended.
+    /// Queues a job that runs in the current span. Returns `false`, and drops the job, if dispatch has ended.
     pub(crate) fn push(&self, job: Job<N>) -> bool {
+        let scope = Scope::current();
+        let job: Job<N> =
+            if scope.is_empty() { job } else { Box::new(move |node, cx| scope.instrument(job(node, cx))) };
         self.cluster.core.mailbox.push(Item::Job(Box::new(job)))
     }
 
@@ -260,7 +266,7 @@ impl<N: Send + 'static> NodeHandle<N> {
         job: Job<N>,
         returned: Arc<Mutex<Option<R>>>,
     ) -> impl Future<Output = std::result::Result<R, TurnError>> + Send + use<N, R> {
-        let ran = self.clone().wait_for_turn(job);
+        let ran = self.clone().wait_for_turn(Waiting(Arc::new(Mutex::new(Some(job)))));
         async move {
             ran.await?;
             Ok(lock(&returned).take().expect("the turn has run to its end"))
@@ -268,11 +274,10 @@ impl<N: Send + 'static> NodeHandle<N> {
     }
 
     /// Runs a job as a turn, and waits for its end. This is compiled once for each type of node, and not for each closure.
-    async fn wait_for_turn(self, job: Job<N>) -> std::result::Result<(), TurnError> {
+    async fn wait_for_turn(self, waiting: Waiting<N>) -> std::result::Result<(), TurnError> {
         self.may_wait()?;
         let place = Place::take(&self.cluster.core).await?;
         let (tx, rx) = oneshot::oneshot();
-        let waiting = Waiting(Arc::new(Mutex::new(Some(job))));
         let queued = waiting.0.clone();
         self.push(Box::new(move |node, cx| {
             Box::pin(async move {

@@ -7,6 +7,7 @@ use crate::queues::command::{Command, Replied};
 use crate::shape::{self, AnyValue, Check, ReadBack, ToSend};
 use crate::shared::Core;
 use crate::sync::oneshot::Sender;
+use crate::sync::scope::Scope;
 use bytes::Bytes;
 use devts_proto::engine::{Outcome, RequestError};
 use devts_proto::{Instant, Life, RequestId};
@@ -184,12 +185,34 @@ impl fmt::Debug for Replier {
 #[must_use = "dropping it answers the request with an error"]
 pub struct Reply<R> {
     replier: Option<Replier>,
+    /// Keeps the handler's span open until the request is answered.
+    scope: Scope,
     reply: PhantomData<fn(R)>,
 }
 
 impl<R: Serialize> Reply<R> {
     pub(crate) fn new(replier: Option<Replier>) -> Reply<R> {
-        Reply { replier, reply: PhantomData }
+        Reply { replier, scope: Scope::current(), reply: PhantomData }
+    }
+
+    /// Runs a closure in the `tracing` span of the request, so that its tasks and messages are part of the
+    /// request's trace. Use it for requests that wait in a queue and are served by a later turn.
+    ///
+    /// ```
+    /// # use devts::{Context, Event, Reply};
+    /// # #[derive(serde::Serialize, serde::Deserialize, Event)]
+    /// # #[event("shop.shipped")]
+    /// # struct Shipped(u64);
+    /// # struct Shop { orders: Vec<(u64, Reply<bool>)> }
+    /// fn ship_all(shop: &mut Shop, cx: &mut Context<Shop>) {
+    ///     for (order, reply) in shop.orders.drain(..) {
+    ///         let shipped = reply.in_span(|| cx.emit(Shipped(order)));
+    ///         reply.send(shipped.is_ok());
+    ///     }
+    /// }
+    /// ```
+    pub fn in_span<T>(&self, work: impl FnOnce() -> T) -> T {
+        self.scope.resume(work)
     }
 
     /// Whether a requester waits. `false` for emitted and sent events, and after the requester's timeout. A node that keeps tokens for long
@@ -201,14 +224,14 @@ impl<R: Serialize> Reply<R> {
     /// Sends the reply.
     pub fn send(self, reply: R) {
         if let Some(replier) = self.replier {
-            replier.answer(&reply);
+            self.scope.enter(|| replier.answer(&reply));
         }
     }
 
     /// Answers with an error, which the requester gets as text.
     pub fn fail(self, error: impl Into<Error>) {
         if let Some(replier) = self.replier {
-            replier.refuse(Outcome::Remote, &error.into().line());
+            self.scope.enter(|| replier.refuse(Outcome::Remote, &error.into().line()));
         }
     }
 }

@@ -11,7 +11,9 @@ use crate::shared::outgoing::AnyEvent;
 use crate::shared::turn;
 use crate::shared::{Core, OwnRequest};
 use crate::sync::oneshot::{Receiver, oneshot};
+use crate::sync::scope::Scope;
 use crate::types::bytes::sharing;
+use crate::types::traces::request_scope;
 use bytes::Bytes;
 use devts_proto::config::MAX_RUN;
 use devts_proto::engine::RequestError as Failure;
@@ -314,8 +316,8 @@ struct Question<'a> {
     timer: Option<BoxFuture<()>>,
     /// The end of the timeout, once that has begun.
     deadline: Option<Instant>,
-    #[cfg(feature = "tracing")]
-    span: tracing::Span,
+    /// The span `request`. It is created by the first poll, so that `request(..).instrument(span)` sets its parent.
+    scope: Option<Scope>,
 }
 
 enum State {
@@ -335,8 +337,7 @@ impl<'a> Question<'a> {
             caller: WaitingCaller::new(core),
             timer: None,
             deadline: None,
-            #[cfg(feature = "tracing")]
-            span: tracing::info_span!(target: "devts::node", "request", event = name, to = %to, node = %core.node),
+            scope: None,
         }
     }
 
@@ -359,9 +360,9 @@ impl<'a> Question<'a> {
         event: Option<AnyEvent<'_>>,
         cx: &mut Context<'_>,
     ) -> Poll<Result<Bytes, RequestError>> {
-        #[cfg(feature = "tracing")]
-        let _entered = self.span.clone().entered();
-        let reply = self.poll_reply(event, cx);
+        let scope = self.scope.take().unwrap_or_else(|| request_scope(self.name, self.to, self.core.node));
+        let reply = scope.enter(|| self.poll_reply(event, cx));
+        self.scope = Some(scope);
         if reply.is_pending() {
             self.core.driver.release(); // the caller may block its thread until then
         }

@@ -15,6 +15,7 @@ mod state_types;
 mod stop;
 mod store;
 mod table;
+mod traces;
 mod transfer;
 mod unreadable;
 
@@ -45,6 +46,7 @@ use std::time::Duration;
 use stop::LastMessages;
 use store::OnDisk;
 use table::{Handler, Targets};
+use traces::TraceContexts;
 use unreadable::Unreadable;
 
 /// How long turns may keep other tasks waiting, such as the driver with its heartbeats: they may share the thread.
@@ -105,8 +107,7 @@ pub(crate) struct Dispatch {
     /// What an earlier process has stored, until this one has repeated it.
     stored: Option<Recovered>,
     unreadable: Unreadable,
-    /// The `traceparent` of the next message: of each origin, for its events and for its calls.
-    traceparents: BTreeMap<(Option<Life>, bool), String>,
+    trace_contexts: TraceContexts,
     on_disk: OnDisk,
     /// No other member can give a state. Until the node has what the disks of more than half of the expected nodes hold, or for `donor_timeout`, its
     /// only turns are those of events that complete its state.
@@ -165,7 +166,7 @@ impl Dispatch {
             has_run_last_hook: false,
             stored,
             unreadable: Unreadable::default(),
-            traceparents: BTreeMap::new(),
+            trace_contexts: TraceContexts::new(),
             on_disk: OnDisk::default(),
             baseline: Vector::new(),
             state_existed: false,
@@ -251,7 +252,7 @@ impl Dispatch {
                 }
                 self.core.log.iter().for_each(|log| log.forget(origin));
                 self.targets.forget(origin);
-                self.traceparents.retain(|(of, _), _| *of != Some(origin));
+                self.trace_contexts.retain(|(of, _), _| *of != Some(origin));
                 self.state_mismatches.remove(&origin);
                 self.stateless.remove(&origin);
             }

@@ -9,7 +9,7 @@ use crate::queues::outbox::{Caller, Outbox, Refused};
 use crate::shape::{AnyValue, Check, ToSend};
 use crate::types::definitions::{self, EventType};
 use crate::types::questions::is_question;
-use crate::types::traces::TRACEPARENT;
+use crate::types::traces::{self, TRACEPARENT, TraceContext};
 use crate::{Event, shape};
 use bytes::Bytes;
 use devts_proto::NodeId;
@@ -17,16 +17,11 @@ use devts_proto::claim::TypeEntry;
 use std::any::TypeId;
 use std::sync::MutexGuard;
 
-/// What goes before an event of this type, if its trace is to go on at the receivers.
-#[cfg(feature = "tracing")]
-fn traceparent(ty: TypeId) -> Option<String> {
-    crate::types::traces::traceparent().filter(|_| !is_question(ty))
-}
-
-#[cfg(not(feature = "tracing"))]
+/// The trace context to send ahead of a message of this type. The driver answers questions without a turn, so
+/// they carry none.
 #[inline]
-fn traceparent(_: TypeId) -> Option<String> {
-    None
+fn trace_context(ty: TypeId) -> Option<Box<TraceContext>> {
+    traces::outgoing().filter(|_| !is_question(ty))
 }
 
 /// An event without its type, so that the path of calls is compiled once.
@@ -156,10 +151,11 @@ impl Core {
             Mode::Replay => return Ok(()),
             Mode::Full => return Err(Refused::StorageFull),
         }
-        let (traceparent, mut outbox) = (traceparent(TypeId::of::<E>()), self.outbox());
-        let Some(ty) = outbox.types.get::<E>().filter(|_| traceparent.is_none()) else {
+        let context = trace_context(TypeId::of::<E>());
+        let mut outbox = self.outbox();
+        let Some(ty) = outbox.types.get::<E>().filter(|_| context.is_none()) else {
             drop(outbox);
-            return self.emit_any(&AnyEvent::new(event), traceparent, to_self, caller);
+            return self.emit_any(&AnyEvent::new(event), context, to_self, caller);
         };
         let appended = self.append((&mut outbox, ty), &ToSend::InPlace(E::CODEC, event), to_self, caller)?;
         drop(outbox);
@@ -172,19 +168,20 @@ impl Core {
     fn emit_any(
         &self,
         event: &AnyEvent<'_>,
-        traceparent: Option<String>,
+        context: Option<Box<TraceContext>>,
         to_self: bool,
         mut caller: Caller<'_>,
     ) -> Result<(), Refused> {
         let (mut outbox, ty, event) = self.outbox_for(event)?;
-        let before = match self.with_type(traceparent, &mut outbox) {
-            Some((text, ty)) => Some(self.append((&mut outbox, ty), &text, to_self, caller.reborrow())?),
-            None => None,
-        };
-        let appended = self.append((&mut outbox, ty), &event, to_self, caller);
+        let mut appended = Vec::new();
+        let preceded = self.queue_context(context, &mut outbox, |outbox, ty, body| {
+            appended.push(self.append((outbox, ty), body, to_self, caller.reborrow())?);
+            Ok(())
+        });
+        let last = preceded.and_then(|()| self.append((&mut outbox, ty), &event, to_self, caller));
         drop(outbox);
-        before.into_iter().for_each(|before| self.emitted(before)); // also if the event is refused
-        appended.map(|appended| self.emitted(appended))
+        appended.into_iter().for_each(|context| self.emitted(context)); // also if the event is refused
+        last.map(|last| self.emitted(last))
     }
 
     /// Reports an appended event, after the lock is released.
@@ -212,13 +209,19 @@ impl Core {
         Ok((is_first, number))
     }
 
-    /// What goes before a message, with its short id. `None` without a trace, or if the table of types is full.
+    /// Calls `queue` for each event that carries the trace context of the next message. The context is left out
+    /// if the table of types is full.
     #[inline]
-    fn with_type(&self, traceparent: Option<String>, outbox: &mut Outbox) -> Option<(String, u16)> {
-        let text = traceparent?;
-        let (ty, added) = outbox.types.named(TRACEPARENT, 1, crate::Codec::Postcard)?;
+    fn queue_context(
+        &self,
+        context: Option<Box<TraceContext>>,
+        outbox: &mut Outbox,
+        mut queue: impl FnMut(&mut Outbox, u16, &ToSend<'_, dyn AnyValue>) -> Result<(), Refused>,
+    ) -> Result<(), Refused> {
+        let Some(context) = context else { return Ok(()) };
+        let Some((ty, added)) = outbox.types.named(TRACEPARENT, 1, Codec::Postcard) else { return Ok(()) };
         added.into_iter().for_each(|entry| self.add_own_types(vec![entry]));
-        Some((text, ty))
+        context.encode(self.config.engine.max_message).try_for_each(|body| queue(outbox, ty, &body))
     }
 
     /// Queues a call, or returns why not. Takes the kind only on success.
@@ -251,17 +254,17 @@ impl Core {
         if self.views.view().member(to).is_none() {
             return Err(if self.is_stopping() { Refused::Stopped } else { Refused::NotMember });
         }
-        let traceparent = traceparent(event.ty.id);
+        let context = trace_context(event.ty.id);
         let (mut outbox, ty, event) = self.outbox_for(event)?;
-        let before = match self.with_type(traceparent, &mut outbox) {
-            Some((text, ty)) => {
-                outbox.call((to, ty), &text, &mut Some(CallKind::Send(None)), caller.reborrow())?
-            }
-            None => false,
-        };
-        let queued = outbox.call((to, ty), &event, kind, caller);
+        let mut context_is_first = false;
+        let preceded = self.queue_context(context, &mut outbox, |outbox, ty, body| {
+            context_is_first |=
+                outbox.call((to, ty), body, &mut Some(CallKind::Send(None)), caller.reborrow())?;
+            Ok(())
+        });
+        let queued = preceded.and_then(|()| outbox.call((to, ty), &event, kind, caller));
         drop(outbox);
-        if before {
+        if context_is_first {
             self.driver.wake(); // also if the call is refused
         }
         self.driver.queued(queued?);
@@ -274,12 +277,13 @@ impl Core {
         kind: &mut Option<CallKind>,
         mut caller: Caller<'_>,
     ) -> Result<(), Refused> {
-        let traceparent = traceparent(event.ty.id);
+        let context = trace_context(event.ty.id);
         let (mut outbox, ty, event) = self.outbox_for(event)?;
-        if let Some((text, ty)) = self.with_type(traceparent, &mut outbox) {
-            let body = Bytes::from(outbox.call_self(&text, false, caller.reborrow())?);
+        self.queue_context(context, &mut outbox, |outbox, ty, body| {
+            let body = Bytes::from(outbox.call_self(body, false, caller.reborrow())?);
             self.mailbox.push(Item::OwnCall { ty, body, reply: None });
-        }
+            Ok(())
+        })?;
         let is_request = matches!(kind, Some(CallKind::Request(_)));
         let body = Bytes::from(outbox.call_self(&event, is_request, caller)?);
         let (reply, receipt) = match kind.take() {

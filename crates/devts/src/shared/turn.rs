@@ -1,11 +1,13 @@
 //! Marks a thread while it polls a turn, catches the turn's panics, and measures how long it blocks the thread.
 
 use crate::shared::Core;
+use crate::sync::scope::Scope;
+use devts_rt::BoxFuture;
 use std::any::Any;
 use std::cell::Cell;
 use std::future::{Future, poll_fn};
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::pin::{Pin, pin};
+use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -48,16 +50,16 @@ pub(crate) fn on_thread(core: &Core) -> Option<Mark> {
     TURN.get().filter(|mark| mark.core == std::ptr::from_ref(core).addr())
 }
 
-/// A future that runs as the node's task with this number.
+/// A future that runs as the node's task with this number, in the current span.
 pub(crate) fn as_task(
     core: Arc<Core>,
     task: u64,
-    future: impl Future<Output = ()> + Send + 'static,
+    future: BoxFuture<()>,
 ) -> impl Future<Output = ()> + Send + 'static {
     let mark = Mark { task: Some(task), ..Mark::new(&core) };
+    let mut future = Scope::current().instrument(future);
     async move {
         // No other node gets the address of `core` while the task runs.
-        let mut future = pin!(future);
         let marked = poll_fn(|cx| {
             let _before = Enter(TURN.replace(Some(mark)));
             future.as_mut().poll(cx)

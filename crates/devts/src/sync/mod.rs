@@ -2,10 +2,12 @@
 
 pub(crate) mod feed;
 pub(crate) mod oneshot;
+pub(crate) mod scope;
 pub(crate) mod waiters;
 
 use devts_rt::Runtime;
 use futures_util::future::{Either, select};
+use scope::Scope;
 use std::future::Future;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -27,13 +29,14 @@ pub(crate) async fn within<T>(
     }
 }
 
-/// Runs blocking work on a thread of the runtime for such work.
+/// Runs blocking work on a thread of the runtime for such work, in the span of the task that awaits it.
 pub(crate) async fn unblock<T: Send + 'static>(
     runtime: Arc<dyn Runtime>,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> T {
     let (tx, rx) = oneshot::oneshot();
-    runtime.blocking(Box::new(move || tx.send(work()))).await;
+    let scope = Scope::current();
+    runtime.blocking(Box::new(move || tx.send(scope.enter(work)))).await;
     rx.await.expect("the runtime has run the work, or its future has panicked")
 }
 

@@ -1,70 +1,94 @@
-//! Traces over several nodes: before each message goes the W3C `traceparent` of the span in which it was made, and the handler's span continues it.
-
-/// The event that precedes each message of a node whose program has called `propagate_traces`.
-pub(crate) const TRACEPARENT: &str = "devts.traceparent";
-/// The most bytes of its value. Version 0 has 56.
-pub(crate) const MAX_TRACEPARENT: usize = 128;
+//! W3C trace context on the wire.
+//!
+//! In a process that has installed a propagator, each message is preceded by a `devts.traceparent` event. It is
+//! sent even if it is empty: it then replaces the context of a previous message that was refused or had no
+//! handler, and keeps the message from sharing a turn, and so a span, with the previous one.
+//!
+//! A `tracestate` travels in one more event of the same type, ahead of the `traceparent`. A node that does not
+//! know `tracestate` cannot decode that event and uses the last one before the message, so it still continues
+//! the trace and reports no unknown event.
 
 #[cfg(feature = "tracing")]
-mod connected {
-    use std::sync::OnceLock;
-    use tracing::Span;
+mod propagator;
+#[cfg(feature = "tracing")]
+mod spans;
 
-    type Read = Box<dyn Fn(&Span) -> Option<String> + Send + Sync>;
-    type Continue = Box<dyn Fn(&Span, &str) + Send + Sync>;
+#[cfg(feature = "tracing")]
+pub use propagator::{propagate_trace_context, propagate_traces};
+#[cfg(feature = "tracing")]
+pub(crate) use {
+    propagator::outgoing,
+    spans::{request_scope, turn_scope},
+};
 
-    /// The application's tracing library.
-    static LIBRARY: OnceLock<(Read, Continue)> = OnceLock::new();
+#[cfg(not(feature = "tracing"))]
+pub(crate) use disabled::{outgoing, request_scope, turn_scope};
 
-    /// Lets traces go on at other nodes.
+use crate::encode::{self, Codec, In};
+use crate::shape::{AnyValue, ToSend};
+
+/// The name of the events that carry the trace context of the next message.
+pub(crate) const TRACEPARENT: &str = "devts.traceparent";
+/// The longest `traceparent` that is accepted, in bytes. Version 0 has 55.
+const MAX_TRACEPARENT: usize = 127;
+/// The longest `tracestate` that is passed on, in bytes. W3C requires at least 512.
+const MAX_TRACESTATE: usize = 2048;
+
+/// The W3C trace context of a message. Both fields are empty for a message outside of any trace.
+#[derive(Debug, Default)]
+pub(crate) struct TraceContext {
+    traceparent: String,
+    tracestate: String,
+}
+
+impl TraceContext {
+    /// The bodies of the events that precede the message.
     ///
-    /// `read` returns the W3C `traceparent` of a span, and `continue_from` makes the trace of another node's span the one of a new span. All nodes of this
-    /// program use them from now on. A second call changes nothing.
-    ///
-    /// Each event, `send`, `request` and `open` then carries the `traceparent` of the span that it was made in, in a small event before it. Its handler's
-    /// span `turn` belongs to the same trace.
-    ///
-    /// With [OpenTelemetry](https://docs.rs/tracing-opentelemetry):
-    ///
-    /// ```
-    /// use opentelemetry::propagation::TextMapPropagator;
-    /// use opentelemetry_sdk::propagation::TraceContextPropagator;
-    /// use std::collections::HashMap;
-    /// use tracing_opentelemetry::OpenTelemetrySpanExt;
-    ///
-    /// devts::propagate_traces(
-    ///     |span| {
-    ///         let mut headers = HashMap::new();
-    ///         TraceContextPropagator::new().inject_context(&span.context(), &mut headers);
-    ///         headers.remove("traceparent")
-    ///     },
-    ///     |span, traceparent| {
-    ///         let headers = HashMap::from([("traceparent".to_owned(), traceparent.to_owned())]);
-    ///         _ = span.set_parent(TraceContextPropagator::new().extract(&headers));
-    ///     },
-    /// );
-    /// ```
-    pub fn propagate_traces(
-        read: impl Fn(&Span) -> Option<String> + Send + Sync + 'static,
-        continue_from: impl Fn(&Span, &str) + Send + Sync + 'static,
-    ) {
-        _ = LIBRARY.set((Box::new(read), Box::new(continue_from)));
+    /// Context that does not fit into `max_message` is left out, so that tracing cannot make a message fail.
+    pub(crate) fn encode(&self, max_message: usize) -> impl Iterator<Item = ToSend<'static, dyn AnyValue>> {
+        let state = (!self.tracestate.is_empty())
+            .then(|| In(Codec::Postcard, &(&self.traceparent, &self.tracestate)).to_vec());
+        let parent = In(Codec::Postcard, &self.traceparent).to_vec();
+        let bodies = state.into_iter().chain([parent]).map(|body| body.expect("strings can be encoded"));
+        bodies.filter(move |body| body.len() <= max_message).map(ToSend::Encoded)
     }
 
-    /// The `traceparent` of the current span, empty outside of spans. `None` if no library is connected.
-    pub(crate) fn traceparent() -> Option<String> {
-        LIBRARY.get().map(|(read, _)| read(&Span::current()).unwrap_or_default())
-    }
-
-    /// Lets a new span belong to the trace of another one.
-    pub(crate) fn continue_trace(span: &Span, traceparent: &str) {
-        if let Some((_, continue_from)) = LIBRARY.get().filter(|_| !traceparent.is_empty()) {
-            continue_from(span, traceparent);
+    /// Updates the context from the body of a received event. Invalid context starts a new trace, as W3C specifies.
+    pub(crate) fn receive(&mut self, body: &[u8]) {
+        if let Ok((traceparent, tracestate)) = encode::decode(body) {
+            *self = TraceContext { traceparent, tracestate };
+        } else {
+            // The `tracestate` is kept only if it belongs to this `traceparent`, and not to a refused message.
+            let traceparent: String = encode::decode(body).unwrap_or_default();
+            if traceparent != self.traceparent {
+                *self = TraceContext { traceparent, tracestate: String::new() };
+            }
+        }
+        if self.traceparent.len() > MAX_TRACEPARENT || self.tracestate.len() > MAX_TRACESTATE {
+            *self = TraceContext::default();
         }
     }
 }
 
-#[cfg(feature = "tracing")]
-pub use connected::propagate_traces;
-#[cfg(feature = "tracing")]
-pub(crate) use connected::{continue_trace, traceparent};
+/// Without the feature `tracing` a node sends no context and creates no spans.
+#[cfg(not(feature = "tracing"))]
+mod disabled {
+    use super::TraceContext;
+    use crate::sync::scope::Scope;
+    use devts_proto::NodeId;
+
+    #[inline]
+    pub(crate) fn outgoing() -> Option<Box<TraceContext>> {
+        None
+    }
+
+    #[inline]
+    pub(crate) fn request_scope(_: &str, _: NodeId, _: NodeId) -> Scope {
+        Scope::default()
+    }
+
+    #[inline]
+    pub(crate) fn turn_scope(_: &str, _: NodeId, _: NodeId, _: Option<TraceContext>) -> Scope {
+        Scope::default()
+    }
+}

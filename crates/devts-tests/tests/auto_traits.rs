@@ -1,0 +1,149 @@
+//! Compile-time assertions of the auto traits of public types and futures.
+//!
+//! Auto traits are part of the API although no signature names them: a new private field, or a variable that is
+//! held across an `.await`, can remove one. `cargo semver-checks` does not check futures for them.
+
+#![allow(dead_code, reason = "the functions only have to compile")]
+
+use devts::{data, remote, stats, why, *};
+use devts_nodes::store::{self, RemoteStore, StoreHandle};
+use devts_nodes::{self as nodes, KvHandle, RemoteKv};
+use serde::{Deserialize, Serialize};
+use std::panic::{RefUnwindSafe, UnwindSafe};
+use std::time::Duration;
+
+#[derive(Serialize, Deserialize, Event)]
+#[event("ping", reply = u8)]
+struct Ping;
+
+struct Quiet;
+
+#[devts::node("quiet")]
+impl Node for Quiet {}
+
+#[derive(Default, Serialize, Deserialize)]
+struct Counter;
+
+impl store::Machine for Counter {
+    const NAME: &'static str = "counter";
+    type Command = u8;
+    type Reply = u8;
+
+    fn apply(&mut self, command: u8, _: &mut store::At) -> u8 {
+        command
+    }
+}
+
+const fn is_plain<T: Send + Sync + Unpin + UnwindSafe + RefUnwindSafe>() {}
+const fn is_shared<T: Send + Sync + Unpin>() {}
+const fn is_sendable<T: Send + Unpin>() {}
+
+macro_rules! assert_types {
+    ($check:ident: $($ty:ty),+ $(,)?) => { $(const _: () = $check::<$ty>();)+ };
+}
+
+assert_types! { is_plain:
+    Answer<u8>, AppNode<u8>, Bytes, Cbor<u8>, ChannelError, Codec, CodecError, Config, ConfigError, Counted,
+    DecodeError, Deferred<u8>, EmitError<Ping>, Fed<u8>, Gap, Incompatible, InfoError, Member, Membership,
+    MembershipEvent, Named<u8>, NewApp, NotLoopback, OnMinority, OnPanic, Peer, PeerEvent, Profile, RequestError,
+    Security, SendError<Ping>, State<u8>, Stats, StatsError, StopError, TableError, TurnError, Unsent<Ping>,
+    View, Why, WhyError,
+    data::Belongs, data::Found, data::Identity, data::Owner,
+    remote::FactText, remote::HandledEvent, remote::KnownNode, remote::Name, remote::Names, remote::NodeState,
+    remote::PeerFigures, remote::QueueFigures, remote::StatsFrom, remote::WhyFrom,
+    stats::Arriving, stats::Gauge,
+    why::Cause, why::Fact, why::Rule, why::Sight, why::Standing, why::Votes, why::What,
+    nodes::Applied, nodes::Change, nodes::Entry, nodes::KvConfig, nodes::KvError, nodes::KvInfo, nodes::KvMap,
+    nodes::Limits, nodes::Notice, nodes::Overwrote, nodes::Refusal, nodes::Saw, nodes::Snapshot, nodes::Stamp,
+    nodes::Version, nodes::Write, nodes::WriteError, nodes::Written,
+    store::At, store::Change, store::Check<Counter>, store::Due, store::LeaseInfo, store::Leases, store::Missed,
+    store::ScheduleError, store::Status, store::StoreError, store::Versioned,
+}
+
+assert_types! { is_shared:
+    App<u8>, Certificates, CertificateError, Channel<u8, u8>, Cluster, Context<Quiet>, Cx, Delivered<'_, Ping>,
+    Error, Events<Quiet>, Feed<u8>, JoinError, KeyError, Keyring, NoRuntime, NodeHandle<Quiet>,
+    Open<'_, Ping, u8, u8>, Protection, Rejected, Reply<u8>, SendEvent<'_, Ping>, StopGuard, Task,
+    data::Checkpoint, data::DataError, data::Journal,
+    KvHandle, RemoteKv, nodes::Kv, nodes::RemoteChanges,
+    RemoteStore, StoreHandle, StoreHandle<Counter>, store::Lease, store::LeaseBuilder, store::Put,
+    store::Schedule, store::Store, store::Store<Counter>,
+}
+
+assert_types! { is_sendable: Builder<Quiet>, Emit<'_, Ping>, Request<'_, Ping>, nodes::Writing<'_> }
+
+/// For futures that hold a timer or a boxed future, which are not `Sync`.
+fn send(_: impl IntoFuture<IntoFuture: Send>) {}
+fn send_sync(_: impl IntoFuture<IntoFuture: Send + Sync>) {}
+
+fn futures_of_a_node(node: &NodeHandle<Quiet>, id: NodeId) {
+    send(devts::ctrl_c());
+    send(devts::join((), Quiet));
+    send_sync(devts::run_until(async {}, [node]));
+    send_sync(node.with(|_, _| 1));
+    send_sync(node.call(|_, _| Box::pin(async { 1 })));
+    send_sync(node.stop());
+    send_sync(node.stopped());
+    send_sync(node.run_until(async {}));
+    send(node.sleep(Duration::ZERO));
+    send_sync(node.why(id));
+    send_sync(node.stats());
+    send_sync(node.membership().next());
+    send_sync(node.follow::<Ping>().next());
+    send(node.nodes_of(id));
+    send(node.why_from(id, id));
+    send(node.stats_of(id));
+    send(node.events_of(id));
+    send(node.echo(id, Bytes::default()));
+}
+
+fn futures_of_a_turn(cx: &Context<Quiet>, app: &Cx, channel: &Channel<u8, u8>) {
+    send(cx.unblock(|| 1));
+    send(app.unblock(|| 1));
+    send_sync(channel.send(1));
+    send_sync(channel.recv());
+}
+
+fn futures_of_kv(kv: &KvHandle, remote: &RemoteKv, changes: &mut nodes::RemoteChanges) {
+    send(kv.put("", ""));
+    send(kv.delete(""));
+    send_sync(kv.get(""));
+    send_sync(kv.scan(""));
+    send_sync(kv.watch(""));
+    send_sync(kv.notices());
+    send(remote.get(""));
+    send(remote.scan(""));
+    send(remote.put("", ""));
+    send(remote.put_with_ttl("", "", Duration::ZERO));
+    send(remote.touch("", Duration::ZERO));
+    send(remote.delete(""));
+    send(remote.watch(""));
+    send_sync(changes.next());
+}
+
+fn futures_of_a_store(store: &StoreHandle, remote: &RemoteStore, lease: &store::Lease) {
+    send(store.put("", ""));
+    send(store.get(""));
+    send(store.scan(""));
+    send(store.watch(""));
+    send(store.lease("").forget());
+    send(store.lease("").renumber());
+    send(lease.once(1));
+    send(lease.unblock(|| 1));
+    send(store::status(store.node()));
+    send(store::leases(store.node()));
+    send(remote.get(""));
+    send(remote.scan(""));
+    send(remote.write("", None, None));
+    send(remote.watch(""));
+    send(remote.forget_lease(""));
+    send(remote.renumber_lease(""));
+    send(remote.backup());
+}
+
+fn futures_of_a_machine(store: &StoreHandle<Counter>) {
+    send(store.apply(1));
+    send(store.read(|_| 1));
+    send(store.read_local(|_| 1));
+    send(store.observe(|_| 1));
+}

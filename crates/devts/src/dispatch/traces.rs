@@ -1,0 +1,32 @@
+//! Passes the trace context that precedes a message to the turn that handles the message.
+
+use super::Dispatch;
+use crate::sync::scope::Scope;
+use crate::types::traces::{self, TraceContext};
+use devts_proto::Life;
+use std::collections::BTreeMap;
+
+/// The context of the next message, by origin (`None` is this node) and by whether the message is an emitted
+/// event. Events and calls of one origin can overtake each other, so they are tracked separately.
+pub(super) type TraceContexts = BTreeMap<(Option<Life>, bool), TraceContext>;
+
+impl Dispatch {
+    /// Reads the context events of the current turn.
+    pub(super) fn receive_trace_context(&mut self, origin: Option<Life>) {
+        let reader = &mut self.node.turn().reader;
+        let context = self.trace_contexts.entry((origin, reader.is_run())).or_default();
+        while let Some(body) = reader.body() {
+            context.receive(body);
+        }
+    }
+
+    /// The span for the handler of the current turn.
+    #[inline]
+    pub(super) fn turn_scope(&mut self, origin: Option<Life>, event: &str) -> Scope {
+        let turn = self.node.turn();
+        let parent = self.trace_contexts.remove(&(origin, turn.reader.is_run()));
+        // The traces of replayed events were completed by a previous process.
+        let parent = parent.filter(|_| !self.core.is_replay());
+        traces::turn_scope(event, turn.from.node, self.core.node, parent)
+    }
+}

@@ -1,0 +1,80 @@
+//! The spans `turn` and `request`: their level and their parent.
+
+use super::TraceContext;
+use super::propagator::PROPAGATOR;
+use crate::sync::scope::{Scope, current_span};
+use devts_proto::NodeId;
+use tracing::callsite::{DefaultCallsite, Identifier};
+use tracing::field::{FieldSet, Value, display};
+use tracing::metadata::Kind;
+use tracing::{Level, Metadata, Span, debug_span, info_span};
+
+const TARGET: &str = "devts::node";
+
+/// Whether an event belongs to the protocols of devts itself. These include heartbeats and polling, so outside
+/// of a trace their spans are at `DEBUG`: an idle cluster must not export a stream of root spans.
+fn is_internal(event: &str) -> bool {
+    event.starts_with("raft-store.") || event.starts_with("devts.")
+}
+
+/// The span of a request. Its parent is the current span.
+#[inline]
+pub(crate) fn request_scope(event: &str, to: NodeId, node: NodeId) -> Scope {
+    let span = if is_internal(event) && current_span().is_none() {
+        debug_span!(target: TARGET, "request", event, %to, %node)
+    } else {
+        info_span!(target: TARGET, "request", event, %to, %node)
+    };
+    // The context of the request is read from the innermost span, which must not hide the caller's trace.
+    if let Some(propagator) = PROPAGATOR.get()
+        && !span.is_disabled()
+        && !propagator.knows(&span)
+        && current_span().is_some_and(|caller| propagator.knows(&caller))
+    {
+        return Scope::default();
+    }
+    span.into()
+}
+
+/// The span of a handler. `parent` is the context that arrived with the event.
+#[inline]
+pub(crate) fn turn_scope(event: &str, from: NodeId, node: NodeId, parent: Option<TraceContext>) -> Scope {
+    let parent = parent.filter(|parent| !parent.traceparent.is_empty());
+    if let Some((parent, propagator)) = parent.zip(PROPAGATOR.get()) {
+        let span = unfiltered_turn(event, from, node);
+        propagator.set_parent(&span, parent);
+        span.into()
+    } else if is_internal(event) {
+        debug_span!(target: TARGET, "turn", event, %from, %node).into()
+    } else {
+        info_span!(target: TARGET, "turn", event, %from, %node).into()
+    }
+}
+
+/// Creates the span `turn` without consulting the subscriber's filter, which the macros of `tracing` cannot do.
+///
+/// This span is the only link between the remote parent and the spans of the handler. If a filter such as
+/// `warn,myapp=info` disabled it, each handler would start a new trace.
+#[cold]
+fn unfiltered_turn(event: &str, from: NodeId, node: NodeId) -> Span {
+    static CALLSITE: DefaultCallsite = DefaultCallsite::new(&METADATA);
+    static METADATA: Metadata<'static> = Metadata::new(
+        "turn",
+        TARGET,
+        Level::INFO,
+        Some(file!()),
+        Some(line!()),
+        Some(module_path!()),
+        FieldSet::new(&["event", "from", "node"], Identifier(&CALLSITE)),
+        Kind::SPAN,
+    );
+    CALLSITE.interest(); // registers the callsite with the subscribers
+    let fields = METADATA.fields();
+    let field = |name| fields.field(name).expect("the metadata declares it");
+    let values: [(_, Option<&dyn Value>); 3] = [
+        (&field("event"), Some(&event)),
+        (&field("from"), Some(&display(from))),
+        (&field("node"), Some(&display(node))),
+    ];
+    Span::new_root(&METADATA, &fields.value_set(&values))
+}
