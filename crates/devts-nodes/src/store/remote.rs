@@ -1,7 +1,8 @@
 //! `RemoteStore`: the map of a store, for nodes of other kinds. They ask any node of the store, which asks the leader.
 
 use super::backup::AskBackup;
-use super::error::{NOTHING, StoreError};
+use super::error::StoreError;
+use super::error_code;
 use super::handle::StoreHandle;
 use super::machine::Machine;
 use super::node::{Change, Store};
@@ -82,7 +83,7 @@ impl Read {
         cx.spawn(async move {
             match self.page(&store).await {
                 Ok(page) => reply.send(page),
-                Err(error) => reply.fail(error),
+                Err(error) => reply.fail(error_code::encode(&error)),
             }
         });
         later
@@ -125,7 +126,7 @@ impl WriteFor {
             match put.await {
                 Ok(version) => reply.send(Some(version)),
                 Err(StoreError::Changed { .. }) => reply.send(None),
-                Err(error) => reply.fail(error),
+                Err(error) => reply.fail(error_code::encode(&error)),
             }
         });
         later
@@ -146,7 +147,7 @@ impl Forget {
             };
             match select(pin!(forget), pin!(end)).await {
                 Either::Left((Ok(forgotten), _)) => reply.send(forgotten),
-                Either::Left((Err(error), _)) => reply.fail(error),
+                Either::Left((Err(error), _)) => reply.fail(error_code::encode(&error)),
                 Either::Right(_) => reply.fail(Error::msg(
                     "the last owner of the lease may still have it: allow a quarter more time than the duration of the lease",
                 )),
@@ -191,8 +192,8 @@ impl Follow {
 ///
 /// # Errors
 ///
-/// All methods fail as [`Cluster::request`] does. `Remote` has the text of a [`StoreError`]. [`RemoteStore::may_have_happened`] tells whether a write can
-/// be repeated.
+/// All methods fail as [`Cluster::request`] does. `Remote` has the text of a [`StoreError`], followed by an
+/// error code from which [`RemoteStore::may_have_happened`] determines whether a write can be retried.
 #[derive(Clone, Debug)]
 pub struct RemoteStore {
     cluster: Cluster,
@@ -256,7 +257,7 @@ impl RemoteStore {
     /// ```
     pub fn may_have_happened(error: &RequestError) -> bool {
         match error {
-            RequestError::Remote { text, .. } => !text.contains(NOTHING),
+            RequestError::Remote { text, .. } => error_code::may_have_been_applied(text),
             error => error.may_have_run(),
         }
     }

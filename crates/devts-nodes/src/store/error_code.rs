@@ -1,0 +1,43 @@
+//! The error code that tells a [`RemoteStore`](super::RemoteStore) whether a failed write may have been applied.
+//!
+//! A failed request carries only text, and changing the reply types would change their schema fingerprints. So
+//! the code is a suffix of the text. The codes are part of the wire protocol and never change.
+
+use super::error::{NOTHING, StoreError};
+use devts::Error;
+
+/// The write was not applied and never will be.
+const NOT_APPLIED: &str = " [code: not-applied]";
+/// The write may have been applied, or may still be applied.
+const INDETERMINATE: &str = " [code: indeterminate]";
+
+/// The error to send to another node.
+pub(super) fn encode(error: &StoreError) -> Error {
+    let text = error.to_string();
+    if !is_not_applied(error) {
+        Error::msg(format!("{text}{INDETERMINATE}"))
+    } else if text.contains(NOTHING) {
+        Error::msg(format!("{text}{NOT_APPLIED}"))
+    } else {
+        // Clients of previous versions look for the phrase instead of the code.
+        Error::msg(format!("{text}; {NOTHING}{NOT_APPLIED}"))
+    }
+}
+
+/// Whether a write may have been applied, according to the error that another node has sent.
+pub(super) fn may_have_been_applied(text: &str) -> bool {
+    if text.ends_with(NOT_APPLIED) {
+        return false;
+    }
+    // Nodes of previous versions send the phrase without a code.
+    text.ends_with(INDETERMINATE) || !text.contains(NOTHING)
+}
+
+/// Lists the safe errors, so that a new variant is indeterminate until it is added here.
+fn is_not_applied(error: &StoreError) -> bool {
+    use StoreError::{Busy, Changed, Full, InTurn, Invalid, NoMajority, NotYet, StorageFull};
+    matches!(
+        error,
+        NoMajority | Changed { .. } | StorageFull | Full | Busy | Invalid { .. } | NotYet { .. } | InTurn
+    )
+}
