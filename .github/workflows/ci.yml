@@ -1,4 +1,4 @@
-# One job, the same script as anywhere else: what is green here is green on a developer's machine.
+# The job `ci` runs the same script as a developer's machine. The others need tools that the script does not.
 name: ci
 on:
   push:
@@ -12,4 +12,33 @@ jobs:
     timeout-minutes: 60
     steps:
       - uses: actions/checkout@v4
+      # Any other compiler would skip the instruction counts and the expected compiler errors.
+      - name: install the Rust version of the instruction counts
+        run: |
+          version=$(awk '$1 == "rustc" { print $2 }' crates/devts-sim/examples/instructions/kept.md)
+          rustup toolchain install "$version" --profile minimal --component clippy,rustfmt
+          echo "RUSTUP_TOOLCHAIN=$version" >> "$GITHUB_ENV"
       - run: bash .ci/run
+  msrv:
+    runs-on: ubuntu-latest
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v4
+      - name: check the workspace with the minimum supported Rust version
+        run: |
+          version=$(awk -F '"' '/^rust-version/ { print $2 }' Cargo.toml)
+          rustup toolchain install "$version" --profile minimal
+          cargo "+$version" check --locked --workspace --all-features
+  semver:
+    runs-on: ubuntu-latest
+    timeout-minutes: 45
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0
+      - run: rustup update stable
+      - run: cargo install --locked cargo-semver-checks
+      - name: compare the public API with the last release
+        run: |
+          release=$(awk -F '[= ]' '$1 == "release" { print $2 }' .ci/upgrade)
+          cargo semver-checks --workspace --all-features --baseline-rev "$release"

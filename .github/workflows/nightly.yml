@@ -64,7 +64,7 @@ jobs:
       - name: each target for two minutes
         run: |
           for target in $(cargo +nightly fuzz list); do
-            cargo +nightly fuzz run -s none $target -- -max_total_time=120 -timeout=25
+            cargo +nightly fuzz run -s none "$target" -- -max_total_time=120 -timeout=25
           done
       - uses: actions/upload-artifact@v4
         if: failure()
