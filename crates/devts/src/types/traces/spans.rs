@@ -70,11 +70,10 @@ fn unfiltered_turn(event: &str, from: NodeId, node: NodeId) -> Span {
     );
     CALLSITE.interest(); // registers the callsite with the subscribers
     let fields = METADATA.fields();
-    let field = |name| fields.field(name).expect("the metadata declares it");
-    let values: [(_, Option<&dyn Value>); 3] = [
-        (&field("event"), Some(&event)),
-        (&field("from"), Some(&display(from))),
-        (&field("node"), Some(&display(node))),
-    ];
+    let keys = ["event", "from", "node"].map(|name| fields.field(name).expect("the metadata declares it"));
+    let from = display(from);
+    let node = display(node);
+    let values: [(_, Option<&dyn Value>); 3] =
+        [(&keys[0], Some(&event)), (&keys[1], Some(&from)), (&keys[2], Some(&node))];
     Span::new_root(&METADATA, &fields.value_set(&values))
 }
