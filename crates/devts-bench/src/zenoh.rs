@@ -4,7 +4,7 @@ use crate::Result;
 use crate::meter::{Meter, Used};
 use crate::pair::{self, Client, IN_FLIGHT};
 use crate::payload::Payload;
-use crate::store::free_ports;
+use crate::process::free_ports;
 use futures_util::future::try_join_all;
 use serde::Serialize;
 use zenoh::bytes::ZBytes;
