@@ -15,7 +15,7 @@ const CONTINUES: u64 = 0;
 pub struct Version {
     /// The timestamp: see [`KvMap::stamp`](crate::KvMap::stamp).
     pub stamp: Stamp,
-    /// The writer's node id.
+    /// The writer's node id, which is never 0. A version with 0 marks the renewal or expiry of a TTL.
     pub node: u64,
     /// The writer's boot number. A restarted node does not know its earlier writes.
     pub boot: u64,

@@ -362,7 +362,7 @@ impl Kv {
         self.jobs.retain(|(_, reply)| reply.is_awaited());
         self.jobs.extend(new);
         while let Some((job, reply)) = self.jobs.pop_front() {
-            match job.perform(self, cx) {
+            match reply.in_span(|| job.perform(self, cx)) {
                 Err(KvError::Emit(EmitError::Full(_))) => {
                     self.jobs.push_front((job, reply));
                     return self.await_room(cx);

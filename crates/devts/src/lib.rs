@@ -165,6 +165,7 @@ pub use start::builder::{Builder, join};
 pub use start::seeds::ToSeeds;
 pub use start::state_slot::State;
 pub use sync::feed::Fed;
+pub use sync::scope::untraced;
 pub use types::bytes::Bytes;
 #[cfg(feature = "cbor")]
 pub use types::cbor::Cbor;
@@ -178,7 +179,7 @@ pub use types::named::Named;
 pub use types::notice::Rejected;
 pub use types::stats::{Counted, Stats, StatsError};
 #[cfg(feature = "tracing")]
-pub use types::traces::propagate_traces;
+pub use types::traces::{propagate_trace_context, propagate_traces};
 pub use types::views::{Membership, MembershipEvent, View};
 pub use types::why::{Why, WhyError};
 pub use types::{remote, stats, why};

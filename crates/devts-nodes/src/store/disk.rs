@@ -186,7 +186,14 @@ impl<M: Machine> Store<M> {
     }
 
     /// Begins with what the replica wants done, if nothing else is being written.
+    ///
+    /// Replication batches the writes of many callers, and under load each completed batch starts the next one.
+    /// If it inherited the span of the current turn, that caller's trace would never complete.
     pub(super) fn advance(&mut self, cx: &mut Context<Store<M>>) {
+        devts::untraced(|| self.advance_replica(cx));
+    }
+
+    fn advance_replica(&mut self, cx: &mut Context<Store<M>>) {
         self.send_commands(cx);
         while let (JournalState::Idle(journal), Some(replica)) = (&self.journal, &mut self.replica) {
             if !replica.has_output() {

@@ -41,7 +41,7 @@
 //! | `backup` | a file with the map, and a new store that begins with it |
 //! | `machine` | a state of the user's own beside the map, its callers, and its check in the simulator |
 //! | `status`, `remote` | what other nodes see of it |
-//! | `error` | why a call failed |
+//! | `error`, `error_code` | why a call failed, and how other nodes learn that |
 //!
 //! # A write
 //!
@@ -56,6 +56,7 @@ mod disk;
 mod election;
 mod encoded;
 mod error;
+mod error_code;
 #[cfg(test)]
 mod from_seeds;
 mod grant;

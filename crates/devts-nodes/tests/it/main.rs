@@ -18,6 +18,7 @@ mod simulated;
 mod store;
 mod store_copies;
 mod store_disks;
+mod store_error_codes;
 mod store_events;
 mod store_faults;
 mod store_files;

@@ -341,15 +341,10 @@ where
     cx.turn.deferred = replier.as_ref().and_then(crate::api::reply::Replier::request);
     let core = cx.core().clone();
     let mark = Mark::concurrent(&core);
-    #[cfg(feature = "tracing")]
-    let span = tracing::Span::current();
     cx.spawn(async move {
         let _permit = permit;
         // The answer is sent here and not kept: a reply need not be `Sync`.
-        let future = async { turn.await.into_reply() };
-        #[cfg(feature = "tracing")]
-        let future = tracing::Instrument::instrument(future, span);
-        let future = Box::pin(future);
+        let future = Box::pin(async { turn.await.into_reply() });
         let mut now = core.runtime.now();
         let answer = Guarded::new(&core, &mut now, (&name, mark), future).await;
         let text = match answer {

@@ -15,6 +15,7 @@ use crate::store::state::{Outcome, Part, Write};
 use devts::__private::{form, warn};
 use devts::Cluster;
 use std::fmt;
+use std::sync::Mutex;
 use std::time::Duration;
 
 /// Is called with each new state, and returns false once nobody follows it.
@@ -34,7 +35,8 @@ pub(in crate::store) struct Hosted<M: Machine> {
     /// Hashes of the forms of commands and states.
     pub(super) forms: [u64; 2],
     pub(super) callers: Callers<M::Reply>,
-    observers: Vec<Observer<M>>,
+    /// The mutex only keeps `Store` `Sync`.
+    observers: Vec<Mutex<Observer<M>>>,
     /// Users of this node have seen the state with the entries up to this index.
     pub(in crate::store) shown: u64,
     pub(super) check: Option<Check<M>>,
@@ -116,11 +118,12 @@ impl<M: Machine> Hosted<M> {
     /// Adds an observer, and forgets those that nobody follows.
     pub(super) fn follow(&mut self, observer: Observer<M>, node: &Cluster) {
         self.tell(node);
-        self.observers.push(observer);
+        self.observers.push(Mutex::new(observer));
     }
 
     fn tell(&mut self, node: &Cluster) {
         self.observers.retain_mut(|sees| {
+            let sees = sees.get_mut().expect("it is never locked");
             guard(|| Ok(sees(&self.running.state))).unwrap_or_else(|why| {
                 let text = format_args!("an observer of `{}` gets no further values: {why}", M::NAME);
                 warn(node, module_path!(), "observer", text);
