@@ -7,7 +7,7 @@ use super::holding::{Holding, Moment};
 use super::lease::{Claim, Ended, Lease, PAUSE};
 use super::machine::Machine;
 use super::node::{Change, Store};
-use super::schedule::{Schedule, ScheduleError};
+use super::schedule::{Schedule, ScheduleError, forget_runs};
 use super::state::{LEASES, Only, Versioned, Write};
 use crate::{Fed, Feed};
 use devts::__private::{log_line, warn};
@@ -26,6 +26,8 @@ const LONGEST: Duration = Duration::from_secs(365 * 24 * 3600);
 /// The pause after the work has failed. It doubles up to the longest while the work lasts less.
 const AFTER_FAILURE: Duration = Duration::from_secs(1);
 const LONGEST_PAUSE: Duration = Duration::from_secs(60);
+/// How often continuous work checks whether a schedule holds its lease.
+const CONFLICT: Duration = Duration::from_secs(15);
 
 /// A lease that a node can compete for. [`spawn`](LeaseBuilder::spawn) begins.
 #[derive(Debug)]
@@ -76,52 +78,85 @@ impl<M: Machine> LeaseBuilder<M> {
         F: FnOnce(Lease<M>) -> W + Clone + Send + 'static,
         W: Future<Output = Result> + Send + 'static,
     {
-        self.begin(async move |lease| {
-            lease.set_plan(Plan::default()); // an earlier program may have had a schedule
-            work(lease).await
+        self.store.node().clone().spawn(async move {
+            let work = async move |lease: Lease<M>| {
+                lease.set_plan(Plan::default()); // a previous version of the application may have had a schedule
+                work(lease).await
+            };
+            select(pin!(self.compete(work)), pin!(self.watch_for_schedule())).await;
         })
     }
 
-    pub(super) fn begin<F, W>(self, work: F) -> Task
+    /// Runs the work whenever this node has the lease, until the work returns `Ok` or the node is asked to stop.
+    pub(super) async fn compete<F, W>(&self, work: F)
     where
-        F: FnOnce(Lease<M>) -> W + Clone + Send + 'static,
-        W: Future<Output = Result> + Send + 'static,
+        F: FnOnce(Lease<M>) -> W + Clone,
+        W: Future<Output = Result>,
     {
-        let node = self.store.node().clone();
-        node.spawn(async move {
-            let (node, name) = (self.store.node(), self.name());
-            let mut pause = AFTER_FAILURE;
-            loop {
-                let claim = self.take().await;
-                let began = node.now();
-                match claim {
-                    Err(StoreError::Stopped) => return,
-                    Err(error) => self.warn("take", format_args!("no lease {name:?}: {error}")),
-                    Ok(claim) => {
-                        log_line(node, Level::Info, module_path!(), format_args!("has the lease {name:?}"));
-                        match claim.run(work.clone()).await {
-                            Ended::Returned(Ok(())) | Ended::Stopped => return,
-                            Ended::Returned(Err(error)) => {
-                                self.warn("work", format_args!("the work of lease {name:?} failed: {error}"));
-                            }
-                            Ended::GivenUp => {
-                                let text = format!("has given up the lease {name:?}");
-                                log_line(node, Level::Info, module_path!(), text);
-                            }
-                            Ended::Lost => {
-                                self.warn("lost", format_args!("lost the lease {name:?}"));
-                                continue;
-                            }
+        let node = self.store.node();
+        let name = self.name();
+        let mut pause = AFTER_FAILURE;
+        while let Some(claim) = self.unless_stopping(self.take()).await {
+            let began = node.now();
+            match claim {
+                Err(StoreError::Stopped) => return,
+                Err(error) => self.warn("take", format_args!("no lease {name:?}: {error}")),
+                Ok(claim) => {
+                    log_line(node, Level::Info, module_path!(), format_args!("has the lease {name:?}"));
+                    match claim.run(work.clone()).await {
+                        Ended::Returned(Ok(())) | Ended::Stopped => return,
+                        Ended::Returned(Err(error)) => {
+                            self.warn("work", format_args!("the work of lease {name:?} failed: {error}"));
+                        }
+                        Ended::GivenUp => {
+                            let text = format!("has given up the lease {name:?}");
+                            log_line(node, Level::Info, module_path!(), text);
+                        }
+                        Ended::Lost => {
+                            self.warn("lost", format_args!("lost the lease {name:?}"));
+                            continue;
                         }
                     }
                 }
-                if node.now() - began > pause {
-                    pause = AFTER_FAILURE;
-                }
-                node.sleep(pause).await;
-                pause = (2 * pause).min(LONGEST_PAUSE);
             }
-        })
+            if node.now() - began > pause {
+                pause = AFTER_FAILURE;
+            }
+            self.unless_stopping(node.sleep(pause)).await;
+            pause = (2 * pause).min(LONGEST_PAUSE);
+        }
+    }
+
+    /// Awaits the future, or returns `None` as soon as the node is asked to stop.
+    pub(super) async fn unless_stopping<T>(&self, future: impl Future<Output = T>) -> Option<T> {
+        match select(pin!(self.store.node().stop_requested()), pin!(future)).await {
+            Either::Left(_) => None,
+            Either::Right((output, _)) => Some(output),
+        }
+    }
+
+    /// Warns while a schedule holds the lease, because continuous work then never runs. Never returns.
+    async fn watch_for_schedule(&self) {
+        let node = self.store.node();
+        let mut previous = None;
+        loop {
+            node.sleep(CONFLICT).await;
+            let key = self.key.clone();
+            let found = node.with(move |store, _| told(store, &key)).await.ok().flatten();
+            let grant = found.and_then(|found| Grant::read(&found).ok());
+            let owner =
+                grant.filter(|grant| !grant.is_free() && grant.plan.next > 0).map(|grant| grant.holder);
+            // A new owner carries the plan of its predecessor until its first renewal.
+            if owner.is_some() && owner == previous {
+                let name = self.name();
+                let text = format_args!(
+                    "the work of lease {name:?} does not run, because the lease is held for a schedule. Unless a \
+                     deployment is changing the job, give each job its own lease"
+                );
+                self.warn("starved", text);
+            }
+            previous = owner;
+        }
     }
 
     /// Logs a problem, and later ones of its kind once an hour.
@@ -130,7 +165,7 @@ impl<M: Machine> LeaseBuilder<M> {
         warn(self.store.node(), module_path!(), &kind, text);
     }
 
-    /// Runs work at the times of a cron expression in a time zone, once in the cluster for each.
+    /// Creates a [`Schedule`], which runs a job at the times of a cron expression in a time zone.
     ///
     /// ```
     /// # use devts_nodes::store::{Store, StoreHandle};
@@ -150,7 +185,7 @@ impl<M: Machine> LeaseBuilder<M> {
     /// The page `docs/one-owner.md` of the repository says what happens to missed times, and when clocks change.
     ///
     /// # Errors
-    /// If the expression or the name of the zone is wrong.
+    /// If the zone is unknown, or the expression is invalid or means different times in different cron dialects.
     pub fn schedule(self, expression: &str, zone: &str) -> std::result::Result<Schedule<M>, ScheduleError> {
         Schedule::new(self, expression, zone)
     }
@@ -159,14 +194,31 @@ impl<M: Machine> LeaseBuilder<M> {
         self.key.strip_prefix(LEASES).unwrap_or_default()
     }
 
-    /// Removes what the store keeps of this lease: the last number of [`Lease::once`]. So names that are not used again, such as those with a date,
-    /// do not fill the store.
+    /// Removes what the store keeps of this lease: the last number of [`Lease::once`], and the outcomes of its
+    /// schedule. So names that are not used again, such as those with a date, do not fill the store.
     ///
     /// Returns false if a node has the lease. If the last owner has failed, that takes up to the duration of the lease to find out.
     ///
     /// # Errors
     /// See [`StoreError`]. It can be repeated after each of them.
     pub async fn forget(&self) -> std::result::Result<bool, StoreError> {
+        if !self.forget_grant().await? {
+            return Ok(false);
+        }
+        let key = self.key.clone();
+        let name = self.name().to_owned();
+        let find = move |store: &mut Store<M>| {
+            let is_taken_again = store.map_at(0)?.get(&key).is_some();
+            forget_runs(store, &name).filter(|_| !is_taken_again)
+        };
+        let Some(write) = self.store.see(find).await? else { return Ok(true) };
+        match self.store.write(write, TIMEOUT).await {
+            Ok(_) | Err(StoreError::Changed { .. }) => Ok(true),
+            Err(error) => Err(error),
+        }
+    }
+
+    async fn forget_grant(&self) -> std::result::Result<bool, StoreError> {
         let store = &self.store;
         loop {
             let key = self.key.clone();

@@ -59,7 +59,7 @@ struct Inside {
     answered: Option<(u64, u64)>,
     /// While `once` is called only with numbers below the last one.
     skipped: Option<Skipped>,
-    /// The work, and the closures of `unblock`. Without any the lease has ended for good.
+    /// The work, the closures of `unblock`, and an attempt of a schedule. Without any the lease has ended for good.
     running: u32,
 }
 
@@ -163,6 +163,10 @@ impl Holding {
 
     pub(super) fn fence(&self) -> u64 {
         self.lock().grant.fence
+    }
+
+    pub(super) fn last_number(&self) -> Option<u64> {
+        self.lock().grant.once.map(|(number, _)| number)
     }
 
     pub(super) fn renewed(&self) -> Moment {

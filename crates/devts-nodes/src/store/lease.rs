@@ -66,6 +66,33 @@ impl<M: Machine> Lease<M> {
         self.of.store.node()
     }
 
+    pub(super) fn builder(&self) -> &LeaseBuilder<M> {
+        &self.of
+    }
+
+    /// The greatest number that [`once`](Lease::once) has committed.
+    pub(super) fn last_number(&self) -> Option<u64> {
+        self.holding.last_number()
+    }
+
+    /// Keeps the lease from being given back until the result is dropped.
+    pub(super) fn retain(&self) -> std::result::Result<Running, StoreError> {
+        self.holding.begin_closure().ok_or(StoreError::LeaseLost)
+    }
+
+    /// Why the work is being dropped before it has returned.
+    pub(super) fn why_dropped(&self) -> &'static str {
+        if self.holding.is_given_up() {
+            "it gave up the lease"
+        } else if self.node().now() >= self.until() {
+            "its node lost the lease"
+        } else if self.node().stop_requested().now_or_never().is_some() {
+            "its node stopped"
+        } else {
+            "its task was cancelled, or its node lost the lease"
+        }
+    }
+
     pub(super) fn plan(&self) -> Plan {
         self.holding.plan()
     }
@@ -163,7 +190,7 @@ impl<M: Machine> Lease<M> {
     {
         let mut closure = closure;
         while self.has_time() {
-            let (lease, running) = (self.clone(), self.holding.begin_closure().ok_or(StoreError::LeaseLost)?);
+            let (lease, running) = (self.clone(), self.retain()?);
             let work = move || {
                 let _running = running;
                 // The closure may have waited for the node and for a thread.

@@ -1,24 +1,53 @@
-//! `Schedule`: the work of a lease runs at the times of a cron expression, once in the cluster for each.
+//! `Schedule`: a job that runs at the times of a cron expression, on the node that owns a lease.
+//!
+//! Every due time gets exactly one outcome in the lease's ledger. An attempt is committed before the job starts,
+//! so any node can tell that it never ended.
+//!
+//! | file | job |
+//! |---|---|
+//! | `times`, `dialect` | parsing, and the due times of an expression |
+//! | `jobs` | the schedules that are spawned on this node |
+//! | `runner`, `attempt` | the owner of the lease decides what runs next, and runs it |
+//! | `standby` | the other nodes support a run through a shutdown, and detect conflicting schedules |
+//! | `runs`, `ledger` | the outcomes, and how they are stored |
+//! | `reaper` | the leader closes runs whose owner has no successor |
+
+mod attempt;
+mod dialect;
+mod jobs;
+mod ledger;
+mod reaper;
+mod runner;
+mod runs;
+mod standby;
+mod times;
+
+pub(super) use jobs::Jobs;
+pub(super) use reaper::reap;
+pub use runs::{CurrentRun, RunOutcome, RunRecord, Runs};
+pub(super) use standby::{Activity, AskActivity};
+pub use times::{Due, ScheduleError};
 
 use super::contest::LeaseBuilder;
-use super::lease::Lease;
+use super::lease::{Lease, PAUSE};
 use super::machine::Machine;
-use croner::parser::{CronParser, FixedTimeRule, Year};
-use croner::{Cron, CronError};
+use super::node::Store;
+use super::state::{Only, Write};
+use attempt::first;
 use devts::Task;
-use jiff::tz::TimeZone;
-use jiff::{Timestamp, ZonedDateTime};
-use std::fmt;
+use jobs::Job;
 use std::future::Future;
 use std::time::Duration;
+use times::Times;
 
-/// The longest pause until the wall clock is read again, since it can be set.
-const LOOK: Duration = Duration::from_secs(1);
+/// How long a stopping node waits, beyond the grace period, for an outcome to be committed.
+const RECORDING: Duration = Duration::from_secs(2);
+/// Longer settings are reduced to this, so that arithmetic on them cannot overflow.
+const LONGEST: Duration = Duration::from_secs(365 * 24 * 3600);
 
-/// After this time a due time is missed.
-const LATE: u64 = 60;
-
-/// What a schedule does with times that came due while it could not run: no node had the lease, or an earlier run took long.
+/// What a schedule does with times that came due while no node had the lease, or during an earlier run.
+///
+/// Times that do not run are recorded as [`RunOutcome::Skipped`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Missed {
     /// The newest of them runs at once.
@@ -30,107 +59,43 @@ pub enum Missed {
     Skip,
 }
 
-/// A time at which scheduled work is due. As text it has the date and time of its zone, such as `2026-10-25T03:00:00+01:00`, and `{due:.10}` is the date.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Due(ZonedDateTime);
-
-impl Due {
-    /// The time since the Unix epoch, as [`Cluster::wall`](devts::Cluster::wall) has it.
-    pub fn wall(&self) -> Duration {
-        Duration::from_secs(self.secs())
-    }
-
-    fn secs(&self) -> u64 {
-        self.0.timestamp().as_second().try_into().unwrap_or(0)
-    }
+#[derive(Clone, Copy, Debug)]
+struct Options {
+    missed: Missed,
+    grace: Duration,
+    timeout: Option<Duration>,
+    retries: u32,
+    retry_delay: Duration,
 }
 
-impl fmt::Display for Due {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(&self.0.strftime("%Y-%m-%dT%H:%M:%S%:z").to_string())
-    }
-}
-
-/// Why [`LeaseBuilder::schedule`] failed.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum ScheduleError {
-    /// This is no cron expression, or it never comes due.
-    Expression {
-        /// The expression.
-        expression: String,
-        /// What is wrong with it.
-        cause: String,
-    },
-    /// There is no time zone with this name.
-    Zone(String),
-}
-
-impl fmt::Display for ScheduleError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            ScheduleError::Expression { expression, cause } => write!(
-                f,
-                "cannot use the cron expression {expression:?}: {cause}. It needs minute, hour, day of the month, month and weekday, such as \
-                 \"30 3 * * MON-FRI\""
-            ),
-            ScheduleError::Zone(zone) => {
-                write!(f, "there is no time zone {zone:?}: use a name such as \"Europe/Berlin\", or \"UTC\"")
-            }
-        }
-    }
-}
-
-impl std::error::Error for ScheduleError {}
-
-/// The due times of a cron expression in a time zone.
-#[derive(Clone, Debug)]
-struct Times {
-    cron: Cron,
-    zone: TimeZone,
-}
-
-impl Times {
-    fn new(expression: &str, zone: &str) -> Result<Times, ScheduleError> {
-        let refused = |cause: &str| ScheduleError::Expression {
-            expression: expression.into(),
-            cause: cause.trim_end_matches('.').into(),
-        };
-        let parser = CronParser::builder().year(Year::Disallowed).fixed_time_rule(FixedTimeRule::NoWildcard);
-        let cron = parser.build().parse(expression).map_err(|error| match &error {
-            CronError::InvalidPattern(cause)
-            | CronError::IllegalCharacters(cause)
-            | CronError::ComponentError(cause) => refused(cause),
-            other => refused(&other.to_string()),
-        })?;
-        let zone = TimeZone::get(zone).map_err(|_| ScheduleError::Zone(zone.into()))?;
-        let times = Times { cron, zone };
-        times.after(0).map(|_| times).ok_or_else(|| refused("no date fits"))
-    }
-
-    fn at(&self, secs: u64) -> Option<ZonedDateTime> {
-        let at = Timestamp::from_second(secs.try_into().ok()?).ok()?;
-        Some(at.to_zoned_datetime(self.zone.clone()))
-    }
-
-    /// The first due time after this one.
-    fn after(&self, secs: u64) -> Option<Due> {
-        self.cron.find_next_occurrence(&self.at(secs)?, false).ok().map(Due)
-    }
-
-    /// The last due time that is not after this one.
-    fn until(&self, secs: u64) -> Option<Due> {
-        self.cron.find_previous_occurrence(&self.at(secs)?, true).ok().map(Due)
-    }
-}
-
-/// The work of a lease at the times of a cron expression. [`spawn`](Schedule::spawn) begins.
+/// A job that runs at the times of a cron expression. Created by [`LeaseBuilder::schedule`].
+///
+/// ```
+/// # use devts_nodes::store::{Store, StoreHandle};
+/// # use std::time::Duration;
+/// # async fn write_invoices(day: String) -> devts::Result { Ok(()) }
+/// # fn main() -> devts::Result { devts::block_on(async {
+/// # let directory = std::env::temp_dir().join(format!("devts-retries-{}", std::process::id()));
+/// # let node = devts::join((), Store::open(&directory)?).expect(1).await?;
+/// # let store = StoreHandle::from(node.clone());
+/// store
+///     .lease("invoices")
+///     .schedule("0 3 * * *", "Europe/Berlin")?
+///     .grace_period(Duration::from_secs(60))
+///     .timeout(Duration::from_secs(600))
+///     .retries(3)
+///     .retry_delay(Duration::from_secs(30))
+///     .spawn(async |_lease, due| write_invoices(format!("{due:.10}")).await);
+/// # node.stop().await?;
+/// # std::fs::remove_dir_all(directory)?;
+/// # Ok(()) }) }
+/// ```
 #[derive(Clone, Debug)]
 #[must_use = "a schedule does nothing until `spawn`"]
 pub struct Schedule<M: Machine = ()> {
     lease: LeaseBuilder<M>,
     times: Times,
-    missed: Missed,
+    options: Options,
 }
 
 impl<M: Machine> Schedule<M> {
@@ -139,123 +104,100 @@ impl<M: Machine> Schedule<M> {
         expression: &str,
         zone: &str,
     ) -> Result<Schedule<M>, ScheduleError> {
-        Ok(Schedule { lease, times: Times::new(expression, zone)?, missed: Missed::default() })
+        let options = Options {
+            missed: Missed::default(),
+            // With the time to record and the node's `stop_timeout`, this fits Kubernetes' default of 30 s.
+            grace: Duration::from_secs(20),
+            timeout: None,
+            retries: 0,
+            retry_delay: Duration::from_secs(5),
+        };
+        Ok(Schedule { lease, times: Times::new(expression, zone)?, options })
     }
 
-    /// Sets what happens to times that came due while the schedule could not run. Default: the newest of them runs.
+    /// Sets what happens to times that came due while the job could not run. Default: the newest of them runs.
     pub fn missed(mut self, missed: Missed) -> Schedule<M> {
-        self.missed = missed;
+        self.options.missed = missed;
         self
     }
 
-    /// Runs the work at each due time, on the node that has the lease. Else it is as with [`LeaseBuilder::spawn`].
+    /// Sets how long a graceful stop of the node waits for a run in progress. Default: 20 s.
     ///
-    /// One run begins after the end of the one before. A run that fails, or whose node fails, is not repeated.
+    /// After that the run is dropped and recorded as [interrupted](RunOutcome::Interrupted). The supervisor of
+    /// the process must allow this much time before SIGKILL, plus the time that the node needs to stop.
+    pub fn grace_period(mut self, grace: Duration) -> Schedule<M> {
+        self.options.grace = grace.min(LONGEST);
+        self
+    }
+
+    /// Limits the duration of each attempt. Default: no limit.
+    ///
+    /// An attempt that exceeds the limit is dropped at its next `.await`, and has [failed](RunOutcome::Failed).
+    pub fn timeout(mut self, limit: Duration) -> Schedule<M> {
+        self.options.timeout = Some(limit.min(LONGEST));
+        self
+    }
+
+    /// Retries a failed or interrupted run up to `retries` times, with the same [`Due`]. Default: 0.
+    ///
+    /// The job must be idempotent: an interrupted attempt may have done part or all of its work. A retry runs
+    /// on whichever node owns the lease by then. Later due times wait for it, subject to [`Missed`].
+    pub fn retries(mut self, retries: u32) -> Schedule<M> {
+        self.options.retries = retries;
+        self
+    }
+
+    /// Sets the delay before the first retry. It doubles for each further retry, at most six times. Default: 5 s.
+    pub fn retry_delay(mut self, delay: Duration) -> Schedule<M> {
+        self.options.retry_delay = delay.min(LONGEST);
+        self
+    }
+
+    /// Competes for the lease, and runs `work` at each due time while this node owns it.
+    ///
+    /// Runs never overlap, and without [`retries`](Schedule::retries) each due time starts at most once in the
+    /// cluster. Its [outcome](RunOutcome) is recorded in the store, and logged unless the run completed. As with
+    /// [`LeaseBuilder::spawn`], a run is dropped at its next `.await` if the lease is lost.
+    ///
+    /// Several schedules on one lease form a single job that runs at the times of all of them. If two are due
+    /// in the same second, only one runs, and a warning is logged.
     pub fn spawn<F, W>(self, work: F) -> Task
     where
         F: FnOnce(Lease<M>, Due) -> W + Clone + Send + 'static,
         W: Future<Output = devts::Result> + Send + 'static,
     {
-        let Schedule { lease, times, missed } = self;
-        lease.begin(async move |lease| run(&times, missed, lease, work).await)
-    }
-}
-
-async fn run<M: Machine, F, W>(times: &Times, missed: Missed, lease: Lease<M>, work: F) -> devts::Result
-where
-    F: FnOnce(Lease<M>, Due) -> W + Clone,
-    W: Future<Output = devts::Result>,
-{
-    let node = lease.node();
-    let now = || node.wall().as_secs();
-    let mut plan = lease.plan();
-    // The times up to this one are settled. Those of a new schedule begin now.
-    let mut last = plan.next.checked_sub(1).unwrap_or_else(now);
-    loop {
-        // After a clock was ahead, or with another expression, there can be earlier times. `once` returns false for those that were done.
-        let from = if missed == Missed::Skip { now() } else { last.min(now()) };
-        let Some(mut due) = times.after(from) else { return Ok(()) };
-        plan.next = due.secs();
-        lease.set_plan(plan);
-        while let left = due.wall().saturating_sub(node.wall())
-            && !left.is_zero()
-        {
-            node.sleep(left.min(LOOK)).await;
-        }
-        if missed == Missed::Newest
-            && let Some(newest) = times.until(now()).filter(|newest| newest.secs() > due.secs())
-        {
-            due = newest;
-        }
-        last = due.secs();
-        if missed == Missed::Skip && now() > last + LATE {
-            continue;
-        }
-        if lease.once(last).await? {
-            work.clone()(lease.clone(), due).await?;
-            plan.last = last;
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::{ScheduleError, Times};
-
-    /// 2026-03-28 and 2026-10-24, 12:00 UTC. In the next nights clocks change in Berlin: 02:00 becomes 03:00, and 03:00 becomes 02:00.
-    const SPRING: u64 = 1_774_699_200;
-    const AUTUMN: u64 = 1_792_843_200;
-
-    /// The due times of the next day.
-    fn day(expression: &str, zone: &str, from: u64) -> Vec<String> {
-        let times = Times::new(expression, zone).unwrap();
-        let mut all = Vec::new();
-        let mut at = from;
-        while let Some(due) = times.after(at).filter(|due| due.secs() <= from + 24 * 3600) {
-            at = due.secs();
-            for late in [0, 1, 59] {
-                assert_eq!(times.until(at + late).as_ref(), Some(&due), "{late} s after {due}");
+        let Schedule { lease, times, options } = self;
+        let (job, alive) = Job::new(times, options, work);
+        lease.store.node().clone().spawn(async move {
+            let _alive = alive;
+            let node = lease.store.node();
+            // Created in this task, so that a job which stops its own node does not wait for the guard.
+            let Some(guard) = node.delay_stop(options.grace + 2 * RECORDING) else { return };
+            let name = lease.name().to_owned();
+            let registered = job.clone();
+            let Ok(group) = node.with(move |store, _| store.jobs.register(name, &registered)).await else {
+                return;
+            };
+            let compete = lease.compete(move |owned| runner::run(owned, group));
+            first(compete, standby::watch_owner(&lease, &job)).await;
+            first(standby::support_runs(&lease.store), node.sleep(options.grace + RECORDING)).await;
+            drop(guard);
+            // The task of another schedule may be running this job, which returning would cancel.
+            while node.with(|store, _| store.jobs.is_running()).await.unwrap_or(false) {
+                node.sleep(PAUSE).await;
             }
-            all.push(due.to_string()[5..].to_owned());
-        }
-        all
+        })
     }
+}
 
-    #[test]
-    fn a_fixed_time_comes_once_in_the_night_of_a_clock_change() {
-        let night = |expression, from| day(expression, "Europe/Berlin", from);
-        assert_eq!(night("30 2 * * *", SPRING), ["03-29T03:00:00+02:00"]);
-        assert_eq!(night("0,30 2 * * *", SPRING), ["03-29T03:00:00+02:00"]);
-        assert_eq!(night("30 2 * * *", AUTUMN), ["10-25T02:30:00+02:00"]);
-        assert_eq!(night("30 1-3 * * *", AUTUMN).len(), 3);
-        assert_eq!(night("30 2 * * *", AUTUMN + 24 * 3600), ["10-26T02:30:00+01:00"]);
-    }
+/// The outcomes of all schedules as this node knows them, with the names of their leases.
+pub(super) fn all_runs<M: Machine>(store: &Store<M>) -> impl Iterator<Item = (&str, Runs)> {
+    store.map_at(0).into_iter().flat_map(ledger::all).map(|(name, ledger)| (name, ledger.runs))
+}
 
-    /// Those with `*` or `/` in the minute or the hour.
-    #[test]
-    fn intervals_go_on_through_a_clock_change() {
-        for (zone, from) in [("Europe/Berlin", SPRING), ("Europe/Berlin", AUTUMN), ("UTC", AUTUMN)] {
-            assert_eq!(day("*/30 * * * *", zone, from).len(), 48);
-            assert_eq!(day("5 * * * *", zone, from).len(), 24);
-        }
-        assert_eq!(day("*/30 2 * * *", "Europe/Berlin", SPRING).len(), 0);
-        assert_eq!(day("*/30 2 * * *", "Europe/Berlin", AUTUMN).len(), 4);
-    }
-
-    #[test]
-    fn a_wrong_schedule_is_refused_with_its_cause() {
-        let text = |expression, zone| Times::new(expression, zone).unwrap_err().to_string();
-        for (expression, cause) in [
-            ("0 25 * * *", "25"),
-            ("0 3 * *", "fields"),
-            ("", "empty"),
-            ("0 0 30 2 *", "no date fits"),
-            ("x", ""),
-        ] {
-            let text = text(expression, "UTC");
-            assert!(text.contains(&format!("{expression:?}")) && text.contains(cause), "{text}");
-        }
-        assert!(text("0 3 * * *", "Europe/Berln").contains("no time zone \"Europe/Berln\""));
-        assert_eq!(Times::new("@daily", "").unwrap_err(), ScheduleError::Zone(String::new()));
-    }
+/// The write that deletes the outcomes of a lease, if it has any.
+pub(super) fn forget_runs<M: Machine>(store: &Store<M>, name: &str) -> Option<Write> {
+    let key = ledger::key(name);
+    let version = store.map_at(0)?.get(&key)?.version;
+    Some(Write { key, value: None, only: Only::Version(version) })
 }

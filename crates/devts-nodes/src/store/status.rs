@@ -6,11 +6,13 @@ use super::grant::Grant;
 use super::machine::Machine;
 use super::node::Store;
 use super::replica::Replica;
+use super::schedule::{Runs, all_runs};
 use super::state::LEASES;
 use crate::clock::Stamp;
 use devts::{Cluster, Context, Event, Member, NodeId, RequestError};
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// For how long a node may take to answer.
@@ -62,6 +64,10 @@ pub struct LeaseInfo {
     pub next_run: Option<Stamp>,
     /// The due time of the last run that has succeeded.
     pub last_run: Option<Stamp>,
+    /// The outcomes of its schedule. `None` if it has no schedule, or the queried node runs a previous version.
+    // Filled in from `AskRuns`: a serialized field would change the schema fingerprint of `AskStatus`.
+    #[serde(skip)]
+    pub runs: Option<Runs>,
 }
 
 /// Asks a node what it knows. Fields go by their names, so that other releases can ask, too.
@@ -69,10 +75,31 @@ pub struct LeaseInfo {
 #[event("raft-store.status", codec = "cbor", reply = Status)]
 pub(super) struct AskStatus {}
 
-/// Each with its name, its description and its value.
-type Gauge = (&'static str, &'static str, fn(&Status) -> u64);
+/// Asks a node for the outcomes of all schedules, by the name of their lease.
+#[derive(Debug, Serialize, Deserialize, Event)]
+#[event("raft-store.runs", codec = "cbor", reply = BTreeMap<String, Runs>)]
+pub(super) struct AskRuns {}
 
-const GAUGES: [Gauge; 6] = [
+impl AskRuns {
+    pub(super) fn answer<M: Machine>(self, store: &Store<M>) -> BTreeMap<String, Runs> {
+        all_runs(store).map(|(name, runs)| (name.to_owned(), runs)).collect()
+    }
+}
+
+/// Each with its name, its description and its value.
+type Gauge<T> = (&'static str, &'static str, fn(&T) -> u64);
+
+/// Sums over the replicated outcomes, so every node reports the runs of a node that has died.
+const RUN_GAUGES: [Gauge<Runs>; 4] = [
+    ("devts_store_runs_completed", "due times of all schedules that completed", |runs| runs.completed),
+    ("devts_store_runs_failed", "due times of all schedules that failed", |runs| runs.failed),
+    ("devts_store_runs_interrupted", "due times of all schedules that were interrupted", |runs| {
+        runs.interrupted
+    }),
+    ("devts_store_runs_skipped", "due times of all schedules that were skipped", |runs| runs.skipped),
+];
+
+const GAUGES: [Gauge<Status>; 6] = [
     ("devts_store_leads", "1 while this node leads a majority of its store", |status| status.leads.into()),
     ("devts_store_voters", "votes in the store, as this node knows it", |status| status.voters),
     ("devts_store_term", "number of the last election in the store", |status| status.term),
@@ -98,6 +125,7 @@ impl Status {
                 duration: Duration::from_millis(grant.duration),
                 next_run: run(grant.plan.next),
                 last_run: run(grant.plan.last),
+                runs: None,
             })
         });
         Status { leases: leases.collect(), ..Status::without_leases(store, now) }
@@ -128,6 +156,10 @@ impl Status {
     pub(super) fn publish<M: Machine>(store: &mut Store<M>, cx: &mut Context<Store<M>>) {
         let status = Status::without_leases(store, cx.now());
         GAUGES.iter().for_each(|(name, text, value)| cx.set_gauge(name, text, value(&status)));
+        let runs: Vec<Runs> = all_runs(store).map(|(_, runs)| runs).collect();
+        for (name, text, value) in RUN_GAUGES {
+            cx.set_gauge(name, text, runs.iter().map(value).sum());
+        }
     }
 }
 
@@ -158,10 +190,22 @@ pub(crate) async fn status_within(
     let view = cluster.view();
     let nodes = view.iter().filter(|member| Store::is_kind(&member.kind)).cloned();
     let ask = async |node: Member| {
-        let status = cluster.request(node.id, AskStatus {}).timeout(patience).await;
+        let status = status_of(cluster, node.id, patience).await;
         (node, status)
     };
     join_all(nodes.map(ask)).await
+}
+
+async fn status_of(cluster: &Cluster, node: NodeId, timeout: Duration) -> Result<Status, RequestError> {
+    let mut status = cluster.request(node, AskStatus {}).timeout(timeout).await?;
+    if status.leases.iter().any(|lease| lease.next_run.is_some()) {
+        let mut runs = match cluster.request(node, AskRuns {}).timeout(timeout).await {
+            Err(RequestError::NoHandler { .. }) => BTreeMap::new(), // the previous version
+            answer => answer?,
+        };
+        status.leases.iter_mut().for_each(|lease| lease.runs = runs.remove(&lease.name));
+    }
+    Ok(status)
 }
 
 /// The leases of a store. See [`leases`].

@@ -1,0 +1,145 @@
+//! One attempt to run a scheduled job, from its start until its outcome is recorded.
+
+use super::RECORDING;
+use super::jobs::{Group, Job};
+use super::ledger::{Ledger, log_attempt};
+use super::runs::{CurrentRun, RunOutcome, secs};
+use crate::store::error::StoreError;
+use crate::store::holding::Running;
+use crate::store::lease::Lease;
+use crate::store::machine::Machine;
+use devts::StopGuard;
+use futures_channel::oneshot;
+use futures_util::FutureExt;
+use futures_util::future::select;
+use std::any::Any;
+use std::future::pending;
+use std::panic::AssertUnwindSafe;
+use std::pin::pin;
+use std::sync::Arc;
+
+/// What an attempt holds until its outcome is recorded.
+struct Permit {
+    _delays_stop: StopGuard,
+    _keeps_lease: Running,
+    _counts_as_running: Option<Arc<()>>,
+}
+
+/// An attempt that is committed to the ledger. Dropping it records an interruption.
+pub(super) struct Attempt<M: Machine> {
+    lease: Lease<M>,
+    run: CurrentRun,
+    /// `None` once the attempt has ended.
+    open: Option<(Ledger, Permit)>,
+}
+
+impl<M: Machine> Attempt<M> {
+    /// Commits the start of an attempt, so that other nodes notice if it never ends.
+    ///
+    /// Fails with `Stopped` if the node has been asked to stop.
+    pub(super) async fn start(
+        lease: &Lease<M>,
+        group: &Group<M>,
+        job: &Job<M>,
+        mut ledger: Ledger,
+        run: CurrentRun,
+    ) -> Result<Attempt<M>, StoreError> {
+        let guard = lease.node().delay_stop(job.options.grace + RECORDING);
+        let permit = Permit {
+            _delays_stop: guard.ok_or(StoreError::Stopped)?,
+            _keeps_lease: lease.retain()?,
+            _counts_as_running: group.attempts.upgrade(),
+        };
+        ledger.settled = secs(run.due);
+        ledger.runs.current = Some(run.clone());
+        ledger.save(lease.builder()).await?;
+        Ok(Attempt { lease: lease.clone(), run, open: Some((ledger, permit)) })
+    }
+
+    /// Runs the job, and returns its outcome with the ledger in which that outcome is committed.
+    pub(super) async fn run(mut self, job: &Job<M>) -> Result<(RunOutcome, Ledger), StoreError> {
+        let (outcome, cause) = self.race(job).await?;
+        let ledger = self.end(outcome, &cause).await.map_err(|_| StoreError::Stopped)??;
+        Ok((outcome, ledger))
+    }
+
+    /// Runs the job against its timeout, the grace period of a stop, and the cancellation of its task.
+    async fn race(&self, job: &Job<M>) -> Result<(RunOutcome, String), StoreError> {
+        let node = self.lease.node();
+        let due = job.times.due(secs(self.run.due)).expect("the time was derived from a valid date");
+        let work = async {
+            // Nodes of the previous version ignore the ledger. `once` keeps them from repeating this due time.
+            if !self.lease.once(due.secs()).await? && self.run.attempt == 1 {
+                return Ok((RunOutcome::Skipped, "another caller of `Lease::once` took its number".into()));
+            }
+            let work = AssertUnwindSafe(async { job.start(self.lease.clone(), due).await });
+            Ok(match work.catch_unwind().await {
+                Ok(Ok(())) => (RunOutcome::Completed, String::new()),
+                Ok(Err(error)) => {
+                    let causes: Vec<String> = error.chain().map(ToString::to_string).collect();
+                    (RunOutcome::Failed, causes.join(": "))
+                }
+                Err(panic) => (RunOutcome::Failed, format!("it panicked: {}", message(&*panic))),
+            })
+        };
+        let timeout = async {
+            let Some(limit) = job.options.timeout else { return pending().await };
+            node.sleep(limit).await;
+            (RunOutcome::Failed, format!("it exceeded its timeout of {limit:?}"))
+        };
+        let grace = async {
+            let grace = job.options.grace;
+            node.stop_requested().await;
+            node.sleep(grace).await;
+            (RunOutcome::Interrupted, format!("its node stopped, and the grace period of {grace:?} expired"))
+        };
+        let cancelled = job.cancelled().map(|()| (RunOutcome::Interrupted, "its task was cancelled".into()));
+        first(work, first(timeout, first(grace, cancelled)).map(Ok)).await
+    }
+
+    /// Logs the outcome and commits it.
+    ///
+    /// The commit has a task of its own, because the caller is dropped at its next `.await` if the job has
+    /// given up the lease or the lease has expired. The outcome is still the true one in both cases, and the
+    /// compare-and-swap rejects it if a successor has already recorded an interruption.
+    fn end(&mut self, outcome: RunOutcome, cause: &str) -> oneshot::Receiver<Result<Ledger, StoreError>> {
+        let (sender, receiver) = oneshot::channel();
+        let Some((mut ledger, permit)) = self.open.take() else { return receiver };
+        let builder = self.lease.builder().clone();
+        let due = self.run.due;
+        log_attempt(self.lease.node(), builder.name(), &self.run, outcome, cause);
+        ledger.runs.end_attempt(outcome, cause);
+        self.lease.node().spawn(async move {
+            let saved = ledger.save(&builder).await;
+            if let Err(error) = &saved
+                && outcome != RunOutcome::Interrupted
+            {
+                let name = builder.name();
+                let text = format_args!(
+                    "cannot record the run of {name:?} due at {due} as {outcome}, so it may count as \
+                     interrupted: {error}"
+                );
+                builder.warn("record", text);
+            }
+            drop(permit);
+            _ = sender.send(saved.map(|()| ledger));
+        });
+        receiver
+    }
+}
+
+impl<M: Machine> Drop for Attempt<M> {
+    fn drop(&mut self) {
+        drop(self.end(RunOutcome::Interrupted, self.lease.why_dropped()));
+    }
+}
+
+/// The output of whichever future completes first. `preferred` wins a tie.
+pub(super) async fn first<T>(preferred: impl Future<Output = T>, other: impl Future<Output = T>) -> T {
+    select(pin!(preferred), pin!(other)).await.factor_first().0
+}
+
+fn message(panic: &(dyn Any + Send)) -> &str {
+    let formatted = panic.downcast_ref::<String>().map(String::as_str);
+    formatted.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("no message")
+}

@@ -1,0 +1,66 @@
+//! The Raft leader closes runs whose owner has died and has no successor.
+//!
+//! Normally the next owner of the lease records the interruption. But the dead node may have been the only one
+//! with the schedule, and its run would then appear to be in progress forever.
+
+use super::ledger::{self, ABANDONED, Ledger, log_attempt};
+use super::runs::RunOutcome;
+use crate::store::grant::Grant;
+use crate::store::handle::{StoreHandle, TIMEOUT};
+use crate::store::machine::Machine;
+use crate::store::node::Store;
+use crate::store::state::{Only, Write};
+use devts::Context;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// The head start of a successor, or of a previous owner that is still recording the true outcome.
+const MARGIN: Duration = Duration::from_secs(5);
+
+#[derive(Debug, Default)]
+pub(super) struct Reaper {
+    /// For each lease with an open attempt: the versions of its ledger and of the owner's grant, and since when
+    /// they have not changed. As for the lease itself, expiry is measured without comparing clocks.
+    watched: BTreeMap<String, ((u64, Option<u64>), Duration)>,
+}
+
+/// Runs periodically on each node.
+pub(in crate::store) fn reap<M: Machine>(store: &mut Store<M>, cx: &mut Context<Store<M>>) {
+    let previous = std::mem::take(&mut store.jobs.reaper.watched);
+    // While there is no quorum the owner cannot renew, so only time spent as a working leader counts.
+    let Some(map) = store.map_at(0).filter(|_| store.leads_majority(cx.now(), MARGIN)) else { return };
+    let mut watched = BTreeMap::new();
+    for (name, ledger) in ledger::all(map) {
+        let stored = map.get(&ledger::grant_key(name));
+        if stored.is_some() && ledger.runs.running().is_none() {
+            continue;
+        }
+        let owner = stored.and_then(|stored| {
+            let grant = Grant::read(stored).ok().filter(|grant| !grant.is_free())?;
+            let fence = if grant.fence == 0 { stored.version } else { grant.fence };
+            (fence == ledger.fence).then_some((stored.version, grant.expiry()))
+        });
+        let versions = (ledger.version, owner.map(|(version, _)| version));
+        let since = previous.get(name).filter(|(seen, _)| *seen == versions).map_or(cx.now(), |(_, at)| *at);
+        if cx.now() - since < owner.map_or(Duration::ZERO, |(_, expiry)| expiry) + MARGIN {
+            watched.insert(name.to_owned(), (versions, since));
+        } else if ledger.runs.running().is_some() {
+            cx.spawn(interrupt(cx.handle().into(), name.to_owned(), ledger));
+        } else {
+            // A node of the previous version has forgotten the lease, and does not know about ledgers.
+            let store = StoreHandle::from(cx.handle());
+            let write = Write { key: ledger::key(name), value: None, only: Only::Version(ledger.version) };
+            cx.spawn(async move { _ = store.write(write, TIMEOUT).await });
+        }
+    }
+    store.jobs.reaper.watched = watched;
+}
+
+/// If the write fails, the run is still open, and a later round tries again.
+async fn interrupt<M: Machine>(store: StoreHandle<M>, name: String, mut ledger: Ledger) {
+    let Some(run) = ledger.runs.current.clone() else { return };
+    ledger.runs.end_attempt(RunOutcome::Interrupted, ABANDONED);
+    if ledger.save(&store.lease(&name)).await.is_ok() {
+        log_attempt(store.node(), &name, &run, RunOutcome::Interrupted, ABANDONED);
+    }
+}

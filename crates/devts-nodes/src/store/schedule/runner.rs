@@ -1,0 +1,277 @@
+//! What the owner of a lease does for its schedules: it takes over the ledger, then runs or skips each due time.
+
+use super::attempt::Attempt;
+use super::jobs::{Group, Job};
+use super::ledger::{ABANDONED, Ledger, log_attempt};
+use super::runs::{CurrentRun, RunOutcome, RunRecord, secs, stamp};
+use crate::store::error::StoreError;
+use crate::store::grant::Plan;
+use crate::store::lease::Lease;
+use crate::store::machine::Machine;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The longest sleep before the wall clock is read again, since it can be set at any time.
+const POLL: Duration = Duration::from_secs(1);
+/// Clocks that differ by more than this many seconds are wrong rather than skewed.
+const SKEW: u64 = 60;
+/// The retry delay doubles at most this often.
+const DOUBLINGS: u32 = 6;
+/// Skipped times are counted one by one, and a wrong clock can skip billions of them.
+const MAX_COUNT: u64 = 100_000;
+/// Counting yields after this many times, so that the task can renew the lease.
+const COUNT_BATCH: u64 = 200;
+
+const MISSED: &str = "no node could start it in time, or an earlier run was still in progress";
+const UNRECORDED: &str = "a node with a previous version of devts started it, and did not complete it";
+
+/// Runs the group's jobs until the node stops, or until an attempt does not complete.
+pub(super) async fn run<M: Machine>(lease: Lease<M>, group: Arc<Group<M>>) -> devts::Result {
+    let now = lease.node().wall().as_secs();
+    let mut runner = Runner { lease, group, ledger: Ledger::default(), cursor: now, idle_since: now };
+    match runner.run().await {
+        // Another node may be healthier. Giving up also invalidates the lease for any task or blocking closure
+        // that the attempt has left behind, and no other run starts before such a closure has returned.
+        Ok(()) | Err(StoreError::LeaseLost) => runner.lease.give_up(),
+        Err(StoreError::Stopped) => {}
+        Err(error) => return Err(error.into()),
+    }
+    Ok(())
+}
+
+/// All times are in seconds since the Unix epoch.
+struct Runner<M: Machine> {
+    lease: Lease<M>,
+    group: Arc<Group<M>>,
+    ledger: Ledger,
+    /// The times up to this one have been considered. It follows the wall clock when that is set back.
+    cursor: u64,
+    /// When this node took the lease, or finished its last run.
+    idle_since: u64,
+}
+
+impl<M: Machine> Runner<M> {
+    /// Returns `Ok` after an attempt that did not complete. Only an attempt delays a stop of the node.
+    async fn run(&mut self) -> Result<(), StoreError> {
+        let builder = self.lease.builder().clone();
+        builder.unless_stopping(self.take_over()).await.ok_or(StoreError::Stopped)??;
+        loop {
+            let next = async {
+                match self.next_retry().await? {
+                    Some(retry) => Ok(retry),
+                    None => self.next_due().await,
+                }
+            };
+            let (job, due, attempt) = builder.unless_stopping(next).await.ok_or(StoreError::Stopped)??;
+            let run = CurrentRun {
+                due: stamp(due),
+                attempt,
+                retries: job.options.retries,
+                node: Some(self.lease.node().id()),
+                awaits_retry: None,
+            };
+            let attempt = Attempt::start(&self.lease, &self.group, &job, self.ledger.clone(), run).await?;
+            let (outcome, ledger) = attempt.run(&job).await?;
+            if outcome != RunOutcome::Completed {
+                return Ok(());
+            }
+            self.ledger = ledger;
+            self.idle_since = self.now();
+        }
+    }
+
+    fn now(&self) -> u64 {
+        self.lease.node().wall().as_secs()
+    }
+
+    async fn save(&mut self) -> Result<(), StoreError> {
+        self.ledger.save(self.lease.builder()).await
+    }
+
+    /// Ends the current attempt on behalf of a previous owner.
+    async fn end_attempt(&mut self, outcome: RunOutcome, cause: &str) -> Result<(), StoreError> {
+        let Some(run) = self.ledger.runs.current.clone() else { return Ok(()) };
+        self.ledger.runs.end_attempt(outcome, cause);
+        self.save().await?;
+        log_attempt(self.lease.node(), self.lease.builder().name(), &run, outcome, cause);
+        Ok(())
+    }
+
+    /// Makes the outcome of a run final although it has retries left.
+    async fn abandon_retries(&mut self) -> Result<(), StoreError> {
+        let Some(run) = &mut self.ledger.runs.current else { return Ok(()) };
+        let Some((outcome, cause)) = run.awaits_retry.take() else { return Ok(()) };
+        run.retries = 0;
+        self.end_attempt(outcome, &cause).await
+    }
+
+    /// Fences out the previous owner, and accounts for what it has left behind.
+    async fn take_over(&mut self) -> Result<(), StoreError> {
+        let plan = self.lease.plan();
+        self.ledger = Ledger::load(self.lease.builder()).await?;
+        self.ledger.fence = self.lease.fence();
+        self.ledger.schedules = descriptions(&self.group.jobs());
+        match self.ledger.runs.running().map(|run| secs(run.due)) {
+            // The owner crashed before its `once`, so a node of the previous version could still run the job.
+            Some(due) if due == plan.last => self.end_attempt(RunOutcome::Completed, "").await?,
+            Some(due) => {
+                self.end_attempt(RunOutcome::Interrupted, ABANDONED).await?;
+                self.lease.once(due).await?;
+            }
+            None => self.save().await?,
+        }
+        // A new schedule starts now. Otherwise we resume at the time that the previous owner was waiting for,
+        // not at its last run: if the expression has changed, the times in between were never due.
+        if plan.next > 0 {
+            self.adopt_unrecorded_run(plan).await?;
+            self.cursor = self.ledger.settled.max(plan.next - 1);
+        }
+        Ok(())
+    }
+
+    /// Records the last run of a node of the previous version, which leaves only its number of `once`.
+    async fn adopt_unrecorded_run(&mut self, plan: Plan) -> Result<(), StoreError> {
+        let Some(due) = self.lease.last_number().filter(|due| *due > self.ledger.settled) else {
+            return Ok(());
+        };
+        let Some(job) = self.group.jobs().into_iter().find(|job| job.times.contains(due)) else {
+            return Ok(());
+        };
+        self.abandon_retries().await?;
+        // If that node has moved on to a later time, the run may be arbitrarily old.
+        let retries = if due >= plan.next { job.options.retries } else { 0 };
+        self.ledger.settled = due;
+        self.ledger.runs.current =
+            Some(CurrentRun { due: stamp(due), attempt: 1, retries, node: None, awaits_retry: None });
+        match due == plan.last {
+            true => self.end_attempt(RunOutcome::Completed, "").await,
+            false => self.end_attempt(RunOutcome::Interrupted, UNRECORDED).await,
+        }
+    }
+
+    /// If a run awaits a retry, waits for the backoff. Returns the job, the due time and the attempt's number.
+    async fn next_retry(&mut self) -> Result<Option<(Arc<Job<M>>, u64, u32)>, StoreError> {
+        let Some(run) = &self.ledger.runs.current else { return Ok(None) };
+        let due = secs(run.due);
+        let attempts = run.attempt;
+        let jobs = self.group.jobs();
+        // A deployment may have changed the expression or the number of retries since the last attempt.
+        let job = jobs.iter().find(|job| job.times.contains(due)).or(jobs.first());
+        let Some(job) = job.filter(|job| attempts <= job.options.retries) else {
+            self.abandon_retries().await?;
+            return Ok(None);
+        };
+        self.publish(due);
+        self.lease.node().sleep(job.options.retry_delay * (1 << (attempts - 1).min(DOUBLINGS))).await;
+        Ok(Some((job.clone(), due, attempts.saturating_add(1))))
+    }
+
+    /// Waits for the next due time that is to run, and records those that are skipped before it.
+    async fn next_due(&mut self) -> Result<(Arc<Job<M>>, u64, u32), StoreError> {
+        loop {
+            let jobs = self.group.jobs();
+            if self.ledger.schedules != descriptions(&jobs) {
+                self.ledger.schedules = descriptions(&jobs);
+                self.save().await?;
+            }
+            let now = self.now();
+            self.cursor = self.cursor.min(now);
+            self.idle_since = self.idle_since.min(now);
+            let runs =
+                jobs.iter().filter_map(|job| Some((job.next_run(self.cursor, self.idle_since, now)?, job)));
+            // Without a job, this task has been cancelled or the calendar has ended.
+            let (due, job) = runs.min_by_key(|(due, _)| *due).ok_or(StoreError::Stopped)?;
+            self.skip_until(&jobs, now.min(due - 1)).await?;
+            self.publish(due);
+            if due > now {
+                let left = Duration::from_secs(due).saturating_sub(self.lease.node().wall());
+                self.lease.node().sleep(left.min(POLL)).await;
+                continue;
+            }
+            self.cursor = due;
+            if self.is_unused(due).await? {
+                self.warn_of_overlap(&jobs, due);
+                return Ok((job.clone(), due, 1));
+            }
+        }
+    }
+
+    /// Publishes the plan in the lease, for the next owner and for operators.
+    fn publish(&self, next: u64) {
+        let plan = self.lease.plan();
+        let last = self.ledger.runs.last_completed().unwrap_or(plan.last);
+        if plan != (Plan { next, last }) {
+            self.lease.set_plan(Plan { next, last });
+        }
+    }
+
+    /// Whether a due time may run. The same time comes up again when the clock is behind an earlier owner's.
+    async fn is_unused(&mut self, due: u64) -> Result<bool, StoreError> {
+        if self.lease.last_number().is_none_or(|last| last < due) {
+            // If a clock that was far ahead has only skipped times, running them is better than losing them.
+            return Ok(!(due..=due + SKEW).contains(&self.ledger.settled));
+        }
+        self.lease.once(due).await?; // logs the advice to renumber if this persists
+        if due > self.ledger.settled {
+            let cause = "`Lease::once` has seen a greater number: see `devts leases --renumber`";
+            self.record_skipped(RunRecord::skipped(due, due, 1, cause)).await?;
+        }
+        Ok(false)
+    }
+
+    /// Advances the cursor to `end`, and records all due times on the way as one skipped range.
+    async fn skip_until(&mut self, jobs: &[Arc<Job<M>>], end: u64) -> Result<(), StoreError> {
+        let after = |secs| {
+            let next = jobs.iter().filter_map(|job| job.times.after(secs)).map(|due| due.secs()).min();
+            next.filter(|next| *next <= end)
+        };
+        let start = self.cursor.max(self.ledger.settled);
+        self.cursor = end;
+        let Some(first) = after(start) else { return Ok(()) };
+        let mut count = 1;
+        let mut counted = first;
+        while let Some(next) = after(counted).filter(|_| count < MAX_COUNT) {
+            counted = next;
+            count += 1;
+            if count % COUNT_BATCH == 0 {
+                self.lease.node().sleep(Duration::from_millis(1)).await;
+            }
+        }
+        let last = jobs
+            .iter()
+            .filter_map(|job| job.times.until(end))
+            .fold(counted, |last, due| last.max(due.secs()));
+        self.record_skipped(RunRecord::skipped(first, last, count, MISSED)).await
+    }
+
+    async fn record_skipped(&mut self, record: RunRecord) -> Result<(), StoreError> {
+        self.ledger.settled = secs(record.last_due);
+        self.ledger.runs.add(record.clone());
+        self.save().await?;
+        let RunRecord { due, last_due, count, cause, .. } = record;
+        let name = self.lease.builder().name();
+        let text = match count {
+            1 => format!("the run of {name:?} due at {due} was skipped: {cause}"),
+            _ => format!("{count} runs of {name:?} due from {due} to {last_due} were skipped: {cause}"),
+        };
+        // Rate-limited, because a job that is slower than its interval skips a time after each run.
+        self.lease.builder().warn("missed", text);
+        Ok(())
+    }
+
+    fn warn_of_overlap(&self, jobs: &[Arc<Job<M>>], due: u64) {
+        if jobs.iter().filter(|job| job.times.contains(due)).count() > 1 {
+            let name = self.lease.builder().name();
+            let text = format_args!(
+                "several schedules of the lease {name:?} are due at {}, and only one of them runs. If they are \
+                 different jobs, give each its own lease",
+                stamp(due)
+            );
+            self.lease.builder().warn("overlap", text);
+        }
+    }
+}
+
+fn descriptions<M: Machine>(jobs: &[Arc<Job<M>>]) -> Vec<String> {
+    jobs.iter().map(|job| job.times.description.clone()).collect()
+}
