@@ -1,13 +1,15 @@
-//! `devts leases`: which node has which lease of a `Store`, and how to forget one.
+//! `devts leases`: which node has which lease of a `Store`, what became of its scheduled runs, and how to forget one.
 
 use crate::access::{Access, Guest};
 use crate::failure::Failure;
 use crate::map::{Kind, explain, missing, store};
 use crate::nodes::Nodes;
-use crate::output::{json, line, note, one_line, span};
-use crate::table::table;
+use crate::output::{BAD, DOUBTFUL, json, line, note, one_line, span};
+use crate::table::{Cell, table};
 use devts_nodes::Stamp;
-use devts_nodes::store::{LeaseInfo, Leases as Known, StoreError, leases_of};
+use devts_nodes::store::{
+    CurrentRun, LeaseInfo, Leases as Known, RunOutcome, RunRecord, Runs, StoreError, leases_of,
+};
 use serde::Serialize;
 use std::time::Duration;
 
@@ -19,7 +21,7 @@ const LONG: Duration = Duration::from_secs(15);
 /// The least time for `--forget`. A leader of an earlier release does not know the duration of the lease.
 const LEAST: Duration = Duration::from_secs(60);
 
-/// Lists the leases of a cluster with `Store` nodes, and who has them
+/// Lists the leases of a cluster with `Store` nodes, who has them, and the outcomes of their scheduled runs
 #[derive(clap::Args, Debug)]
 pub(crate) struct Leases {
     #[command(flatten)]
@@ -48,6 +50,39 @@ struct Lease {
     next_run: Option<u64>,
     since: u64,
     until: u64,
+    runs: Option<RunsJson>,
+}
+
+/// The number of due times with each outcome, the unfinished run, and the latest records, oldest first.
+#[derive(Serialize)]
+struct RunsJson {
+    completed: u64,
+    failed: u64,
+    interrupted: u64,
+    skipped: u64,
+    current: Option<CurrentJson>,
+    recent: Vec<RecordJson>,
+}
+
+#[derive(Serialize)]
+struct CurrentJson {
+    due: u64,
+    attempt: u32,
+    node: Option<String>,
+    awaits_retry: bool,
+    /// Why the last attempt did not complete.
+    cause: Option<String>,
+}
+
+#[derive(Serialize)]
+struct RecordJson {
+    outcome: String,
+    due: u64,
+    last_due: u64,
+    count: u64,
+    attempts: u32,
+    node: Option<String>,
+    cause: String,
 }
 
 impl Leases {
@@ -116,8 +151,55 @@ impl Leases {
         line(table(
             ["lease", "node", "fence", "last", "next run", "since", "until, if not renewed", "address"],
             found.iter().map(row),
-        ))
+        ))?;
+        show_runs(&found, &nodes)
     }
+}
+
+/// Prints the totals of each schedule, then the recent runs that did not complete, newest first.
+fn show_runs(leases: &[LeaseInfo], nodes: &Nodes) -> Result<(), Failure> {
+    let mut totals = Vec::new();
+    let mut problems = Vec::new();
+    for lease in leases {
+        let Some(runs) = &lease.runs else { continue };
+        let current = runs.current.as_ref().map(|run| describe(run, nodes)).unwrap_or_default();
+        let [completed, failed, interrupted, skipped] =
+            [runs.completed, runs.failed, runs.interrupted, runs.skipped].map(Cell::from);
+        totals.push([(&lease.name).into(), completed, failed, interrupted, skipped, current.into()]);
+        let records = runs.recent.iter().rev().filter(|record| record.outcome != RunOutcome::Completed);
+        problems.extend(records.map(|record| problem_row(&lease.name, record, nodes)));
+    }
+    if !totals.is_empty() {
+        let head = ["schedule", "completed", "failed", "interrupted", "skipped", "current run"];
+        line(format_args!("\n{}", table(head, totals)))?;
+    }
+    if !problems.is_empty() {
+        line(format_args!("\n{}", table(["schedule", "due", "outcome", "node", "cause"], problems)))?;
+    }
+    Ok(())
+}
+
+fn describe(run: &CurrentRun, nodes: &Nodes) -> String {
+    let CurrentRun { due, attempt, .. } = run;
+    let node = run.node.map(|node| format!(" on {}", nodes.name(node))).unwrap_or_default();
+    match &run.awaits_retry {
+        None => format!("due {due}, attempt {attempt} is running{node}"),
+        Some((outcome, cause)) => {
+            format!("due {due}, awaits a retry; attempt {attempt}{node} {outcome}: {cause}")
+        }
+    }
+}
+
+fn problem_row(name: &str, record: &RunRecord, nodes: &Nodes) -> [Cell; 5] {
+    let RunRecord { outcome, due, last_due, count, attempts, cause, .. } = record;
+    let style = if *outcome == RunOutcome::Skipped { DOUBTFUL } else { BAD };
+    let cause = match (count, attempts) {
+        (2.., _) => format!("{count} times, until {last_due}: {cause}"),
+        (_, 2..) => format!("attempt {attempts}: {cause}"),
+        _ => cause.clone(),
+    };
+    let node = record.node.map(|node| nodes.name(node)).unwrap_or_default();
+    [name.into(), due.into(), Cell::styled(outcome, style), node.into(), cause.into()]
 }
 
 /// The leases as the node that leads knows them. The nodes may be about to elect one.
@@ -154,6 +236,30 @@ impl Lease {
             next_run: lease.next_run.map(Stamp::millis),
             since,
             until,
+            runs: lease.runs.map(RunsJson::from),
         }
+    }
+}
+
+impl From<Runs> for RunsJson {
+    fn from(runs: Runs) -> RunsJson {
+        let Runs { completed, failed, interrupted, skipped, current, recent, .. } = runs;
+        let current = current.map(|run| CurrentJson {
+            due: run.due.millis(),
+            attempt: run.attempt,
+            node: run.node.map(|node| node.to_string()),
+            awaits_retry: run.awaits_retry.is_some(),
+            cause: run.awaits_retry.map(|(_, cause)| cause),
+        });
+        let recent = recent.into_iter().map(|record| RecordJson {
+            outcome: record.outcome.to_string(),
+            due: record.due.millis(),
+            last_due: record.last_due.millis(),
+            count: record.count,
+            attempts: record.attempts,
+            node: record.node.map(|node| node.to_string()),
+            cause: record.cause,
+        });
+        RunsJson { completed, failed, interrupted, skipped, current, recent: recent.collect() }
     }
 }

@@ -129,6 +129,12 @@ fn the_live_page_shows_who_leads_a_store_and_who_has_its_leases() {
         row(&["n1", "leads"]);
         row(&["n2", "follows without a vote"]);
         row(&["report", "n2"]);
+        let schedule = StoreHandle::from(second.clone()).lease("invoices").schedule("* * * * * *", "UTC")?;
+        schedule.spawn(async |_lease, _due| Err(devts::Error::msg("the database is down")));
+        browser.wait(
+            PATIENCE,
+            "/invoices.*failed1n2the database is down/.test(document.querySelector('#raft').textContent)",
+        );
         first.stop().await?;
         browser
             .wait(PATIENCE, "document.querySelector('#raft p.bad')?.textContent.startsWith('No node leads')");

@@ -53,6 +53,34 @@ fn shows_who_has_which_lease() {
 }
 
 #[test]
+fn shows_failed_runs_with_their_cause() {
+    let directory = std::env::temp_dir().join(format!("devts-cli-runs-{}", std::process::id()));
+    let member = Member::of(devts::join((), Store::open(&directory).unwrap()).expect(1));
+    let port = &member.port();
+    let schedule = StoreHandle::from(member.node.clone()).lease("report").schedule("* * * * * *", "UTC");
+    schedule.unwrap().spawn(async |_lease, _due| Err(devts::Error::msg("the database is down")));
+    let end = Instant::now() + Duration::from_secs(30);
+    let runs = loop {
+        let runs = json(&["leases", port])[0]["runs"].clone();
+        if runs["failed"].as_u64() > Some(0) {
+            break runs;
+        }
+        assert!(Instant::now() < end, "no run has failed: {runs}");
+    };
+    let failed =
+        runs["recent"].as_array().unwrap().iter().find(|record| record["outcome"] == "failed").unwrap();
+    assert_eq!(failed["cause"], "the database is down");
+    assert_eq!(failed["node"], member.id().to_string());
+    let shown = text(&["leases", port]);
+    assert!(
+        shown.lines().any(|row| row.contains("failed") && row.contains("the database is down")),
+        "{shown}"
+    );
+    member.block_on(member.node.stop()).unwrap();
+    std::fs::remove_dir_all(directory).unwrap();
+}
+
+#[test]
 fn a_new_store_begins_with_the_file_of_devts_backup() {
     let path = |name: &str| std::env::temp_dir().join(format!("devts-cli-{name}-{}", std::process::id()));
     let (old, new) = (path("old"), path("new"));

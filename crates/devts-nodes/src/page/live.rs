@@ -5,7 +5,7 @@
 //! the application from ending, and any number of tabs share the few connections that a browser opens to one server.
 
 use super::{Failed, Page, unavailable};
-use crate::store::{LeaseInfo, Status, status_within};
+use crate::store::{LeaseInfo, RunOutcome, Runs, Status, status_within};
 use crate::{Kv, KvHandle, Stamp};
 use axum::body::Bytes;
 use axum::extract::State;
@@ -263,6 +263,60 @@ struct Held {
     /// The due times of its schedule.
     last_run: Option<u64>,
     next_run: Option<u64>,
+    runs: Option<Outcomes>,
+}
+
+/// What became of the due times of a schedule.
+#[derive(Hash, Serialize)]
+struct Outcomes {
+    completed: u64,
+    failed: u64,
+    interrupted: u64,
+    skipped: u64,
+    /// The unfinished run and the recent runs that did not complete, newest first.
+    notable: Vec<Notable>,
+}
+
+#[derive(Hash, Serialize)]
+struct Notable {
+    due: u64,
+    state: String,
+    count: u64,
+    attempts: u32,
+    node: Option<String>,
+    cause: String,
+}
+
+impl From<Runs> for Outcomes {
+    fn from(runs: Runs) -> Outcomes {
+        let Runs { completed, failed, interrupted, skipped, current, recent } = runs;
+        // A first attempt is routine, and a row for each would make the table flicker.
+        let current =
+            current.filter(|run| run.attempt > 1 || run.awaits_retry.is_some()).map(|run| Notable {
+                due: run.due.millis(),
+                state: if run.awaits_retry.is_some() { "awaits a retry" } else { "retrying" }.into(),
+                count: 1,
+                attempts: run.attempt,
+                node: run.node.map(|node| node.to_string()),
+                cause: run.awaits_retry.map(|(_, cause)| cause).unwrap_or_default(),
+            });
+        let problems = recent.into_iter().rev().filter(|record| record.outcome != RunOutcome::Completed);
+        let problems = problems.map(|record| Notable {
+            due: record.due.millis(),
+            state: record.outcome.to_string(),
+            count: record.count,
+            attempts: record.attempts,
+            node: record.node.map(|node| node.to_string()),
+            cause: record.cause,
+        });
+        Outcomes {
+            completed,
+            failed,
+            interrupted,
+            skipped,
+            notable: current.into_iter().chain(problems).collect(),
+        }
+    }
 }
 
 impl Agreed {
@@ -295,10 +349,11 @@ impl Agreed {
 
 impl From<LeaseInfo> for Held {
     fn from(lease: LeaseInfo) -> Held {
-        let LeaseInfo { name, node, since, until, last_run, next_run, .. } = lease;
+        let LeaseInfo { name, node, since, until, last_run, next_run, runs, .. } = lease;
         let node = node.map(|node| node.to_string());
         let [last_run, next_run] = [last_run, next_run].map(|run| run.map(Stamp::millis));
-        Held { lease: name, node, since: since.millis(), until: until.millis(), last_run, next_run }
+        let runs = runs.map(Outcomes::from);
+        Held { lease: name, node, since: since.millis(), until: until.millis(), last_run, next_run, runs }
     }
 }
 

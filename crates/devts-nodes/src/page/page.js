@@ -301,9 +301,15 @@ function onStore({ nodes, leases }) {
   const date = (time) => time ? new Date(time).toLocaleString() : "";
   const held = leases.map(({ lease, node, since, until, last_run, next_run }) => [
     lease, ...(node ? [short(node), date(since), new Date(until).toLocaleTimeString()] : ["nobody", "", ""]), date(last_run), date(next_run)]);
-  const [first, second] = $("#raft").querySelectorAll("table");
+  const scheduled = leases.filter(({ runs }) => runs);
+  const totals = scheduled.map(({ lease, runs }) => [lease, runs.completed, runs.failed, runs.interrupted, runs.skipped]);
+  const notable = scheduled.flatMap(({ lease, runs }) => runs.notable.map(({ due, state, count, attempts, node, cause }) => [
+    lease, date(due), count > 1 ? `${state} ${count} times` : state, attempts || "", node ? short(node) : "", cause]));
+  const [first, second, third, fourth] = $("#raft").querySelectorAll("table");
   fill(first, ["node", "role", "position", "behind", "writes waiting"], rows);
   fill(second, ["lease", leader ? "node" : "last known node", "since", "until, if not renewed", "last run", "next run"], held);
+  fill(third, ["schedule", "completed", "failed", "interrupted", "skipped"], totals);
+  fill(fourth, ["not completed", "due", "outcome", "attempts", "node", "cause"], notable);
 }
 
 /** Shows these rows, and touches the table only if something has changed. */
