@@ -16,7 +16,7 @@ x-store: &store
     - cluster.keys
   user: "${STORE_USER:-1000}" # only the owner of cluster.keys can read it: `id -u`
   restart: unless-stopped # also after the machine has started again
-  stop_grace_period: 30s # a node needs up to 15 s to answer the last requests and to leave
+  stop_grace_period: 45s # 5 s for the last requests, 24 s if you add a scheduled job, and 10 s to leave
 services:
   store-0:
     <<: *store

@@ -36,7 +36,9 @@ metadata:
 spec:
   serviceName: store
   replicas: 3
-  podManagementPolicy: Parallel # no pod is ready before the others run
+  # No pod is ready before the others run, so OrderedReady would never start the second pod. With Parallel,
+  # Kubernetes before 1.37 may replace a pod while another is down: start an update only when all are ready.
+  podManagementPolicy: Parallel
   selector:
     matchLabels:
       app: store
@@ -45,7 +47,8 @@ spec:
       labels:
         app: store
     spec:
-      terminationGracePeriodSeconds: 30 # after STOP_DELAY a node needs up to 10 s to leave
+      # STOP_DELAY, 5 s for the last requests, 24 s if you add a scheduled job, and 10 s to leave the cluster.
+      terminationGracePeriodSeconds: 45
       enableServiceLinks: false # they set variables such as HTTP_PORT
       securityContext:
         fsGroup: 65532 # the user of the image may write on the volume

@@ -59,6 +59,21 @@ fn the_kubernetes_manifests_are_consistent() {
     assert!(KUBERNETES.contains(&secret), "the comment makes the secret");
 }
 
+/// The last requests (5 s), the default grace period of a schedule with its margin (24 s), and leaving (10 s).
+#[test]
+fn stop_timeouts_allow_for_a_scheduled_run() {
+    let needed = 5 + 24 + 10;
+    let pod = &of_kind("StatefulSet")[0]["spec"]["template"]["spec"];
+    let (_, delay) = environment_of_pods().into_iter().find(|(name, _)| name == "STOP_DELAY").unwrap();
+    let seconds = |text: &str| text.trim_end_matches('s').parse::<i64>().unwrap();
+    assert!(pod["terminationGracePeriodSeconds"].as_i64().unwrap() >= needed + seconds(&delay));
+    let compose = &YamlLoader::load_from_str(COMPOSE).unwrap()[0];
+    assert!(seconds(&text(&compose["x-store"]["stop_grace_period"])) >= needed);
+    assert!(
+        seconds(SYSTEMD.lines().find_map(|line| line.strip_prefix("TimeoutStopSec=")).unwrap()) >= needed
+    );
+}
+
 /// As namespaces with the standard `restricted` and those with a quota require it. The image has such a user.
 #[test]
 fn every_namespace_takes_the_pods() {
