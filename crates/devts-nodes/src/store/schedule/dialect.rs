@@ -3,6 +3,8 @@
 //! Expressions are copied from crontabs, Quartz, Spring and Kubernetes. Where those dialects agree with each
 //! other, we follow them. Where they disagree, we reject the expression instead of guessing.
 
+use croner::parser::CronParser;
+
 /// The name and the number of values of each field. The first field is optional.
 const FIELDS: [(&str, u32); 6] =
     [("second", 60), ("minute", 60), ("hour", 24), ("day of the month", 31), ("month", 12), ("weekday", 7)];
@@ -14,6 +16,19 @@ const FIELDS: [(&str, u32); 6] =
 pub(super) fn normalize(expression: &str) -> String {
     let fields = expression.split_whitespace().map(|field| if field == "*/1" { "*" } else { field });
     fields.collect::<Vec<_>>().join(" ")
+}
+
+/// Adds the offending field to an error of the parser, by parsing each field on its own.
+pub(super) fn locate(parser: &CronParser, expression: &str, cause: &str) -> String {
+    let mut fields = expression.split(' ').rev().zip(FIELDS.iter().enumerate().rev());
+    let invalid = fields.find(|(field, (index, _))| {
+        let mut alone = ["*"; FIELDS.len()];
+        alone[*index] = field;
+        parser.parse(&alone.join(" ")).is_err()
+    });
+    let Some((field, (_, (name, _)))) = invalid else { return cause.into() };
+    let advice = if field.contains('-') { " A range must not end before it starts" } else { "" };
+    format!("the {name} field {field:?} is invalid: {cause}{advice}")
 }
 
 /// Checks a normalized expression that the parser has accepted. The error is the cause, for the user.

@@ -78,10 +78,10 @@ impl Times {
         };
         let normalized = dialect::normalize(expression);
         let parser = CronParser::builder().year(Year::Disallowed).fixed_time_rule(FixedTimeRule::NoWildcard);
-        let cron = parser.build().parse(&normalized).map_err(|error| match &error {
-            CronError::InvalidPattern(cause)
-            | CronError::IllegalCharacters(cause)
-            | CronError::ComponentError(cause) => refused(cause),
+        let parser = parser.build();
+        let cron = parser.parse(&normalized).map_err(|error| match &error {
+            CronError::InvalidPattern(cause) | CronError::IllegalCharacters(cause) => refused(cause),
+            CronError::ComponentError(cause) => refused(&dialect::locate(&parser, &normalized, cause)),
             other => refused(&other.to_string()),
         })?;
         dialect::check(&normalized).map_err(|cause| refused(&cause))?;
@@ -234,6 +234,11 @@ mod tests {
             ("0 0 */45 * *", "step 45"),
             ("0 0 1 */18 *", "step 18"),
             ("0 0 * * */14", "step 14"),
+            (
+                "0 22-1 * * *",
+                "hour field \"22-1\" is invalid: Range out of bounds. A range must not end before",
+            ),
+            ("0 0 9 * * SAT-MON", "weekday field \"SAT-MON\""),
             ("0 9 */2 * 1-5", "both"),
             ("0 9 1 * */2", "both"),
         ] {
