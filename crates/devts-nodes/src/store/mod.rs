@@ -93,7 +93,7 @@ pub use machine::Never;
 pub use machine::{At, Check, Machine};
 pub use node::{Change, Store};
 pub use remote::RemoteStore;
-pub use schedule::{Due, Missed, Schedule, ScheduleError};
+pub use schedule::{CurrentRun, Due, Missed, RunOutcome, RunRecord, Runs, Schedule, ScheduleError};
 pub use state::Versioned;
 #[doc(hidden)]
 pub use status::leases_of;

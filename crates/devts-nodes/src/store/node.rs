@@ -14,14 +14,15 @@ use super::perform::discard;
 use super::record::{DiskId, Position, Saved};
 use super::remote::{Follow, Forget, Page, Read, WriteFor};
 use super::replica::Replica;
+use super::schedule::{Activity, AskActivity, Jobs, Runs, reap};
 use super::snapshot::{Offer, Snapshots};
 use super::state::{Map, Part, Versioned, Write};
-use super::status::{AskStatus, Status};
+use super::status::{AskRuns, AskStatus, Status};
 use super::watchers::Watchers;
 use super::writers::Writers;
 use devts::rt::{self, Disk};
 use devts::{Context, Deferred, NodeId, PeerEvent, Reply, Result};
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -79,6 +80,7 @@ pub struct Store<M: Machine = ()> {
     pub(super) watchers: Watchers,
     /// The leases that this node has, or may just be getting.
     pub(super) holdings: Vec<Arc<Holding>>,
+    pub(super) jobs: Jobs<M>,
     pub(super) machine: Hosted<M>,
 }
 
@@ -134,6 +136,7 @@ impl<M: Machine> Store<M> {
             reaching: Vec::new(),
             watchers: Watchers::default(),
             holdings: Vec::new(),
+            jobs: Jobs::default(),
             machine: Hosted::default(),
         }
     }
@@ -301,6 +304,7 @@ impl<M: Machine> devts::Node for Store<M> {
         self.restart_timer(cx);
         cx.every(TICK, Store::tick);
         cx.every(GAUGES, Status::publish);
+        cx.every(GAUGES, reap);
         cx.every(COMPARE, Store::compare_maps);
         cx.every(COMPARE, Store::compare_programs);
         Store::prepare_handover(cx);
@@ -388,6 +392,16 @@ impl<M: Machine> devts::Node for Store<M> {
     #[on]
     fn status(&mut self, _: AskStatus, cx: &mut Context<Self>) -> Status {
         Status::of(self, cx.now())
+    }
+
+    #[on]
+    fn runs(&mut self, ask: AskRuns) -> BTreeMap<String, Runs> {
+        ask.answer(self)
+    }
+
+    #[on]
+    fn activity(&mut self, _: AskActivity, cx: &mut Context<Self>) -> Activity {
+        Activity::of(self, cx)
     }
 
     #[on]

@@ -29,6 +29,7 @@ mod store_long_states;
 mod store_machine;
 mod store_mistakes;
 mod store_programs;
+mod store_runs;
 mod store_scaling;
 mod store_schedule;
 mod store_startup;
