@@ -152,7 +152,7 @@ impl<M: Machine> LeaseBuilder<M> {
             // A new owner carries the plan of its predecessor until its first renewal.
             if owner.is_some() && owner == previous {
                 let name = self.name();
-                let text = format_args!(
+                let text = format!(
                     "the work of lease {name:?} does not run, because the lease is held for a schedule. Unless a \
                      deployment is changing the job, give each job its own lease"
                 );

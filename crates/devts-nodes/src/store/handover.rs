@@ -106,7 +106,7 @@ async fn hand_over<M: Machine>(node: NodeHandle<Store<M>>, guard: StopGuard) {
     let deadline = node.now() + TIMEOUT;
     while !announce(&node).await {
         if node.now() >= deadline {
-            let text = format_args!(
+            let text = format!(
                 "stops although no leader has confirmed within {TIMEOUT:?} that the store keeps its quorum. If \
                  calls fail with `NoMajority`, start this node again with its directory"
             );

@@ -69,7 +69,7 @@ impl<M: Machine> Store<M> {
         if let Some(node) = self.members.node(to)
             && let Err(SendError::TooLarge { len, max, .. }) = cx.send(node, packet)
         {
-            let text = format_args!(
+            let text = format!(
                 "{} lacks entries, and gets no others: the map has {len} bytes, and a message at most {max}",
                 self.members.name(to)
             );

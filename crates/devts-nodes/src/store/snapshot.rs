@@ -68,7 +68,7 @@ impl<M: Machine> Store<M> {
             return self.send(to, packet, cx);
         }
         let len = length(&replica.map().machine);
-        let text = format_args!("sends node {} the state of `{}`, {len}", short(node), M::NAME);
+        let text = format!("sends node {} the state of `{}`, {len}", short(node), M::NAME);
         log_line(cx, Level::Info, module_path!(), text);
         self.snapshots.next.insert(to, Duration::MAX);
         cx.then(send(Cluster::clone(cx), node, packet), move |store, cx, _| {

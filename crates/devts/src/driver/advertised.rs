@@ -66,8 +66,7 @@ impl NameWatcher {
             if let Some(address) = replacement(current, bound, &resolved)
                 && core.set_resolved_address(address)
             {
-                let text =
-                    format_args!("`{name}` now resolves to {address}: advertising it instead of {current}");
+                let text = format!("`{name}` now resolves to {address}: advertising it instead of {current}");
                 core.log_line(Level::Info, "devts::membership", text);
             }
         }

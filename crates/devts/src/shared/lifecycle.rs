@@ -104,8 +104,7 @@ impl Core {
             self.tasks.spawn(async move {
                 core.runtime.sleep(grace).await;
                 if core.remove_stop_guard(id) {
-                    let text =
-                        format_args!("stops without waiting for work that exceeded its grace of {grace:?}");
+                    let text = format!("stops without waiting for work that exceeded its grace of {grace:?}");
                     core.log_line(Level::Warn, module_path!(), text);
                 }
             });

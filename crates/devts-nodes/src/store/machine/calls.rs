@@ -132,7 +132,7 @@ impl<M: Machine> StoreHandle<M> {
             Ok(command) if command.len() <= VALUE_MAX => Ok(command),
             Ok(_) => Err(StoreError::Invalid { text: "a command has at most 1 MiB" }),
             Err(error) => {
-                let text = format_args!("cannot encode a command of `{}`: {error}", M::NAME);
+                let text = format!("cannot encode a command of `{}`: {error}", M::NAME);
                 warn(self.node(), module_path!(), "command", text);
                 Err(StoreError::Invalid { text: "the command cannot be encoded: the log has the reason" })
             }

@@ -160,10 +160,8 @@ impl<M: Machine> Store<M> {
                 Ok(compacted) => store.compacted(compacted, takes_sample, cx),
                 Err(why) => {
                     compaction.rests = cx.now() + 9 * (cx.now() - begun);
-                    let text = format_args!(
-                        "cannot store the state of `{}`, so it takes no commands: {why}",
-                        M::NAME
-                    );
+                    let text =
+                        format!("cannot store the state of `{}`, so it takes no commands: {why}", M::NAME);
                     warn(cx, module_path!(), "state", text);
                 }
             }
@@ -189,7 +187,7 @@ impl<M: Machine> Store<M> {
             self.machine.check.iter().for_each(|check| check.fail(&text));
         }
         if base.state.len() > M::MAX_BYTES {
-            let text = format_args!(
+            let text = format!(
                 "the state of `{}` has {} bytes, and its `MAX_BYTES` are {}: it takes only commands that make room",
                 M::NAME,
                 base.state.len(),

@@ -30,7 +30,7 @@ impl<M: Machine> Store<M> {
         let is_same = |digest: Digest| digest.content == local.digest.content;
         if samples.iter().any(|(_, other)| is_same(other.digest) && other.digest.order != local.digest.order)
         {
-            let text = format_args!(
+            let text = format!(
                 "the nodes have the state of `{}` in different orders. If it contains a `HashSet`, use a \
                  `BTreeSet`. Otherwise `apply` depends on the order of a `HashMap`, and replies can differ",
                 M::NAME
@@ -85,7 +85,7 @@ impl<M: Machine> StoreHandle<M> {
         let index = map.machine.last();
         let base = on_disk(self.node(), move || to_base::<M>(state?, time, index, FieldSet::default())).await;
         let (base, _) = base.map_err(|why| {
-            let text = format_args!("cannot back up the state of `{}`: {why}", M::NAME);
+            let text = format!("cannot back up the state of `{}`: {why}", M::NAME);
             warn(self.node(), module_path!(), "backup", text);
             StoreError::Invalid { text: "the state cannot be stored: the log has the reason" }
         })?;

@@ -125,7 +125,7 @@ impl<M: Machine> Hosted<M> {
         self.observers.retain_mut(|sees| {
             let sees = sees.get_mut().expect("it is never locked");
             guard(|| Ok(sees(&self.running.state))).unwrap_or_else(|why| {
-                let text = format_args!("an observer of `{}` gets no further values: {why}", M::NAME);
+                let text = format!("an observer of `{}` gets no further values: {why}", M::NAME);
                 warn(node, module_path!(), "observer", text);
                 false
             })

@@ -143,7 +143,7 @@ impl<M: Machine> Store<M> {
         let offset = wall.abs_diff(median);
         if offset > CLOCK_TOLERANCE {
             let direction = if wall > median { "ahead of" } else { "behind" };
-            let text = format_args!(
+            let text = format!(
                 "the wall clock of this node is {offset:.0?} {direction} the median of its store's nodes. \
                  Commands get the median as their time; check the time synchronisation of these machines"
             );
@@ -152,7 +152,7 @@ impl<M: Machine> Store<M> {
         // This takes a store of one node, a majority of wrong clocks, or a caller of an earlier release.
         let ahead = self.machine.running.time.saturating_sub(median.max(wall));
         if ahead > CLOCK_TOLERANCE {
-            let text = format_args!(
+            let text = format!(
                 "a command of `{}` has a time that is {ahead:.0?} in the future, and `At::time` stands still until \
                  then. Check the time synchronisation of the store's machines",
                 M::NAME

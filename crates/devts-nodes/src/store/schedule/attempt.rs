@@ -115,7 +115,7 @@ impl<M: Machine> Attempt<M> {
                 && outcome != RunOutcome::Interrupted
             {
                 let name = builder.name();
-                let text = format_args!(
+                let text = format!(
                     "cannot record the run of {name:?} due at {due} as {outcome}, so it may count as \
                      interrupted: {error}"
                 );

@@ -107,7 +107,7 @@ pub(super) fn log_attempt(node: &Cluster, name: &str, run: &CurrentRun, outcome:
     let verb = match outcome {
         RunOutcome::Completed if *attempt == 1 => return,
         RunOutcome::Completed => {
-            let text = format_args!("the run of {name:?} due at {due} completed in attempt {attempt}");
+            let text = format!("the run of {name:?} due at {due} completed in attempt {attempt}");
             return log_line(node, Level::Info, module_path!(), text);
         }
         RunOutcome::Failed => "failed",
@@ -119,7 +119,7 @@ pub(super) fn log_attempt(node: &Cluster, name: &str, run: &CurrentRun, outcome:
         true => format!("Retry {attempt} of {retries} follows"),
         false => "It will not be retried".into(),
     };
-    let text = format_args!("the run of {name:?} due at {due} {verb}{place}: {cause}. {sequel}");
+    let text = format!("the run of {name:?} due at {due} {verb}{place}: {cause}. {sequel}");
     log_line(node, Level::Warn, module_path!(), text);
 }
 

@@ -262,7 +262,7 @@ impl<M: Machine> Runner<M> {
     fn warn_of_overlap(&self, jobs: &[Arc<Job<M>>], due: u64) {
         if jobs.iter().filter(|job| job.times.contains(due)).count() > 1 {
             let name = self.lease.builder().name();
-            let text = format_args!(
+            let text = format!(
                 "several schedules of the lease {name:?} are due at {}, and only one of them runs. If they are \
                  different jobs, give each its own lease",
                 stamp(due)

@@ -99,7 +99,7 @@ pub(super) async fn watch_owner<M: Machine>(lease: &LeaseBuilder<M>, job: &Job<M
             move |store: &mut Store<M>, _: &mut _| other_work(store.map_at(0)?, &name, &schedule)
         };
         if let Ok(Some(work)) = node.with(find).await {
-            let text = format_args!(
+            let text = format!(
                 "the schedule {schedule:?} does not run at {due}, because the lease {name:?} is held for {work}. \
                  Unless a deployment is changing the job, give each job its own lease"
             );
