@@ -304,17 +304,17 @@ fn open<M: Machine>(disk: Arc<dyn Disk>, new: Identity, now: Duration) -> Result
     Ok((journal, held))
 }
 
-/// Loads the machine of a disk. If an earlier release has not stored the initial state, this does.
+/// Loads the machine of a disk. Persists the base if that has taken values from the defaults of this binary.
 fn load<M: Machine>(journal: &mut Journal, stored: &mut Stored) -> Result<Loaded<M>, String> {
-    let had_base = stored.saved.map.machine.has_base();
+    let head = stored.saved.map.machine.base().head.clone();
     let loaded = Loaded::of(&mut stored.saved.map.machine)?;
-    if stored.saved.map.machine.has_base() && !had_base {
+    if stored.saved.map.machine.base().head != head {
         journal.push(&stored.to_records());
         // On a full disk the records stay buffered, and the next commit retries them.
         if let Err(error) = journal.commit()
             && !is_full(&error)
         {
-            return Err(format!("cannot store the initial state of `{}`: {error}", M::NAME));
+            return Err(format!("cannot store the state of `{}`: {error}", M::NAME));
         }
     }
     Ok(loaded)

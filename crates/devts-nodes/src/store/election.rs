@@ -52,7 +52,7 @@ impl<M: Machine> Store<M> {
         if replica.is_leader() {
             return replica.time_is_up();
         }
-        // Only the founder may have a backup. So no other disk leads before it has entries.
+        // Only the founder has the initial state, or the backup. So no other disk leads before it has entries.
         let may_lead = replica.last().index > 0 || replica.founders().first() == Some(&self.me);
         if !sees_majority {
             return;
@@ -60,7 +60,7 @@ impl<M: Machine> Store<M> {
         if !may_lead {
             let founder = replica.founders().first().map(|disk| self.members.name(*disk)).unwrap_or_default();
             let text = format!(
-                "the store waits for {founder}, which has founded it and may have a backup. If its directory is lost, start all nodes again with \
+                "the store waits for {founder}, which has founded it and has its initial state. If its directory is lost, start all nodes again with \
                  new ones"
             );
             return warn(cx, module_path!(), "founder", text);

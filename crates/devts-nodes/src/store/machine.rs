@@ -95,9 +95,10 @@ use std::time::Duration;
 ///   [`StoreHandle::apply`] returns [`StoreError::NotYet`].
 /// - Give a new field of the state `#[serde(default)]`, and let only new commands change it. Old and new binaries can
 ///   run side by side and replace each other until the first new command is applied.
-/// - To remove a field, first release a version in which it has `#[serde(default)]` and no command reads it. In the
-///   next version, declare it as `#[serde(default, skip_serializing)] name: serde::de::IgnoredAny`.
-/// - `Default` may change. It is used once, when the store is founded.
+/// - Only a field that no command reads can be removed, in two releases. In the first, give it `#[serde(default)]`,
+///   stop issuing commands that change it, and apply a new command that resets it to its default. In the second,
+///   declare it as `#[serde(default, skip_serializing)] name: serde::de::IgnoredAny`.
+/// - Defaults may change. A store keeps the values that it got when it was founded, or when a field was added.
 ///
 /// A node refuses a state with an unknown field that holds data. It cannot see unknown fields inside
 /// `#[serde(flatten)]`, `#[serde(tag = "..")]` and `#[serde(untagged)]`.

@@ -14,10 +14,12 @@ enum Order {
     /// Only lengthens the Raft log.
     Noise(String),
     Promote(String),
+    ResetBonus,
 }
 
 /// The first release, and one that only changes the `Default`.
 #[derive(Serialize, Deserialize)]
+#[serde(default)]
 struct Shop<const BONUS: u64> {
     bonus: u64,
     customers: BTreeMap<String, Customer>,
@@ -41,8 +43,10 @@ impl<const BONUS: u64> Machine for Shop<BONUS> {
     type Reply = usize;
 
     fn apply(&mut self, order: Order, _: &mut At) -> usize {
-        if let Order::Register(name) = order {
-            self.customers.insert(name, Customer::Person { credit: self.bonus });
+        match order {
+            Order::Register(name) => _ = self.customers.insert(name, Customer::Person { credit: self.bonus }),
+            Order::ResetBonus => self.bonus = BONUS,
+            Order::Noise(_) | Order::Promote(_) => {}
         }
         self.customers.len()
     }
@@ -85,13 +89,14 @@ impl Machine for Tiered {
         match order {
             Order::Register(name) => _ = self.customers.insert(name, customer(Tier::Basic)),
             Order::Promote(name) => _ = self.customers.insert(name, customer(Tier::Gold)),
+            Order::ResetBonus => self.bonus = 0,
             Order::Noise(_) => {}
         }
         self.customers.len()
     }
 }
 
-/// A release that has removed `bonus`.
+/// A release that has removed `bonus`, or one from before it was added.
 #[derive(Default, Serialize, Deserialize)]
 struct WithoutBonus {
     #[serde(default, skip_serializing)]
@@ -192,17 +197,39 @@ fn old_binary_refuses_a_new_field_that_holds_data() {
 }
 
 #[test]
+fn changed_default_of_a_field_that_was_added_later_does_not_rewrite_history() {
+    with_hosts(6, async |_, hosts| {
+        let first = start_all::<WithoutBonus>(&hosts[..3]).await?;
+        for shop in &first {
+            shop.read(|_| ()).await?;
+        }
+        stop_all(&first).await?;
+        let second = start_all::<Shop<10>>(&hosts[..3]).await?;
+        second[0].apply(Order::Register("ada".into())).await?;
+        stop_all(&second).await?;
+        for shop in start_all::<Shop<25>>(&hosts[..3]).await? {
+            assert_eq!(credit(&shop, "ada").await?, 10);
+        }
+        Ok(())
+    });
+}
+
+/// The canary writes a checkpoint without the field, and is then rolled back.
+#[test]
 fn field_can_be_removed_as_documented() {
-    with_hosts(5, async |_, hosts| {
+    with_hosts(5, async |world, hosts| {
+        let founders = start_all::<Shop<25>>(&hosts[..3]).await?;
+        founders[0].apply(Order::Noise(String::new())).await?;
+        stop_all(&founders).await?;
         let old = start_all::<Shop<10>>(&hosts[..3]).await?;
-        old[0].apply(Order::Register("ada".into())).await?;
-        force_checkpoints(&old[0]).await?;
-        stop_all(&old).await?;
-        let new = start_all::<WithoutBonus>(&hosts[..3]).await?;
-        force_checkpoints(&new[0]).await?;
-        stop_all(&new).await?;
-        let rolled_back = start_all::<Tiered>(&hosts[..3]).await?;
-        assert_eq!(rolled_back[1].read(|shop| (shop.bonus, shop.customers.len())).await?, (0, 1));
+        old[0].apply(Order::ResetBonus).await?;
+        old[2].node().stop().await?;
+        let canary = start::<WithoutBonus>(&hosts[2]).await?;
+        force_checkpoints(&canary).await?;
+        canary.node().stop().await?;
+        let rolled_back = start::<Shop<10>>(&hosts[2]).await?;
+        world.sleep(130 * SECOND).await;
+        assert_eq!(rolled_back.read(|shop| shop.bonus).await?, old[0].read(|shop| shop.bonus).await?);
         Ok(())
     });
 }

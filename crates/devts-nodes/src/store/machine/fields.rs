@@ -32,7 +32,7 @@ impl FieldSet {
         }
     }
 
-    fn iter(&self) -> impl Iterator<Item = Field<'_>> {
+    pub(super) fn iter(&self) -> impl Iterator<Item = Field<'_>> {
         self.0
             .iter()
             .flat_map(|(parent, names)| names.iter().map(|name| Field { parent, name, is_known: true }))

@@ -34,6 +34,13 @@ pub(super) struct Head {
     pub(super) fields: Option<FieldUsage>,
 }
 
+impl Head {
+    /// The encoded state: the one inside this head if there is one, else the one that is stored beside it.
+    pub(super) fn state_or<'a>(&'a self, beside: &'a Bytes) -> &'a Bytes {
+        if self.state.is_empty() { beside } else { &self.state }
+    }
+}
+
 /// Runs user code, and turns a panic into an error with the panic's message.
 pub(super) fn catch<T>(run: impl FnOnce() -> T) -> Result<T, String> {
     catch_unwind(AssertUnwindSafe(run)).map_err(|panic| {

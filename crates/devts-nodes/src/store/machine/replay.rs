@@ -38,8 +38,8 @@ pub(super) struct Done<R> {
 impl<M: Machine> Loaded<M> {
     /// Replays all commands. Fails if this binary cannot read the state or apply a command.
     ///
-    /// If `encoded` has no initial state, it gets `M::default()`, and the caller must persist that. From then on the
-    /// state no longer depends on the `Default` of the running binary.
+    /// The state must not depend on the defaults of the running binary. So if `encoded` has no initial state, or
+    /// its base is missing fields of `M`, the base is replaced, and the caller must persist it.
     pub(in crate::store) fn of(encoded: &mut Encoded) -> Result<Loaded<M>, String> {
         if M::NAME.is_empty() {
             return match *encoded == Encoded::default() {
@@ -53,31 +53,58 @@ impl<M: Machine> Loaded<M> {
                     .map_err(|why| format!("cannot store the initial state of `{}`: {why}", M::NAME))?;
             encoded.replace_base(base);
         }
-        Ok(Loaded::until(encoded, u64::MAX)?.0)
+        let (mut loaded, in_use) = Loaded::read(encoded.base())?;
+        if let Some(base) = loaded.base_with_new_fields(encoded.base(), in_use) {
+            encoded.replace_base(base);
+        }
+        loaded.replay(encoded, u64::MAX)?;
+        Ok(loaded)
     }
 
-    /// The state after the commands up to this index, and the fields that the base is known to use.
-    fn until(encoded: &Encoded, until: u64) -> Result<(Loaded<M>, FieldSet), String> {
-        let (mut loaded, in_use) = Loaded::read(encoded.base()).map_err(|why| {
+    /// A replacement for the base from which `self` was read, if reading it has filled in any field.
+    ///
+    /// If the state cannot be stored, this returns `None`, and the next compaction reports the reason.
+    fn base_with_new_fields(&self, base: &Base, in_use: FieldSet) -> Option<Base> {
+        let written = encode(&self.state).ok()?;
+        // The common case is an unchanged type, which must not cost further passes over a large state.
+        if written.len() == base.state.len() {
+            return None;
+        }
+        let head: Head = Codec::Cbor.decode(&base.head).ok()?;
+        let (_, stored) = decode_with_fields::<M>(head.state_or(&base.state), true).ok()?;
+        let (_, current) = decode_with_fields::<M>(&written, false).ok()?;
+        if current.iter().all(|field| stored.contains(field)) {
+            return None;
+        }
+        to_base::<M>(written, self.time, base.index, in_use).ok().map(|(base, _)| base)
+    }
+
+    /// Applies the commands after the base, up to this index.
+    fn replay(&mut self, encoded: &Encoded, until: u64) -> Result<(), String> {
+        for (index, value) in encoded.commands().take_while(|(index, _)| *index <= until) {
+            self.apply(index, value)?;
+        }
+        Ok(())
+    }
+
+    /// The state in a base, and the fields that it is known to use.
+    fn read(base: &Base) -> Result<(Loaded<M>, FieldSet), String> {
+        Loaded::decode(base).map_err(|why| {
             format!(
                 "cannot read the stored state of `{}`: {why}. Run a binary whose state type can hold this data",
                 M::NAME
             )
-        })?;
-        for (index, value) in encoded.commands().take_while(|(index, _)| *index <= until) {
-            loaded.apply(index, value)?;
-        }
-        Ok((loaded, in_use))
+        })
     }
 
-    fn read(base: &Base) -> Result<(Loaded<M>, FieldSet), String> {
+    fn decode(base: &Base) -> Result<(Loaded<M>, FieldSet), String> {
         let head: Head = Codec::Cbor.decode(&base.head).map_err(|error| error.to_string())?;
-        let bytes = if head.state.is_empty() { &base.state } else { &head.state };
-        let (state, in_use) = match head.fields {
+        let bytes = head.state_or(&base.state);
+        let (state, in_use) = match &head.fields {
             Some(FieldUsage { defaults, in_use }) => {
-                (decode_hiding(bytes, &|field| !field.is_known && defaults.contains(field))?, in_use)
+                (decode_hiding(bytes, &|field| !field.is_known && defaults.contains(field))?, in_use.clone())
             }
-            None => decode_with_fields(bytes)?,
+            None => decode_with_fields(bytes, false)?,
         };
         Ok((Loaded { state, time: head.time }, in_use))
     }
@@ -117,7 +144,9 @@ pub(super) fn compact<M: Machine>(
     index: u64,
     served: Option<Bytes>,
 ) -> Result<Compacted, String> {
-    let (Loaded { state, time }, in_use) = Loaded::<M>::until(encoded, index)?;
+    let (mut loaded, in_use) = Loaded::<M>::read(encoded.base())?;
+    loaded.replay(encoded, index)?;
+    let Loaded { state, time } = loaded;
     let written = into_bytes(state)?;
     let replayed = served.is_some().then(|| Digest::of(&written));
     let (base, digest) = to_base::<M>(served.unwrap_or(written), time, index, in_use)?;
@@ -134,7 +163,7 @@ pub(super) fn to_base<M: Machine>(
     in_use: FieldSet,
 ) -> Result<(Base, Digest), String> {
     let digest = Digest::of(&written);
-    let (copy, present) = decode_with_fields::<M>(&written)?;
+    let (copy, present) = decode_with_fields::<M>(&written, false)?;
     drop(written);
     let state = into_bytes(copy)?;
     if Digest::of(&state).content != digest.content {
@@ -146,11 +175,11 @@ pub(super) fn to_base<M: Machine>(
 }
 
 /// Decodes a state, and collects the fields that occur in it.
-fn decode_with_fields<M: Machine>(bytes: &[u8]) -> Result<(M, FieldSet), String> {
+fn decode_with_fields<M: Machine>(bytes: &[u8], drops_unknown: bool) -> Result<(M, FieldSet), String> {
     let present = RefCell::new(FieldSet::default());
     let collect = |field: Field<'_>| {
         present.borrow_mut().insert(field);
-        false
+        drops_unknown && !field.is_known
     };
     let state = decode_hiding(bytes, &collect)?;
     Ok((state, present.into_inner()))
