@@ -52,11 +52,15 @@ impl Deadlines {
         };
     }
 
-    /// Starts to act on an estimate.
-    pub(crate) fn arm(&mut self, key: &str, version: Version) {
-        if let Some(deadline) = self.get(key, version)
+    /// Starts to act on an unchecked estimate, after replacing it by the median of itself and the estimates of
+    /// other members. One wrong wall clock then deletes nothing early.
+    pub(crate) fn arm(&mut self, key: &str, version: Version, others: &[Duration]) {
+        if let Some(deadline) = self.by_key.get_mut(key).filter(|deadline| deadline.version == version)
             && let Some(key) = self.unchecked.take(key)
         {
+            let mut estimates = [others, &[deadline.at]].concat();
+            estimates.sort_unstable();
+            deadline.at = estimates[estimates.len() / 2];
             self.armed.insert((deadline.at, key));
         }
     }

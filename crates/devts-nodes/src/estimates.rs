@@ -8,7 +8,7 @@ use crate::entry::Version;
 use crate::kv::Kv;
 use devts::{Cluster, Context, Event, Member, Node, NodeId};
 use serde::{Deserialize, Serialize};
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 /// The approximate size of one request, far below the default message limit.
@@ -52,7 +52,7 @@ impl Kv {
     fn check_next_batch(&mut self, peers: VecDeque<NodeId>, cx: &mut Context<Self>) {
         if peers.is_empty() {
             let unchecked: Vec<_> = self.expiry.deadlines.unchecked().collect();
-            unchecked.iter().for_each(|(key, version)| self.expiry.deadlines.arm(key, *version));
+            unchecked.iter().for_each(|(key, version)| self.expiry.deadlines.arm(key, *version, &[]));
         }
         let mut bytes = 0;
         let fits = |(key, _): &(String, Version)| {
@@ -67,13 +67,20 @@ impl Kv {
         let answers = ask_peers((**cx).clone(), peers, entries.clone());
         cx.then(answers, move |kv, cx, (peers, found)| {
             let deadlines = &mut kv.expiry.deadlines;
+            let mut estimates: BTreeMap<String, Vec<Duration>> = BTreeMap::new();
             for (key, deadline) in found {
                 // The entry may have been overwritten meanwhile, and its new deadline must stay.
-                if deadlines.get(&key, deadline.version).is_some() {
-                    deadlines.offer(&key, deadline);
+                if deadlines.get(&key, deadline.version).is_none() {
+                    continue;
+                }
+                match deadline.source {
+                    Source::Measured => deadlines.offer(&key, deadline),
+                    Source::Estimated => estimates.entry(key).or_default().push(deadline.at),
                 }
             }
-            entries.iter().for_each(|(key, version)| deadlines.arm(key, *version));
+            for (key, version) in &entries {
+                deadlines.arm(key, *version, &estimates.remove(key).unwrap_or_default());
+            }
             kv.check_next_batch(peers, cx);
         });
     }

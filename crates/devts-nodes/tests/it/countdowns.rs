@@ -98,6 +98,22 @@ fn a_node_that_restarts_with_a_wrong_clock_expires_nothing_early() {
     }
 }
 
+/// After a stop of all nodes no member has a measured deadline, only estimates.
+#[test]
+fn one_wrong_clock_expires_nothing_early_after_a_stop_of_all_nodes() {
+    run(true, async |world, cluster| {
+        let deadline = world.now() + TTL;
+        kv(cluster, 0).put("session", "Ada").ttl(TTL).everywhere().await?;
+        for node in 0..3 {
+            take_down(cluster, node, true).await?;
+        }
+        cluster.apply(&Fault::WallJump { node: MachineId(2), by_ms: 3_600_000 })?;
+        (0..3).try_for_each(|node| cluster.start(node))?;
+        world.sleep(60 * SECOND).await;
+        assert_expiry(world, &all(cluster), 1, deadline).await
+    });
+}
+
 /// The writer, whose clock is behind, stays down. Its timestamp would make the entry look expired.
 #[test]
 fn the_countdown_survives_a_stop_of_all_nodes_whatever_the_writers_clock_said() {

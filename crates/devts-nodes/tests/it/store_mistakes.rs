@@ -184,6 +184,21 @@ fn one_wrong_clock_does_not_move_the_agreed_time() {
 }
 
 #[test]
+fn clock_that_is_set_back_does_not_freeze_the_time_of_two_nodes() {
+    with_hosts(8, async |world, hosts| {
+        let ledgers = start_all::<Ledger>(&hosts[..3]).await?;
+        ledgers[0].apply(Entry::Add(1)).await?;
+        stop_all(&ledgers).await?;
+        world.apply(&Fault::WallJump { node: hosts[1].id(), by_ms: -3_600_000 })?;
+        for ledger in start_all::<Ledger>(&hosts[..2]).await? {
+            world.sleep(5 * SECOND).await;
+            assert!(ledger.apply(Entry::Add(1)).await?.abs_diff(hosts[4].wall()) < SECOND);
+        }
+        Ok(())
+    });
+}
+
+#[test]
 fn first_command_after_a_restart_gets_its_reply_although_the_node_needs_a_snapshot() {
     for seed in 0..2 {
         with_hosts(seed, async |_, hosts| {

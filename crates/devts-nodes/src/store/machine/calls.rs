@@ -71,7 +71,7 @@ impl<M: Machine> Store<M> {
         if !self.replica.as_ref().is_some_and(|replica| replica.is_majority(has_clock)) {
             return Ok(Admission::Later(StoreError::NoMajority));
         }
-        let time = clocks.median(cx.wall(), cx.now());
+        let time = clocks.median(cx.wall(), cx.now(), self.machine.running.time);
         let (id, check) = (cx.random(), self.machine.check.clone());
         check.iter().for_each(|check| check.begins(id));
         let sent = Sent::Command { id, time, command: call.command };

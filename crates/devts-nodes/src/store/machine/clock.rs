@@ -7,6 +7,9 @@ use crate::store::record::DiskId;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+/// Clocks that differ by more than this are wrong rather than skewed.
+pub(super) const TOLERANCE: Duration = Duration::from_secs(10);
+
 /// A peer's wall clock, and our monotonic clock when the reading arrived.
 ///
 /// Extrapolating with the monotonic clock makes the estimate independent of our own wall clock. A delayed response
@@ -38,13 +41,16 @@ impl Clocks {
         self.peers.contains_key(&disk)
     }
 
-    /// The median of all clocks. Of two middle values it takes the earlier one, because a timestamp that is too
-    /// early has no lasting effect.
-    pub(super) fn median(&self, own_wall: Duration, now: Duration) -> Duration {
+    /// The median of all clocks. `agreed` is the time of the last command.
+    ///
+    /// Of two middle values this takes the earlier one, because a timestamp from the future cannot be taken back.
+    /// The exception is a clock that has evidently been set back, which would freeze the time just the same.
+    pub(super) fn median(&self, own_wall: Duration, now: Duration, agreed: Duration) -> Duration {
         let estimate = |reading: &Reading| reading.wall.saturating_add(now.saturating_sub(reading.received));
         let mut times: Vec<Duration> =
             self.peers.values().flatten().map(estimate).chain([own_wall]).collect();
         times.sort_unstable();
-        times[(times.len() - 1) / 2]
+        let earlier = times[(times.len() - 1) / 2];
+        if earlier < agreed.saturating_sub(TOLERANCE) { times[times.len() / 2] } else { earlier }
     }
 }

@@ -1,7 +1,7 @@
 //! Each node polls the others for their command schema, their clock and a sample of their state.
 
 use super::Machine;
-use super::clock::Reading;
+use super::clock::{self, Reading};
 use super::digest::{Digest, Sample};
 use super::format::decode;
 use crate::store::node::Store;
@@ -15,8 +15,6 @@ use std::time::Duration;
 
 /// How long a node waits for the responses.
 const TIMEOUT: Duration = Duration::from_secs(1);
-/// A node logs a warning if its wall clock is further than this from the median.
-const CLOCK_TOLERANCE: Duration = Duration::from_secs(10);
 
 /// Asks a node about its machine. Fields go by their names, so that other releases can ask, too.
 #[derive(Debug, Serialize, Deserialize, Event)]
@@ -139,9 +137,9 @@ impl<M: Machine> Store<M> {
 
     fn check_clock(&self, cx: &Context<Store<M>>) {
         let wall = cx.wall();
-        let median = self.machine.clocks.median(wall, cx.now());
+        let median = self.machine.clocks.median(wall, cx.now(), self.machine.running.time);
         let offset = wall.abs_diff(median);
-        if offset > CLOCK_TOLERANCE {
+        if offset > clock::TOLERANCE {
             let direction = if wall > median { "ahead of" } else { "behind" };
             let text = format!(
                 "the wall clock of this node is {offset:.0?} {direction} the median of its store's nodes. \
@@ -151,7 +149,7 @@ impl<M: Machine> Store<M> {
         }
         // This takes a store of one node, a majority of wrong clocks, or a caller of an earlier release.
         let ahead = self.machine.running.time.saturating_sub(median.max(wall));
-        if ahead > CLOCK_TOLERANCE {
+        if ahead > clock::TOLERANCE {
             let text = format!(
                 "a command of `{}` has a time that is {ahead:.0?} in the future, and `At::time` stands still until \
                  then. Check the time synchronisation of the store's machines",
