@@ -366,7 +366,7 @@ fn all_schedules_on_one_lease_run_until_they_are_cancelled() {
 }
 
 #[test]
-fn schedules_that_are_due_together_run_once_with_a_warning() {
+fn schedules_that_are_due_together_run_once_and_record_the_other_as_skipped() {
     simulate(1, |run| async move {
         let attempts = Attempts::default();
         for _ in 0..2 {
@@ -375,6 +375,7 @@ fn schedules_that_are_due_together_run_once_with_a_warning() {
         at(&run, 30).await;
         assert_eq!(due_times(&attempts), [20]);
         assert_eq!(lines::here("only one of them runs"), 1);
+        assert_eq!(totals(&runs(&run).await), [1, 0, 0, 1]);
         Ok(())
     });
 }

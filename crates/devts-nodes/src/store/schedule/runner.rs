@@ -23,6 +23,7 @@ const MAX_COUNT: u64 = 100_000;
 const COUNT_BATCH: u64 = 200;
 
 const MISSED: &str = "no node could start it in time, or an earlier run was still in progress";
+const OVERLAP: &str = "another schedule of the same lease was due in the same second";
 const UNRECORDED: &str = "a node with a previous version of devts started it, and did not complete it";
 
 /// Runs the group's jobs until the node stops, or until an attempt does not complete.
@@ -112,7 +113,8 @@ impl<M: Machine> Runner<M> {
         self.ledger.fence = self.lease.fence();
         self.ledger.schedules = descriptions(&self.group.jobs());
         match self.ledger.runs.running().map(|run| secs(run.due)) {
-            // The owner crashed before its `once`, so a node of the previous version could still run the job.
+            // A node of the previous version has completed this run. It could start it because the owner had
+            // crashed between recording the attempt and calling `once`.
             Some(due) if due == plan.last => self.end_attempt(RunOutcome::Completed, "").await?,
             Some(due) => {
                 self.end_attempt(RunOutcome::Interrupted, ABANDONED).await?;
@@ -155,8 +157,9 @@ impl<M: Machine> Runner<M> {
         let due = secs(run.due);
         let attempts = run.attempt;
         let jobs = self.group.jobs();
-        // A deployment may have changed the expression or the number of retries since the last attempt.
-        let job = jobs.iter().find(|job| job.times.contains(due)).or(jobs.first());
+        // A deployment may have changed the schedules since the last attempt. A job that is not due at this time
+        // may be a different job, and must not take over the retry.
+        let job = jobs.iter().find(|job| job.times.contains(due));
         let Some(job) = job.filter(|job| attempts <= job.options.retries) else {
             self.abandon_retries().await?;
             return Ok(None);
@@ -190,7 +193,7 @@ impl<M: Machine> Runner<M> {
             }
             self.cursor = due;
             if self.is_unused(due).await? {
-                self.warn_of_overlap(&jobs, due);
+                self.skip_overlap(&jobs, due);
                 return Ok((job.clone(), due, 1));
             }
         }
@@ -208,7 +211,8 @@ impl<M: Machine> Runner<M> {
     /// Whether a due time may run. The same time comes up again when the clock is behind an earlier owner's.
     async fn is_unused(&mut self, due: u64) -> Result<bool, StoreError> {
         if self.lease.last_number().is_none_or(|last| last < due) {
-            // If a clock that was far ahead has only skipped times, running them is better than losing them.
+            // A time that was settled recently already has its outcome. If `settled` is more than `SKEW` ahead, a
+            // wrong clock has skipped this time, and running it is better than losing it.
             return Ok(!(due..=due + SKEW).contains(&self.ledger.settled));
         }
         self.lease.once(due).await?; // logs the advice to renumber if this persists
@@ -259,8 +263,11 @@ impl<M: Machine> Runner<M> {
         Ok(())
     }
 
-    fn warn_of_overlap(&self, jobs: &[Arc<Job<M>>], due: u64) {
-        if jobs.iter().filter(|job| job.times.contains(due)).count() > 1 {
+    /// Records all but one of the jobs with this due time as skipped. The record is saved with the attempt.
+    fn skip_overlap(&mut self, jobs: &[Arc<Job<M>>], due: u64) {
+        let count = jobs.iter().filter(|job| job.times.contains(due)).count() as u64;
+        if count > 1 {
+            self.ledger.runs.add(RunRecord::skipped(due, due, count - 1, OVERLAP));
             let name = self.lease.builder().name();
             let text = format!(
                 "several schedules of the lease {name:?} are due at {}, and only one of them runs. If they are \
