@@ -14,6 +14,14 @@ fn disk(run: &Run<Store>, at: usize) -> Disk {
     run.cluster().machine(at).expect("it exists").disk()
 }
 
+/// Lets a node that halts with an error stay down, instead of failing the simulation.
+fn expect_halts(run: &Run<Store>) {
+    run.cluster().restart_if(|_, error| {
+        assert!(matches!(error.downcast_ref(), Some(devts::StopError::Failed { .. })), "{error}");
+        false
+    });
+}
+
 fn save(disk: &Disk) -> Image {
     let read = |name: String| {
         let file = disk.open(&name).expect("it exists");
@@ -83,6 +91,7 @@ fn a_node_stops_rather_than_drop_what_the_store_has_acknowledged() {
         sim.joining(3, start);
         ends_within(sim, 60, async move |run: Run<Store>| -> Result {
             lines::keep();
+            expect_halts(&run);
             run.sleep(Duration::from_secs(5)).await;
             put(&run, 0, "1").await?;
             run.sleep(Duration::from_secs(1)).await;
@@ -157,6 +166,7 @@ fn a_node_whose_map_differs_from_that_of_the_others_stops() {
         sim.joining(3, start);
         ends_within(sim, 90, async move |run: Run<Store>| -> Result {
             lines::keep();
+            expect_halts(&run);
             run.sleep(Duration::from_secs(5)).await;
             put(&run, 0, "1").await?;
             run.sleep(Duration::from_secs(1)).await;

@@ -72,8 +72,8 @@ fn a_new_disk_gets_a_long_state_once_while_writes_go_on() {
     seeds(1).check(|sim: &mut Sim<Store<Book>>| {
         let disks = replaceable(sim);
         ends_within(sim, 60, async move |run: Run<Store<Book>>| -> Result {
-            lines::keep();
             fill(&on(&run, 0)).await?;
+            lines::keep();
             let at = leader(&run).await;
             let (new, store) = ((at + 1) % 3, on(&run, at));
             let (from, to) = (MachineId(at).into(), MachineId(new).into());
