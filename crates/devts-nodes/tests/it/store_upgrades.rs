@@ -19,10 +19,14 @@ enum Order {
 
 /// The first release, and one that only changes the `Default`.
 #[derive(Serialize, Deserialize)]
-#[serde(default)]
 struct Shop<const BONUS: u64> {
+    #[serde(default = "bonus::<BONUS>")]
     bonus: u64,
     customers: BTreeMap<String, Customer>,
+}
+
+fn bonus<const BONUS: u64>() -> u64 {
+    BONUS
 }
 
 #[derive(Clone, Serialize, Deserialize)]
