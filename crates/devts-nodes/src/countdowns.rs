@@ -7,7 +7,7 @@
 //! | marker | `Version::boot` | number |
 //! |---|---|---|
 //! | the first | the id of the node that took the snapshot | `-1 -` its wall time in ms |
-//! | then one for each entry with a TTL, in key order | 0 if measured, 1 if estimated | `-1 -` the remaining ms |
+//! | then one for each entry with a TTL, in key order | 0 if measured, 1 if estimated, 2 if assumed | `-1 -` the remaining ms |
 
 use crate::clock::Stamp;
 use crate::deadlines::Source;
@@ -57,7 +57,12 @@ pub(crate) fn encode(
     };
     let countdowns = with_ttl(map).map(|(key, entry)| {
         let (source, remaining) = countdown(key, entry);
-        (u64::from(source == Source::Estimated), remaining)
+        let flag = match source {
+            Source::Measured => 0,
+            Source::Estimated => 1,
+            Source::Assumed => 2,
+        };
+        (flag, remaining)
     });
     [(node, wall)].into_iter().chain(countdowns).map(marker).collect()
 }
@@ -72,7 +77,11 @@ pub(crate) fn decode(map: &Snapshot, extra: &[(Write, i64)]) -> Option<Countdown
     let (node, wall) = markers.next()??;
     let entries = with_ttl(map).map(|(key, entry)| {
         let (flag, remaining) = markers.next()??;
-        let source = if flag == 0 { Source::Measured } else { Source::Estimated };
+        let source = match flag {
+            0 => Source::Measured,
+            1 => Source::Estimated,
+            _ => Source::Assumed,
+        };
         Some(Countdown { key: key.to_owned(), version: entry.version, source, remaining })
     });
     let entries = entries.collect::<Option<_>>()?;

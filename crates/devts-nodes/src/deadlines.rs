@@ -1,16 +1,19 @@
 //! The expiry deadlines of one node's entries, on its monotonic clock.
 
 use crate::entry::Version;
+use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// Where a deadline comes from. The more reliable source sorts first.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) enum Source {
     /// Monotonic clocks have counted down since a node received the write, whatever wall clocks say.
     Measured,
-    /// The countdown was interrupted or has started late, so the time since the write is a guess.
+    /// The countdown was interrupted, and a wall clock has filled the gap. The error can have either sign.
     Estimated,
+    /// The time of the write is unknown, or known only by another node's wall clock.
+    Assumed,
 }
 
 /// When one version of an entry expires.
@@ -48,7 +51,7 @@ impl Deadlines {
         self.by_key.insert(key.to_owned(), new);
         match new.source {
             Source::Measured => self.armed.insert((new.at, key.to_owned())),
-            Source::Estimated => self.unchecked.insert(key.to_owned()),
+            Source::Estimated | Source::Assumed => self.unchecked.insert(key.to_owned()),
         };
     }
 
@@ -58,9 +61,12 @@ impl Deadlines {
         if let Some(deadline) = self.by_key.get_mut(key).filter(|deadline| deadline.version == version)
             && let Some(key) = self.unchecked.take(key)
         {
-            let mut estimates = [others, &[deadline.at]].concat();
+            let mut estimates = others.to_vec();
+            if deadline.source == Source::Estimated {
+                estimates.push(deadline.at);
+            }
             estimates.sort_unstable();
-            deadline.at = estimates[estimates.len() / 2];
+            deadline.at = estimates.get(estimates.len() / 2).copied().unwrap_or(deadline.at);
             self.armed.insert((deadline.at, key));
         }
     }

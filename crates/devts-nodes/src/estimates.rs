@@ -29,15 +29,13 @@ pub(crate) struct AskRemaining {
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct Remaining {
     time: Duration,
-    is_measured: bool,
+    source: Source,
 }
 
 impl Kv {
     pub(crate) fn answer_remaining(&self, ask: &AskRemaining, now: Duration) -> Vec<Option<Remaining>> {
-        let remaining = |deadline: Deadline| Remaining {
-            time: deadline.at.saturating_sub(now),
-            is_measured: deadline.source == Source::Measured,
-        };
+        let remaining =
+            |deadline: Deadline| Remaining { time: deadline.at.saturating_sub(now), source: deadline.source };
         let deadlines = &self.expiry.deadlines;
         ask.entries.iter().map(|(key, version)| deadlines.get(key, *version).map(remaining)).collect()
     }
@@ -74,7 +72,7 @@ impl Kv {
                     continue;
                 }
                 match deadline.source {
-                    Source::Measured => deadlines.offer(&key, deadline),
+                    Source::Measured | Source::Assumed => deadlines.offer(&key, deadline),
                     Source::Estimated => estimates.entry(key).or_default().push(deadline.at),
                 }
             }
@@ -111,10 +109,9 @@ async fn ask_peers(
         let now = cluster.now();
         let mut answers = answers.into_iter();
         entries.retain(|(key, version)| {
-            let Some(Remaining { time, is_measured }) = answers.next().flatten() else { return true };
-            let source = if is_measured { Source::Measured } else { Source::Estimated };
+            let Some(Remaining { time, source }) = answers.next().flatten() else { return true };
             found.push((key.clone(), Deadline { version: *version, source, at: now.saturating_add(time) }));
-            !is_measured
+            source != Source::Measured
         });
         if entries.is_empty() {
             break;

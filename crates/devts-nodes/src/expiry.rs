@@ -86,7 +86,7 @@ impl Kv {
         countdowns::encode(map, cluster.id().get(), cluster.wall(), |key, entry| {
             match self.expiry.deadlines.get(key, entry.version) {
                 Some(deadline) => (deadline.source, deadline.at.saturating_sub(now)),
-                None => (Source::Estimated, entry.lifetime().unwrap_or_default()),
+                None => (Source::Assumed, entry.lifetime().unwrap_or_default()),
             }
         })
     }
@@ -108,7 +108,8 @@ impl Kv {
         let now = cluster.now();
         for countdown in entries {
             if self.map.entry(&countdown.key).is_some_and(|entry| entry.version == countdown.version) {
-                let source = if is_from_disk { Source::Estimated } else { countdown.source };
+                let source =
+                    if is_from_disk { countdown.source.max(Source::Estimated) } else { countdown.source };
                 let at = now.saturating_add(countdown.remaining.saturating_sub(downtime));
                 self.expiry
                     .deadlines
@@ -128,10 +129,12 @@ impl Kv {
             if let Some(ttl) = entry.lifetime()
                 && deadlines.get(key, version).is_none()
             {
-                let skew = if is_first || version.node == cluster.id().get() { Duration::ZERO } else { SKEW };
+                let is_own = version.node == cluster.id().get();
+                let source = if is_own { Source::Estimated } else { Source::Assumed };
+                let skew = if is_first || is_own { Duration::ZERO } else { SKEW };
                 let remaining = entry.began().saturating_add(ttl).saturating_add(skew).saturating_sub(wall);
                 let at = now.saturating_add(remaining.min(ttl));
-                deadlines.offer(key, Deadline { version, source: Source::Estimated, at });
+                deadlines.offer(key, Deadline { version, source, at });
             }
         }
     }

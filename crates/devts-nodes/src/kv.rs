@@ -190,7 +190,7 @@ impl Node for Kv {
         // Events of a process that has exited may have waited on its disk for any length of time.
         let is_late = event.writes.iter().any(|write| write.entry.lifetime().is_some())
             && cx.view().member(cx.from()).is_none_or(|writer| writer.life() != cx.origin());
-        let source = if is_late { Source::Estimated } else { Source::Measured };
+        let source = if is_late { Source::Assumed } else { Source::Measured };
         event.writes.into_iter().for_each(|write| self.apply(write, source));
     }
 
