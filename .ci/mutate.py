@@ -77,7 +77,7 @@ def build(*command):
 
 def soak():
     """Builds and runs. What went wrong with trying it, or nothing; seed and report, or nothing."""
-    problem = build("build", "--quiet", "--release", "-p", "devts-sim", "--example", "soak")
+    problem = build("build", "--quiet", "--release", "-p", "devts-scenarios", "--example", "soak")
     if problem:
         return problem, None
     ended, said = run([TARGET / "release/examples/soak", str(SEEDS), "quick"])

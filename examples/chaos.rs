@@ -7,15 +7,15 @@
 //! cargo run --example chaos 5m
 //! ```
 
-#[path = "killed/check.rs"]
+#[path = "chaos/check.rs"]
 mod check;
-#[path = "killed/diary.rs"]
+#[path = "chaos/diary.rs"]
 mod diary;
-#[path = "killed/member.rs"]
+#[path = "chaos/member.rs"]
 mod member;
 #[path = "chaos/network.rs"]
 mod network;
-#[path = "killed/process.rs"]
+#[path = "chaos/process.rs"]
 mod process;
 #[path = "chaos/storm.rs"]
 mod storm;

@@ -1,36 +1,27 @@
-//! `ledger ADDRESS DIRECTORY SEEDS`: a replicated list of lines that each node keeps on disk. `ledger storm KILLS` tests that
-//! with real processes: while a client books lines, three nodes are killed with `kill -9` at random moments, also while they
-//! start, and every twentieth time all at once. The exit code is 0 if no acknowledged line is lost.
+//! `ledger ADDRESS DIRECTORY SEEDS`: a replicated list of lines that each of three nodes persists on disk.
 //!
-//! ```sh
-//! cargo run --release -p devts-examples --example ledger storm 100
-//! ```
+//! `ledger-crashes` in `crates/devts-rigs` is a client of this node. It books lines while it kills the nodes.
 
-use devts::{Builder, Context, Event, Node, NodeHandle, NodeId, Result};
-use devts_examples::{argument, run, say};
+use devts::{Context, Event, Node, Result};
+use devts_examples::{argument, run};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::File;
-use std::hash::{BuildHasher, Hasher, RandomState};
-use std::net::TcpListener;
-use std::path::Path;
-use std::process::{Child, Command, ExitCode};
-use std::time::{Duration, Instant};
+use std::process::ExitCode;
 
 /// From a client to one node. The reply leaves once the line is on that node's disk.
 #[derive(Serialize, Deserialize, Event)]
 #[event("ledger.book")]
-struct Book(u64, String);
+pub(crate) struct Book(pub u64, pub String);
 
 /// From that node to all others.
 #[derive(Serialize, Deserialize, Event)]
 #[event("ledger.booked")]
-struct Booked(u64, String);
+pub(crate) struct Booked(u64, String);
 
 /// Asks a node for the numbers of its lines.
 #[derive(Serialize, Deserialize, Event)]
 #[event("ledger.numbers", reply = BTreeSet<u64>)]
-struct Numbers;
+pub(crate) struct Numbers;
 
 #[derive(Default)]
 struct Ledger(BTreeMap<u64, String>);
@@ -65,148 +56,12 @@ impl Node for Ledger {
     }
 }
 
-fn main() -> ExitCode {
+pub(crate) fn main() -> ExitCode {
     run(async |runtime| {
-        if std::env::args().nth(1).as_deref() == Some("storm") {
-            let seeds = ports()?.map(|port| format!("127.0.0.1:{port}")).join(",");
-            let client = devts::join(&*seeds, Client).runtime(runtime).guest();
-            return storm(argument(2, "KILLS")?, &seeds, client).await;
-        }
         let [address, directory, seeds] =
             [argument::<String>(1, "ADDRESS")?, argument(2, "DIRECTORY")?, argument(3, "SEEDS")?];
         let end = devts::ctrl_c();
         let ledger = devts::join(&*seeds, Ledger::default()).expect(3).bind(address).data(directory);
         ledger.runtime(runtime).await?.run_until(end).await
     })
-}
-
-// ---- the storm -----------------------------------------------------------------------------------------------
-
-struct Client;
-
-#[devts::node("client")]
-impl Node for Client {
-    #[on]
-    fn booked(&mut self, _: Booked) {}
-}
-
-/// Three free ports.
-fn ports() -> Result<[u16; 3]> {
-    let listeners = [(); 3].map(|()| TcpListener::bind("127.0.0.1:0"));
-    let mut ports = [0; 3];
-    for (port, listener) in ports.iter_mut().zip(listeners) {
-        *port = listener?.local_addr()?.port();
-    }
-    Ok(ports)
-}
-
-/// The standard library has no other random numbers.
-fn random() -> u64 {
-    RandomState::new().build_hasher().finish()
-}
-
-async fn storm(kills: u32, seeds: &str, client: Builder<Client>) -> Result {
-    let directory = std::env::temp_dir().join(format!("devts-ledger-{}", std::process::id()));
-    std::fs::create_dir_all(&directory)?;
-    let mut nodes = Vec::new();
-    for address in seeds.split(',') {
-        nodes.push(Process::start(address, &directory, seeds)?);
-    }
-    let client = client.await?;
-    let (mut booked, mut number) = (BTreeSet::new(), 0);
-    for kill in 1..=kills {
-        let all = kill % 20 == 0;
-        let pause = Duration::from_millis(random() % if all { 3000 } else { 300 });
-        let until = Instant::now() + pause;
-        while Instant::now() < until {
-            number += 1;
-            if book(&client, number).await {
-                booked.insert(number);
-            }
-        }
-        let victim = random() as usize % nodes.len();
-        let victims = nodes.iter_mut().enumerate().filter(|(at, _)| all || *at == victim);
-        victims.map(|(_, node)| node).try_for_each(Process::restart)?;
-        if kill % 20 == 0 {
-            say(format_args!("{kill} kills, {} lines acknowledged", booked.len()));
-        }
-    }
-    compare(&client, &booked).await?;
-    client.stop().await?;
-    drop(nodes);
-    Ok(std::fs::remove_dir_all(directory)?)
-}
-
-fn ledgers(client: &NodeHandle<Client>) -> Vec<NodeId> {
-    client.view().iter().filter(|member| member.kind == "ledger").map(|member| member.id).collect()
-}
-
-/// Books a line at a random node. Returns whether it was acknowledged.
-async fn book(client: &NodeHandle<Client>, number: u64) -> bool {
-    let nodes = ledgers(client);
-    match nodes.get(number as usize % nodes.len().max(1)) {
-        Some(node) => client.request(*node, Book(number, format!("line {number}"))).await.is_ok(),
-        None => {
-            client.sleep(Duration::from_millis(10)).await;
-            false
-        }
-    }
-}
-
-/// Waits until all three nodes have every acknowledged line.
-async fn compare(client: &NodeHandle<Client>, booked: &BTreeSet<u64>) -> Result {
-    let mut missing = BTreeMap::new();
-    for _ in 0..300 {
-        missing.clear();
-        for node in ledgers(client) {
-            let lacks = match client.request(node, Numbers).await {
-                Ok(numbers) => booked.difference(&numbers).count(),
-                Err(_) => booked.len(),
-            };
-            missing.insert(node, lacks);
-        }
-        if missing.len() == 3 && missing.values().all(|lacks| *lacks == 0) {
-            say(format_args!("{} lines acknowledged, 0 lost", booked.len()));
-            return Ok(());
-        }
-        client.sleep(Duration::from_millis(100)).await;
-    }
-    Err(devts::Error::msg(format!("of {} acknowledged lines, nodes lack {missing:?}", booked.len())))
-}
-
-/// A node in a process of its own.
-struct Process {
-    command: Command,
-    child: Child,
-}
-
-impl Process {
-    fn start(address: &str, directory: &Path, seeds: &str) -> Result<Process> {
-        let own = directory.join(address.replace(['.', ':'], "-"));
-        let mut command = Command::new(std::env::current_exe()?);
-        command.arg(address).arg(&own).arg(seeds).stderr(File::create(own.with_extension("log"))?);
-        let child = command.spawn()?;
-        Ok(Process { command, child })
-    }
-
-    /// Kills it, and half of the times again while it starts.
-    fn restart(&mut self) -> Result {
-        let id = self.child.id();
-        let pauses = [0, id % 50];
-        let pauses = if id.is_multiple_of(2) { &pauses[..] } else { &pauses[..1] };
-        for pause in pauses {
-            std::thread::sleep(Duration::from_millis(u64::from(*pause)));
-            self.child.kill()?;
-            self.child.wait()?;
-            self.child = self.command.spawn()?;
-        }
-        Ok(())
-    }
-}
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
 }

@@ -13,11 +13,11 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - name: ten thousand seeds of 5 to 20 nodes
-        run: cargo run --release -p devts-sim --example soak -- 10000
+        run: cargo run --release -p devts-scenarios --example soak -- 10000
       - name: twenty seeds of 64 nodes
-        run: cargo run --release -p devts-sim --example soak -- 20 large
-      - name: every story from a hundred seeds
-        run: DEVTS_SEEDS=100 cargo test --release -p devts-sim --test it stories
+        run: cargo run --release -p devts-scenarios --example soak -- 20 large
+      - name: every scenario test from a hundred seeds
+        run: DEVTS_SEEDS=100 cargo test --release -p devts-scenarios --test it scenarios::
       - name: a hundred seeds of crashes, partitions and data on disk
         run: >-
           DEVTS_SEEDS=100 cargo test --release -p devts-tests --test it --
@@ -37,7 +37,7 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - name: nine processes, killed at random moments for five minutes
-        run: cargo run --release -p devts-examples --example killed 5m
+        run: cargo run --release -p devts-rigs --bin killed 5m
   upgrade:
     runs-on: ubuntu-latest
     timeout-minutes: 30

@@ -1,4 +1,4 @@
-//! One of the nine processes: a node that emits all the time and records what it emits and handles.
+//! A member process: a node that emits continuously, and records what it emits and handles.
 
 use crate::diary::{Diary, Line};
 use devts::{

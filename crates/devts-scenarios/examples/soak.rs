@@ -1,26 +1,24 @@
 //! Runs the smoke test's scenario with any number of random seeds, and prints its progress.
 //!
-//! ```text
-//! cargo run --release -p devts-sim --example soak                 10 000 seeds of 5 to 20 nodes
-//! cargo run --release -p devts-sim --example soak -- 300          300 seeds
-//! cargo run --release -p devts-sim --example soak -- 10000 nine   of 9 nodes
-//! cargo run --release -p devts-sim --example soak -- 20 large     of 64 nodes
-//! cargo run --release -p devts-sim --example soak -- 20 huge      of 1 000 nodes: a minute and 5 GB each; with large cuts
-//!                                                                 five minutes and 10 GB, the worst nearly an hour and 20 GB
-//! cargo run --release -p devts-sim --example soak -- 300 quick    each once, and the first failure as it was found
-//! ```
+//! `cargo run --release -p devts-scenarios --example soak -- [SEEDS] [SIZE] [quick]`
+//!
+//! | argument | meaning |
+//! |---|---|
+//! | `SEEDS` | the number of random seeds, 10 000 by default |
+//! | `nine`, `large` | 9 or 64 nodes instead of 5 to 20 |
+//! | `huge` | 1 000 nodes |
+//! | `quick` | runs each seed once, and reports the first failure without shrinking it |
+//!
+//! A `huge` run takes a minute and 5 GB per seed. With large partitions it takes five minutes and 10 GB, and
+//! in the worst case nearly an hour and 20 GB.
 //!
 //! `DEVTS_SEED=77` runs only that seed. If a seed fails, the example prints the report and exits with 1.
 
 #![allow(clippy::print_stdout, reason = "its output is its purpose")]
 
-#[path = "common/pages.rs"]
-mod pages;
-#[path = "../tests/it/soak/mod.rs"]
-mod soak;
-
 use devts::sim::{Failure, Seeds, Summary};
-use soak::Size;
+use devts_scenarios::huge_pages;
+use devts_scenarios::soak::{self, Size};
 use std::process::ExitCode;
 use std::sync::mpsc::channel;
 use std::thread;
@@ -29,7 +27,7 @@ use std::thread;
 const TWICE: u64 = 20;
 
 fn main() -> ExitCode {
-    pages::large();
+    huge_pages::enable();
     let mut arguments = std::env::args().skip(1);
     let count = match arguments.next().map(|count| count.parse::<u64>()) {
         None => 10_000,

@@ -1,9 +1,9 @@
-//! Uses large memory pages for simulations of many nodes, which access gigabytes in random order.
+//! Enables huge pages for simulations of many nodes, which access gigabytes of memory in random order.
 
-/// Restarts this program with large pages, unless the environment configures glibc's allocator already.
+/// Re-executes this program with huge pages, unless the environment already configures glibc's allocator.
 ///
-/// A thousand idle nodes run 1.5 times as fast then, with a tenth more memory.
-pub(crate) fn large() {
+/// With huge pages, a thousand idle nodes run 1.5 times as fast and use 10 % more memory.
+pub fn enable() {
     #[cfg(all(target_os = "linux", target_env = "gnu"))]
     {
         use std::os::unix::process::CommandExt;
@@ -12,9 +12,9 @@ pub(crate) fn large() {
             return;
         }
         let Ok(program) = std::env::current_exe() else { return };
-        let mut anew = std::process::Command::new(program);
-        anew.args(std::env::args_os().skip(1)).env(NAME, "glibc.malloc.hugetlb=1");
-        // Returns only if it fails. The program works without large pages too.
-        let _ = anew.exec();
+        let mut command = std::process::Command::new(program);
+        command.args(std::env::args_os().skip(1)).env(NAME, "glibc.malloc.hugetlb=1");
+        // `exec` returns only on failure, in which case the program continues without huge pages.
+        let _ = command.exec();
     }
 }

@@ -14,7 +14,6 @@ mod flood;
 mod hostile;
 mod http;
 mod jobs;
-mod killed;
 #[cfg(feature = "sim")]
 mod lost_update;
 #[cfg(target_os = "linux")]
@@ -36,8 +35,6 @@ mod stats;
 #[cfg(target_os = "linux")]
 mod systemd;
 mod three;
-#[cfg(target_os = "linux")]
-mod transfer;
 #[cfg(feature = "sim")]
 mod tutorial;
 #[cfg(feature = "cbor")]

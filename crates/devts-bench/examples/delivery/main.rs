@@ -2,16 +2,15 @@
 //! and links.
 //!
 //! ```text
-//! cargo run --release -p devts-sim --example delivery                     200 nodes
-//! cargo run --release -p devts-sim --example delivery -- 32 64 200 1000   of each size: some minutes, and many for 1 000
-//! cargo run --release -p devts-sim --example delivery -- 32 64 200 svg    draws docs/reference/delivery.svg too
+//! cargo run --release -p devts-bench --example delivery                     200 nodes
+//! cargo run --release -p devts-bench --example delivery -- 32 64 200 1000   of each size: some minutes, and many for 1 000
+//! cargo run --release -p devts-bench --example delivery -- 32 64 200 svg    draws docs/reference/delivery.svg too
 //! ```
 
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "its output is its purpose")]
 
 mod beside;
 mod large;
-#[path = "../common/plot.rs"]
 mod plot;
 
 use beside::{BULK, RATE};

@@ -1,24 +1,27 @@
-//! Measures the processor time of this thread.
+//! Measures the CPU time of the current thread.
 
-/// The processor time of this thread where the kernel reports it, else real time.
-#[allow(clippy::disallowed_types, reason = "real time is what is measured")]
-pub(crate) struct Used(std::time::Instant, Option<f64>);
+use std::time::Instant;
 
-#[allow(clippy::disallowed_types, reason = "real time is what is measured")]
-impl Used {
-    pub(crate) fn now() -> Used {
-        Used(std::time::Instant::now(), Used::on_core())
-    }
+/// Measures this thread's CPU time where the kernel reports it, and wall-clock time elsewhere.
+pub(crate) struct CpuTimer {
+    started: Instant,
+    cpu_at_start: Option<f64>,
+}
 
-    fn on_core() -> Option<f64> {
-        let told = std::fs::read_to_string("/proc/thread-self/schedstat").ok()?;
-        Some(told.split(' ').next()?.parse::<f64>().ok()? / 1e9)
+impl CpuTimer {
+    pub(crate) fn start() -> CpuTimer {
+        CpuTimer { started: Instant::now(), cpu_at_start: cpu_seconds() }
     }
 
     pub(crate) fn seconds(&self) -> f64 {
-        match (self.1, Used::on_core()) {
-            (Some(then), Some(now)) => now - then,
-            _ => self.0.elapsed().as_secs_f64(),
+        match (self.cpu_at_start, cpu_seconds()) {
+            (Some(start), Some(now)) => now - start,
+            _ => self.started.elapsed().as_secs_f64(),
         }
     }
+}
+
+fn cpu_seconds() -> Option<f64> {
+    let schedstat = std::fs::read_to_string("/proc/thread-self/schedstat").ok()?;
+    Some(schedstat.split(' ').next()?.parse::<f64>().ok()? / 1e9)
 }

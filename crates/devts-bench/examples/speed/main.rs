@@ -1,16 +1,14 @@
 //! Measures how much faster than real time a simulated cluster runs on one core: twenty nodes that together emit a hundred
 //! events a second, and sixty-four idle ones.
 //!
-//! `cargo run --release -p devts-sim --example speed` runs all. `-- busy` runs only the busy nodes, and `-- 200 1000` other
+//! `cargo run --release -p devts-bench --example speed` runs all. `-- busy` runs only the busy nodes, and `-- 200 1000` other
 //! numbers of idle ones. For comparison it also measures plain simulated streams with the same traffic.
 
 #![allow(clippy::print_stdout, reason = "its output is its purpose")]
 
-#[path = "common/pages.rs"]
-mod pages;
-#[path = "common/used.rs"]
-mod used;
+mod cpu_time;
 
+use cpu_time::CpuTimer;
 use devts::{Event, Node, NodeHandle, NodeId, Result};
 use devts_rt::{Runtime, Stream};
 use devts_sim::{Machine, World};
@@ -22,7 +20,6 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
-use used::Used;
 
 #[derive(Serialize, Deserialize, Event)]
 #[event("speed.tick")]
@@ -80,7 +77,7 @@ fn measure(nodes: u64, every: Option<Duration>, virtual_time: Duration) -> Resul
                 }));
             }
         }
-        let start = Used::now();
+        let start = CpuTimer::start();
         world.sleep(virtual_time).await;
         let seconds = start.seconds();
         let mut delivered = 0;
@@ -138,7 +135,7 @@ fn measure_bare(nodes: usize, every: Duration, virtual_time: Duration) -> Result
                 }
             }));
         }
-        let start = Used::now();
+        let start = CpuTimer::start();
         world.sleep(virtual_time).await;
         Ok::<_, devts::Error>(start.seconds())
     })??;
@@ -153,7 +150,7 @@ async fn count(mut stream: Box<dyn Stream>, arrived: Arc<AtomicU64>) {
 }
 
 fn main() -> Result {
-    pages::large();
+    devts_scenarios::huge_pages::enable();
     let sizes: Vec<u64> = std::env::args().skip(1).filter_map(|size| size.parse().ok()).collect();
     if !sizes.is_empty() {
         return sizes.into_iter().try_for_each(idle);
@@ -176,7 +173,7 @@ fn main() -> Result {
 
 /// Measures idle nodes.
 fn idle(nodes: u64) -> Result {
-    let begun = Used::now();
+    let begun = CpuTimer::start();
     let (speed, _) = measure(nodes, None, Duration::from_secs(60))?;
     let all = begun.seconds();
     println!("{nodes} idle nodes: {speed:.1} x real time; {all:.0} s of one core in all; {}", peak());

@@ -1,8 +1,11 @@
-//! `transfer [MIB]`: a node with a state of that size (256 MiB) emits ten thousand events a second while another process joins it.
-//! Prints how long the state transfer took, how much memory both processes used, and how many events were lost or doubled.
+//! `transfer [MIB]`: measures a state transfer under load.
+//!
+//! A node with a state of the given size (256 MiB by default) emits ten thousand events a second while
+//! another process joins it. The rig prints the duration of the transfer, the peak memory of both processes,
+//! and the number of lost or duplicated events.
 //!
 //! ```sh
-//! cargo run --release --example transfer
+//! cargo run --release -p devts-rigs --bin transfer
 //! ```
 
 use devts::{Bytes, Context, Error, Event, Gap, Node, Result, Runtime};

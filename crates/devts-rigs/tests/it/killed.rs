@@ -1,16 +1,18 @@
-//! The `killed` example for twenty seconds, and its checker with damaged records.
+//! Runs `killed` for twenty seconds, and then its checker on corrupted records.
 
-use crate::process::{Directory, program};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 #[test]
 fn random_kills_lose_and_repeat_no_event() {
-    let directory = Directory::new("killed");
-    let (succeeded, text) = run(&["20s", "3", "."], directory.path());
+    let directory = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("killed-{}", std::process::id()));
+    let _ = fs::remove_dir_all(&directory); // a failed run keeps its records, and process ids are reused
+    fs::create_dir_all(&directory).unwrap();
+    let (succeeded, text) = run(&["20s", "3", "."], &directory);
     assert!(succeeded && text.contains(" 0 lost\n") && text.contains(" 0 twice\n"), "{text}");
-    checker_finds_planted_errors(directory.path());
+    checker_finds_planted_errors(&directory);
+    fs::remove_dir_all(&directory).unwrap();
 }
 
 /// Removes the last `heard` line from the record of a surviving process, and then doubles it. The checker must find both.
@@ -24,11 +26,8 @@ fn checker_finds_planted_errors(directory: &Path) {
     }
 }
 
-/// Returns whether the example succeeded, and its output.
 fn run(arguments: &[&str], directory: &Path) -> (bool, String) {
-    let output = Command::new(program("killed")).args(arguments).current_dir(directory).output().unwrap();
-    let text = [output.stdout, output.stderr].map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
-    (output.status.success(), text.concat())
+    crate::run(Command::new(env!("CARGO_BIN_EXE_killed")).args(arguments).current_dir(directory))
 }
 
 fn survivor(directory: &Path) -> (PathBuf, String) {

@@ -1,23 +1,22 @@
-//! The `transfer` example: the memory that both ends of a large state transfer need.
+//! Checks the peak memory of the donor and the joiner during a large state transfer.
 
-use crate::process::{Directory, Process, Runtime};
+use std::process::Command;
 
 /// MiB that a process needs besides the state: event histories, buffers and the program.
 const OVERHEAD: usize = 48;
 
 #[test]
 fn a_state_transfer_needs_memory_for_the_state_and_one_encoding() {
-    let directory = Directory::new("transfer");
-    for runtime in [Runtime::Smol, Runtime::Tokio] {
-        let mut donor = Process::start(runtime, "transfer", &["96"], directory.path());
-        assert!(donor.wait_end().success());
-        donor.wait_out(" events since then, 0 lost or twice");
+    for runtime in ["smol", "tokio"] {
+        let mut rig = Command::new(env!("CARGO_BIN_EXE_transfer"));
+        let (succeeded, text) = crate::run(rig.arg("96").env("DEVTS_RUNTIME", runtime));
+        assert!(succeeded && text.contains(" events since then, 0 lost or twice"), "{runtime}: {text}");
         for process in ["joiner: ", "donor: "] {
-            let line = donor.wait_out(process);
-            let most = line.strip_suffix(" MiB at most in memory").and_then(|line| line.rsplit(' ').next());
-            let most: usize =
-                most.and_then(|most| most.parse().ok()).expect("the peak memory is in the output");
-            assert!((96..2 * 96 + OVERHEAD).contains(&most), "{line}");
+            let line = text.lines().find(|line| line.starts_with(process)).expect("both processes report");
+            let peak = line.strip_suffix(" MiB at most in memory").and_then(|line| line.rsplit(' ').next());
+            let peak: usize =
+                peak.and_then(|peak| peak.parse().ok()).expect("the peak memory is in the output");
+            assert!((96..2 * 96 + OVERHEAD).contains(&peak), "{runtime}: {line}");
         }
     }
 }

@@ -19,21 +19,21 @@ type Running = Arc<Mutex<Runs>>;
 
 /// The limit for all runs that begin while it exists.
 #[derive(Debug)]
-pub struct Bound {
+pub(crate) struct Bound {
     running: Running,
     _ends_the_watch: Sender<()>,
 }
 
 /// A limited run. It ends when this is dropped.
 #[derive(Debug)]
-pub struct Bounded {
+pub(crate) struct Bounded {
     running: Running,
     at: Arc<AtomicU64>,
 }
 
 impl Bound {
     /// Allows runs `most` seconds without progress. `name` appears in the messages.
-    pub fn new(name: &'static str, most: u32) -> Bound {
+    pub(crate) fn new(name: &'static str, most: u32) -> Bound {
         let (ends, end) = channel();
         let running = Running::default();
         let watched = running.clone();
@@ -50,7 +50,7 @@ impl Bound {
     }
 
     /// Begins a run with this random seed.
-    pub fn begins(&self, seed: u64) -> Bounded {
+    pub(crate) fn begins(&self, seed: u64) -> Bounded {
         let at = Arc::new(AtomicU64::new(0));
         lock(&self.running).insert(key(&at), (seed, 0, at.clone()));
         Bounded { running: self.running.clone(), at }
@@ -59,7 +59,7 @@ impl Bound {
 
 impl Bounded {
     /// Records the virtual time of the run. On a busy machine the whole run may take long, so the limit begins anew.
-    pub fn is_at(&self, now: Duration) {
+    pub(crate) fn is_at(&self, now: Duration) {
         self.at.store(now.as_millis() as u64, Relaxed);
         lock(&self.running).entry(key(&self.at)).and_modify(|(_, ticks, _)| *ticks = 0);
     }

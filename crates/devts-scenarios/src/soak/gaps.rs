@@ -13,7 +13,7 @@ const A_WHILE: Duration = Duration::from_secs(8);
 
 /// The gaps of one run, and the notes that each node has.
 #[derive(Debug, Default)]
-pub struct Gaps {
+pub(crate) struct Gaps {
     lives: BTreeMap<Life, LifeId>,
     /// Lives that started another cluster, or joined one. Events from before these clusters merged do not count.
     apart: BTreeSet<LifeId>,
@@ -26,7 +26,7 @@ pub struct Gaps {
 
 impl Gaps {
     /// Records that a life joined, with its first view.
-    pub fn joined(&mut self, me: LifeId, life: Life, view: &View) {
+    pub(crate) fn joined(&mut self, me: LifeId, life: Life, view: &View) {
         self.lives.insert(life, me);
         let others =
             || view.iter().filter_map(|member| self.lives.get(&member.life())).filter(|other| **other != me);
@@ -37,18 +37,18 @@ impl Gaps {
     }
 
     /// Records a received or emitted note. Its number is that of its event.
-    pub fn heard(&mut self, me: LifeId, note: &Note) {
+    pub(crate) fn heard(&mut self, me: LifeId, note: &Note) {
         let by = LifeId::new(note.by.0, note.by.1);
         self.heard.insert((me, by, note.number), self.now);
     }
 
     /// Records a gap.
-    pub fn told(&mut self, me: LifeId, gap: Gap, view: View) {
+    pub(crate) fn told(&mut self, me: LifeId, gap: Gap, view: View) {
         self.told.push((me, gap, view));
     }
 
     /// Describes the first wrong gap. Called after each handler.
-    pub fn wrong(&mut self, now: Duration, lives: impl Fn(Life) -> bool) -> Result<(), String> {
+    pub(crate) fn wrong(&mut self, now: Duration, lives: impl Fn(Life) -> bool) -> Result<(), String> {
         self.now = now;
         for (me, gap, view) in std::mem::take(&mut self.told) {
             let Some(origin) = self.lives.get(&gap.origin) else { continue };

@@ -1,8 +1,6 @@
 //! Random runs of a whole cluster: five to twenty nodes, and five virtual minutes of random faults, events, sends and requests.
 //! All promises are checked. The smoke test runs a few seeds, the example `soak` any number.
 
-#![allow(unreachable_pub, dead_code, reason = "a module of a test and of an example")]
-
 mod bound;
 mod gaps;
 mod nodes;
@@ -26,7 +24,7 @@ const SLACK: Duration = Duration::from_secs(30);
 
 /// The record of one run, which its nodes, traffic and checkers share.
 #[derive(Clone, Debug)]
-pub struct Record(Arc<Kept>);
+pub(crate) struct Record(Arc<Kept>);
 
 #[derive(Debug)]
 struct Kept {
@@ -42,17 +40,17 @@ impl Record {
     }
 
     /// The next number for a send or request.
-    pub fn number(&self) -> u64 {
+    pub(crate) fn number(&self) -> u64 {
         self.0.numbers.fetch_add(1, Relaxed)
     }
 
     /// The checker of sends and requests.
-    pub fn calls(&self) -> MutexGuard<'_, Calls> {
+    pub(crate) fn calls(&self) -> MutexGuard<'_, Calls> {
         self.0.calls.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The checker of gaps.
-    pub fn gaps(&self) -> MutexGuard<'_, gaps::Gaps> {
+    pub(crate) fn gaps(&self) -> MutexGuard<'_, gaps::Gaps> {
         self.0.gaps.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -10,63 +10,63 @@ use std::collections::{BTreeMap, VecDeque};
 /// An event to all nodes.
 #[derive(Clone, Debug, Serialize, Deserialize, Event)]
 #[event("soak.note")]
-pub struct Note {
+pub(crate) struct Note {
     /// The emitter, as machine and boot.
-    pub by: (u16, u16),
+    pub(crate) by: (u16, u16),
     /// The number of the note in this life, from 1.
-    pub number: u64,
+    pub(crate) number: u64,
     /// Any bytes.
-    pub pad: Bytes,
+    pub(crate) pad: Bytes,
 }
 
 /// An event to one node.
 #[derive(Clone, Debug, Serialize, Deserialize, Event)]
 #[event("soak.direct")]
-pub struct Message {
+pub(crate) struct Message {
     /// The sender, as machine and boot.
-    pub from: (u16, u16),
+    pub(crate) from: (u16, u16),
     /// Its number in the run.
-    pub number: u64,
+    pub(crate) number: u64,
     /// Any bytes.
-    pub pad: Bytes,
+    pub(crate) pad: Bytes,
 }
 
 /// A request.
 #[derive(Clone, Debug, Serialize, Deserialize, Event)]
 #[event("soak.question", reply = u64)]
-pub struct Request {
+pub(crate) struct Request {
     /// The number in the run. The reply is its double.
-    pub number: u64,
+    pub(crate) number: u64,
 }
 
 /// A request that no handler answers.
 #[derive(Clone, Debug, Serialize, Deserialize, Event)]
 #[event("soak.silent", reply = u64)]
-pub struct UnansweredRequest {
+pub(crate) struct UnansweredRequest {
     /// Its number in the run.
-    pub number: u64,
+    pub(crate) number: u64,
 }
 
 /// How many unanswered requests a node keeps. It drops older ones.
 const PENDING: usize = 16;
 
 /// For each emitter, the number of its notes and a hash of them in order.
-pub type Received = BTreeMap<(u16, u16), (u64, u64)>;
+pub(crate) type Received = BTreeMap<(u16, u16), (u64, u64)>;
 
 /// What the invariants read of a node.
 #[derive(Clone, Debug, PartialEq)]
-pub struct NodeSummary {
+pub(crate) struct NodeSummary {
     /// The node.
-    pub me: LifeId,
+    pub(crate) me: LifeId,
     /// The notes that it has.
-    pub received: Received,
+    pub(crate) received: Received,
     /// Whether its log must contain all notes: it came with a snapshot and has no gap.
-    pub complete: bool,
+    pub(crate) complete: bool,
 }
 
 /// The notes of one node, and its unanswered requests.
 #[derive(Debug)]
-pub struct EventLog {
+pub(crate) struct EventLog {
     me: LifeId,
     received: Received,
     complete: bool,
@@ -76,7 +76,7 @@ pub struct EventLog {
 }
 
 impl EventLog {
-    pub fn new(me: LifeId, record: Record) -> EventLog {
+    pub(crate) fn new(me: LifeId, record: Record) -> EventLog {
         EventLog {
             me,
             received: Received::new(),
@@ -87,11 +87,11 @@ impl EventLog {
         }
     }
 
-    pub fn summary(&self) -> NodeSummary {
+    pub(crate) fn summary(&self) -> NodeSummary {
         NodeSummary { me: self.me, received: self.received.clone(), complete: self.complete }
     }
 
-    pub fn me(&self) -> LifeId {
+    pub(crate) fn me(&self) -> LifeId {
         self.me
     }
 
@@ -107,7 +107,7 @@ impl EventLog {
     }
 
     /// Creates the next note of this node, and logs it.
-    pub fn emit_note(&mut self, pad: Vec<u8>) -> Note {
+    pub(crate) fn emit_note(&mut self, pad: Vec<u8>) -> Note {
         self.emitted += 1;
         let note = Note { by: pair(self.me), number: self.emitted, pad: pad.into() };
         self.log(&note);
@@ -133,12 +133,12 @@ impl EventLog {
     }
 }
 
-pub fn pair(life: LifeId) -> (u16, u16) {
+pub(crate) fn pair(life: LifeId) -> (u16, u16) {
     (life.machine, life.boot)
 }
 
 /// Describes the first difference between two logs.
-pub fn difference(one: &Received, other: &Received) -> String {
+pub(crate) fn difference(one: &Received, other: &Received) -> String {
     let mut lives = one.keys().chain(other.keys());
     let differs = lives.find(|life| one.get(life) != other.get(life));
     let Some(life) = differs else { return "nothing".into() };
@@ -153,7 +153,7 @@ pub fn difference(one: &Received, other: &Received) -> String {
 
 /// A node that transfers its log to joining nodes.
 #[derive(Debug)]
-pub struct Stateful(pub EventLog);
+pub(crate) struct Stateful(pub(crate) EventLog);
 
 #[devts::node("keeper")]
 impl Node for Stateful {
@@ -202,7 +202,7 @@ impl Node for Stateful {
 
 /// A node without a state. Its log is empty after each start.
 #[derive(Debug)]
-pub struct Stateless(pub EventLog);
+pub(crate) struct Stateless(pub(crate) EventLog);
 
 #[devts::node("witness")]
 impl Node for Stateless {

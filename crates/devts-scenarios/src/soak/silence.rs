@@ -10,13 +10,13 @@ const MISSED: Duration = Duration::from_secs(30);
 
 /// The end of each machine's last life.
 #[derive(Debug, Default)]
-pub struct Silence {
+pub(crate) struct Silence {
     lives: BTreeMap<u64, (Life, Duration)>,
 }
 
 impl Silence {
     /// Describes a dead node that all views still contain after [`MISSED`].
-    pub fn wrong<N: Node>(&mut self, run: &Run<N>) -> Result<(), String> {
+    pub(crate) fn wrong<N: Node>(&mut self, run: &Run<N>) -> Result<(), String> {
         let now = run.now();
         let views: Vec<View> = run.running().iter().map(|node| self.seen(node, now)).collect();
         let long = |since: Duration| now.saturating_sub(since) >= MISSED;

@@ -9,14 +9,14 @@ use devts_sim::check::calls::Answer;
 use std::time::Duration;
 
 /// One run's traffic.
-pub struct Traffic<N> {
-    pub run: Run<N>,
-    pub record: Record,
-    pub pause: Duration,
+pub(crate) struct Traffic<N> {
+    pub(crate) run: Run<N>,
+    pub(crate) record: Record,
+    pub(crate) pause: Duration,
     /// One of this many messages can be long.
-    pub long: u64,
+    pub(crate) long: u64,
     /// The end of the traffic.
-    pub lasting: Duration,
+    pub(crate) lasting: Duration,
 }
 
 /// The length of normal notes, at most. Longer ones are sent in fragments.
@@ -26,7 +26,7 @@ const LONG: u64 = 150_000;
 /// The number of sends in a burst.
 const MANY: u64 = 150;
 
-pub async fn traffic<N: Node + AsMut<EventLog> + AsRef<EventLog>>(traffic: Traffic<N>) -> Result {
+pub(crate) async fn traffic<N: Node + AsMut<EventLog> + AsRef<EventLog>>(traffic: Traffic<N>) -> Result {
     let Traffic { run, record, pause, long, lasting } = traffic;
     let quiet = quiet(&run, lasting);
     while !run.is_over() {

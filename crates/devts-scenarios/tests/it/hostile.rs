@@ -1,4 +1,4 @@
-//! Faults that stories cannot express: damaged bytes, connections that do not come from nodes, and unknown events.
+//! Faults that scenarios cannot express: damaged bytes, connections that do not come from nodes, and unknown events.
 
 use devts::rt::{Accepted, BoxFuture, Listener, Runtime, Stream, Transport};
 use devts::{Builder, Context, Event, Node, NodeHandle, NodeId, PeerEvent, Rejected, RequestError};

@@ -2,7 +2,7 @@
 
 #![allow(clippy::print_stdout, reason = "how fast the runs were")]
 
-use crate::soak::{self, Size};
+use devts_scenarios::soak::{self, Size};
 
 /// Runs two random seeds, each twice.
 fn smoke(with_state: bool) {

@@ -1,8 +1,8 @@
 //! The deprecated parser of stories still reads its texts.
 #![expect(deprecated, reason = "it is still public")]
 
-use devts::sim::host::story::{Action, Expectation, Setting, Story};
-use devts::sim::{Fault, MachineId};
+use devts_sim::story::{Action, Expectation, Setting, Story};
+use devts_sim::{Fault, MachineId};
 
 const TEXT: &str = "nodes 3
 lasts 2m

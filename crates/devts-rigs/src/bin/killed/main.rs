@@ -1,23 +1,24 @@
-//! `killed TIME [RANDOM_SEED [DIRECTORY]]`: tests delivery with real processes. Nine processes on smol and tokio all emit. One
-//! after the other, sometimes two at once, is killed with `kill -9` at a random moment, and a new one joins in its place. Others
-//! are stopped for seconds. Each process records what it emits and handles. The exit code is 0 if no event was lost or handled
-//! twice, and each gap was reported.
+//! `killed TIME [RANDOM_SEED [DIRECTORY]]`: tests event delivery while real processes crash.
+//!
+//! Nine processes on smol and tokio emit events. At random moments, one or two of them are killed with
+//! SIGKILL and replaced, and others are paused for seconds. Each process records what it emits and handles.
+//! The exit code is 0 if no event was lost or handled twice, and every gap was reported.
 //!
 //! ```sh
-//! cargo run --release -p devts-examples --example killed 5m
-//! cargo run --release -p devts-examples --example killed check DIRECTORY   # checks the records again
+//! cargo run --release -p devts-rigs --bin killed 5m
+//! cargo run --release -p devts-rigs --bin killed check DIRECTORY   # checks the records again
 //! .ci/upgrade 5m   # half of the processes run the last release
 //! ```
 
-#[path = "killed/check.rs"]
+// The member processes and their checker are those of the `chaos` example.
+#[path = "../../../../../examples/chaos/check.rs"]
 mod check;
-#[path = "killed/diary.rs"]
+#[path = "../../../../../examples/chaos/diary.rs"]
 mod diary;
-#[path = "killed/member.rs"]
+#[path = "../../../../../examples/chaos/member.rs"]
 mod member;
-#[path = "killed/process.rs"]
+#[path = "../../../../../examples/chaos/process.rs"]
 mod process;
-#[path = "killed/storm.rs"]
 mod storm;
 
 use check::{Findings, check};

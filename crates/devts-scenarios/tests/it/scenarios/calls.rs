@@ -4,8 +4,8 @@ use super::*;
 
 /// Bytes come a few at a time over a slow line, or as thousands of frames at once. The same events result.
 #[test]
-fn e03_bytes_as_they_come() {
-    story(3, "2m").check(async |s| {
+fn events_arrive_however_their_bytes_are_split() {
+    scenario(3, "2m").check(async |s| {
         s.never(ALL, Failed, ALL);
         s.every("500ms", |s| s.emit_many(ALL, 1, 100));
         s.every("500ms", |s| s.all_send());
@@ -19,8 +19,8 @@ fn e03_bytes_as_they_come() {
 
 /// A reply that comes after its deadline is ignored, and is not taken for a later one.
 #[test]
-fn e19_a_late_reply() {
-    story(2, "2m").allow([Timeout]).check(async |s| {
+fn a_late_reply_is_not_matched_to_a_later_request() {
+    scenario(2, "2m").allow([Timeout]).check(async |s| {
         s.never(ALL, Failed, ALL);
         s.every("250ms", |s| s.ask(1, 2, "200ms"));
         s.every("250ms", |s| s.send(2, 1));
@@ -33,8 +33,8 @@ fn e19_a_late_reply() {
 
 /// A node that does not answer takes 256 of ten thousand requests, and the others fail at once. Afterwards it serves the caller again.
 #[test]
-fn e20_too_many_requests() {
-    story(3, "1m").allow([Busy, Timeout]).check(async |s| {
+fn excess_requests_to_a_stalled_node_fail_with_busy() {
+    scenario(3, "1m").allow([Busy, Timeout]).check(async |s| {
         s.never(ALL, Failed, ALL);
         s.every("200ms", |s| s.ask(1, 3, "2s"));
         s.at("5s").await.stall(2, "15s").await;
@@ -51,11 +51,11 @@ fn e20_too_many_requests() {
 
 /// A node stops reading while others emit more than histories hold. It gets a gap, and delays no other node.
 #[test]
-fn e35_a_slow_reader() {
+fn a_stalled_reader_gets_a_gap_and_delays_no_other_node() {
     let small = |config: &mut Config, _: &mut Settings| {
         (config.engine.history, config.engine.receive_window) = (1 << 20, 128 << 10);
     };
-    story(4, "1m50s").with(small).allow([Gap]).check(async |s| {
+    scenario(4, "1m50s").with(small).allow([Gap]).check(async |s| {
         s.never(ALL, Failed, ALL);
         s.never(1..=3, Gap, ALL);
         s.every("10ms", |s| s.emit_many([1], 1, 1024));
@@ -70,8 +70,8 @@ fn e35_a_slow_reader() {
 
 /// 64 MiB of events take nine minutes at 1 Mbit/s. Heartbeats and requests overtake them.
 #[test]
-fn e36_a_narrow_link() {
-    story(3, "10m30s").seeds(2).with(|config, _| config.engine.history = 96 << 20).check(async |s| {
+fn requests_overtake_an_event_backlog_on_a_slow_link() {
+    scenario(3, "10m30s").seeds(2).with(|config, _| config.engine.history = 96 << 20).check(async |s| {
         s.never(ALL, Failed, ALL);
         s.every("1s", |s| s.ask(1, 2, "10s"));
         s.every("1s", |s| s.ask(2, 1, "10s"));

@@ -4,8 +4,8 @@ use super::*;
 
 /// The others miss a process that stands still for 20 s. It declares nobody failed, and is back within 3 s.
 #[test]
-fn e40_a_node_sleeps() {
-    story(4, "2m").allow([Undeliverable]).twice().check(async |s| {
+fn a_paused_node_rejoins_without_declaring_others_failed() {
+    scenario(4, "2m").allow([Undeliverable]).twice().check(async |s| {
         s.never(ALL, Failed, [1, 2, 4]);
         s.at_most_changes(2, [1, 2, 4]);
         s.every("200ms", |s| s.emit(ALL));
@@ -19,8 +19,8 @@ fn e40_a_node_sleeps() {
 
 /// A node of eighty sleeps while another dies. It learns of that death, although all reports of it have ended when it wakes.
 #[test]
-fn e40_a_suspended_node_learns_of_a_death() {
-    story(80, "35s").seeds(2).check(async |s| {
+fn a_paused_node_learns_of_a_failure_that_it_missed() {
+    scenario(80, "35s").seeds(2).check(async |s| {
         s.never([3], Failed, [1, 2, 4]);
         s.play("at 10s pause n3 for 20s").await;
         s.play("at 12s kill n7").await;
@@ -32,8 +32,8 @@ fn e40_a_suspended_node_learns_of_a_death() {
 
 /// A node gets the processor up to a second late.
 #[test]
-fn e41_a_node_starves() {
-    story(4, "2m").twice().check(async |s| {
+fn a_scheduling_delay_of_one_second_causes_no_failure() {
+    scenario(4, "2m").twice().check(async |s| {
         s.never(ALL, Failed, ALL);
         s.every("200ms", |s| s.emit(ALL));
         s.play("at 10s starve n3 by 1s for 1m").await;
@@ -42,8 +42,8 @@ fn e41_a_node_starves() {
 
 /// 3 s are more than `silent_after`, so the others may miss the late node. No other node is declared failed.
 #[test]
-fn e41_three_seconds_late() {
-    story(4, "2m45s").seeds(10).check(async |s| {
+fn a_starved_node_causes_no_failure_of_other_nodes() {
+    scenario(4, "2m45s").seeds(10).check(async |s| {
         s.never(ALL, Failed, [1, 2, 4]);
         s.every("200ms", |s| s.emit(ALL));
         s.play("at 10s starve n3 by 3s for 1m").await;
@@ -54,8 +54,8 @@ fn e41_three_seconds_late() {
 
 /// A node restarts with its clock set back a day, and two seeds know its earlier life. It takes a newer boot number once.
 #[test]
-fn e52_a_clock_set_back_between_two_seeds() {
-    story(4, "1m").check(async |s| {
+fn a_node_with_its_clock_set_back_rejoins_through_two_seeds() {
+    scenario(4, "1m").check(async |s| {
         s.never(ALL, Failed, [1, 2, 4]);
         s.every("200ms", |s| s.emit(ALL));
         s.play("at 10s wall n3 -24h").await;
@@ -68,8 +68,8 @@ fn e52_a_clock_set_back_between_two_seeds() {
 
 /// A node restarts alone with its clock set back, and the others take it for its own predecessor. It stops, and joins at its next start.
 #[test]
-fn e52_a_restart_alone_with_the_clock_set_back() {
-    story(3, "3m").allow([Stopped]).check(async |s| {
+fn an_isolated_node_with_its_clock_set_back_stops_and_then_rejoins() {
+    scenario(3, "3m").allow([Stopped]).check(async |s| {
         s.never([1, 2], Stopped, ALL);
         s.play("at 10s kill n3").await;
         s.play("at 11s cut n3 from n1,n2").await;
@@ -84,8 +84,8 @@ fn e52_a_restart_alone_with_the_clock_set_back() {
 
 /// Membership ignores wall clocks. A node that restarts with its clock set back is a new life all the same.
 #[test]
-fn e52_wall_clocks_jump() {
-    story(4, "1m15s").allow(UNANSWERED).check(async |s| {
+fn wall_clock_jumps_do_not_affect_membership() {
+    scenario(4, "1m15s").allow(UNANSWERED).check(async |s| {
         s.never(ALL, Failed, [1, 2, 4]);
         s.every("200ms", |s| s.emit(ALL));
         s.every("1s", |s| s.all_ask("2s"));
@@ -101,8 +101,8 @@ fn e52_wall_clocks_jump() {
 
 /// The clock advances in steps of 40 ms, so it shows the same time again and again.
 #[test]
-fn e53_a_coarse_clock() {
-    story(4, "1m30s").spare(1).with(|_, world| world.tick = time("40ms")).check(async |s| {
+fn a_coarse_clock_causes_no_failure() {
+    scenario(4, "1m30s").spare(1).with(|_, world| world.tick = time("40ms")).check(async |s| {
         s.never(ALL, Failed, ALL);
         s.every("200ms", |s| s.emit(ALL));
         s.every("1s", |s| s.all_ask("2s"));
@@ -113,8 +113,8 @@ fn e53_a_coarse_clock() {
 
 /// After half an hour of sleep every timer is overdue. The sleeper declares nobody failed, and is back at once.
 #[test]
-fn e53_a_long_sleep() {
-    story(3, "35m").seeds(2).check(async |s| {
+fn a_node_rejoins_promptly_after_a_long_pause() {
+    scenario(3, "35m").seeds(2).check(async |s| {
         s.never(ALL, Failed, [1, 2]);
         s.at_most_changes(2, [1, 2]);
         s.every("2s", |s| s.emit(ALL));
@@ -127,8 +127,8 @@ fn e53_a_long_sleep() {
 
 /// For an hour one clock runs 1/12 fast and another 1/12 slow, as while NTP corrects them.
 #[test]
-fn e54_clock_rates() {
-    story(3, "1h").seeds(1).check(async |s| {
+fn clock_drift_causes_no_failure() {
+    scenario(3, "1h").seeds(1).check(async |s| {
         s.never(ALL, Failed, ALL);
         s.every("1s", |s| s.emit(ALL));
         s.every("10s", |s| s.all_ask("2s"));

@@ -4,8 +4,8 @@ use super::*;
 
 /// Each side sees the other fail within 6 s and continues alone. Five minutes later the partition heals, and no event is lost.
 #[test]
-fn e23_partition_heals() {
-    story(5, "6m40s").check(async |s| {
+fn a_partition_heals_without_losing_events() {
+    scenario(5, "6m40s").check(async |s| {
         s.never(ALL, Left, ALL);
         s.at_most_changes(6, ALL); // three fail, three return
         s.every("200ms", |s| s.emit(ALL));
@@ -21,8 +21,8 @@ fn e23_partition_heals() {
 
 /// The sides are apart for longer than they remember each other. They meet again through their seed addresses.
 #[test]
-fn e23_partition_outlasts_memory() {
-    story(5, "3m30s").with(|config, _| config.engine.forget_after = time("20s")).allow([Gap]).check(
+fn sides_that_forgot_each_other_merge_through_their_seeds() {
+    scenario(5, "3m30s").with(|config, _| config.engine.forget_after = time("20s")).allow([Gap]).check(
         async |s| {
             s.every("200ms", |s| s.emit(ALL));
             s.play("at 10s cut n1,n2 from n3,n4,n5").await;
@@ -35,8 +35,8 @@ fn e23_partition_outlasts_memory() {
 
 /// n2 does not hear n1, while n1 hears n2. n3 relays their link within 2 s.
 #[test]
-fn e24_one_way_cut() {
-    story(3, "2m40s").twice().check(async |s| {
+fn a_one_way_cut_is_bridged_by_a_relay() {
+    scenario(3, "2m40s").twice().check(async |s| {
         s.never(ALL, Failed, ALL);
         s.at_most_changes(0, ALL);
         s.every("200ms", |s| s.emit(ALL));
@@ -49,8 +49,8 @@ fn e24_one_way_cut() {
 
 /// The same without a relay: both know within 6 s.
 #[test]
-fn e24_one_way_cut_of_two() {
-    story(2, "2m40s").allow(UNANSWERED).check(async |s| {
+fn both_ends_detect_a_one_way_cut_without_a_relay() {
+    scenario(2, "2m40s").allow(UNANSWERED).check(async |s| {
         s.every("200ms", |s| s.emit(ALL));
         s.every("500ms", |s| s.all_ask("3s"));
         s.play("at 10s cut n1 to n2").await;
@@ -64,8 +64,8 @@ fn e24_one_way_cut_of_two() {
 
 /// An answer through the relay takes 2 s, as long as a link may be silent. The relayed link comes up all the same.
 #[test]
-fn e25_a_cut_between_distant_nodes() {
-    story(3, "1m").with(|_, world| world.latency = time("500ms")).check(async |s| {
+fn a_relay_is_established_despite_high_latency() {
+    scenario(3, "1m").with(|_, world| world.latency = time("500ms")).check(async |s| {
         s.never(ALL, Failed, ALL);
         s.play("at 15s cut n1 from n2").await;
         s.at("19s").await.every("1s", |s| s.ask(1, 2, "8s"));
@@ -76,8 +76,8 @@ fn e25_a_cut_between_distant_nodes() {
 
 /// n3 relays the link of n1 and n2 for ten minutes. Then a direct link replaces it, and no view changes.
 #[test]
-fn e25_partial_cut() {
-    story(3, "12m").seeds(2).check(async |s| {
+fn a_partial_cut_is_relayed_without_view_changes() {
+    scenario(3, "12m").seeds(2).check(async |s| {
         s.at_most_changes(0, ALL);
         s.every("500ms", |s| s.emit(ALL));
         s.every("1s", |s| s.ask(1, 2, "5s"));
@@ -91,8 +91,8 @@ fn e25_partial_cut() {
 
 /// Each node reaches only the one before it and the one after it.
 #[test]
-fn e26_a_chain() {
-    story(6, "7m").seeds(2).check(async |s| {
+fn nodes_connected_as_a_chain_stay_one_cluster() {
+    scenario(6, "7m").seeds(2).check(async |s| {
         s.never(ALL, Failed, ALL);
         s.at_most_changes(0, ALL);
         s.every("1s", |s| s.emit(ALL));
@@ -105,8 +105,8 @@ fn e26_a_chain() {
 
 /// Each node reaches only its two neighbours, so there are two ways to each other one.
 #[test]
-fn e26_a_ring() {
-    story(6, "7m").seeds(2).check(async |s| {
+fn nodes_connected_as_a_ring_stay_one_cluster() {
+    scenario(6, "7m").seeds(2).check(async |s| {
         s.never(ALL, Failed, ALL);
         s.at_most_changes(0, ALL);
         s.every("1s", |s| s.emit(ALL));
@@ -119,8 +119,8 @@ fn e26_a_ring() {
 
 /// Flap damping: the node fails, returns, fails again, and then stays out until it has been reachable for a minute.
 #[test]
-fn e29_a_node_comes_and_goes() {
-    story(12, "12m30s").check(async |s| {
+fn a_flapping_node_causes_few_view_changes() {
+    scenario(12, "12m30s").check(async |s| {
         s.never(1..=11, Failed, 1..=11);
         s.at_most_changes(4, 1..=11); // not thirty
         s.every("5s", |s| s.emit(ALL));
@@ -131,8 +131,8 @@ fn e29_a_node_comes_and_goes() {
 
 /// One link flaps. Each time it is relayed, and then direct again.
 #[test]
-fn e29_flip_flop_link() {
-    story(4, "7m").check(async |s| {
+fn a_flapping_link_causes_no_view_change() {
+    scenario(4, "7m").check(async |s| {
         s.never(ALL, Failed, ALL);
         s.at_most_changes(0, ALL);
         s.every("500ms", |s| s.emit(ALL));

@@ -6,8 +6,8 @@ use devts::{Bytes, Cluster, Context};
 use std::collections::BTreeMap;
 
 #[test]
-fn e13_the_own_address_among_the_seeds() {
-    story(2, "2m").spare(2).check(async |s| {
+fn a_node_ignores_its_own_address_among_the_seeds() {
+    scenario(2, "2m").spare(2).check(async |s| {
         s.never(ALL, Failed, ALL);
         s.every("200ms", |s| s.emit(ALL));
         s.at("5s").await.join(3, &["n3", "n1"]);
@@ -16,14 +16,14 @@ fn e13_the_own_address_among_the_seeds() {
             s.at(at).await.together(1..=3);
             s.together([4]);
         }
-        s.play("at 2m kill n4").await; // a story ends with one cluster
+        s.play("at 2m kill n4").await; // a scenario ends with one cluster
     });
 }
 
 /// A full cluster refuses the next node, and is not disturbed.
 #[test]
-fn e22_the_limit_of_members() {
-    story(4, "2m").with(|config, _| config.engine.max_members = 4).check(async |s| {
+fn a_full_cluster_is_not_disturbed_by_a_refused_joiner() {
+    scenario(4, "2m").with(|config, _| config.engine.max_members = 4).check(async |s| {
         s.never(ALL, Joined, [5]);
         s.every("200ms", |s| s.emit(ALL));
         s.at("10s").await;
@@ -38,8 +38,8 @@ fn e22_the_limit_of_members() {
 
 /// A node returns with its id on another machine. It is one member, not two.
 #[test]
-fn e33_the_address_changes() {
-    story(4, "1m30s").spare(2).allow([Undeliverable]).check(async |s| {
+fn a_node_that_returns_at_a_new_address_is_one_member() {
+    scenario(4, "1m30s").spare(2).allow([Undeliverable]).check(async |s| {
         s.every("200ms", |s| s.emit(ALL));
         s.every("1s", |s| s.all_send());
         s.play("at 10s kill n3").await;
@@ -56,8 +56,8 @@ fn e33_the_address_changes() {
 
 /// One seed address does not resolve, and nothing runs at the other. The node starts alone after 10 s, and keeps trying.
 #[test]
-fn e34_seeds_that_do_not_answer() {
-    story(2, "2m").spare(4).twice().check(async |s| {
+fn unreachable_seeds_are_retried_after_starting_alone() {
+    scenario(2, "2m").spare(4).twice().check(async |s| {
         s.never(ALL, Failed, ALL);
         s.every("200ms", |s| s.emit(ALL));
         s.at("5s").await.join(4, &["nobody", "n3"]);
@@ -73,8 +73,8 @@ fn e34_seeds_that_do_not_answer() {
 
 /// A second process has the id of n1, and n1 as its only seed. n1 names another member, through which it joins once n1 has left.
 #[test]
-fn e39_a_copy_of_the_first_node() {
-    story(4, "2m").spare(1).check(async |s| {
+fn a_process_with_the_id_of_its_seed_joins_after_the_seed_leaves() {
+    scenario(4, "2m").spare(1).check(async |s| {
         s.every("200ms", |s| s.emit([2, 3, 4]));
         s.at("10s").await.join_as(5, 1, &["n1"]);
         s.at("30s").await.leave(1);
@@ -84,8 +84,8 @@ fn e39_a_copy_of_the_first_node() {
 
 /// A running process keeps its id, and no other member notices the second one. That takes over once the first has left.
 #[test]
-fn e39_two_processes_with_one_id() {
-    story(4, "2m").spare(1).check(async |s| {
+fn a_process_with_a_duplicate_id_waits_until_the_first_leaves() {
+    scenario(4, "2m").spare(1).check(async |s| {
         s.never(ALL, Failed, ALL);
         s.at_most_changes(2, [1, 2, 4]);
         s.every("200ms", |s| s.emit([1, 2, 4]));
@@ -96,8 +96,8 @@ fn e39_two_processes_with_one_id() {
 }
 
 #[test]
-fn e44_mass_join() {
-    story(1, "10s").spare(63).seeds(1).check(async |s| {
+fn sixty_three_nodes_join_at_once_through_one_seed() {
+    scenario(1, "10s").spare(63).seeds(1).check(async |s| {
         s.never(ALL, Failed, ALL);
         s.every("500ms", |s| s.emit([1]));
         s.at("1s").await;
@@ -159,8 +159,8 @@ async fn states_become_equal(s: &Scene<Keeper>) {
 }
 
 #[test]
-fn e63_a_state_transfer_is_interrupted() {
-    story_of(|probe| Keeper(probe, Notes::new()), 3, "1m").spare(1).twice().check(async |s| {
+fn a_state_transfer_survives_connection_resets() {
+    scenario_of(|probe| Keeper(probe, Notes::new()), 3, "1m").spare(1).twice().check(async |s| {
         s.never(1..=3, Failed, 1..=3);
         join_slowly(&s).await;
         for ms in (11_000..14_000).step_by(400) {
@@ -173,8 +173,8 @@ fn e63_a_state_transfer_is_interrupted() {
 
 /// The joiner starts again with another donor.
 #[test]
-fn e63_the_donor_dies() {
-    story_of(|probe| Keeper(probe, Notes::new()), 3, "1m").spare(1).seeds(5).check(async |s| {
+fn a_state_transfer_restarts_when_the_donor_dies() {
+    scenario_of(|probe| Keeper(probe, Notes::new()), 3, "1m").spare(1).seeds(5).check(async |s| {
         s.never([2, 3], Failed, [2, 3]);
         join_slowly(&s).await;
         s.play("at 13s kill n1").await;

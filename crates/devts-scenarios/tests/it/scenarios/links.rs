@@ -5,8 +5,8 @@ use super::*;
 
 /// A hundred times the connection breaks and both ends dial at once. One link stays.
 #[test]
-fn e17_both_dial_at_once() {
-    story(2, "1m50s").seeds(5).check(async |s| {
+fn simultaneous_redials_lose_no_message() {
+    scenario(2, "1m50s").seeds(5).check(async |s| {
         s.never(ALL, Failed, ALL);
         s.every("20ms", |s| s.emit(ALL));
         s.every("50ms", |s| s.all_send());
@@ -18,8 +18,8 @@ fn e17_both_dial_at_once() {
 }
 
 #[test]
-fn e27_loss_of_5_percent() {
-    story(3, "30m").check(async |s| {
+fn packet_loss_of_5_percent_causes_no_failure() {
+    scenario(3, "30m").check(async |s| {
         s.never(ALL, Failed, ALL);
         s.every("1s", |s| s.emit(ALL));
         s.every("1s", |s| s.all_ask("10s"));
@@ -30,8 +30,8 @@ fn e27_loss_of_5_percent() {
 
 /// A stalled stream is replaced by a new one. A node is seldom declared failed, and then returns.
 #[test]
-fn e27_loss_of_20_percent() {
-    story(3, "11m").allow(UNANSWERED).twice().check(async |s| {
+fn packet_loss_of_20_percent_causes_few_view_changes() {
+    scenario(3, "11m").allow(UNANSWERED).twice().check(async |s| {
         s.every("1s", |s| s.emit(ALL));
         s.every("1s", |s| s.all_ask("10s"));
         s.play("at 10s lose 20% n1 from n2,n3").await;
@@ -51,8 +51,8 @@ fn e27_loss_of_20_percent() {
 
 /// Members fail and return as their streams do. Afterwards all are there, and no event is lost.
 #[test]
-fn e27_loss_of_40_percent() {
-    story(3, "12m").allow([Undeliverable]).check(async |s| {
+fn packet_loss_of_40_percent_loses_no_event() {
+    scenario(3, "12m").allow([Undeliverable]).check(async |s| {
         s.never(ALL, Left, ALL);
         s.every("1s", |s| s.emit(ALL));
         s.every("1s", |s| s.all_send());
@@ -66,8 +66,8 @@ fn e27_loss_of_40_percent() {
 
 /// The nine others never declare each other failed.
 #[test]
-fn e28_one_node_loses_80_percent() {
-    story(10, "12m").seeds(2).check(async |s| {
+fn a_lossy_node_causes_no_failure_of_other_nodes() {
+    scenario(10, "12m").seeds(2).check(async |s| {
         s.never(1..=9, Failed, 1..=9);
         s.every("1s", |s| s.emit(ALL));
         s.play("at 10s lose 80% n10 from others").await;
@@ -79,8 +79,8 @@ fn e28_one_node_loses_80_percent() {
 
 /// The latency jumps to 1.4 s and back, and then varies. Late is not dead.
 #[test]
-fn e30_delays() {
-    story(3, "3m20s").with(|_, world| world.latency = time("50ms")).check(async |s| {
+fn latency_spikes_cause_no_failure() {
+    scenario(3, "3m20s").with(|_, world| world.latency = time("50ms")).check(async |s| {
         s.never(ALL, Failed, ALL);
         s.every("500ms", |s| s.emit(ALL));
         s.at("1s").await.every("1s", |s| s.all_ask("10s"));
@@ -95,8 +95,8 @@ fn e30_delays() {
 
 /// The latency is between 0.1 s and 1.3 s, at random.
 #[test]
-fn e30_jitter() {
-    story(3, "2m30s").seeds(10).check(async |s| {
+fn jitter_causes_no_failure() {
+    scenario(3, "2m30s").seeds(10).check(async |s| {
         s.never(ALL, Failed, ALL);
         s.every("500ms", |s| s.emit(ALL));
         s.every("1s", |s| s.all_ask("10s"));

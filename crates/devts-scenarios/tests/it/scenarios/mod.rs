@@ -1,12 +1,12 @@
-//! Stories: whole nodes go through one named fault. The number in the name of a test is that of its fault.
+//! Scenario tests: each one takes whole nodes through one kind of fault.
 //!
-//! A story says what happens when, and asserts what the nodes have seen by then. Nodes are numbered from 1, and times are written as in
-//! plans. Every story also expects that:
+//! A scenario scripts faults and traffic in virtual time, and asserts what the nodes have observed by then.
+//! Nodes are numbered from 1, and times use the syntax of fault plans. Every scenario also checks that:
 //!
 //! - events, sends and requests arrive once and in order, and nothing panics;
-//! - there is no gap, no call fails and no node stops by itself, unless [`Story::allow`] says so;
-//! - after the traffic all running nodes see each other and have all events, while the last faults still hold;
-//! - the cluster settles again once all faults are healed and all machines run.
+//! - there is no gap, no call fails and no node stops by itself, unless [`Scenario::allow`] permits it;
+//! - after the traffic, all running nodes see each other and have all events, with the last faults in place;
+//! - the cluster converges again once all faults are healed and all machines run.
 
 #![allow(unreachable_pub, reason = "modules of a test")]
 
@@ -26,11 +26,11 @@ use scene::Scene;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-/// The nodes of any story.
+/// The nodes of any scenario.
 const ALL: RangeInclusive<usize> = 1..=80;
 /// All errors of requests.
 const UNANSWERED: [Seen; 4] = [Busy, Timeout, Down, Restarted];
-/// The time without traffic at the end of a story, in which the last messages arrive.
+/// The time without traffic at the end of a scenario, in which the last messages arrive.
 const QUIET: Duration = Duration::from_secs(10);
 
 /// A time as in plans: `250ms`, `5m10s`.
@@ -38,8 +38,8 @@ fn time(text: &str) -> Duration {
     Plan::parse(&format!("at {text} heal"), 1).unwrap().ends()
 }
 
-/// The setup of a story.
-struct Story<N> {
+/// The setup of a scenario.
+struct Scenario<N> {
     nodes: usize,
     machines: usize,
     lasts: Duration,
@@ -51,29 +51,29 @@ struct Story<N> {
     make: fn(Probe) -> N,
 }
 
-/// A story of this many nodes, whose traffic lasts so long. It runs from three random seeds.
-fn story(nodes: usize, lasts: &str) -> Story<Reader> {
-    story_of(Reader, nodes, lasts)
+/// A scenario of this many nodes, whose traffic lasts so long. It runs from three random seeds.
+fn scenario(nodes: usize, lasts: &str) -> Scenario<Reader> {
+    scenario_of(Reader, nodes, lasts)
 }
 
-fn story_of<N>(make: fn(Probe) -> N, nodes: usize, lasts: &str) -> Story<N> {
+fn scenario_of<N>(make: fn(Probe) -> N, nodes: usize, lasts: &str) -> Scenario<N> {
     let (lasts, allowed, settings, config) = (time(lasts), Vec::new(), Settings::default(), Config::lan());
-    Story { nodes, machines: nodes, lasts, seeds: 3, twice: false, allowed, settings, config, make }
+    Scenario { nodes, machines: nodes, lasts, seeds: 3, twice: false, allowed, settings, config, make }
 }
 
-impl<N: Node> Story<N> {
+impl<N: Node> Scenario<N> {
     /// Adds machines for nodes that join later.
     fn spare(self, machines: usize) -> Self {
-        Story { machines: self.nodes + machines, ..self }
+        Scenario { machines: self.nodes + machines, ..self }
     }
 
     fn seeds(self, seeds: u64) -> Self {
-        Story { seeds, ..self }
+        Scenario { seeds, ..self }
     }
 
-    /// Runs the first seed twice and compares the traces. With `DEVTS_SEEDS` every story does.
+    /// Runs the first seed twice and compares the traces. With `DEVTS_SEEDS` every scenario does.
     fn twice(self) -> Self {
-        Story { twice: true, ..self }
+        Scenario { twice: true, ..self }
     }
 
     fn allow(mut self, errors: impl IntoIterator<Item = Seen>) -> Self {
@@ -94,7 +94,7 @@ impl<N: Node> Story<N> {
     fn run(&self, script: &Script<'_, N>) -> Result<Summary, Box<Failure>> {
         let twice = self.twice || std::env::var_os("DEVTS_SEEDS").is_some();
         let seeds = devts::sim::seeds(self.seeds).twice(twice.into()).settings(self.settings.clone());
-        // The assertions of a story need all its faults, so there is no shorter plan.
+        // The assertions of a scenario need all its faults, so there is no shorter plan.
         seeds.unshrunk().run(|sim| self.set_up(sim, script))
     }
 
@@ -134,7 +134,7 @@ type Script<'a, N> = dyn Fn(Scene<N>) -> devts::rt::BoxFuture<()> + Sync + 'a;
 #[test]
 fn wrong_expectations_fail() {
     let fails = |allowed: &[Seen], expect: fn(&Scene<Reader>), report: &str| {
-        let failure = story(3, "20s").allow(allowed.to_vec()).run(&|s| {
+        let failure = scenario(3, "20s").allow(allowed.to_vec()).run(&|s| {
             Box::pin(async move {
                 s.play("at 10s cut n3 from n1,n2").await;
                 s.ask(1, 3, "500ms");

@@ -1,4 +1,4 @@
-//! The node of stories, and the log of what all nodes have seen.
+//! The node of scenarios, and the log of what all nodes have seen.
 
 use devts::sim::host::check::{LifeId, calls::Calls};
 use devts::sim::{Shared, World};
@@ -10,22 +10,22 @@ use std::panic::Location;
 use std::time::Duration;
 
 #[derive(Serialize, Deserialize, Event)]
-#[event("story.note")]
+#[event("scenario.note")]
 pub struct Note(pub Bytes);
 
 /// A send: the life of its sender, and its number in the run.
 #[derive(Serialize, Deserialize, Event)]
-#[event("story.message")]
+#[event("scenario.message")]
 pub struct Message(pub (u16, u16), pub u64);
 
 /// A request with its number in the run.
 #[derive(Serialize, Deserialize, Event)]
-#[event("story.request", reply = u64)]
+#[event("scenario.request", reply = u64)]
 pub struct Request(pub u64);
 
 /// Its handler takes this long, and the node reads nothing meanwhile.
 #[derive(Serialize, Deserialize, Event)]
-#[event("story.stall")]
+#[event("scenario.stall")]
 pub struct Stall(pub Duration);
 
 pub fn id(n: usize) -> NodeId {

@@ -4,8 +4,8 @@ use super::*;
 
 /// No connection is closed or reset. Silence is enough, within 4 s.
 #[test]
-fn e31_power_off() {
-    story(5, "1m").check(async |s| {
+fn a_powered_off_node_is_removed_within_four_seconds() {
+    scenario(5, "1m").check(async |s| {
         s.never(ALL, Failed, [1, 2, 4, 5]);
         s.at_most_changes(1, ALL);
         s.every("200ms", |s| s.emit(ALL));
@@ -17,8 +17,8 @@ fn e31_power_off() {
 
 /// The kernel closes the connections of a killed process, so all know at once.
 #[test]
-fn e37_kill() {
-    story(9, "30s").check(async |s| {
+fn a_killed_process_is_detected_by_its_closed_connections() {
+    scenario(9, "30s").check(async |s| {
         let others = [1, 2, 3, 4, 6, 7, 8, 9];
         s.never(ALL, Failed, others);
         s.at_most_changes(1, ALL);
@@ -30,8 +30,8 @@ fn e37_kill() {
 
 /// Only n2 has the event of 4 MiB when its emitter dies. n3 gets it from there, at 1 Mbit/s.
 #[test]
-fn e37_a_long_event_of_a_dead_node() {
-    story(3, "3m").seeds(2).check(async |s| {
+fn a_large_event_of_a_dead_node_is_repaired_over_a_slow_link() {
+    scenario(3, "3m").seeds(2).check(async |s| {
         s.play("at 5s cut n1 from n3").await;
         s.play("at 5s slow n3 from n2 latency 5ms rate 125000").await;
         s.at("5.1s").await.emit_many([1], 1, 4 << 20);
@@ -43,8 +43,8 @@ fn e37_a_long_event_of_a_dead_node() {
 
 /// A node is back before it is missed. The new process replaces the old one at once, whose calls fail.
 #[test]
-fn e38_restart_with_the_same_id() {
-    story(3, "1m").allow(UNANSWERED).allow([Undeliverable]).twice().check(async |s| {
+fn a_fast_restart_replaces_the_previous_process() {
+    scenario(3, "1m").allow(UNANSWERED).allow([Undeliverable]).twice().check(async |s| {
         s.never(ALL, Duplicate, ALL);
         s.every("100ms", |s| s.emit(ALL));
         s.every("100ms", |s| s.ask(1, 3, "5s"));
@@ -62,8 +62,8 @@ fn e38_restart_with_the_same_id() {
 
 /// Nine nodes restart one after the other, under load.
 #[test]
-fn e42_rolling_restart() {
-    story(9, "35s").allow(UNANSWERED).check(async |s| {
+fn a_rolling_restart_causes_no_failure() {
+    scenario(9, "35s").allow(UNANSWERED).check(async |s| {
         s.never(ALL, Failed, ALL);
         s.at_most_changes(16, ALL); // eight leave, eight join
         s.every("50ms", |s| s.emit(ALL));
@@ -78,8 +78,8 @@ fn e42_rolling_restart() {
 
 /// Half of the largest full mesh is killed at once. Each death is reported once, within 8 s.
 #[test]
-fn e43_half_of_the_nodes_die() {
-    story(64, "20s").seeds(1).check(async |s| {
+fn each_failure_is_reported_once_when_half_of_the_nodes_die() {
+    scenario(64, "20s").seeds(1).check(async |s| {
         s.never(ALL, Failed, 1..=32);
         s.at_most_changes(32, 1..=32);
         s.every("1s", |s| s.emit(1..=8));
@@ -93,8 +93,8 @@ fn e43_half_of_the_nodes_die() {
 
 /// All know within a second that a node has left. A node whose leave nobody hears fails instead.
 #[test]
-fn e45_leaving() {
-    story(6, "2m").twice().check(async |s| {
+fn a_leave_is_reported_as_a_failure_only_if_no_member_hears_it() {
+    scenario(6, "2m").twice().check(async |s| {
         s.never(ALL, Failed, [3, 4]);
         s.never([1, 2, 3, 4, 6], Failed, [1, 2, 6]);
         s.every("200ms", |s| s.emit([1, 2, 3, 6]));
@@ -114,8 +114,8 @@ fn e45_leaving() {
 
 /// The last events of n1 reach only n2 before n1 dies. n3 gets them from n2, in order.
 #[test]
-fn e62_events_by_another_path() {
-    story(3, "1m").seeds(5).check(async |s| {
+fn the_last_events_of_a_dead_node_arrive_through_another_member() {
+    scenario(3, "1m").seeds(5).check(async |s| {
         s.never([2, 3], Failed, [2, 3]);
         s.every("20ms", |s| s.emit([1]));
         s.every("100ms", |s| s.emit([2]));

@@ -1,4 +1,4 @@
-//! `Scene`: the actions and assertions of a story's script.
+//! `Scene`: the actions and assertions of a scenario's script.
 
 use super::node::{CHANGES, Fact, Limit, Log, Message, Note, Request, Seen, Stall, id};
 use super::{ALL, QUIET, time};
@@ -13,7 +13,7 @@ use std::time::Duration;
 pub trait Nodes: IntoIterator<Item = usize> + Clone {}
 impl<T: IntoIterator<Item = usize> + Clone> Nodes for T {}
 
-/// One run of a story.
+/// One run of a scenario.
 pub struct Scene<N> {
     pub run: Run<N>,
     pub log: Shared<Log>,
@@ -40,7 +40,7 @@ impl<N: Node> Scene<N> {
 
     // ---- time, faults, joins -------------------------------------------------------------------------------------
 
-    /// Waits until this time of the story.
+    /// Waits until this time of the scenario.
     pub async fn at(&self, at: &str) -> &Self {
         assert!((self.run.now()..=self.lasts).contains(&time(at)), "{at} is over, or after the end");
         self.run.sleep(time(at) - self.run.now()).await;
@@ -81,7 +81,7 @@ impl<N: Node> Scene<N> {
 
     // ---- traffic: nodes that do not run are skipped --------------------------------------------------------------
 
-    /// Repeats an action until the end of the story.
+    /// Repeats an action until the end of the scenario.
     pub fn every(&self, pause: &str, act: fn(&Self)) {
         let (scene, pause) = (self.clone(), time(pause));
         self.run.spawn(async move {
@@ -223,7 +223,7 @@ impl<N: Node> Scene<N> {
         self.log.with(|log| log.limits.push(Limit { most, counts, line }));
     }
 
-    /// Checks the limits, and the expectations of every story.
+    /// Checks the limits, and the expectations of every scenario.
     pub async fn end(&self, allowed: &[Seen]) {
         self.quiet().await;
         let (cluster, running) = (self.run.cluster(), self.run.running());
@@ -231,7 +231,7 @@ impl<N: Node> Scene<N> {
             let harmless =
                 |what| what == Seen::Duplicate || CHANGES.contains(&what) || allowed.contains(&what);
             let error = log.facts.iter().find(|fact| !harmless(fact.what));
-            assert!(error.is_none(), "the story does not allow {error:?}");
+            assert!(error.is_none(), "the scenario does not allow {error:?}");
             for Limit { most, counts, line } in &log.limits {
                 for n in 1..=cluster.len() {
                     let facts: Vec<&Fact> = log.facts.iter().filter(|f| f.by == n && counts(f)).collect();
@@ -260,6 +260,6 @@ fn kind(error: &RequestError) -> Seen {
         RequestError::Timeout { .. } | RequestError::Unreachable { .. } => Seen::Timeout,
         RequestError::PeerDown { .. } | RequestError::NotMember { .. } | RequestError::Stopped => Seen::Down,
         RequestError::PeerRestarted { .. } => Seen::Restarted,
-        other => panic!("no story causes this error: {other}"),
+        other => panic!("no scenario causes this error: {other}"),
     }
 }
