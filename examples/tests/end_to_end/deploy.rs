@@ -260,10 +260,13 @@ impl Pods {
     }
 }
 
-/// Sends SIGTERM to process 1 of a pod, as its runtime does. It ends by itself.
-fn stop(pod: &mut Process) {
-    pod.signal_child("TERM");
-    assert!(pod.wait_end().success());
+/// Sends SIGTERM to process 1 of each pod, as the container runtime does, and waits until all have exited.
+/// The pods are signalled together so that their `STOP_DELAY`s overlap.
+fn stop(pods: &mut [Process]) {
+    pods.iter().for_each(|pod| pod.signal_child("TERM"));
+    for pod in pods {
+        assert!(pod.wait_end().success());
+    }
 }
 
 /// The environment of a pod. Kubernetes itself adds the last variable if there is a service `http`.
@@ -274,22 +277,32 @@ fn environment_of_pods() -> Vec<(String, String)> {
     variables.chain([("HTTP_PORT".into(), "tcp://10.96.0.7:80".into())]).collect()
 }
 
+/// A pod without peers keeps retrying after the join timeout. It does not block the boot of its machine, and
+/// it can be stopped meanwhile. This is a separate test because it waits for the real timeout.
+#[test]
+fn a_lone_pod_keeps_waiting_for_its_peers() {
+    let pods = match Pods::new("lone-pod", "10.78.0.", environment_of_pods()) {
+        Ok(pods) => pods,
+        Err(error) => return skipped("the service in a single pod", &error),
+    };
+    let alone = pods.start(0);
+    alone.wait_log("no cluster found within");
+    assert!(pods.ask(0, "GET", "/ready", "").is_err());
+    let mut notice = [0; 16];
+    let length = pods.systemd.recv(&mut notice).unwrap();
+    assert_eq!(&notice[..length], b"READY=1");
+    stop(&mut [alone]);
+
+    // The aborted join leaves nothing on the volume that prevents the pod from founding the cluster later.
+    pods.form();
+}
+
 #[test]
 fn the_pods_of_kubernetes_form_a_cluster() {
     let pods = match Pods::new("pods", "10.78.0.", environment_of_pods()) {
         Ok(pods) => pods,
         Err(error) => return skipped("the service in three pods", &error),
     };
-    let mut notice = [0; 16];
-
-    // A single pod waits for the others. Its machine does not, and the pod can be stopped meanwhile.
-    let mut alone = pods.start(0);
-    alone.wait_log("no cluster found within"); // and it tries again
-    assert!(pods.ask(0, "GET", "/ready", "").is_err());
-    let length = pods.systemd.recv(&mut notice).unwrap();
-    assert_eq!(&notice[..length], b"READY=1");
-    stop(&mut alone);
-
     let mut running = pods.form();
 
     // A pod that is asked to stop still takes requests for a while: the services take some time to stop sending them.
@@ -305,18 +318,18 @@ fn the_pods_of_kubernetes_form_a_cluster() {
     running[2] = pods.start(2);
     pods.wait_answer(2, "/ready", "ready\n");
     assert!(pods.ask(2, "GET", "/store/drink", "").unwrap().ends_with("tea"));
-    running.iter_mut().for_each(stop);
+    stop(&mut running);
 
     // The volumes keep the map while no pod runs.
     let mut running = [0, 1, 2].map(|pod| pods.start(pod));
     (0..3).for_each(|pod| pods.wait_answer(pod, "/store/drink", "tea"));
-    running.iter_mut().for_each(stop);
+    stop(&mut running);
 }
 
 #[test]
 fn pods_without_ipv4_form_a_cluster() {
     match Pods::new("pods-6", "fd78::", environment_of_pods()) {
-        Ok(pods) => pods.form().iter_mut().for_each(stop),
+        Ok(pods) => stop(&mut pods.form()),
         Err(error) => skipped("the service in three pods without IPv4", &error),
     }
 }
@@ -327,7 +340,7 @@ fn the_containers_of_compose_form_a_cluster() {
     let variables = compose["x-store"]["environment"].as_hash().unwrap().iter();
     let environment = variables.map(|(name, value)| (text(name), text(value)));
     match Pods::new("containers", "10.78.0.", environment.collect()) {
-        Ok(pods) => pods.form().iter_mut().for_each(stop),
+        Ok(pods) => stop(&mut pods.form()),
         Err(error) => skipped("the service in three containers", &error),
     }
 }
