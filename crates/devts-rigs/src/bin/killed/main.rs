@@ -1,0 +1,109 @@
+//! `killed TIME [RANDOM_SEED [DIRECTORY]]`: tests event delivery while real processes crash.
+//!
+//! Nine processes on smol and tokio emit events. At random moments, one or two of them are killed with
+//! SIGKILL and replaced, and others are paused for seconds. Each process records what it emits and handles.
+//! The exit code is 0 if no event was lost or handled twice, and every gap was reported.
+//!
+//! ```sh
+//! cargo run --release -p devts-rigs --bin killed 5m
+//! cargo run --release -p devts-rigs --bin killed check DIRECTORY   # checks the records again
+//! .ci/upgrade 5m   # half of the processes run the last release
+//! ```
+
+// The member processes and their checker are those of the `chaos` example.
+#[path = "../../../../../examples/chaos/check.rs"]
+mod check;
+#[path = "../../../../../examples/chaos/diary.rs"]
+mod diary;
+#[path = "../../../../../examples/chaos/member.rs"]
+mod member;
+#[path = "../../../../../examples/chaos/process.rs"]
+mod process;
+mod storm;
+
+use check::{Findings, check};
+use devts::{Error, Result};
+use devts_examples::{argument, run, say, time};
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use storm::Storm;
+
+/// How long the nodes may take after the last fault until all have all events: members that are down are dialled every 5 s.
+const PATIENCE: Duration = Duration::from_secs(60);
+/// How many faults are printed at most.
+const SHOWN: usize = 20;
+
+fn main() -> ExitCode {
+    run(async |runtime| match std::env::args().nth(1).as_deref() {
+        Some("member") => member::live(runtime).await,
+        Some("check") => {
+            let directory: PathBuf = argument(2, "DIRECTORY")?;
+            show(&check(&directory)?, &directory)
+        }
+        _ => nine(),
+    })
+}
+
+fn nine() -> Result {
+    let time = time(&argument::<String>(1, "TIME")?)?;
+    let now = SystemTime::now().duration_since(UNIX_EPOCH)?;
+    let seed = std::env::args().nth(2).map_or(Ok(now.as_millis() as u64), |_| argument(2, "RANDOM_SEED"))?;
+    let given = std::env::args_os().nth(3).map(PathBuf::from);
+    let directory =
+        given.clone().unwrap_or_else(|| std::env::temp_dir().join(format!("devts-killed-{seed}")));
+    std::fs::create_dir_all(&directory)?;
+    if std::fs::read_dir(&directory)?.next().is_some() {
+        return Err(Error::msg(format!("{} is not empty", directory.display())));
+    }
+    say(format_args!("random seed {seed}, {time:?}; the records are in {}", directory.display()));
+
+    let mut storm = Storm::new(&directory, seed)?;
+    let start = Instant::now();
+    let mut printed = 0;
+    while start.elapsed() < time {
+        storm.strike()?;
+        let tenths = (10.0 * start.elapsed().as_secs_f64() / time.as_secs_f64()) as u32;
+        if tenths > std::mem::replace(&mut printed, tenths) {
+            say(format_args!("{:>4.0?}: {storm}", start.elapsed()));
+        }
+    }
+    storm.calm()?;
+    say("no more faults: all living processes run, and stop emitting");
+    let findings = settled(&directory, storm.living())?;
+    say(format_args!("{storm}"));
+    show(&findings, &directory)?;
+    storm.end()?;
+    if given.is_none() {
+        std::fs::remove_dir_all(&directory)?;
+    }
+    Ok(())
+}
+
+/// The findings on the diaries, once they have been good twice in a row, or after `PATIENCE`.
+fn settled(directory: &Path, living: usize) -> Result<Findings> {
+    let (start, mut well) = (Instant::now(), false);
+    loop {
+        let mut findings = check(directory)?;
+        if findings.resting < living {
+            let resting = findings.resting;
+            findings
+                .wrong
+                .push(format!("only {resting} of {living} processes have emitted all their events"));
+        }
+        let seen_well = findings.wrong.is_empty() && std::mem::replace(&mut well, true);
+        if seen_well || start.elapsed() > PATIENCE {
+            return Ok(findings);
+        }
+        std::thread::sleep(Duration::from_millis(500));
+    }
+}
+
+fn show(findings: &Findings, directory: &Path) -> Result {
+    say(findings);
+    findings.wrong.iter().take(SHOWN).for_each(say);
+    match findings.wrong.len() {
+        0 => Ok(()),
+        wrong => Err(Error::msg(format!("{wrong} faults; see {}", directory.display()))),
+    }
+}

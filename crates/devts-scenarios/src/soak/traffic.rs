@@ -1,0 +1,162 @@
+//! The traffic of a random run: events to all, sends and requests. Nodes can die meanwhile.
+
+use super::nodes::{EventLog, Message, Request, UnansweredRequest, pair};
+use super::{DEADLINE, Record};
+use devts::sim::Run;
+use devts::{Node, NodeHandle, NodeId, Result};
+use devts_sim::check::LifeId;
+use devts_sim::check::calls::Answer;
+use std::time::Duration;
+
+/// One run's traffic.
+pub(crate) struct Traffic<N> {
+    pub(crate) run: Run<N>,
+    pub(crate) record: Record,
+    pub(crate) pause: Duration,
+    /// One of this many messages can be long.
+    pub(crate) long: u64,
+    /// The end of the traffic.
+    pub(crate) lasting: Duration,
+}
+
+/// The length of normal notes, at most. Longer ones are sent in fragments.
+const USUAL: u64 = 2_000;
+const LONG: u64 = 150_000;
+
+/// The number of sends in a burst.
+const MANY: u64 = 150;
+
+pub(crate) async fn traffic<N: Node + AsMut<EventLog> + AsRef<EventLog>>(traffic: Traffic<N>) -> Result {
+    let Traffic { run, record, pause, long, lasting } = traffic;
+    let quiet = quiet(&run, lasting);
+    while !run.is_over() {
+        let pause = pause.as_millis() as u64;
+        // Most pauses are short and some are long, so there are bursts and silence.
+        let pause = if run.below(4) == 0 { run.below(pause * 6) } else { run.below(pause) };
+        run.sleep(Duration::from_millis(pause)).await;
+        let (kind, other, length) =
+            (run.below(100), run.below(run.len() as u64) as usize, length(&run, long));
+        let Some(node) = run.pick() else { continue };
+        match kind {
+            0..60 if run.now() >= quiet[node.id().get() as usize - 1] => {}
+            0..60 => emit_notes(&run, node, length),
+            60..80 => send_messages(&run, &record, node, other, length),
+            _ => ask(&run, &record, node, other),
+        }
+    }
+    Ok(())
+}
+
+/// The time after which each machine emits nothing more, for half of them before the end. So their last events must arrive
+/// without later ones.
+fn quiet<N: Node>(run: &Run<N>, lasting: Duration) -> Vec<Duration> {
+    let most = lasting.as_secs();
+    let until = |_| if run.below(2) == 0 { lasting } else { Duration::from_secs(run.below(most)) };
+    (0..run.len()).map(until).collect()
+}
+
+fn length<N: Node>(run: &Run<N>, long: u64) -> usize {
+    let most = if run.below(long) == 0 { LONG } else { USUAL };
+    run.below(most) as usize
+}
+
+/// Emits a note, or sometimes several at once, so that some share a run and snapshots fall between others.
+fn emit_notes<N: Node + AsMut<EventLog>>(run: &Run<N>, node: NodeHandle<N>, length: usize) {
+    let count = if run.below(25) == 0 { 2 + run.below(10) } else { 1 };
+    let (own, pause) = (run.clone(), Duration::from_millis(run.below(60)));
+    run.spawn(async move {
+        for _ in 0..count {
+            emit_note(&node, length).await;
+            own.sleep(pause).await;
+        }
+        Ok(())
+    });
+}
+
+async fn emit_note<N: Node + AsMut<EventLog>>(node: &NodeHandle<N>, length: usize) {
+    // If the node dies before this call runs, no note was emitted.
+    let _spoken = node
+        .with(move |node, cx| {
+            let note = node.as_mut().emit_note(vec![7; length]);
+            cx.emit(note).is_ok()
+        })
+        .await;
+}
+
+/// The lives of two different running nodes.
+async fn lives<N: Node + AsRef<EventLog>>(
+    run: &Run<N>,
+    from: &NodeHandle<N>,
+    to: usize,
+) -> Option<(LifeId, LifeId, NodeId)> {
+    let to = run.node(to).filter(|to| to.id() != from.id())?;
+    let from = from.with(|node, _| node.as_ref().me()).await.ok()?;
+    let id = to.id();
+    let to = to.with(|node, _| node.as_ref().me()).await.ok()?;
+    Some((from, to, id))
+}
+
+/// Sends a message, or sometimes many, at once or one after the other, so that some are on their way when a link is lost.
+fn send_messages<N: Node + AsRef<EventLog>>(
+    run: &Run<N>,
+    record: &Record,
+    node: NodeHandle<N>,
+    to: usize,
+    length: usize,
+) {
+    // Never more than fit into the outgoing buffer, since senders that wait for room continue in any order.
+    let many = run.below(30) == 0 && length <= USUAL as usize;
+    let count = if many { 2 + run.below(MANY) } else { 1 };
+    let pause = if run.below(2) == 0 { 0 } else { 1 + run.below(50) };
+    let (own, record) = (run.clone(), record.clone());
+    run.spawn(async move {
+        let mut between = lives(&own, &node, to).await;
+        for _ in 0..count {
+            let Some(pair_of_lives) = between else { return Ok(()) };
+            own.spawn(deliver(record.clone(), node.clone(), pair_of_lives, length));
+            if pause > 0 {
+                own.sleep(Duration::from_millis(pause)).await;
+                between = lives(&own, &node, to).await;
+            }
+        }
+        Ok(())
+    });
+}
+
+async fn deliver<N: Node>(
+    record: Record,
+    node: NodeHandle<N>,
+    (from, to, id): (LifeId, LifeId, NodeId),
+    length: usize,
+) -> Result {
+    // The first poll accepts the message, and nothing happens before it, so the numbers are in order.
+    let number = record.number();
+    record.calls().sent(from, to, number);
+    let sent =
+        node.send(id, Message { from: pair(from), number, pad: vec![7; length].into() }).delivered().await;
+    if sent.is_err() {
+        record.calls().told_undeliverable(from, to, number);
+    }
+    Ok(())
+}
+
+fn ask<N: Node + AsRef<EventLog>>(run: &Run<N>, record: &Record, node: NodeHandle<N>, to: usize) {
+    let (own, record) = (run.clone(), record.clone());
+    run.spawn(async move {
+        let Some((from, _, id)) = lives(&own, &node, to).await else { return Ok(()) };
+        let number = record.number();
+        record.calls().asked(number, from, own.now() + DEADLINE);
+        let unanswered = own.below(4) == 0;
+        let result = match unanswered {
+            true => node.request(id, UnansweredRequest { number }).timeout(DEADLINE).await,
+            false => node.request(id, Request { number }).timeout(DEADLINE).await,
+        };
+        let answer = match result {
+            Ok(answer) if !unanswered && answer == number * 2 => Answer::Replied,
+            Ok(_) => return Err(devts::Error::msg("the reply belongs to another request")),
+            Err(_) => Answer::Failed,
+        };
+        record.calls().answered(number, answer, own.now());
+        Ok(())
+    });
+}
