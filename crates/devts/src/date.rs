@@ -1,9 +1,17 @@
-//! Wall times as people write them.
+//! Formatting of wall-clock times.
 
 use std::time::Duration;
 
-/// A wall time as people write it, in UTC.
-pub fn date(since_epoch: Duration) -> String {
+/// Formats a time since the Unix epoch as a date and time in UTC, to the second.
+///
+/// # Examples
+///
+/// ```
+/// use std::time::Duration;
+///
+/// assert_eq!(devts::toolkit::format_utc(Duration::from_secs(86_400)), "1970-01-02 00:00:00 UTC");
+/// ```
+pub fn format_utc(since_epoch: Duration) -> String {
     let (days, second) = (since_epoch.as_secs() / 86_400, since_epoch.as_secs() % 86_400);
     // Years begin in March here, so that a leap day is their last one.
     let days = days + 719_468;
@@ -19,7 +27,7 @@ pub fn date(since_epoch: Duration) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::date;
+    use super::format_utc;
     use std::time::Duration;
 
     /// Expected values of `date --utc`.
@@ -35,7 +43,7 @@ mod tests {
             (4_107_542_400, "2100-03-01 00:00:00 UTC"),
         ];
         for (seconds, expected) in table {
-            assert_eq!(date(Duration::from_secs(seconds)), expected);
+            assert_eq!(format_utc(Duration::from_secs(seconds)), expected);
         }
     }
 }

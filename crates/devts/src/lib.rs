@@ -92,6 +92,11 @@
 //! | `join` | the node stops, and its port is free again |
 //! | all others, such as `Channel::recv` | nothing is lost |
 //!
+//! # Reusable nodes
+//!
+//! The module [`toolkit`] has what a library of nodes needs beyond the verbs: non-blocking logging, feeds for
+//! subscribers, disk I/O and checked encoding. The module [`data`] has a write-ahead log.
+//!
 //! # Runtimes
 //!
 //! The features `tokio` (the default) and `smol` each add a runtime; both can be enabled. A node uses the runtime
@@ -132,6 +137,7 @@ mod start;
 mod sync;
 pub mod testing;
 mod text;
+pub mod toolkit;
 mod types;
 
 pub use api::channel::{Channel, ChannelError, Open};
@@ -195,8 +201,6 @@ pub use devts_tokio::Tokio;
 #[doc(hidden)]
 pub mod __private {
     pub use crate::api::returned::{Fallible, Other, Returned};
-    pub use crate::date::date;
-    pub use crate::sync::feed::FeedQueue;
     pub use serde::{Serialize, de::DeserializeOwned};
 
     /// Whether two names are equal, at compile time.
@@ -209,104 +213,18 @@ pub mod __private {
         at == one.len() && at == other.len()
     }
 
-    /// Logs a line about the node, without waiting for the logger.
-    pub fn log_line(
-        cluster: &crate::Cluster,
-        level: log::Level,
-        target: &'static str,
-        text: impl std::fmt::Display,
-    ) {
-        cluster.core.log_line(level, target, text);
-    }
-
-    /// Logs a warning that may repeat: the first of its kind at once, those that follow in a line each hour, with their number.
-    pub fn warn(cluster: &crate::Cluster, target: &'static str, kind: &str, text: impl std::fmt::Display) {
-        cluster.core.log_problem(log::Level::Warn, target, kind, text);
-    }
-
-    /// The feed of a queue. Its items wait for the disk of `cluster`, once that is set.
-    pub fn feed<T: Send + 'static>(
-        queue: std::sync::Arc<FeedQueue<T>>,
-        cluster: std::sync::Arc<std::sync::OnceLock<crate::Cluster>>,
-    ) -> crate::Feed<T> {
-        crate::Feed::of_queue(queue, cluster)
-    }
-
-    /// Runs work that waits for a disk. Other blocking work does not hold it up.
-    pub fn on_disk<T, W>(cluster: &crate::Cluster, work: W) -> impl Future<Output = T> + Send + use<T, W>
-    where
-        T: Send + 'static,
-        W: FnOnce() -> T + Send + 'static,
-    {
-        crate::sync::on_disk(cluster.core.runtime.clone(), work)
-    }
-
-    /// Opens a directory in the hook `joined`. While another process uses it, this waits for its end, as `join` does for [`crate::Builder::data`]:
-    /// for half of `join_timeout`, so that `join` returns the reason.
-    pub async fn when_unused<T: Send + 'static>(
-        cluster: crate::Cluster,
-        path: std::path::PathBuf,
-        open: impl Fn() -> Result<T, crate::data::DataError> + Clone + Send + 'static,
-    ) -> Result<T, crate::data::DataError> {
-        let patience = cluster.core.config.join_timeout / 2;
-        crate::data::when_unused(&cluster.core.runtime, &path, patience, open).await
-    }
-
-    /// Encodes a value in CBOR, and fails unless it is read back as it was.
-    ///
-    /// # Errors
-    /// If it cannot be encoded, or would be misread.
+    // Aliases of the toolkit.
+    pub use crate::toolkit::{
+        FeedQueue, feed_from_queue as feed, format_size as size, format_utc as date, log_line,
+        open_when_unlocked as when_unused, schema_of as form, unblock_disk as on_disk,
+        validate_seeds as check_seeds, warn_throttled as warn,
+    };
     #[cfg(feature = "cbor")]
-    pub fn to_cbor<T: Serialize + DeserializeOwned>(value: &T) -> Result<Vec<u8>, crate::CodecError> {
-        use crate::shape::{Check, encoded, read};
-        encoded(value, crate::Codec::Cbor, (read::<T>, Check::EachValue))
-    }
+    pub use crate::toolkit::{from_cbor_seed, to_cbor};
 
-    /// Encodes a value in CBOR. Reads it back only if that decides in which form it is written.
-    ///
-    /// # Errors
-    /// Why it cannot be encoded.
+    /// [`crate::toolkit::to_cbor_unchecked`], with the error as text.
     #[cfg(feature = "cbor")]
     pub fn to_cbor_unchecked<T: Serialize + DeserializeOwned>(value: &T) -> Result<Vec<u8>, String> {
-        use crate::encode::{Codec::Cbor, In, Notes, readable};
-        let read = |bytes: &[u8], notes: Notes| match notes.is_special {
-            true => Cbor.decode::<T>(bytes).map(drop).map_err(|error| error.to_string()),
-            false => Ok(()),
-        };
-        readable(|| In(Cbor, value).to_vec().map_err(|error| error.to_string()), read)
-    }
-
-    /// Decodes a value in CBOR with a seed.
-    ///
-    /// # Errors
-    /// If the bytes are not exactly one such value.
-    #[cfg(feature = "cbor")]
-    pub fn from_cbor_seed<'de, S: serde::de::DeserializeSeed<'de>>(
-        bytes: &'de [u8],
-        seed: S,
-    ) -> Result<S::Value, crate::DecodeError> {
-        match crate::encode::cbor::decode_seed(bytes, seed).map_err(crate::DecodeError::Serde)? {
-            (value, 0) => Ok(value),
-            (_, left) => Err(crate::DecodeError::Trailing(left)),
-        }
-    }
-
-    /// A number of bytes as the log has it.
-    pub fn size(bytes: usize) -> String {
-        crate::types::stats::bytes(bytes as u64)
-    }
-
-    /// The text of a type's form. Programs with the same text read its values alike.
-    pub fn form<T: DeserializeOwned>() -> String {
-        crate::shape::of_taken::<T>()
-    }
-
-    /// Checks seed addresses as `join` does, without a lookup. Returns the first invalid one and the reason.
-    pub fn check_seeds(seeds: &str) -> Result<(), String> {
-        let check = |seed: &String| match crate::address::seed(seed) {
-            Ok(_) => Ok(()),
-            Err(why) => Err(format!("{seed:?} {why}")),
-        };
-        crate::ToSeeds::to_seeds(seeds).iter().try_for_each(check)
+        crate::toolkit::to_cbor_unchecked(value).map_err(|error| error.to_string())
     }
 }

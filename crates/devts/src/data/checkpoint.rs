@@ -30,11 +30,11 @@ impl Checkpoint {
         self.store_with(&|payload| payload.add(state))
     }
 
-    /// The same for a state in postcard, which is never in memory as a whole.
+    /// Like [`store`](Checkpoint::store), but streams the state to disk in postcard, without buffering the
+    /// whole encoding in memory.
     ///
     /// # Errors
-    /// As [`store`](Checkpoint::store).
-    #[doc(hidden)]
+    /// As [`store`](Checkpoint::store), and if the state cannot be serialized.
     pub fn store_encoded(self, state: &impl Serialize) -> io::Result<()> {
         self.store_with(&|payload| {
             let mut failed = None;

@@ -146,7 +146,6 @@ impl Journal {
 
     /// Logs a warning if the journal is new although its directory was not empty. Call it when a node starts
     /// without data.
-    #[doc(hidden)]
     pub fn warn_of_leftovers(&self, directory: &Path) {
         const LISTED: usize = 5;
         if self.leftovers.is_empty() {

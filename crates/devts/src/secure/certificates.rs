@@ -2,7 +2,7 @@
 
 use super::authorities::{Authorities, common_name, names};
 use super::verify::Shown;
-use crate::date::date;
+use crate::date::format_utc;
 use crate::sync::lock;
 use crate::text;
 use devts_proto::NodeId;
@@ -175,10 +175,13 @@ impl Loaded {
     pub(super) fn refusal(&self, now: Duration) -> Option<String> {
         let (name, validity) = self.first_end(now);
         if validity.end < now {
-            return Some(format!("{name} expired at {}", date(validity.end)));
+            return Some(format!("{name} expired at {}", format_utc(validity.end)));
         }
         (now < validity.start).then(|| {
-            format!("{name} is not valid before {}, and this node's clock is earlier", date(validity.start))
+            format!(
+                "{name} is not valid before {}, and this node's clock is earlier",
+                format_utc(validity.start)
+            )
         })
     }
 }

@@ -1,6 +1,6 @@
 //! Why two nodes have no link: the reasons that their keys or certificates give, with the texts for both ends.
 
-use crate::date::date;
+use crate::date::format_utc;
 use std::time::Duration;
 
 /// What this node proves to others.
@@ -66,8 +66,8 @@ impl Fault {
                 return format!(
                     "it refuses this node's certificate as expired or not valid yet. The certificate ends at {}, and this \
                      node's clock shows {}",
-                    date(until),
-                    date(now)
+                    format_utc(until),
+                    format_utc(now)
                 );
             }
             (Fault::ExpiredThere, Proof::Key) => "it refuses this node as expired",

@@ -7,7 +7,7 @@ use super::identity::{Pair, TrustedKeys};
 use super::keys::Keyring;
 use super::tls::{Connection, Start, Tls};
 use super::verify::{Shown, Trust, Verifier};
-use crate::date::date;
+use crate::date::format_utc;
 use devts_proto::NodeId;
 use devts_rt::Runtime;
 use rustls::client::{ResolvesClientCert, Resumption, UnbufferedClientConnection};
@@ -98,7 +98,7 @@ impl Secure {
         let (name, validity) = used.first_end(now);
         let before = WARN_BEFORE.min(validity.end.saturating_sub(validity.start) / 4);
         let soon = validity.end <= now.saturating_add(before);
-        let ends = || soon.then(|| format!("{name} expires at {}", date(validity.end)));
+        let ends = || soon.then(|| format!("{name} expires at {}", format_utc(validity.end)));
         let (why, file) = (used.refusal(now).or_else(ends)?, files.file().display());
         Some(format!("{why}. Write a new one to {file}: without it no new connection succeeds"))
     }

@@ -6,7 +6,7 @@
 
 use super::Fault;
 use super::authorities::names;
-use crate::date::date;
+use crate::date::format_utc;
 use rustls::client::UnbufferedClientConnection;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::UnbufferedServerConnection;
@@ -180,7 +180,7 @@ fn fault(error: &Error) -> Fault {
 
 /// What is wrong with a certificate, after "its certificate".
 fn invalidity(error: &CertificateError) -> String {
-    let date = |time: &UnixTime| date(Duration::from_secs(time.as_secs()));
+    let date = |time: &UnixTime| format_utc(Duration::from_secs(time.as_secs()));
     match error {
         CertificateError::ExpiredContext { time, not_after } => {
             format!("expired at {}, and this node's clock shows {}", date(not_after), date(time))

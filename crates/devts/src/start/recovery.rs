@@ -3,7 +3,7 @@
 use crate::JoinError;
 use crate::data::record::Run;
 use crate::data::{DataError, Identity, Journal, Owner, Recovered, when_unused};
-use crate::date::date;
+use crate::date::format_utc;
 use devts_proto::NodeId;
 use devts_proto::engine::Engine;
 use devts_rt::Runtime;
@@ -31,7 +31,7 @@ pub(super) async fn open(
     // Without its volume, a node begins anew and needs no error.
     let left = match stored.last_boot(journal.identity().node) {
         0 => "none yet".to_owned(),
-        boot => format!("left by the process that started at {}", date(Duration::from_micros(boot))),
+        boot => format!("left by the process that started at {}", format_utc(Duration::from_micros(boot))),
     };
     log::info!(target: "devts", "data in {}: {left}", location.display());
     Ok((journal, stored))

@@ -15,7 +15,10 @@ pub enum Fed<T> {
     Lagged(u64),
 }
 
-/// The queue of one reader.
+/// The sending side of one [`Feed`](crate::Feed): a bounded queue that never blocks the sender.
+///
+/// When the queue is full, the oldest items are dropped and the subscriber receives [`Fed::Lagged`]. See
+/// [`feed_from_queue`](crate::toolkit::feed_from_queue) for an example.
 #[derive(Debug)]
 pub struct FeedQueue<T> {
     waiting: Mutex<Waiting<T>>,
@@ -43,13 +46,13 @@ impl<T> Waiting<T> {
 }
 
 impl<T> FeedQueue<T> {
-    /// Holds `bound` bytes, or one longer item.
+    /// Creates a queue with a capacity of `bound` bytes. A single larger item is still accepted.
     pub fn new(bound: usize) -> FeedQueue<T> {
         let waiting = Waiting { before: 0, entries: VecDeque::new(), bytes: 0, closed: false, waker: None };
         FeedQueue { waiting: Mutex::new(waiting), bound }
     }
 
-    /// Appends an item. Returns how many earlier ones were dropped for it.
+    /// Appends an item that counts as `bytes` bytes. Returns how many older items were dropped to fit it.
     pub fn push(&self, item: T, bytes: usize) -> u64 {
         let mut waiting = lock(&self.waiting);
         let (mut dropped, mut missed) = (0, 0);
@@ -76,7 +79,7 @@ impl<T> FeedQueue<T> {
         dropped
     }
 
-    /// Items are missing here.
+    /// Reports to the subscriber that `count` items are missing at this point, as [`Fed::Lagged`].
     pub fn skip(&self, count: u64) {
         let mut waiting = lock(&self.waiting);
         match waiting.entries.back_mut() {
@@ -86,7 +89,7 @@ impl<T> FeedQueue<T> {
         wake(waiting);
     }
 
-    /// Ends the feed once its items are read.
+    /// Ends the feed after the queued items. Dropping the sender's handle to the queue does not end it.
     pub fn close(&self) {
         let mut waiting = lock(&self.waiting);
         waiting.closed = true;

@@ -1,0 +1,75 @@
+//! Disk I/O outside of turns.
+
+use crate::Cluster;
+use crate::data::DataError;
+use std::path::PathBuf;
+
+/// Runs blocking disk I/O on the runtime's disk threads, and returns its result.
+///
+/// Unlike [`Context::unblock`](crate::Context::unblock), the work does not queue behind other blocking work,
+/// so a long computation cannot delay an fsync. The future does not borrow `cluster`: a turn can pass it to
+/// [`Context::then`](crate::Context::then).
+///
+/// # Panics
+///
+/// The future panics if `work` panics.
+///
+/// # Cancel safety
+///
+/// Once the future has been polled, dropping it does not cancel `work`. Only the result is discarded.
+///
+/// # Examples
+///
+/// ```
+/// use devts::Cluster;
+/// use devts::data::Journal;
+/// use devts::toolkit::unblock_disk;
+///
+/// async fn commit(cluster: &Cluster, mut journal: Journal) -> std::io::Result<Journal> {
+///     unblock_disk(cluster, move || journal.commit().map(|()| journal)).await
+/// }
+/// ```
+pub fn unblock_disk<T, W>(cluster: &Cluster, work: W) -> impl Future<Output = T> + Send + use<T, W>
+where
+    T: Send + 'static,
+    W: FnOnce() -> T + Send + 'static,
+{
+    crate::sync::on_disk(cluster.core.runtime.clone(), work)
+}
+
+/// Opens a data directory, and retries while another node holds its lock.
+///
+/// During a restart the previous process may still be shutting down. Call this in the `joined` hook to wait
+/// for it, as [`Builder::data`](crate::Builder::data) does. `open` runs on the disk threads, and is retried
+/// every 100 ms while it returns [`DataError::InUse`]. `path` names the directory in the warning that is
+/// logged meanwhile.
+///
+/// # Errors
+///
+/// Returns any other error of `open` immediately. Returns [`DataError::InUse`] after half of
+/// [`Config::join_timeout`](crate::Config::join_timeout), early enough for `join` to report this error rather
+/// than its own timeout.
+///
+/// # Examples
+///
+/// ```
+/// use devts::Cluster;
+/// use devts::data::{Found, Identity, Journal, Owner};
+/// use devts::toolkit::open_when_unlocked;
+/// use std::path::PathBuf;
+///
+/// async fn open(cluster: Cluster, path: PathBuf, new: Identity) -> devts::Result<(Journal, Found)> {
+///     let disk = devts::rt::directory(&path)?;
+///     let owner = Owner { cluster: "shop".into(), kind: "orders".into(), node: None };
+///     let open = move || Journal::open(disk.clone(), &owner, new);
+///     Ok(open_when_unlocked(cluster, path, open).await?)
+/// }
+/// ```
+pub async fn open_when_unlocked<T: Send + 'static>(
+    cluster: Cluster,
+    path: PathBuf,
+    open: impl Fn() -> Result<T, DataError> + Clone + Send + 'static,
+) -> Result<T, DataError> {
+    let timeout = cluster.core.config.join_timeout / 2;
+    crate::data::when_unused(&cluster.core.runtime, &path, timeout, open).await
+}

@@ -1,0 +1,34 @@
+//! Building blocks for implementing reusable nodes. `Kv` and `Store` of `devts-nodes` are built from these.
+//!
+//! A turn must not block, and most of this module exists to keep slow work out of turns: a logger that
+//! stalls, a disk that takes its time, or a subscriber that does not read.
+//!
+//! | task | use |
+//! |---|---|
+//! | log without blocking the node | [`log_line`], [`warn_throttled`] |
+//! | format values as devts does in its own logs | [`format_size`], [`format_utc`] |
+//! | stream changes to subscribers | [`FeedQueue`], [`feed_from_queue`] |
+//! | do disk I/O, for example on a [`Journal`](crate::data::Journal) | [`unblock_disk`], [`open_when_unlocked`] |
+//! | store or replicate values of a user's type | [`schema_of`]; with the feature `cbor`: `to_cbor`, `to_cbor_unchecked`, `from_cbor_seed` |
+//! | validate configuration before joining | [`validate_seeds`] |
+//!
+//! Functions that act for a node take its [`Cluster`](crate::Cluster). A [`Context`](crate::Context) and a
+//! [`NodeHandle`](crate::NodeHandle) both dereference to it.
+
+#[cfg(feature = "cbor")]
+mod cbor;
+mod disk;
+mod feed;
+mod logging;
+mod schema;
+mod seeds;
+
+pub use crate::date::format_utc;
+pub use crate::sync::feed::FeedQueue;
+#[cfg(feature = "cbor")]
+pub use cbor::{from_cbor_seed, to_cbor, to_cbor_unchecked};
+pub use disk::{open_when_unlocked, unblock_disk};
+pub use feed::feed_from_queue;
+pub use logging::{format_size, log_line, warn_throttled};
+pub use schema::schema_of;
+pub use seeds::{InvalidSeed, validate_seeds};
