@@ -73,7 +73,7 @@ impl Engine {
             self.join.dial_seeds(&mut self.env);
         }
         self.events.graft_overdue(&mut self.env);
-        if now >= self.events.announce_at {
+        if self.events.tree.is_announcement_due(now) {
             self.events.announce_positions(&mut self.env);
         }
         self.events.expire_detached(&mut self.env);
@@ -187,10 +187,7 @@ impl Engine {
             .min(self.detector.next_evaluation())
             .min(self.events.next_conclusion(&self.env))
             .min(self.relay.next_tunnel_expiry(&self.env))
-            .min(self.events.next_graft())
-            .min(self.events.announce_at)
-            .min(self.events.next_lag_check())
-            .min(self.events.detached.next_expiry())
+            .min(self.events.tree.next_deadline())
             .min(self.events.ends.next_due(now));
         if self.env.stage == Member && self.env.neighbours_outdated() {
             return now;

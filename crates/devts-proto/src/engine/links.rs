@@ -114,7 +114,7 @@ impl Engine {
     pub(super) fn link_closed(&mut self, link: Link, lost: bool) {
         let now = self.env.now;
         self.join.arriving.remove(&link.id);
-        self.events.detach_receivers(&mut self.env, &link);
+        self.events.tree.detach_receivers(&self.env, &link);
         self.events.reassign_repairs(&mut self.env, link.id);
         self.events.replace_parent(&mut self.env, link.id);
         self.events.recount_receivers(&mut self.env);

@@ -278,9 +278,7 @@ impl Engine {
             false => self.env.neighbours.on_rings().filter(is_new).collect(),
         };
         if mesh {
-            self.events.parents.clear();
-            self.events.outstanding.clear();
-            self.env.links.values_mut().for_each(|link| link.flow.subtrees.clear());
+            self.events.tree.dissolve(&mut self.env);
         }
         for node in new {
             neighbours::added(&mut self.env, node);

@@ -259,7 +259,7 @@ impl Engine {
 
     /// The broadcast tree of this node's events.
     pub fn tree(&self) -> Tree {
-        let behind = self.events.subtree(&self.env, self.env.own_life());
+        let behind = self.events.tree.subtree(&self.env, self.env.own_life());
         Tree { nodes: behind.members as usize, depth: usize::from(behind.depth) }
     }
 

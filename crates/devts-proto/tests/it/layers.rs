@@ -7,8 +7,15 @@ use std::path::{Path, PathBuf};
 const LAYERS: [&str; 6] = ["env", "detector", "events", "rpc", "join", "relay"];
 
 fn sources(folder: &Path) -> Vec<PathBuf> {
-    let files = fs::read_dir(folder).unwrap().map(|file| file.unwrap().path());
-    files.filter(|path| path.extension().is_some_and(|end| end == "rs")).collect()
+    let mut files = Vec::new();
+    for path in fs::read_dir(folder).unwrap().map(|file| file.unwrap().path()) {
+        if path.is_dir() {
+            files.extend(sources(&path));
+        } else if path.extension().is_some_and(|end| end == "rs") {
+            files.push(path);
+        }
+    }
+    files
 }
 
 /// The code without comments and tests.
@@ -20,8 +27,8 @@ fn code(path: &Path) -> String {
 
 /// The paths that a file imports from the engine, one for each name.
 fn imports(path: &Path, layer: &str) -> Vec<String> {
-    let above =
-        if path.ends_with("mod.rs") { "crate::engine".into() } else { format!("crate::engine::{layer}") };
+    let is_root_of_layer = path.ends_with(Path::new(layer).join("mod.rs"));
+    let above = if is_root_of_layer { "crate::engine".into() } else { format!("crate::engine::{layer}") };
     let code = code(path);
     let uses = code.split("\nuse ").skip(1).map(|rest| rest.split(';').next().unwrap());
     let mut names = Vec::new();
@@ -60,4 +67,12 @@ fn no_part_of_the_engine_uses_one_above_it() {
         }
     }
     assert!(seen > 50, "the imports were not found");
+}
+
+#[test]
+fn event_delivery_tests_for_a_full_mesh_only_in_its_topology() {
+    let events = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/engine/events");
+    let mut files = sources(&events);
+    files.retain(|path| code(path).contains("is_mesh"));
+    assert_eq!(files, [events.join("topology.rs")]);
 }

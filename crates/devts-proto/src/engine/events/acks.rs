@@ -1,5 +1,6 @@
 //! Acknowledgements of events and calls. They travel with the writes of a link, one in 5 ms at most; [`clock`](crate::engine::clock) sends those that are due on their own.
 
+use super::topology::{Topology, topology};
 use super::{EventDelivery, window};
 use crate::engine::env::Env;
 use crate::engine::env::link::{AckKind, Link};
@@ -29,20 +30,9 @@ impl EventDelivery {
         env.request_control_write(id);
     }
 
-    /// The progress of the receivers below this node goes first.
-    fn write_subtrees(&mut self, env: &mut Env, id: LinkId) {
-        for at in 0.. {
-            let origin = env.links.get(&id).and_then(|link| link.acks.origins.get(at)).copied();
-            let Some(origin) = origin else { return };
-            self.write_subtree(env, id, origin);
-        }
-    }
-
     /// Adds the acknowledgements that are due to the next write.
     pub(crate) fn write_acks(&mut self, env: &mut Env, id: LinkId) {
-        if !env.is_mesh() {
-            self.write_subtrees(env, id);
-        }
+        self.tree.write_subtrees(env, id);
         let Some(link) = env.links.get_mut(&id).filter(|link| link.acks.any()) else { return };
         let history = &self.history;
         if !link.acks.origins.is_empty() {
@@ -74,7 +64,7 @@ impl EventDelivery {
     pub(crate) fn request_ack_of_new(&mut self, env: &mut Env, id: LinkId, origin: Life) {
         let asked = match origin == env.own_life() {
             true => self.window.ack_requested,
-            false => self.outstanding.get(&origin).map_or(0, |awaited| awaited.asked),
+            false => self.tree.ack_requested(origin),
         };
         let Some(link) = env.links.get_mut(&id) else { return };
         if link.flow.cursors.get(&origin).is_some_and(|cursor| cursor.next <= asked) {
@@ -103,7 +93,7 @@ impl EventDelivery {
             }
             let Some(peer) = env.links.get(&id).and_then(Link::active_peer) else { return };
             let position = self.history.position(origin);
-            self.detached.reattach(peer.node, origin, seq, position);
+            self.tree.reattach(peer.node, origin, seq, position);
             if origin == me {
                 own = Some(seq);
             } else if self.count_origin(env, id, origin) {
@@ -133,7 +123,8 @@ impl EventDelivery {
         if begins {
             link.flow.cursors.insert(me, Cursor::at(seq + 1));
         }
-        let mut matters = !env.neighbours.is_mesh(); // those behind it may have had them before
+        // In a tree, the receivers below the peer may have had these events already.
+        let mut matters = !Topology::of(&env.neighbours).has_direct_acks();
         if let Some(peer) = env.peers.get_mut(&life.node) {
             if begins {
                 peer.resume_after(seq);
@@ -155,21 +146,21 @@ impl EventDelivery {
         if self.is_settled(env, origin, seq) {
             return false; // there can be thousands
         }
-        let mesh = env.is_mesh();
+        let has_forwarders = topology(env).has_forwarders();
         let Some(link) = env.links.get_mut(&id) else { return false };
         let known = link.flow.positions.insert(origin, seq);
         if let Some(later) = known.filter(|known| *known > seq) {
             link.flow.positions.insert(origin, later);
         }
         let gets_events = !asks && known.is_some_and(|known| seq > known);
-        let goes_there = !mesh && link.flow.cursors.contains_key(&origin);
+        let goes_there = has_forwarders && link.flow.cursors.contains_key(&origin);
         let position = self.history.position(origin);
         if let Some(peer) = link.peer().filter(|_| seq > position) {
             self.ends.answered(origin, peer.node, seq); // another acknowledgement may be older than the question
         }
         self.start_repair(env, origin);
         if seq > position && !self.repairs.contains_key(&origin) {
-            self.others_are_ahead(origin);
+            self.tree.others_are_ahead(origin);
         }
         self.trim_departed(env, origin);
         self.include_if_current(env, id, origin);
@@ -202,7 +193,7 @@ impl EventDelivery {
 
     /// Drops events of a departed origin once all nodes have them, failed members included: they can return and ask.
     fn trim_departed(&mut self, env: &mut Env, origin: Life) {
-        if env.members.is_alive(origin) || !env.is_mesh() || env.members.awaits_return() {
+        if env.members.is_alive(origin) || !topology(env).has_direct_acks() || env.members.awaits_return() {
             return;
         }
         let has = |peer: &Peer| {

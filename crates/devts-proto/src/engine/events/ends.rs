@@ -2,6 +2,7 @@
 //! those events. The next process of the same node may have more of them on its disk: then the end is reported again, and precedes the events of
 //! that process.
 
+use super::topology::topology;
 use super::{EventDelivery, credit};
 use crate::engine::Output;
 use crate::engine::env::Env;
@@ -75,7 +76,7 @@ impl EventDelivery {
     pub(crate) fn successor_joined(&mut self, env: &mut Env, origin: Life) {
         let last_at = self.ask_all(env, origin);
         // Above the full mesh they may arrive by themselves, later than those of that process.
-        let comes_unasked = !env.is_mesh() && self.history.position(origin) > 0;
+        let comes_unasked = topology(env).has_forwarders() && self.history.position(origin) > 0;
         if comes_unasked || self.ends.0.contains_key(&origin) || self.repairs.contains_key(&origin) {
             self.open_end(env, origin, last_at);
         }
@@ -107,7 +108,7 @@ impl EventDelivery {
         self.window_outdated = true;
         let mut last_at = BTreeMap::new();
         // Above the full mesh only nodes with events of it ask, since most origins never emitted.
-        if self.history.position(origin) > 0 || env.is_mesh() {
+        if self.history.position(origin) > 0 || topology(env).tracks_idle_origins() {
             // A new process of the same node may have events on its disk that the earlier one has not sent.
             let others = env.members.others().map(|member| member.life.node);
             let asked = others.filter(|node| env.is_neighbour(*node));
@@ -142,7 +143,7 @@ impl EventDelivery {
             let lacks = |(node, last): (&NodeId, &u64)| {
                 *last > position && (*last != UNANSWERED || may_answer) && env.members.alive(*node).is_some()
             };
-            let waits = (may_answer && !env.is_mesh())
+            let waits = (may_answer && topology(env).has_forwarders())
                 || self.repairs.contains_key(*origin)
                 || end.last_at.iter().any(lacks);
             !waits || age >= ARRIVAL_TIMEOUT

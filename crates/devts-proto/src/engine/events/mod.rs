@@ -1,18 +1,21 @@
-//! Events: accepts runs of other origins, and knows what each node has. [`crate::history`] keeps the events, [`window`] limits this node's
-//! own, [`slow`] excludes receivers that hold it up, and [`repair`] requests missing events.
+//! Event delivery: accepts runs of other origins, and tracks what each node has.
+//!
+//! [`crate::history`] keeps the events, [`window`] limits this node's own, [`slow`] excludes receivers that
+//! hold it up, and [`repair`] requests missing events. Large clusters forward events along a broadcast
+//! [`tree`]; [`mod@topology`] lists what changes for the other parts.
 
 pub(super) mod acks;
 pub(super) mod ages;
 pub(super) mod checksums;
 pub(super) mod credit;
-pub(super) mod detached;
 pub(super) mod ends;
 pub(super) mod expired;
-pub(super) mod lag;
+mod forwarding;
 pub(super) mod pace;
 pub(super) mod positions;
 pub(super) mod repair;
 pub(super) mod slow;
+mod topology;
 pub(super) mod tree;
 pub(super) mod window;
 pub(super) mod write;
@@ -33,11 +36,10 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use bytes::Bytes;
 use checksums::ChecksumCache;
-use detached::DetachedReceivers;
 use ends::Ends;
-use lag::Outstanding;
 use repair::Repair;
-use tree::Parent;
+use topology::topology;
+use tree::BroadcastTree;
 use window::SendWindow;
 
 /// The events of all origins: kept, sent and awaited.
@@ -60,12 +62,7 @@ pub(super) struct EventDelivery {
     /// Members were removed, perhaps many at once, so the send window must be updated.
     pub(super) window_outdated: bool,
     pub(super) repairs: BTreeMap<Life, Repair>,
-    pub(super) parents: BTreeMap<Life, Parent>,
-    /// When this node announces its positions to its neighbours at the latest.
-    pub(super) announce_at: Instant,
-    /// Origins of which receivers below this node lack events.
-    pub(super) outstanding: BTreeMap<Life, Outstanding>,
-    pub(super) detached: DetachedReceivers,
+    pub(super) tree: BroadcastTree,
     /// Some link may carry events of other origins.
     pub(super) forwards_events: bool,
 }
@@ -84,10 +81,7 @@ impl EventDelivery {
             window: SendWindow::default(),
             window_outdated: false,
             repairs: BTreeMap::new(),
-            parents: BTreeMap::new(),
-            announce_at: Instant::NEVER,
-            outstanding: BTreeMap::new(),
-            detached: DetachedReceivers::default(),
+            tree: BroadcastTree::new(),
             forwards_events: false,
         }
     }
@@ -157,7 +151,7 @@ impl EventDelivery {
     fn is_expected(&self, env: &Env, id: LinkId, origin: Life) -> bool {
         let from_itself = env.links.get(&id).and_then(|link| link.active_peer()) == Some(origin);
         let asked = self.history.knows(origin) || self.repairs.contains_key(&origin);
-        let asked = asked || (!env.is_mesh() && env.members.is_alive(origin));
+        let asked = asked || (topology(env).has_forwarders() && env.members.is_alive(origin));
         origin != env.own_life() && (from_itself || asked)
     }
 
@@ -172,9 +166,9 @@ impl EventDelivery {
         }
         env.counters.events_delivered += u64::from(count);
         env.out.push_back(Output::Events { origin, first, count, events, via });
-        self.on_new_from(env, id, origin, first);
+        self.forwards_events |= self.tree.on_new_events(env, &self.history, id, origin, first);
         if self.forwards_events && request_event_writes(env, origin) {
-            self.track_receivers(env, origin);
+            self.tree.track_receivers(env, origin);
         }
         self.repair_progressed(env, origin);
         if self.history.is_full() {
@@ -185,7 +179,10 @@ impl EventDelivery {
 
     pub(super) fn on_duplicate(&mut self, env: &mut Env, id: LinkId, origin: Life, count: u64) {
         env.counters.events_known += count;
-        self.on_duplicate_from(env, id, origin);
+        // A repair requests events from a second peer on purpose, so its duplicates prune no link.
+        if !self.repairs.contains_key(&origin) {
+            self.tree.on_duplicate(env, id, origin);
+        }
         if let Some(link) = env.links.get_mut(&id) {
             link.owe_ack(env.now, AckKind::Events, ACK_BYTES);
             link.acks.add_origin(origin);

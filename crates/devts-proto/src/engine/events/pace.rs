@@ -3,6 +3,7 @@
 
 use super::EventDelivery;
 use super::acks::ACK_BYTES;
+use super::topology::topology;
 use super::window::{self, SendWindow, is_awaited};
 use crate::engine::env::Env;
 use crate::engine::env::link::Link;
@@ -103,7 +104,7 @@ impl EventDelivery {
         let (unacked, emitted) = (self.window.unacked(), self.window.emitted());
         // The send window is no smaller than this share. Above it, `bound` is the window.
         let least = window::share(env, env.members.count());
-        let busy = env.is_mesh() && unacked > least / 2;
+        let busy = topology(env).has_direct_acks() && unacked > least / 2;
         let window = || if unacked > least { self.window.bound } else { self.window_bytes(env) };
         let Some(window) = busy.then(window).filter(|window| unacked > window / 2) else {
             self.window.hold = None;

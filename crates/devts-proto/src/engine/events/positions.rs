@@ -1,6 +1,7 @@
 //! Exchange of positions: on a new link, from time to time, and after a restored state.
 
 use super::EventDelivery;
+use super::topology::topology;
 use crate::claim::Vector;
 use crate::engine::Output;
 use crate::engine::detector::view_sync;
@@ -42,9 +43,9 @@ impl EventDelivery {
     /// The positions of this node. Above the full mesh, origins without events are left out: there are many, and a node with events of them
     /// announces that.
     pub(crate) fn advertised(&self, env: &Env) -> impl Iterator<Item = (Life, u64)> {
-        let mesh = env.is_mesh();
+        let lists_idle = topology(env).tracks_idle_origins();
         let vector = self.history.vector().into_iter();
-        vector.filter(move |(origin, seq)| (mesh || *seq > 0) && !self.is_expired(env, *origin))
+        vector.filter(move |(origin, seq)| (lists_idle || *seq > 0) && !self.is_expired(env, *origin))
     }
 
     /// Whether events of this origin are kept here.
@@ -59,7 +60,7 @@ impl EventDelivery {
             && !env.members.is_alive(origin)
             && !self.holds_events(origin)
             && !self.repairs.contains_key(&origin)
-            && !self.outstanding.contains_key(&origin)
+            && !self.tree.is_outstanding(origin)
     }
 
     /// Whether an origin departed longer ago than events are kept, or is unknown. Its position is not announced: nodes that have forgotten it would
@@ -90,7 +91,7 @@ impl EventDelivery {
                 self.history.forget(*origin);
                 self.types.remove(origin);
                 self.repairs.remove(origin);
-                self.parents.remove(origin);
+                self.tree.forget(*origin);
                 env.links.values_mut().for_each(|link| link.forget_origin(*origin));
                 env.out.push_back(Output::Forgotten { origin: *origin });
             }
@@ -126,7 +127,7 @@ impl EventDelivery {
         for (holds_events, .., origin) in ended {
             if self.types.remove(&origin).is_some() || holds_events {
                 self.history.drop_events(origin);
-                self.parents.remove(&origin);
+                self.tree.forget(origin);
                 env.links.values_mut().for_each(|link| link.forget_origin(origin));
             }
         }

@@ -2,7 +2,8 @@
 //! dropped may be at another, so gaps are reported late rather than wrongly.
 
 use super::acks::MAX_ORIGINS;
-use super::{EventDelivery, origins_where, tree};
+use super::topology::{direct_link, topology};
+use super::{EventDelivery, origins_where};
 use crate::claim::Claim;
 use crate::config::MAX_FRAME;
 use crate::engine::Output;
@@ -124,9 +125,7 @@ impl EventDelivery {
         if let Some(repair) = self.repairs.get_mut(&origin).filter(|repair| repair.link == Some(link)) {
             repair.since = env.now;
         }
-        if let Some(parent) = self.parents.get_mut(&origin).filter(|parent| parent.link == Some(link)) {
-            parent.progressed_at = env.now;
-        }
+        self.tree.on_fragment(env.now, link, origin);
     }
 
     /// Events of `origin` have arrived, which may complete the repair.
@@ -153,7 +152,9 @@ impl EventDelivery {
         for id in owed {
             match self.repairs.get_mut(&origin) {
                 Some(repair) => repair.owe_ack_after(id),
-                None if env.is_mesh() && self.departed.contains_key(&origin) => env.send_frame(id, &lacks),
+                None if topology(env).reaches_all_members() && self.departed.contains_key(&origin) => {
+                    env.send_frame(id, &lacks)
+                }
                 None => self.on_duplicate(env, id, origin, 0),
             }
         }
@@ -162,7 +163,7 @@ impl EventDelivery {
     /// Continues after a repair: with the origin itself, or with another peer. Events that the origin sent meanwhile arrived out of order
     /// and were dropped, so it must be asked again.
     fn resume_origin(&mut self, env: &mut Env, origin: Life) {
-        match tree::direct(env, origin) {
+        match direct_link(env, origin) {
             Some(direct) => self.request_from(env, direct, origin),
             None => self.start_repair(env, origin),
         }
@@ -252,7 +253,7 @@ impl EventDelivery {
         let direct = tried(origin.node);
         let lacks = |node| direct && env.link_to(node).is_some_and(|link| repair.lacking.contains(&link));
         let answered = |node: NodeId| tried(node) || lacks(node);
-        let all_asked = match env.is_mesh() {
+        let all_asked = match topology(env).reaches_all_members() {
             true => env.members.others().all(|member| answered(member.life.node)) && !others_may_return(env),
             // A neighbour without a link will get one or be removed. A node further away may have the events and pass them to a neighbour.
             false => {
@@ -266,7 +267,7 @@ impl EventDelivery {
         let since = repair.since;
         let late = || now >= since + answer_timeout(env);
         let has_not_said = env.members.is_alive(origin) && !direct;
-        if has_not_said && env.is_mesh() {
+        if has_not_said && topology(env).reaches_all_members() {
             self.repairs.remove(&origin);
         } else if has_not_said {
             if late() {
@@ -300,9 +301,11 @@ impl EventDelivery {
         if waiting.peek().is_none() {
             return Instant::NEVER;
         }
-        let (mesh, patience) = (env.is_mesh(), answer_timeout(env));
-        let further = |began: Instant| Some(began + MULTI_HOP_WAIT).filter(|at| !mesh && env.now < *at);
-        let due = waiting.map(|repair| further(repair.began).unwrap_or(repair.since + patience));
+        let is_multi_hop = !topology(env).reaches_all_members();
+        let timeout = answer_timeout(env);
+        let further =
+            |began: Instant| Some(began + MULTI_HOP_WAIT).filter(|at| is_multi_hop && env.now < *at);
+        let due = waiting.map(|repair| further(repair.began).unwrap_or(repair.since + timeout));
         due.min().expect("one waits")
     }
 
@@ -326,7 +329,7 @@ impl EventDelivery {
         let has_later = |link: &Link| link.flow.positions.get(&origin).is_some_and(|last| *last >= next);
         // What the origin has sent meanwhile was dropped as out of order. An idle origin sends nothing more
         // unless it is asked, which happens when the repair completes.
-        let bypasses_origin = tree::direct(env, origin).is_some_and(|direct| direct != link);
+        let bypasses_origin = direct_link(env, origin).is_some_and(|direct| direct != link);
         if (bypasses_origin || !self.is_arriving(env, origin)) && env.links.get(&link).is_some_and(has_later)
         {
             self.repairs.insert(origin, Repair { link: Some(link), ..Repair::new(env.now) });
@@ -372,7 +375,7 @@ impl EventDelivery {
 
     /// The origin itself has a link now, so other peers need not send its events.
     pub(crate) fn origin_linked(&mut self, env: &mut Env, direct: LinkId, origin: Life) {
-        if !env.is_mesh() {
+        if !topology(env).reaches_all_members() {
             if self.repairs.get(&origin).is_some_and(|repair| repair.link.is_none()) {
                 self.ask_origin(env, origin);
             }

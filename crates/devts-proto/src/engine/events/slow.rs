@@ -3,7 +3,8 @@
 //! old events is merely late, and one that is silent is the failure detector's business.
 
 use super::EventDelivery;
-use super::lag::{LOOKS, Positions};
+use super::topology::topology;
+use super::tree::lag::{LOOKS, Positions};
 use super::window::{is_awaited, reached};
 use crate::engine::Output;
 use crate::engine::env::Env;
@@ -66,8 +67,8 @@ impl EventDelivery {
         let (now, slow_after) = (env.now, env.config.slow_after);
         let (me, blocked) = (env.own_life(), self.window.unacked() > self.window.bound);
         // Without others that it waits for, the emitter would run away from a member that returns.
-        let mesh = env.is_mesh();
-        let others = mesh && self.window.slowest.1 > 0;
+        let has_direct_acks = topology(env).has_direct_acks();
+        let others = has_direct_acks && self.window.slowest.1 > 0;
         let (near, mut slow) = (self.window_bytes(env) / 2, Vec::new());
         for (node, peer) in env.peers.iter_mut() {
             let reached = reached(&env.links, &env.neighbours, me, peer);
@@ -84,7 +85,7 @@ impl EventDelivery {
             if returns && exclusion.excluded.take() == Some(Reason::Slow) {
                 env.out.push_back(Output::Slow { node: *node, excluded: false });
             }
-            let stands = reached == exclusion.blocked_at || (!mesh && reached == live);
+            let stands = reached == exclusion.blocked_at || (!has_direct_acks && reached == live);
             if exclusion.blocks(now, blocks, stands, slow_after) {
                 slow.push(*node);
             }
@@ -140,12 +141,8 @@ impl EventDelivery {
     /// Excludes a receiver that replays old events until it has caught up, since the others have had them for long.
     pub(super) fn exclude_if_replaying(&mut self, env: &mut Env, id: LinkId, origin: Life) {
         let itself = origin == env.own_life();
-        let past = if itself {
-            Some(&self.window.past)
-        } else {
-            self.parents.get(&origin).map(|parent| &parent.past)
-        };
-        let Some(past) = past.filter(|_| !env.is_mesh()) else { return };
+        let past = if itself { Some(&self.window.past) } else { self.tree.past(origin) };
+        let Some(past) = past.filter(|_| topology(env).has_forwarders()) else { return };
         let Some(link) = env.links.get(&id).filter(|link| link.feeds(origin)) else { return };
         let next = link.flow.cursors.get(&origin).map_or(1, |cursor| cursor.next);
         if !past.is_old(next) || self.history.bytes_after(origin, next - 1) <= self.window_bytes(env) / 2 {
@@ -167,7 +164,7 @@ impl EventDelivery {
         self.window.hold = None;
         self.repairs.values_mut().for_each(|repair| repair.forgive_suspension(late));
         self.ends.forgive_suspension(late);
-        self.detached.forgive_suspension(late);
+        self.tree.forgive_suspension(late);
     }
 
     /// The peer has progressed. If it was excluded and is close again, it counts like the others.
@@ -178,7 +175,7 @@ impl EventDelivery {
         let is_current =
             self.history.bytes_after(origin, link.reached_by_others(origin)) <= self.window_bytes(env) / 2;
         if is_current && env.links.get_mut(&id).expect("just found").flow.excluded.remove(&origin) {
-            self.track_receivers(env, origin);
+            self.tree.track_receivers(env, origin);
         }
     }
 }

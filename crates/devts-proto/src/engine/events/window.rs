@@ -1,7 +1,8 @@
 //! The send window: how much this node's emitters may have in flight, which members they wait for, and which events all members have.
 
-use super::lag::Past;
 use super::pace::Hold;
+use super::topology::{Topology, topology};
+use super::tree::lag::Past;
 use super::{EventDelivery, request_event_writes};
 use crate::claim::Vector;
 use crate::engine::env::Env;
@@ -147,10 +148,10 @@ impl EventDelivery {
             lacking = if acked < least { 1 } else { lacking + usize::from(acked == least) };
             least = least.min(acked);
         }
-        if !env.is_mesh() {
+        if !topology(env).has_direct_acks() {
             // Nodes further away do not acknowledge to this node, so only the size of the history limits what is kept.
             all = env.stable;
-            for has in self.detached_positions(env, env.own_life()) {
+            for has in self.tree.detached_positions(env, env.own_life()) {
                 lacking = if has < least { 1 } else { lacking + usize::from(has == least) };
                 least = least.min(has);
             }
@@ -215,7 +216,7 @@ pub(crate) fn share(env: &Env, origins: usize) -> u64 {
 
 /// Which of this node's events a peer has, and everybody behind it that is waited for.
 pub(super) fn reached(links: &Table<LinkId, Link>, near: &Neighbours, me: Life, peer: &Peer) -> u64 {
-    let link = peer.link.filter(|_| !near.is_mesh()).and_then(|link| links.get(&link));
+    let link = peer.link.filter(|_| !Topology::of(near).has_direct_acks()).and_then(|link| links.get(&link));
     link.map_or(peer.acked, |link| link.acked_below(me, peer.acked))
 }
 
@@ -229,7 +230,8 @@ pub(crate) fn is_awaited(
 ) -> bool {
     let node = peer.life.node;
     let fed = |link: &Link| near.contains(node) || link.feeds(members.me().life);
-    let linked = near.is_mesh() || peer.link.and_then(|link| links.get(&link)).is_some_and(fed);
+    let linked =
+        Topology::of(near).has_direct_acks() || peer.link.and_then(|link| links.get(&link)).is_some_and(fed);
     linked && members.alive(node).is_some_and(|claim| !claim.is_guest())
 }
 

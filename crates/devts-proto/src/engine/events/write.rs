@@ -149,7 +149,7 @@ impl EventDelivery {
                     let have = link.flow.positions.entry(origin).or_default();
                     *have = (from - 1).max(*have);
                     if from <= self.history.position(origin) {
-                        self.track_receivers(env, origin);
+                        self.tree.track_receivers(env, origin);
                     }
                 }
             }

@@ -1,9 +1,10 @@
-//! Receivers that just lost their link stay in the send window for a moment. Most return at once, or get their events from others. If their
-//! events were dropped meanwhile, they would get a gap.
+//! Receivers that have just lost their link stay in the send window for a moment. Most reconnect immediately
+//! or find another parent, and would get a gap if their events were dropped meanwhile.
 
-use super::EventDelivery;
+use super::BroadcastTree;
 use crate::engine::env::Env;
 use crate::engine::env::link::Link;
+use crate::engine::events::topology::topology;
 use crate::id::{Life, NodeId};
 use crate::time::Instant;
 use alloc::collections::BTreeMap;
@@ -26,11 +27,11 @@ struct Detached {
 
 /// All receivers without a link, by origin. Each node occurs at most once.
 #[derive(Debug, Default)]
-pub(crate) struct DetachedReceivers(BTreeMap<Life, Vec<Detached>>);
+pub(super) struct DetachedReceivers(BTreeMap<Life, Vec<Detached>>);
 
 impl DetachedReceivers {
     /// A node has events of an origin up to `seq`, of `position` in all.
-    pub(crate) fn reattach(&mut self, node: NodeId, origin: Life, seq: u64, position: u64) {
+    fn reattach(&mut self, node: NodeId, origin: Life, seq: u64, position: u64) {
         let Some(all) = self.0.get_mut(&origin) else { return };
         if let Some(at) = all.iter().position(|receiver| receiver.node == node) {
             let receiver = &mut all[at];
@@ -44,21 +45,19 @@ impl DetachedReceivers {
         }
     }
 
-    /// This node was suspended for `late`, so nobody could return.
-    pub(crate) fn forgive_suspension(&mut self, late: Duration) {
-        self.0.values_mut().flatten().for_each(|receiver| receiver.until = receiver.until + late);
-    }
-
     /// When the first of them is dropped.
-    pub(crate) fn next_expiry(&self) -> Instant {
+    pub(super) fn next_expiry(&self) -> Instant {
         self.0.values().flatten().map(|receiver| receiver.until).min().unwrap_or(Instant::NEVER)
     }
 }
 
-impl EventDelivery {
+impl BroadcastTree {
     /// A link that carried events has closed.
-    pub(crate) fn detach_receivers(&mut self, env: &mut Env, link: &Link) {
-        let Some(life) = link.active_peer().filter(|_| !env.is_mesh() && !link.draining) else { return };
+    pub(crate) fn detach_receivers(&mut self, env: &Env, link: &Link) {
+        let Some(life) = link.active_peer().filter(|_| topology(env).has_forwarders() && !link.draining)
+        else {
+            return;
+        };
         let Some(peer) = env.peers.get(&life.node) else { return };
         for origin in link.flow.cursors.keys().copied() {
             let (upto, waited) = match origin == env.own_life() {
@@ -82,15 +81,25 @@ impl EventDelivery {
         all.filter(|receiver| env.members.alive(receiver.node).is_some()).map(|receiver| receiver.upto)
     }
 
-    /// Drops the receivers that have not returned in time.
-    pub(crate) fn expire_detached(&mut self, env: &mut Env) {
-        let now = env.now;
-        if now >= self.detached.next_expiry() {
-            self.detached.0.retain(|_, all| {
-                all.retain(|receiver| now < receiver.until);
-                !all.is_empty()
-            });
-            self.recount_receivers(env);
+    /// Records that `node` has the events of `origin` up to `seq`, while this node has them up to `position`.
+    pub(crate) fn reattach(&mut self, node: NodeId, origin: Life, seq: u64, position: u64) {
+        self.detached.reattach(node, origin, seq, position);
+    }
+
+    /// Extends the deadlines after this node was suspended for `late`, since no receiver could reconnect.
+    pub(crate) fn forgive_suspension(&mut self, late: Duration) {
+        self.detached.0.values_mut().flatten().for_each(|receiver| receiver.until = receiver.until + late);
+    }
+
+    /// Drops the receivers that have not returned in time. Returns whether there were any.
+    pub(crate) fn expire_detached(&mut self, now: Instant) -> bool {
+        if now < self.detached.next_expiry() {
+            return false;
         }
+        self.detached.0.retain(|_, all| {
+            all.retain(|receiver| now < receiver.until);
+            !all.is_empty()
+        });
+        true
     }
 }

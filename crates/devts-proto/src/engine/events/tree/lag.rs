@@ -1,12 +1,14 @@
-//! Progress of the receivers below this node in the broadcast tree. Each node reports it to its parent, so that an emitter waits for the
-//! slowest of all receivers and not only of its neighbours.
+//! The progress of the receivers below this node in the broadcast tree. Each node reports it to its parent,
+//! so that an emitter waits for the slowest of all receivers and not only for its neighbours.
 
-use super::{EventDelivery, acks};
+use super::BroadcastTree;
 use crate::config::MAX_RUN;
 use crate::engine::env::Env;
 use crate::engine::env::link::{AckKind, Link};
 use crate::engine::env::peer::Peer;
 use crate::engine::env::receivers::Subtree;
+use crate::engine::events::topology::topology;
+use crate::history::History;
 use crate::id::{Life, LinkId, NodeId};
 use crate::table::Table;
 use crate::time::Instant;
@@ -15,9 +17,9 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 /// How many times within `slow_after` this node looks for lagging receivers, while any lacks events.
-pub(super) const LOOKS: usize = 16;
+pub(crate) const LOOKS: usize = 16;
 /// This node's position of an origin at the last looks, the latest one first.
-pub(super) type Positions = [u64; LOOKS];
+pub(crate) type Positions = [u64; LOOKS];
 
 impl Subtree {
     pub(crate) const NOBODY: Subtree = Subtree { upto: u64::MAX, members: 0, depth: 0 };
@@ -61,11 +63,11 @@ impl Past {
 
 /// An origin of which a receiver below this node lacks events.
 #[derive(Debug)]
-pub(crate) struct Outstanding {
+pub(super) struct Outstanding {
     look_at: Instant,
     positions: Positions,
     /// The last event for which the parent requested an acknowledgement; 0 if none.
-    pub(crate) asked: u64,
+    asked: u64,
 }
 
 impl Link {
@@ -101,7 +103,7 @@ impl Link {
     }
 }
 
-impl EventDelivery {
+impl BroadcastTree {
     /// The receivers of `origin` below this node.
     pub(crate) fn subtree(&self, env: &Env, origin: Life) -> Subtree {
         let detached = self.detached_positions(env, origin);
@@ -114,64 +116,64 @@ impl EventDelivery {
     }
 
     /// Tracks the receivers of new events of `origin`.
-    pub(crate) fn track_receivers(&mut self, env: &mut Env, origin: Life) {
-        if !env.is_mesh() && !self.outstanding.contains_key(&origin) {
+    pub(crate) fn track_receivers(&mut self, env: &Env, origin: Life) {
+        if topology(env).has_forwarders() && !self.outstanding.contains_key(&origin) {
             let (look_at, positions) = (next_look(env), [0; LOOKS]);
             self.outstanding.insert(origin, Outstanding { look_at, positions, asked: 0 });
         }
     }
 
-    /// The peer reports the progress of the receivers below it.
-    pub(crate) fn on_behind(&mut self, env: &mut Env, id: LinkId, origin: Life, subtree: Subtree) {
-        let me = env.own_life();
-        let Some(link) = env.links.get_mut(&id).filter(|link| link.feeds(origin)) else { return };
-        if subtree.members == 0 {
-            link.flow.subtrees.remove(&origin);
-        } else {
-            link.flow.subtrees.insert(origin, subtree);
-        }
-        if origin == me {
-            self.update_window(env);
-        } else {
-            self.subtree_changed(env, origin);
-        }
+    /// Whether a receiver below this node is missing events of `origin`.
+    pub(crate) fn is_outstanding(&self, origin: Life) -> bool {
+        self.outstanding.contains_key(&origin)
     }
 
-    /// A receiver below this node has progressed or is gone. The parent gets that with the next acknowledgement, or at once if it asked.
-    pub(crate) fn subtree_changed(&mut self, env: &mut Env, origin: Life) {
-        let Some(asked) = self.outstanding.get(&origin).map(|outstanding| outstanding.asked) else { return };
+    pub(crate) fn outstanding_origins(&self) -> Vec<Life> {
+        self.outstanding.keys().copied().collect()
+    }
+
+    /// The last event of `origin` for which the parent has requested an acknowledgement, or 0.
+    pub(crate) fn ack_requested(&self, origin: Life) -> u64 {
+        self.outstanding.get(&origin).map_or(0, |outstanding| outstanding.asked)
+    }
+
+    /// Schedules a report to the parent if the subtree of `origin` has changed. The report normally waits for
+    /// the next acknowledgement. Returns the parent's link if the parent has requested it immediately.
+    pub(crate) fn update_subtree(
+        &mut self,
+        env: &mut Env,
+        history: &History,
+        origin: Life,
+    ) -> Option<LinkId> {
+        let asked = self.outstanding.get(&origin)?.asked;
         let subtree = self.subtree(env, origin);
-        if subtree.upto >= self.history.position(origin) {
+        if subtree.upto >= history.position(origin) {
             self.outstanding.remove(&origin);
         }
-        let Some(parent) = self.parents.get(&origin).filter(|parent| parent.reported != subtree) else {
-            return;
-        };
-        let Some(link) = parent.link.and_then(|id| env.links.get_mut(&id)) else { return };
+        let parent = self.parents.get(&origin).filter(|parent| parent.reported != subtree)?;
+        let link = env.links.get_mut(&parent.link?)?;
         link.owe_ack(env.now, AckKind::Events, 0);
         link.acks.add_origin(origin);
-        if asked > 0 {
-            let id = link.id;
-            self.ack_now(env, id);
-        }
+        (asked > 0).then_some(link.id)
     }
 
-    /// A link closed, so the receivers below it are no longer below this node.
-    pub(crate) fn recount_receivers(&mut self, env: &mut Env) {
-        for origin in self.outstanding.keys().copied().collect::<Vec<_>>() {
-            self.subtree_changed(env, origin);
-        }
-    }
-
-    /// Adds the progress of the receivers below this node to an acknowledgement for the parent, if there are or were any.
-    pub(crate) fn write_subtree(&mut self, env: &mut Env, id: LinkId, origin: Life) {
-        let Some(reported) =
-            self.parents.get(&origin).filter(|parent| parent.link == Some(id)).map(|parent| parent.reported)
-        else {
+    /// Writes the changed subtrees of the origins that this link is about to acknowledge. They must precede
+    /// the acknowledgement, or the parent would take it for that of the whole subtree.
+    pub(crate) fn write_subtrees(&mut self, env: &mut Env, id: LinkId) {
+        if !topology(env).has_forwarders() {
             return;
-        };
+        }
+        for at in 0.. {
+            let origin = env.links.get(&id).and_then(|link| link.acks.origins.get(at)).copied();
+            let Some(origin) = origin else { return };
+            self.write_subtree(env, id, origin);
+        }
+    }
+
+    fn write_subtree(&mut self, env: &mut Env, id: LinkId, origin: Life) {
+        let Some(parent) = self.parents.get(&origin).filter(|parent| parent.link == Some(id)) else { return };
         let subtree = self.subtree(env, origin);
-        if subtree != reported {
+        if subtree != parent.reported {
             self.parents.get_mut(&origin).expect("just found").reported = subtree;
             let Subtree { upto, members, depth } = subtree;
             let link = env.links.get_mut(&id).expect("the caller found it");
@@ -179,11 +181,12 @@ impl EventDelivery {
         }
     }
 
-    /// The parent requests acknowledgements, so this node requests them from the receivers below it.
-    pub(crate) fn forward_ack_request(&mut self, env: &mut Env, id: LinkId) {
+    /// Records that the peer of this link requests acknowledgements. Returns the origins for which it is the
+    /// parent and has not requested them yet, each with its last event.
+    pub(crate) fn record_ack_request(&mut self, history: &History, id: LinkId) -> Vec<(Life, u64)> {
         let mut origins = Vec::new();
         for (origin, outstanding) in &mut self.outstanding {
-            let last = self.history.position(*origin);
+            let last = history.position(*origin);
             if outstanding.asked < last
                 && self.parents.get(origin).is_some_and(|parent| parent.link == Some(id))
             {
@@ -191,30 +194,27 @@ impl EventDelivery {
                 origins.push((*origin, last));
             }
         }
-        for (origin, last) in origins {
-            let lacks = |link: &&Link| link.feeds(origin) && link.reached_by_others(origin) < last;
-            let lacking = env.links.values().filter(lacks).map(|link| link.id);
-            acks::request_acks(env, lacking.collect(), origin, last);
-        }
+        origins
     }
 
-    /// Excludes receivers that lag for too long. The nearest forwarder notices first, so it excludes no others with them.
-    pub(crate) fn check_lag(&mut self, env: &mut Env) {
-        let due = self.outstanding.iter().filter(|(_, outstanding)| env.now >= outstanding.look_at);
-        for (origin, mut positions) in due.map(|(origin, due)| (*origin, due.positions)).collect::<Vec<_>>() {
-            let left = self.exclude_laggards(env, origin, &positions);
-            positions.rotate_right(1);
-            positions[0] = self.history.position(origin);
-            if let Some(outstanding) = self.outstanding.get_mut(&origin) {
-                (outstanding.look_at, outstanding.positions) = (next_look(env), positions);
-                outstanding.asked = outstanding.asked.max(left.into());
-            }
-            self.subtree_changed(env, origin);
-        }
+    /// The origins whose receivers must be checked for lag, with this node's positions at the last checks.
+    pub(crate) fn due_lag_checks(&self, now: Instant) -> Vec<(Life, Positions)> {
+        let due = self.outstanding.iter().filter(|(_, outstanding)| now >= outstanding.look_at);
+        due.map(|(origin, outstanding)| (*origin, outstanding.positions)).collect()
+    }
+
+    /// Records this node's position at a lag check, and schedules the next one. After an exclusion the parent
+    /// is notified without delay, as if it had requested an acknowledgement.
+    pub(crate) fn finish_lag_check(&mut self, env: &Env, origin: Life, position: u64, has_excluded: bool) {
+        let Some(outstanding) = self.outstanding.get_mut(&origin) else { return };
+        outstanding.positions.rotate_right(1);
+        outstanding.positions[0] = position;
+        outstanding.look_at = next_look(env);
+        outstanding.asked = outstanding.asked.max(has_excluded.into());
     }
 
     /// When this node next looks for lagging receivers.
-    pub(crate) fn next_lag_check(&self) -> Instant {
+    pub(super) fn next_lag_check(&self) -> Instant {
         self.outstanding.values().map(|outstanding| outstanding.look_at).min().unwrap_or(Instant::NEVER)
     }
 }

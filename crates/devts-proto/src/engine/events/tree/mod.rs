@@ -1,41 +1,61 @@
-//! The broadcast tree: over which link the events of each origin arrive, and to which neighbours this node forwards them. At first it
-//! forwards to all. A neighbour that gets events twice asks it to stop (prune), and then only gets positions from time to time. In a full
-//! mesh every origin sends its events itself.
+//! The broadcast tree: for each origin, the link over which its events arrive and the neighbours to which
+//! this node forwards them. It is idle in a [full mesh](super::topology).
 //!
-//! This is the eager part of Plumtree (Leitao, Pereira, Rodrigues 2007), with cursors instead of payloads: missing events come from the
-//! history and not from a cache of messages. No tree is computed from the view: it would need a repair mechanism for cuts and slow parents,
-//! and that one alone is enough.
+//! A node first forwards to all neighbours. A neighbour that receives an event twice prunes the slower link,
+//! and from then on only receives positions over it. This is the eager push of Plumtree (Leitao, Pereira,
+//! Rodrigues 2007), with cursors instead of payloads: missing events come from the event history, not from a
+//! message cache. The tree is not computed from the view, because such a tree would still need a repair
+//! mechanism for partitions and slow parents, and that mechanism alone is enough.
+//!
+//! [`lag`] aggregates acknowledgements up the tree, and [`detached`] covers receivers that change parents.
 
-use super::lag::Past;
-use super::{EventDelivery, credit, origins_where};
+mod detached;
+pub(super) mod lag;
+
+use super::topology::{direct_link, topology};
+use super::{credit, origins_where};
 use crate::engine::env::link::Link;
 use crate::engine::env::receivers::Subtree;
 use crate::engine::env::{Env, gossip};
-use crate::history::Cursor;
-use crate::id::{Life, LinkId, NodeId};
+use crate::history::{Cursor, History};
+use crate::id::{Life, LinkId};
 use crate::time::Instant;
 use crate::wire::Frame;
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::time::Duration;
+use detached::DetachedReceivers;
+use lag::{Outstanding, Past};
 
-/// How long events that another neighbour has may still arrive from the parent: two heartbeats, since neighbours announce their positions
-/// with each.
+/// How long to wait for the parent to deliver events that another neighbour already has. Two heartbeats,
+/// because neighbours announce their positions with each one.
 const GRAFT_AFTER: Duration = Duration::from_secs(1);
 
-/// The peer that last sent new events of one origin. It holds the emitter back for the receivers below this node, so it stays the parent while a
-/// [repair](super::repair) asks another peer, until that one delivers.
+/// This node's place in the broadcast tree of each origin. Its children are the cursors of its links.
 #[derive(Debug)]
-pub(crate) struct Parent {
-    pub(crate) link: Option<LinkId>,
-    /// When its last event, or a part of one, arrived.
-    pub(super) progressed_at: Instant,
-    /// Another neighbour has had more events since then.
+pub(crate) struct BroadcastTree {
+    parents: BTreeMap<Life, Parent>,
+    /// The deadline for announcing new positions to the neighbours.
+    announce_at: Instant,
+    /// The origins whose events have not reached all receivers below this node.
+    outstanding: BTreeMap<Life, Outstanding>,
+    detached: DetachedReceivers,
+}
+
+/// The peer that last delivered new events of one origin. The emitter's backpressure depends on it, so it
+/// stays the parent during a [repair](super::repair) until the other peer actually delivers.
+#[derive(Debug)]
+struct Parent {
+    link: Option<LinkId>,
+    /// When its last event or fragment arrived.
+    progressed_at: Instant,
+    /// Another neighbour has announced more events since then.
     others_ahead: bool,
     /// There are new events since the last announcement to pruned neighbours.
     unannounced: bool,
-    /// The progress below this node that the parent last got.
-    pub(crate) reported: Subtree,
-    pub(crate) past: Past,
+    /// The progress below this node that was last reported to the parent.
+    reported: Subtree,
+    past: Past,
 }
 
 impl Parent {
@@ -61,20 +81,63 @@ impl Parent {
     }
 }
 
-/// In a full mesh, the link over which a member sends its events itself. No origin has a parent there.
-pub(super) fn direct(env: &Env, origin: Life) -> Option<LinkId> {
-    env.link_to(origin.node).filter(|_| env.is_mesh() && env.members.is_alive(origin))
-}
+impl BroadcastTree {
+    pub(super) fn new() -> BroadcastTree {
+        BroadcastTree {
+            parents: BTreeMap::new(),
+            announce_at: Instant::NEVER,
+            outstanding: BTreeMap::new(),
+            detached: DetachedReceivers::default(),
+        }
+    }
 
-impl EventDelivery {
-    /// New events of `origin` arrived over this link.
-    pub(crate) fn on_new_from(&mut self, env: &mut Env, id: LinkId, origin: Life, first: u64) {
+    /// Removes all parents and subtrees, because the cluster is a full mesh.
+    pub(crate) fn dissolve(&mut self, env: &mut Env) {
+        self.parents.clear();
+        self.outstanding.clear();
+        env.links.values_mut().for_each(|link| link.flow.subtrees.clear());
+    }
+
+    /// Forgets the parent of an origin whose events are no longer kept.
+    pub(super) fn forget(&mut self, origin: Life) {
+        self.parents.remove(&origin);
+    }
+
+    /// The earliest time at which a graft, an announcement, a lag check or an expiry is due.
+    pub(crate) fn next_deadline(&self) -> Instant {
+        self.next_graft().min(self.announce_at).min(self.next_lag_check()).min(self.detached.next_expiry())
+    }
+
+    pub(crate) fn is_announcement_due(&self, now: Instant) -> bool {
+        now >= self.announce_at
+    }
+
+    pub(super) fn parent_link(&self, origin: Life) -> Option<LinkId> {
+        self.parents.get(&origin)?.link
+    }
+
+    /// When the events of `origin` arrived here.
+    pub(super) fn past(&self, origin: Life) -> Option<&Past> {
+        self.parents.get(&origin).map(|parent| &parent.past)
+    }
+
+    /// Handles new events of `origin`: their link becomes the parent, and they are forwarded. Returns whether
+    /// this node has a new child.
+    pub(super) fn on_new_events(
+        &mut self,
+        env: &mut Env,
+        history: &History,
+        id: LinkId,
+        origin: Life,
+        first: u64,
+    ) -> bool {
         let now = env.now;
-        if env.is_mesh() {
-            return;
+        if !topology(env).has_forwarders() {
+            return false;
         }
         if !self.parents.contains_key(&origin) {
-            gossip::flush(env); // nobody takes events of an origin of which he has not heard
+            // Neighbours refuse the events of an unknown origin, so its announcement must go first.
+            gossip::flush(env);
         }
         let stopped = env.links.get(&id).is_some_and(|link| link.flow.pruned_by_us.contains(&origin));
         let parent = self.parents.entry(origin).or_insert_with(|| Parent::new(now));
@@ -86,116 +149,75 @@ impl EventDelivery {
         if !stopped {
             parent.switch(env, origin, id);
         }
-        self.forward_to_neighbours(env, id, origin, first);
+        forward_to_neighbours(env, history, id, origin, first)
     }
 
-    /// Starts to forward to every neighbour that has not pruned this node. Guests forward nothing.
-    fn forward_to_neighbours(&mut self, env: &mut Env, from: LinkId, origin: Life, first: u64) {
-        if env.members.me().is_guest() {
-            return;
-        }
-        let position = self.history.position(origin);
-        let near = &env.neighbours;
-        for link in
-            env.links.values_mut().filter(|link| link.id != from && link.flow.synced && !link.draining)
-        {
-            let Some(peer) = link.active_peer().filter(|peer| *peer != origin && near.contains(peer.node))
-            else {
-                continue;
-            };
-            let flow = &mut link.flow;
-            let has = flow.positions.get(&origin).copied().unwrap_or(0);
-            if flow.pruned_by_peer.contains(&origin) || flow.cursors.contains_key(&origin) || has >= position
-            {
-                continue;
-            }
-            debug_assert!(peer != origin, "an origin is not told of its own events");
-            flow.cursors.insert(origin, Cursor { next: first.max(has + 1), offset: 0 });
-            self.forwards_events = true;
+    /// A fragment of a long event arrived, which counts as progress if it came from the parent.
+    pub(super) fn on_fragment(&mut self, now: Instant, link: LinkId, origin: Life) {
+        if let Some(parent) = self.parents.get_mut(&origin).filter(|parent| parent.link == Some(link)) {
+            parent.progressed_at = now;
         }
     }
 
-    /// Known events of `origin` arrived over this link. Unless it leads to the parent, it is pruned.
-    pub(crate) fn on_duplicate_from(&mut self, env: &mut Env, id: LinkId, origin: Life) {
-        if self.repairs.contains_key(&origin) {
-            return;
-        }
+    /// Handles duplicate events of `origin`: their link is pruned, unless it leads to the parent.
+    pub(super) fn on_duplicate(&mut self, env: &mut Env, id: LinkId, origin: Life) {
         let parent = self.parents.get_mut(&origin).filter(|parent| parent.link != Some(id));
         let itself = env.links.get(&id).and_then(Link::active_peer) == Some(origin);
         match parent {
             Some(parent) if itself => parent.switch(env, origin, id), // the origin itself is never pruned
-            _ if !itself && (parent.is_some() || direct(env, origin).is_some()) => prune(env, id, origin),
+            _ if !itself && (parent.is_some() || direct_link(env, origin).is_some()) => {
+                prune(env, id, origin)
+            }
             _ => {}
         }
     }
 
-    /// The node from which the events of a member come, if there is one.
-    pub(crate) fn source_of(&self, env: &Env, origin: Life) -> Option<NodeId> {
-        let link = direct(env, origin).or_else(|| self.parents.get(&origin)?.link);
-        let link = link.or_else(|| self.repairs.get(&origin)?.link)?;
-        Some(env.links.get(&link)?.peer()?.node)
+    /// Whether the parent is still delivering events of `origin`. A parent that waits for credit counts too:
+    /// turns are slow here, and another parent would be no faster.
+    pub(super) fn is_parent_delivering(&self, env: &Env, origin: Life) -> bool {
+        let Some(parent) = self.parents.get(&origin) else { return false };
+        let Some(link) = parent.link.and_then(|link| env.links.get(&link)) else { return false };
+        env.now < parent.progressed_at + GRAFT_AFTER || credit::is_short(env, link)
     }
 
-    /// Whether events of `origin` arrive without a request, from the origin itself or from the parent. If turns here are slow the parent waits for
-    /// credit, and another one would be no faster.
-    pub(crate) fn is_arriving(&self, env: &Env, origin: Life) -> bool {
-        let flows = |parent: &Parent| {
-            let link = parent.link.and_then(|link| env.links.get(&link));
-            link.is_some_and(|link| {
-                env.now < parent.progressed_at + GRAFT_AFTER || credit::is_short(env, link)
-            })
-        };
-        direct(env, origin).is_some() || self.parents.get(&origin).is_some_and(flows)
-    }
-
-    /// Another neighbour has more events of `origin`, which may already be on their way.
-    pub(crate) fn others_are_ahead(&mut self, origin: Life) {
+    /// Records that another neighbour has more events of `origin`. They may already be in flight.
+    pub(super) fn others_are_ahead(&mut self, origin: Life) {
         if let Some(parent) = self.parents.get_mut(&origin) {
             parent.others_ahead = true;
         }
     }
 
-    /// Requests events that other neighbours have and that did not arrive from the parent.
-    pub(crate) fn graft_overdue(&mut self, env: &mut Env) {
-        let late = |parent: &Parent| parent.others_ahead && env.now >= parent.progressed_at + GRAFT_AFTER;
-        for origin in origins_where(&self.parents, late) {
-            self.parents.get_mut(&origin).expect("just listed").others_ahead = false;
-            self.start_repair(env, origin);
+    /// Returns the origins whose parent has been behind another neighbour for too long, each only once.
+    pub(super) fn take_overdue(&mut self, now: Instant) -> Vec<Life> {
+        let late = |parent: &Parent| parent.others_ahead && now >= parent.progressed_at + GRAFT_AFTER;
+        let overdue = origins_where(&self.parents, late);
+        for origin in &overdue {
+            self.parents.get_mut(origin).expect("just listed").others_ahead = false;
         }
+        overdue
     }
 
-    /// When the next of these requests is due.
-    pub(crate) fn next_graft(&self) -> Instant {
+    fn next_graft(&self) -> Instant {
         let behind = self.parents.values().filter(|parent| parent.others_ahead);
         behind.map(|parent| parent.progressed_at + GRAFT_AFTER).min().unwrap_or(Instant::NEVER)
     }
 
-    /// A link closed. The neighbour with the most events becomes the new parent for its origins.
-    pub(crate) fn replace_parent(&mut self, env: &mut Env, gone: LinkId) {
-        for origin in origins_where(&self.parents, |parent| parent.link == Some(gone)) {
-            self.parents.get_mut(&origin).expect("just listed").link = None;
-            let near = |link: &&Link| {
-                link.active_peer().is_some_and(|peer| env.neighbours.contains(peer.node))
-                    && link.flow.synced
-                    && !link.draining
-            };
-            let has = |link: &&Link| {
-                let gets_it_here = link.flow.cursors.contains_key(&origin);
-                (!gets_it_here, link.flow.positions.get(&origin).copied().unwrap_or(0))
-            };
-            if let Some(link) = env.links.values().filter(near).max_by_key(has).map(|link| link.id) {
-                self.request_from(env, link, origin);
-            }
+    /// Removes a closed link as a parent. Returns the origins that need a new one.
+    pub(super) fn remove_parent(&mut self, closed: LinkId) -> Vec<Life> {
+        let orphaned = origins_where(&self.parents, |parent| parent.link == Some(closed));
+        for origin in &orphaned {
+            self.parents.get_mut(origin).expect("just listed").link = None;
         }
+        orphaned
     }
 
-    /// Announces new positions to pruned neighbours. This goes with heartbeats, or as often on busy links.
-    pub(crate) fn announce_positions(&mut self, env: &mut Env) {
+    /// Announces new positions to pruned neighbours: with each heartbeat, or equally often on busy links.
+    pub(super) fn announce_positions(&mut self, env: &mut Env, history: &History) {
         self.announce_at = Instant::NEVER;
         let news = origins_where(&self.parents, |parent| parent.unannounced);
         self.parents.values_mut().for_each(|parent| parent.unannounced = false);
         if env.members.me().is_guest() {
-            return; // nobody is to ask it for events
+            return; // no node should request events from a guest
         }
         for id in env.active_links() {
             let link = &env.links[&id];
@@ -205,7 +227,7 @@ impl EventDelivery {
                     && !link.flow.cursors.contains_key(origin)
             };
             let have: Vec<_> =
-                news.iter().filter(unfed).map(|origin| (*origin, self.history.position(*origin))).collect();
+                news.iter().filter(unfed).map(|origin| (*origin, history.position(*origin))).collect();
             if !have.is_empty() && link.flow.synced {
                 env.send_frame(id, &Frame::Have(have));
             }
@@ -213,7 +235,47 @@ impl EventDelivery {
     }
 }
 
-/// Prunes a neighbour: it stops forwarding this origin. The origin itself continues, and waits for nobody below this node.
+/// The neighbour with the most events of `origin`. A child of this node comes last, to avoid a cycle.
+pub(super) fn best_parent(env: &Env, origin: Life) -> Option<LinkId> {
+    let is_usable = |link: &&Link| {
+        link.active_peer().is_some_and(|peer| env.neighbours.contains(peer.node))
+            && link.flow.synced
+            && !link.draining
+    };
+    let rank = |link: &&Link| {
+        let is_child = link.flow.cursors.contains_key(&origin);
+        (!is_child, link.flow.positions.get(&origin).copied().unwrap_or(0))
+    };
+    env.links.values().filter(is_usable).max_by_key(rank).map(|link| link.id)
+}
+
+/// Starts forwarding to every neighbour that has not pruned this node, and returns whether there is a new
+/// child. Guests forward nothing.
+fn forward_to_neighbours(env: &mut Env, history: &History, from: LinkId, origin: Life, first: u64) -> bool {
+    if env.members.me().is_guest() {
+        return false;
+    }
+    let position = history.position(origin);
+    let near = &env.neighbours;
+    let mut has_new_child = false;
+    for link in env.links.values_mut().filter(|link| link.id != from && link.flow.synced && !link.draining) {
+        let Some(peer) = link.active_peer().filter(|peer| *peer != origin && near.contains(peer.node)) else {
+            continue;
+        };
+        let flow = &mut link.flow;
+        let has = flow.positions.get(&origin).copied().unwrap_or(0);
+        if flow.pruned_by_peer.contains(&origin) || flow.cursors.contains_key(&origin) || has >= position {
+            continue;
+        }
+        debug_assert!(peer != origin, "an origin is not told of its own events");
+        flow.cursors.insert(origin, Cursor { next: first.max(has + 1), offset: 0 });
+        has_new_child = true;
+    }
+    has_new_child
+}
+
+/// Asks a neighbour to stop forwarding the events of `origin`. The origin itself keeps sending, but stops
+/// waiting for the receivers below this node.
 fn prune(env: &mut Env, id: LinkId, origin: Life) {
     let Some(link) = env.links.get_mut(&id).filter(|link| link.is_active()) else {
         return;
