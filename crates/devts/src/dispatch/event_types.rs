@@ -1,8 +1,8 @@
 //! Learns the event types of this node and of others, and reports those that are defined differently.
 
 use super::Dispatch;
+use crate::members::member::{Incompatible, PeerEvent};
 use crate::queues::mailbox::Item;
-use crate::types::member::{Incompatible, PeerEvent};
 use devts_proto::Life;
 use devts_proto::claim::TypeEntry;
 use log::Level;

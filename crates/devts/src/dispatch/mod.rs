@@ -3,16 +3,9 @@
 
 pub(crate) mod any_node;
 mod backlog;
-mod compare;
-mod donor;
 mod event_types;
-mod gaps;
-mod progress;
-mod queued;
 mod replay;
 mod run;
-mod search;
-mod state_types;
 mod stop;
 mod store;
 mod table;
@@ -25,29 +18,27 @@ use crate::api::events::{Entry, StateHooks};
 use crate::api::handle::BoxTurn;
 use crate::contents::{Contents, Gap};
 use crate::data::Recovered;
+use crate::members::member::PeerEvent;
+use crate::node_core::turn::{Guarded, Mark, pause};
+use crate::node_core::{Cause, Core};
 use crate::queues::command::{Command, Consumed};
 use crate::queues::mailbox::Item;
 use crate::queues::outbox::Own;
-use crate::shared::turn::{Guarded, Mark, pause};
-use crate::shared::{Cause, Core};
 use crate::sync::waiters::Woken;
-use crate::types::member::PeerEvent;
 use crate::{JoinError, OnPanic};
 use any_node::AnyNode;
 use backlog::Backlog;
-use devts_proto::claim::Vector;
 use devts_proto::{Life, NodeId};
-use donor::StateRequest;
 use log::Level;
-use search::Transfer;
 use std::any::Any;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 use stop::LastMessages;
 use store::OnDisk;
 use table::{Handler, Targets};
 use traces::TraceContexts;
+use transfer::{JoinPoint, StateRequest, StateTransfer};
 use unreadable::Unreadable;
 
 /// How long turns may keep other tasks waiting, such as the driver with its heartbeats: they may share the thread.
@@ -82,20 +73,7 @@ pub(crate) struct Dispatch {
     arrived: VecDeque<Item>,
     /// The items that wait for a snapshot.
     held: VecDeque<Item>,
-    /// The search for a snapshot, while the state is missing or incomplete.
-    transfer: Option<Transfer>,
-    /// The ranks of the gaps of members, until this node has asked them for their states.
-    ranks: BTreeMap<NodeId, u64>,
-    /// The members that have no state.
-    stateless: BTreeSet<Life>,
-    /// Members whose state this node would misread, and why.
-    state_mismatches: BTreeMap<Life, String>,
-    /// The number of this node's last snapshot request.
-    last_ask: u64,
-    /// When to log the progress of a snapshot next, on the runtime's clock.
-    log_next: Duration,
-    /// Snapshot requests of other members that wait.
-    state_requests: Vec<StateRequest>,
+    transfer: StateTransfer,
     /// Handled bytes whose credit is not returned yet.
     consumed: Consumed,
     /// Set when dispatch must end.
@@ -110,15 +88,6 @@ pub(crate) struct Dispatch {
     unreadable: Unreadable,
     trace_contexts: TraceContexts,
     on_disk: OnDisk,
-    /// No other member can give a state. Until the node has what the disks of more than half of the expected nodes hold, or for `donor_timeout`, its
-    /// only turns are those of events that complete its state.
-    exchanges: bool,
-    /// What the cluster had when this node joined it, until the node goes on from there.
-    baseline: Vector,
-    /// A state of this kind has existed. Without it, the effects of the events before the join are missing.
-    state_existed: bool,
-    /// The members may have forgotten processes that have emitted events since this node was one of them.
-    was_away: bool,
     /// Must be the last field, so that it reports the end after all others are dropped.
     _end: ReportEnd,
 }
@@ -153,13 +122,7 @@ impl Dispatch {
             handled: 0,
             arrived: VecDeque::new(),
             held: VecDeque::new(),
-            transfer: None,
-            ranks: BTreeMap::new(),
-            stateless: BTreeSet::new(),
-            state_mismatches: BTreeMap::new(),
-            last_ask: 0,
-            log_next: Duration::ZERO,
-            state_requests: Vec::new(),
+            transfer: StateTransfer::new(core.clone()),
             consumed: Consumed::default(),
             ended: None,
             stopping: false,
@@ -169,10 +132,6 @@ impl Dispatch {
             unreadable: Unreadable::default(),
             trace_contexts: TraceContexts::new(),
             on_disk: OnDisk::default(),
-            baseline: Vector::new(),
-            state_existed: false,
-            was_away: false,
-            exchanges: false,
             _end: ReportEnd(core.clone()),
             core,
         }
@@ -231,8 +190,7 @@ impl Dispatch {
         }
         match item {
             Item::Joined { life, donors, baseline, state_existed, was_away } => {
-                (self.state_existed, self.was_away) = (state_existed, was_away);
-                self.begin(life, donors, baseline).await;
+                self.begin(life, donors, JoinPoint { baseline, state_existed, was_away }).await;
             }
             Item::Types { origin, first, entries } => self.learn_types(origin, first, entries),
             Item::Shape { of, shape } => self.learn_shape(of, &shape).await,
@@ -254,8 +212,7 @@ impl Dispatch {
                 self.core.log.iter().for_each(|log| log.forget(origin));
                 self.targets.forget(origin);
                 self.trace_contexts.retain(|(of, _), _| *of != Some(origin));
-                self.state_mismatches.remove(&origin);
-                self.stateless.remove(&origin);
+                self.transfer.forget(origin);
             }
             Item::Calls { from, ty, first, more } => self.calls((from, ty), first, more).await,
             Item::Open { from, ty, body, endpoint, cost } => {
@@ -292,13 +249,13 @@ impl Dispatch {
     /// Whether an item may have its turns. They wait while the state is missing or incomplete, except those of the events that complete it.
     fn may_run(&self, item: &Item) -> bool {
         // Of two nodes that merge each other's state, each waits until the other has handled its own events. A merge replaces no change.
-        if item.is_own() && self.transfer.as_ref().is_some_and(|of| of.merging) {
+        if item.is_own() && self.transfer.is_merging() {
             return self.joined;
         }
         // A snapshot would replace what an event changes.
-        let awaits_snapshot = self.awaits_snapshot() || !self.has_events_before_join();
+        let awaits_snapshot = self.transfer.awaits_snapshot() || !self.has_events_before_join();
         let completes_state = matches!(item, Item::Types { .. }) || item.is_of_events();
-        !awaits_snapshot && (self.joined || (self.exchanges && completes_state))
+        !awaits_snapshot && (self.joined || (self.transfer.is_exchanging() && completes_state))
     }
 
     async fn hold(&mut self, mut item: Item) {
@@ -327,6 +284,15 @@ impl Dispatch {
     /// Lets the held items have their turns, before all others.
     fn release(&mut self) {
         self.backlog.put_back(&mut self.held);
+    }
+
+    /// Puts an item into the mailbox after a delay.
+    fn push_after(&self, pause: Duration, item: Item) {
+        let core = self.core.clone();
+        self.core.tasks.spawn(async move {
+            core.runtime.sleep(pause).await;
+            core.mailbox.push(item);
+        });
     }
 
     // ---- credit ----------------------------------------------------------------------------------------------

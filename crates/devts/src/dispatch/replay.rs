@@ -4,9 +4,9 @@ use super::unreadable::Unreadable;
 use super::{Dispatch, PAUSE_EVERY};
 use crate::data::Recovered;
 use crate::data::record::{Run, StoredState, TypeTables};
+use crate::node_core::Cause;
+use crate::node_core::turn::{Mark, guard, timed};
 use crate::shape::{self, KEEP_TYPE};
-use crate::shared::Cause;
-use crate::shared::turn::{Mark, guard, timed};
 use crate::{Error, JoinError};
 
 impl Dispatch {

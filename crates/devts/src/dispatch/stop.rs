@@ -1,8 +1,8 @@
 //! The end of a node in order: its last turns, its last hook and its last state.
 
 use super::Dispatch;
+use crate::node_core::Cause;
 use crate::queues::mailbox::Item;
-use crate::shared::Cause;
 use std::time::Duration;
 
 /// Handlers may always send something to their own node. So that the node ends, it refuses such messages after this many rounds, each with those

@@ -10,8 +10,8 @@ use super::Dispatch;
 use crate::contents::{Contents, Gap};
 use crate::data::log::{Handles, Mode};
 use crate::data::record::{Records, StoredState, TypeTables};
+use crate::node_core::turn::{Mark, guard, timed};
 use crate::queues::mailbox::Item;
-use crate::shared::turn::{Mark, guard, timed};
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
@@ -45,8 +45,6 @@ pub(super) struct OnDisk {
     planned: bool,
     /// When it is to be stored if events may explain its changes.
     deferred: Duration,
-    /// States of others were merged, and the result is not stored yet.
-    pub(super) merged: bool,
 }
 
 /// Whether the disk lacks changes of the state, which no event there repeats.

@@ -1,9 +1,9 @@
 //! Maps the event types of each origin to this node's handlers. Each origin numbers its types itself.
 
 use crate::Codec;
+use crate::members::member::Incompatible;
+use crate::message::definitions::{self, Definition};
 use crate::shape::{Fingerprint, TableReader};
-use crate::types::definitions::{self, Definition};
-use crate::types::member::Incompatible;
 use devts_proto::Life;
 use devts_proto::claim::TypeEntry;
 use devts_proto::table::Table;
@@ -153,8 +153,8 @@ fn resolve(handlers: &[Handler], ty: TypeEntry, fingerprint: Fingerprint) -> (Ta
 mod tests {
     use super::{Handler, Targets};
     use crate::Codec;
+    use crate::message::definitions::Definition;
     use crate::shape::{Check, TableReader, read};
-    use crate::types::definitions::Definition;
     use devts_proto::claim::TypeEntry;
     use devts_proto::{Life, NodeId};
 

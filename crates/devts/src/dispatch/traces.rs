@@ -2,7 +2,7 @@
 
 use super::Dispatch;
 use crate::sync::scope::Scope;
-use crate::types::traces::{self, TraceContext};
+use crate::traces::{self, TraceContext};
 use devts_proto::Life;
 use std::collections::BTreeMap;
 

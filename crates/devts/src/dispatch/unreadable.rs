@@ -4,8 +4,8 @@
 use super::table::{Handler, Target};
 use crate::Error;
 use crate::data::record::TypeTables;
+use crate::message::definitions;
 use crate::shape::Fingerprint;
-use crate::types::definitions;
 use devts_proto::NodeId;
 use devts_proto::claim::TypeEntry;
 
@@ -103,8 +103,8 @@ mod tests {
     use super::{Handler, NodeId, TypeTables, Unreadable};
     use crate::Event;
     use crate::dispatch::table::Targets;
+    use crate::message::definitions::{Definition, EventType, entries};
     use crate::shape::Picky;
-    use crate::types::definitions::{Definition, EventType, entries};
     use devts_proto::Life;
     use serde::{Deserialize, Serialize};
 

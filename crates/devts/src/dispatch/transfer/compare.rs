@@ -1,7 +1,7 @@
-//! Which state a node takes: compares its own with those that donors give, and with what will not arrive as events.
+//! Decides whether to restore a donor's snapshot, by comparing it with this node's state and missing events.
 
-use super::Dispatch;
 use crate::contents::{Contents, Gap};
+use crate::dispatch::Dispatch;
 use devts_proto::Life;
 use devts_proto::claim::Vector;
 
@@ -15,15 +15,15 @@ impl Dispatch {
 
     /// The events that will not arrive by themselves: those before the join that the state lacks, and those that no history holds.
     pub(super) fn missed_events(&self) -> impl Iterator<Item = Gap> {
-        let before = self.baseline.iter();
+        let before = self.transfer.join.baseline.iter();
         let before =
             before.filter_map(|(origin, last)| Gap::between(*origin, self.contents.last(*origin), *last));
-        let after = self.transfer.as_ref().and_then(|transfer| transfer.gap);
+        let after = self.transfer.search.as_ref().and_then(|search| search.gap);
         before.chain(after.and_then(|gap| Gap::between(gap.origin, self.contents.last(gap.origin), gap.last)))
     }
 
     /// Whether the state contains all events before the join.
-    pub(super) fn has_events_before_join(&self) -> bool {
+    pub(in crate::dispatch) fn has_events_before_join(&self) -> bool {
         self.has_state() && self.missed_events().next().is_none()
     }
 
@@ -43,7 +43,7 @@ impl Dispatch {
     /// Whether to restore this state: it has events that will not arrive by themselves, and lacks none of this node's. In place of another member's
     /// state it is enough that it has fewer gaps, unless it is an older one that comes late.
     pub(super) fn is_better(&self, given: &Contents) -> bool {
-        if let Some(own) = self.transfer.as_ref().and_then(|transfer| transfer.replaced.as_ref()) {
+        if let Some(own) = self.transfer.search.as_ref().and_then(|search| search.replaced.as_ref()) {
             let has_fewer = given.gaps.count() < self.contents.gaps.count();
             return has_fewer && given.reaches(&self.contents) && !given.lacks(own);
         }

@@ -1,51 +1,51 @@
-//! Gives snapshots of this node's state to other members, between two turns. `transfer` has the other side.
+//! The donor's side: serves snapshots of this node's state to other members, between two turns.
 //!
-//! A request waits until the state contains every event that the requester already has. Otherwise the requester would
-//! lose events by restoring the snapshot.
+//! A request waits until the state contains every event that the requester already has. Otherwise the
+//! requester would lose events by restoring the snapshot.
 
-use super::Dispatch;
+use crate::diagnostics::awaited::NO_STATE;
+use crate::dispatch::Dispatch;
+use crate::node_core::turn::{Mark, guard, timed};
 use crate::queues::command::Command;
 use crate::queues::mailbox::Item;
 use crate::queues::outbox::Gate;
-use crate::shared::turn::{Mark, guard, timed};
-use crate::types::awaited::NO_STATE;
 use devts_proto::claim::Vector;
 use devts_proto::engine::StateRefusal;
 use devts_proto::{Instant, Life};
 
 /// A member's request for a snapshot.
 #[derive(Debug)]
-pub(super) struct StateRequest {
-    pub(super) from: Life,
-    pub(super) ask: u64,
+pub(in crate::dispatch) struct StateRequest {
+    pub(in crate::dispatch) from: Life,
+    pub(in crate::dispatch) ask: u64,
     /// The events that the snapshot must contain.
-    pub(super) vector: Vector,
+    pub(in crate::dispatch) vector: Vector,
     /// Whether the requester merges the snapshot, which may then lack events.
-    pub(super) merge: bool,
+    pub(in crate::dispatch) merge: bool,
     /// When the driver refuses the request.
-    pub(super) deadline: Instant,
+    pub(in crate::dispatch) deadline: Instant,
 }
 
 impl Dispatch {
-    pub(super) async fn state_asked(&mut self, request: StateRequest) {
+    pub(in crate::dispatch) async fn state_asked(&mut self, request: StateRequest) {
         self.stop_waiting_for(request.from).await;
         self.push_after(request.deadline.since(Instant::from_origin(self.now)), Item::CheckStateRequests);
-        self.state_requests.push(request);
+        self.transfer.incoming.push(request);
         self.answer_state_requests();
     }
 
     /// Answers all requests that need not wait.
-    pub(super) fn answer_state_requests(&mut self) {
-        if self.state_requests.is_empty() {
+    pub(in crate::dispatch) fn answer_state_requests(&mut self) {
+        if self.transfer.incoming.is_empty() {
             return;
         }
-        let requests = std::mem::take(&mut self.state_requests);
-        self.state_requests = requests.into_iter().filter_map(|request| self.answer(request)).collect();
+        let requests = std::mem::take(&mut self.transfer.incoming);
+        self.transfer.incoming = requests.into_iter().filter_map(|request| self.answer(request)).collect();
         // A request may wait only for messages of this node to itself. New ones of outside callers could then delay it
         // without end.
         let waits_for_own =
             |request: &StateRequest| request.merge || self.contains(&request.vector, u64::MAX);
-        let waits_for_own = self.state_requests.iter().any(waits_for_own);
+        let waits_for_own = self.transfer.incoming.iter().any(waits_for_own);
         self.core.set_gate(Gate::Donating, waits_for_own);
     }
 
@@ -70,7 +70,7 @@ impl Dispatch {
                     self.give_state(&request, count);
                     return None;
                 }
-                None if self.awaits_snapshot() => StateRefusal::NotCovering, // it handles no events meanwhile
+                None if self.transfer.awaits_snapshot() => StateRefusal::NotCovering, // it handles no events meanwhile
                 None => return Some(request),
             }
         };

@@ -1,28 +1,28 @@
-//! Events that no history holds. The node looks for a snapshot with them, and reports a gap if there is none.
+//! Gaps: events that no event history holds any more. The node searches for a snapshot that contains them,
+//! and reports the gap if there is none.
 //!
-//! A reported gap can close later. Members tell each other the rank of their gaps, which is lower for fewer events, and a node asks those with a lower
-//! one for their states: once for each new link or rank. So a gap that all members have costs nothing.
+//! A reported gap can still be closed later. Members announce the rank of their gaps, which is lower when
+//! fewer events are missing. A node requests the state of each member with a lower rank, once per new link or
+//! rank, so a gap that all members share causes no transfers.
 
-use super::Dispatch;
-use super::search::Transfer;
+use super::search::Search;
 use crate::contents::{Contents, Gap};
+use crate::diagnostics::awaited::GAPS;
+use crate::dispatch::Dispatch;
 use crate::queues::command::Command;
 use crate::queues::outbox::Gate;
-use crate::types::awaited::GAPS;
-use crate::types::info::make_room;
-use crate::types::views::View;
-use devts_proto::{Life, NodeId};
+use devts_proto::NodeId;
 
 /// How often one search retries donors that have not reached a gap yet. Each retry costs a snapshot.
 const MAX_EARLY_ANSWERS: u32 = 5;
 
 impl Dispatch {
     /// Looks for a snapshot that contains the missing events. Reports the gap if there can be none.
-    pub(super) async fn gap(&mut self, gap: Gap) {
+    pub(in crate::dispatch) async fn gap(&mut self, gap: Gap) {
         if self.contents.position(gap.origin) >= gap.last {
             return;
         }
-        let donors = self.donors_after_gap(&self.core.views.view(), gap.origin);
+        let donors = self.transfer.candidates.donors_after_gap(&self.core.views.view(), gap.origin);
         let restores = self.hooks.restore;
         if donors.is_empty() || !(restores || self.hooks.merge) {
             self.report_gap(gap).await;
@@ -30,7 +30,8 @@ impl Dispatch {
         }
         // New events of this node would keep its donors from catching up with it. A state to merge may lack them.
         self.core.set_gate(Gate::Restoring, restores);
-        self.transfer = Some(Transfer { gap: Some(gap), donors, merging: !restores, ..Transfer::default() });
+        self.transfer.search =
+            Some(Search { gap: Some(gap), donors, merging: !restores, ..Search::default() });
         self.advance().await;
     }
 
@@ -70,9 +71,8 @@ impl Dispatch {
     }
 
     /// A peer tells its rank, on a new link or because it has changed.
-    pub(super) fn learn_rank(&mut self, of: NodeId, rank: u64) {
-        make_room(&mut self.ranks, &of, |node| self.core.views.view().member(*node).is_some());
-        self.ranks.insert(of, rank);
+    pub(in crate::dispatch) fn learn_rank(&mut self, of: NodeId, rank: u64) {
+        self.transfer.candidates.set_rank(of, rank);
         self.heal();
     }
 
@@ -85,19 +85,19 @@ impl Dispatch {
     }
 
     /// Begins a search if a member may have events of a gap. A state to merge need not be the latest, so turns go on meanwhile.
-    pub(super) fn heal(&mut self) {
+    pub(in crate::dispatch) fn heal(&mut self) {
         let Some(gap) = self.contents.gaps.iter().next() else { return };
         let takes_states = self.hooks.restore || self.hooks.merge;
-        if !takes_states || !self.joined || self.stopping || self.transfer.is_some() {
+        if !takes_states || !self.joined || self.stopping || self.transfer.search.is_some() {
             return;
         }
-        let donors = self.with_fewer_gaps(&self.core.views.view());
+        let donors = self.transfer.candidates.with_fewer_gaps(&self.core.views.view(), &self.contents);
         let Some(first) = donors.first().map(|donor| donor.node) else { return };
         let merging = self.hooks.merge;
         self.core.set_gate(Gate::Restoring, !merging);
-        let mut transfer = Transfer { gap: Some(gap), donors, merging, heals: true, ..Transfer::default() };
-        self.request_state(first, &mut transfer);
-        self.transfer = Some(transfer);
+        let mut search = Search { gap: Some(gap), donors, merging, heals: true, ..Search::default() };
+        self.request_state(first, &mut search);
+        self.transfer.search = Some(search);
     }
 
     /// A donor has sent a state that could be merged. It is not asked again until it announces another rank.
@@ -105,22 +105,13 @@ impl Dispatch {
     /// The exception is a donor that has not reached a gap yet. The missing events may be in its queue, and
     /// handling them will not change its rank.
     pub(super) fn note_answer(&mut self, donor: NodeId, given: &Contents) {
-        let Some(transfer) = self.transfer.as_mut().filter(|_| self.hooks.merge) else { return };
-        let mut gaps =
-            self.contents.gaps.iter().filter(|gap| self.contents.is_recent(gap)).chain(transfer.gap);
+        let Some(search) = self.transfer.search.as_mut().filter(|_| self.hooks.merge) else { return };
+        let mut gaps = self.contents.gaps.iter().filter(|gap| self.contents.is_recent(gap)).chain(search.gap);
         let is_early = gaps.any(|gap| given.last(gap.origin) < gap.last);
-        if is_early && transfer.early_answers < MAX_EARLY_ANSWERS {
-            transfer.early_answers += 1;
+        if is_early && search.early_answers < MAX_EARLY_ANSWERS {
+            search.early_answers += 1;
         } else {
-            self.ranks.remove(&donor);
+            self.transfer.candidates.clear_rank(donor);
         }
-    }
-
-    /// The members with a lower rank that this node has not asked since they told it.
-    pub(super) fn with_fewer_gaps(&self, view: &View) -> Vec<Life> {
-        let own = self.contents.gaps.rank();
-        let has_fewer = |life: &Life| self.ranks.get(&life.node).is_some_and(|rank| *rank < own);
-        let donors = self.ready_donors(view).filter(has_fewer);
-        donors.filter(|life| !self.state_mismatches.contains_key(life)).collect()
     }
 }

@@ -1,10 +1,10 @@
 //! The progress of a snapshot that this node receives, and the timeout of its donor.
 
-use super::Dispatch;
-use super::search::Transfer;
+use super::search::Search;
 use crate::contents::Gap;
+use crate::diagnostics::awaited::Arriving;
+use crate::dispatch::Dispatch;
 use crate::queues::mailbox::Item;
-use crate::types::awaited::Arriving;
 use devts_proto::{Life, NodeId};
 use log::Level;
 use std::time::Duration;
@@ -21,15 +21,20 @@ impl Dispatch {
         self.push_after(patience, Item::StateLate { ask });
     }
 
-    pub(super) fn state_arriving(&mut self, from: NodeId, ask: u64, (received, len): (usize, usize)) {
-        let accepts = |transfer: &Transfer| !transfer.is_in_background() && transfer.has_asked(ask, from);
-        if !self.transfer.as_ref().is_some_and(accepts) {
+    pub(in crate::dispatch) fn state_arriving(
+        &mut self,
+        from: NodeId,
+        ask: u64,
+        (received, len): (usize, usize),
+    ) {
+        let accepts = |search: &Search| !search.is_in_background() && search.has_asked(ask, from);
+        if !self.transfer.search.as_ref().is_some_and(accepts) {
             return;
         }
         let (arriving, now) = (Arriving { from, received, len }, self.core.runtime.now());
         self.core.awaited.progress(arriving, now);
-        if received < len && len >= LOGGED && now >= self.log_next {
-            self.log_next = now + LOG_EVERY;
+        if received < len && len >= LOGGED && now >= self.transfer.next_progress_log {
+            self.transfer.next_progress_log = now + LOG_EVERY;
             self.core.log_line(Level::Info, "devts::node", format_args!("received {arriving}"));
         }
     }
@@ -52,24 +57,24 @@ impl Dispatch {
 
     /// Requests a snapshot from another donor if this one is silent for `donor_timeout`. A late answer still counts, until
     /// nothing has arrived for `join_timeout`. If turns need not wait for it, the search ends.
-    pub(super) async fn state_late(&mut self, ask: u64) {
-        let Some(transfer) = &self.transfer else { return };
-        let Some((donor, is_silent)) = transfer.requests.get(&ask).copied() else { return };
-        let timeout = if is_silent { self.core.config.join_timeout } else { self.patience(transfer) };
+    pub(in crate::dispatch) async fn state_late(&mut self, ask: u64) {
+        let Some(search) = &self.transfer.search else { return };
+        let Some((donor, is_silent)) = search.requests.get(&ask).copied() else { return };
+        let timeout = if is_silent { self.core.config.join_timeout } else { self.patience(search) };
         let left = self.core.awaited.since().saturating_add(timeout).saturating_sub(self.core.runtime.now());
         if !left.is_zero() {
             return self.push_after(left, Item::StateLate { ask });
         }
-        if self.waits_briefly(transfer) {
+        if self.waits_briefly(search) {
             self.give_up_transfer().await; // turns go on
             return;
         }
-        let Some(transfer) = &mut self.transfer else { return };
+        let Some(search) = &mut self.transfer.search else { return };
         if is_silent {
-            transfer.end(ask);
+            search.end(ask);
             return self.advance().await;
         }
-        transfer.requests.insert(ask, (donor, true));
+        search.requests.insert(ask, (donor, true));
         let text =
             format!("node {donor} has sent nothing of its snapshot for {timeout:?}: asking another node");
         self.core.log_problem(Level::Warn, "devts::node", &text, &text);

@@ -4,8 +4,8 @@
 //! skipped. That is right for events that the state contains. Events in the donor's gaps would be lost,
 //! although this node has received them.
 
-use super::Dispatch;
 use crate::contents::{Contents, Gap, Gaps};
+use crate::dispatch::Dispatch;
 use crate::queues::mailbox::Item;
 use devts_proto::NodeId;
 use std::collections::VecDeque;
@@ -43,9 +43,9 @@ impl Dispatch {
 
     /// Declines the state of `donor` until the `queued` events have had their turns. It is merged then.
     pub(super) async fn defer_state(&mut self, donor: NodeId, queued: Gap) {
-        let blocking = self.transfer.as_ref().filter(|transfer| !transfer.heals && !transfer.has_restored());
+        let blocking = self.transfer.search.as_ref().filter(|search| !search.heals && !search.has_restored());
         let is_next_of_origin = queued.first == self.contents.last(queued.origin) + 1;
-        match blocking.and_then(|transfer| transfer.gap) {
+        match blocking.and_then(|search| search.gap) {
             Some(gap)
                 if is_next_of_origin && ![gap.origin.node, self.core.node].contains(&queued.origin.node) =>
             {
@@ -53,8 +53,8 @@ impl Dispatch {
             }
             _ => {
                 // Either turns go on already, or the events wait behind a gap that has to be reported first.
-                // The lowest rank makes `heal` ask this donor again in the background.
-                self.ranks.insert(donor, 0);
+                // `heal` then requests this state again in the background.
+                self.transfer.candidates.request_again(donor);
                 self.advance().await;
             }
         }

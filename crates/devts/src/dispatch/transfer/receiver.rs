@@ -1,20 +1,22 @@
-//! Gets a snapshot from another member, after a join or a gap. `donor` has the other side.
+//! The receiver's side: fetches a snapshot from another member, after a join or a gap.
 //!
-//! The node requests a snapshot from one donor after the other, and no turn runs until it has one that has missing events and lacks none of its own. If
-//! there is none, the node merges the states of all donors, or reports a gap. While it merges, its closures and messages to itself have their turns. All
-//! turns go on while it waits for a state to merge into an earlier gap (`gaps`).
+//! The node tries one donor after another. No turn runs until it has a snapshot that contains missing events
+//! and all events of its own state. If there is none, it merges the states of all donors, or reports a gap.
+//! While it merges, closures and the node's messages to itself still run. A search for a gap that has already
+//! been reported blocks no turns if the node can merge: see [`super::gaps`].
 
-use super::Dispatch;
-use super::search::Transfer;
+use super::JoinPoint;
+use super::search::Search;
 use crate::contents::{Contents, Gap};
+use crate::diagnostics::names::Names;
+use crate::diagnostics::stats::bytes;
+use crate::dispatch::Dispatch;
+use crate::members::member::Member;
+use crate::members::picks::UNAVAILABLE;
+use crate::node_core::turn::{Mark, guard, timed};
 use crate::queues::command::Command;
 use crate::queues::mailbox::Item;
 use crate::queues::outbox::Gate;
-use crate::shared::picks::UNAVAILABLE;
-use crate::shared::turn::{Mark, guard, timed};
-use crate::types::member::Member;
-use crate::types::names::Names;
-use crate::types::stats::bytes;
 use crate::{Error, JoinError};
 use bytes::Bytes;
 use devts_proto::claim::Vector;
@@ -32,23 +34,25 @@ const AT_ONCE: Duration = Duration::from_millis(500);
 
 impl Dispatch {
     /// Starts after the join. A node that keeps data and expects others, but has no donor, waits for their disks first.
-    pub(super) async fn begin(&mut self, life: Life, donors: Vec<NodeId>, baseline: Vector) {
+    pub(in crate::dispatch) async fn begin(&mut self, life: Life, donors: Vec<NodeId>, join: JoinPoint) {
+        let JoinPoint { baseline, state_existed, was_away } = join;
         self.life = Some(life);
         self.core.log.iter().for_each(|log| log.joined(life));
         let forgotten = self.contents.forgotten.in_order();
         let forgotten = forgotten.filter(|(origin, last)| baseline.get(origin) < Some(last));
         self.core.monitor.joined(life, &baseline.clone().into_iter().chain(forgotten).collect());
-        self.baseline = baseline;
-        self.state_existed = self.has_state() || (self.state_existed && self.hooks.restore);
+        let state_existed = self.has_state() || (state_existed && self.hooks.restore);
+        self.transfer.join = JoinPoint { baseline, state_existed, was_away };
         if self.has_state() {
             self.announce_availability(false);
             self.core.command(Command::SetReady); // the others may need what only this disk holds
         }
         let view = self.core.views.view();
         let lives = donors.into_iter().filter_map(|id| Some(view.member(id)?.life()));
-        let donors: Vec<Life> = lives.filter(|life| self.may_be_donor(&view, *life)).collect();
+        let donors: Vec<Life> =
+            lives.filter(|life| self.transfer.candidates.may_be_donor(&view, *life)).collect();
         if donors.is_empty() && self.core.log.is_some() && self.core.config.engine.expect > 1 {
-            self.exchanges = true;
+            self.transfer.is_exchanging = true;
             self.release(); // what has arrived before precedes the events of the exchange
             return self.core.command(Command::Exchange);
         }
@@ -56,7 +60,7 @@ impl Dispatch {
     }
 
     /// Tells the neighbours whether `pick_node` should choose this node although it is ready.
-    pub(super) fn announce_availability(&self, is_available: bool) {
+    pub(in crate::dispatch) fn announce_availability(&self, is_available: bool) {
         let shape = if is_available { "" } else { "yes" };
         self.core.command(Command::Shape { kind: UNAVAILABLE.into(), shape: shape.into() });
     }
@@ -67,13 +71,16 @@ impl Dispatch {
     }
 
     /// The members have exchanged what their disks held, so this node can go on.
-    pub(super) async fn exchanged(&mut self) {
-        if self.transfer.is_some() {
+    pub(in crate::dispatch) async fn exchanged(&mut self) {
+        if self.transfer.search.is_some() {
             return self.push_after(RETRY_AFTER, Item::Exchanged); // it takes the state of another member
         }
-        if std::mem::take(&mut self.exchanges) {
+        if std::mem::take(&mut self.transfer.is_exchanging) {
             let view = self.core.views.view();
-            let others = view.iter().map(Member::life).filter(|life| self.may_be_donor(&view, *life));
+            let others = view
+                .iter()
+                .map(Member::life)
+                .filter(|life| self.transfer.candidates.may_be_donor(&view, *life));
             self.complete(others.collect()).await;
         }
     }
@@ -81,142 +88,133 @@ impl Dispatch {
     /// Looks for a snapshot with the events before the join, unless the stored state surely has all of them. An earlier process may have stopped before
     /// it got some.
     async fn complete(&mut self, donors: Vec<Life>) {
-        if donors.is_empty() || !self.hooks.restore || (self.is_complete() && !self.was_away) {
+        if donors.is_empty() || !self.hooks.restore || (self.is_complete() && !self.transfer.join.was_away) {
             return self.finish(None, false).await;
         }
-        self.transfer = Some(Transfer { donors, ..Transfer::default() });
+        self.transfer.search = Some(Search { donors, ..Search::default() });
         self.advance().await;
     }
 
-    /// Requests a snapshot from the next donor, unless a request is pending. Ends the transfer if no donor is left.
-    pub(super) async fn advance(&mut self) {
+    /// Requests a snapshot from the next donor, unless a request is pending. Ends the search if no donor is left.
+    pub(in crate::dispatch) async fn advance(&mut self) {
         let view = self.core.views.view();
-        let Some(mut transfer) = self.transfer.take() else { return };
-        self.update_donors(&view, &mut transfer);
-        if let Some(mismatch) = self.remove_mismatched(&view, &mut transfer.donors) {
-            transfer.mismatch = mismatch;
+        let Some(mut search) = self.transfer.search.take() else { return };
+        self.update_donors(&view, &mut search);
+        if let Some(mismatch) = self.transfer.candidates.remove_mismatched(&view, &mut search.donors) {
+            search.mismatch = mismatch;
         }
-        let donors = &transfer.donors;
-        transfer.requests.retain(|_, (asked, _)| donors.iter().any(|donor| donor.node == *asked));
+        let donors = &search.donors;
+        search.requests.retain(|_, (asked, _)| donors.iter().any(|donor| donor.node == *asked));
         let ready = |donor: NodeId| view.member(donor).is_some_and(|member| member.ready);
-        let any_ready = transfer.donors.iter().any(|donor| ready(donor.node));
-        self.state_existed |= any_ready;
-        let mut next = transfer.untried(ready);
-        match transfer.asked() {
+        let any_ready = search.donors.iter().any(|donor| ready(donor.node));
+        self.transfer.join.state_existed |= any_ready;
+        let mut next = search.untried(ready);
+        match search.asked() {
             // A donor that is still joining has no state yet, so a ready one replaces it.
             Some(donor) if ready(donor) || next.is_none() => {
-                self.transfer = Some(transfer);
+                self.transfer.search = Some(search);
                 return;
             }
-            _ => transfer.requests.retain(|_, (_, is_silent)| *is_silent),
+            _ => search.requests.retain(|_, (_, is_silent)| *is_silent),
         }
-        if !any_ready && !transfer.has_restored() {
+        if !any_ready && !search.has_restored() {
             // All donors are joining. The request shows them that this node waits, too: see `stop_waiting_for`.
-            next = transfer.untried(|_| true);
+            next = search.untried(|_| true);
         }
-        let Some(donor) = next else { return self.no_donor_left(transfer).await };
-        self.request_state(donor, &mut transfer);
-        self.transfer = Some(transfer);
+        let Some(donor) = next else { return self.no_donor_left(search).await };
+        self.request_state(donor, &mut search);
+        self.transfer.search = Some(search);
     }
 
-    /// Retries later, merges the donors' states, or ends the transfer without a snapshot.
-    async fn no_donor_left(&mut self, mut transfer: Transfer) {
+    /// Retries later, merges the donors' states, or ends the search without a snapshot.
+    async fn no_donor_left(&mut self, mut search: Search) {
         let has_state = self.has_state();
-        match transfer.gap {
-            gap if transfer.has_restored() && (gap.is_none() || transfer.donors.is_empty()) => {
+        match search.gap {
+            gap if search.has_restored() && (gap.is_none() || search.donors.is_empty()) => {
                 return self.finish(gap, true).await;
             }
-            _ if (!has_state || transfer.is_in_background()) && !transfer.donors.is_empty() => {
+            _ if (!has_state || search.is_in_background()) && !search.donors.is_empty() => {
                 self.core.awaited.end();
-                self.retry_later(&mut transfer);
+                self.retry_later(&mut search);
             }
-            _ if !transfer.requests.is_empty() => {}
-            _ if has_state && !transfer.merging && self.hooks.merge => {
-                transfer.merging = true;
+            _ if !search.requests.is_empty() => {}
+            _ if has_state && !search.merging && self.hooks.merge => {
+                search.merging = true;
                 self.core.set_gate(Gate::Restoring, false); // closures have their turns, and may wait for other callers
                 self.release_own_items();
-                transfer.tried.clear();
-                self.retry_later(&mut transfer);
+                search.tried.clear();
+                self.retry_later(&mut search);
             }
-            None if !transfer.mismatch.is_empty() && !self.has_events_before_join() => {
-                return self.fail_join(Error::msg(transfer.mismatch));
+            None if !search.mismatch.is_empty() && !self.has_events_before_join() => {
+                return self.fail_join(Error::msg(search.mismatch));
             }
-            gap => return self.finish(gap, transfer.has_restored()).await,
+            gap => return self.finish(gap, search.has_restored()).await,
         }
-        self.transfer = Some(transfer);
+        self.transfer.search = Some(search);
     }
 
-    pub(super) fn request_state(&mut self, donor: NodeId, transfer: &mut Transfer) {
-        self.last_ask += 1;
-        transfer.requests.insert(self.last_ask, (donor, false));
+    pub(super) fn request_state(&mut self, donor: NodeId, search: &mut Search) {
+        self.transfer.last_request += 1;
+        search.requests.insert(self.transfer.last_request, (donor, false));
         let mut vector = self.own_contents().listed;
-        vector.extend(self.missed_events().chain(transfer.gap).map(|gap| (gap.origin, gap.last)));
-        let merge = transfer.merging;
-        self.core.command(Command::AskState { donor, ask: self.last_ask, vector, merge });
-        if !transfer.is_in_background() {
+        vector.extend(self.missed_events().chain(search.gap).map(|gap| (gap.origin, gap.last)));
+        let merge = search.merging;
+        self.core.command(Command::AskState { donor, ask: self.transfer.last_request, vector, merge });
+        if !search.is_in_background() {
             // Turns wait for each member only once. With `merge`, a member that does not answer in time is
             // asked again in the background.
             if !self.hooks.merge {
-                self.ranks.remove(&donor);
+                self.transfer.candidates.clear_rank(donor);
             }
-            self.await_state(self.last_ask, donor, self.patience(transfer));
+            self.await_state(self.transfer.last_request, donor, self.patience(search));
         }
     }
 
     /// How long a donor may be silent.
-    pub(super) fn patience(&self, transfer: &Transfer) -> Duration {
-        if self.waits_briefly(transfer) { AT_ONCE } else { self.core.config.donor_timeout }
+    pub(super) fn patience(&self, search: &Search) -> Duration {
+        if self.waits_briefly(search) { AT_ONCE } else { self.core.config.donor_timeout }
     }
 
     /// Whether turns of a member wait only for donors that are not ready, and may never be. Their states can still close the gap later.
-    pub(super) fn waits_briefly(&self, transfer: &Transfer) -> bool {
+    pub(super) fn waits_briefly(&self, search: &Search) -> bool {
         let view = self.core.views.view();
         let is_ready = |donor: &Life| view.member(donor.node).is_some_and(|member| member.ready);
-        transfer.gap.is_some() && !transfer.donors.iter().any(is_ready)
+        search.gap.is_some() && !search.donors.iter().any(is_ready)
     }
 
     /// Schedules another request to each donor.
-    fn retry_later(&self, transfer: &mut Transfer) {
-        if !std::mem::replace(&mut transfer.paused, true) {
-            let pause = if transfer.is_in_background() {
-                ASK_AGAIN * (1 << transfer.early_answers)
-            } else {
-                RETRY_AFTER
-            };
+    fn retry_later(&self, search: &mut Search) {
+        if !std::mem::replace(&mut search.paused, true) {
+            let pause =
+                if search.is_in_background() { ASK_AGAIN * (1 << search.early_answers) } else { RETRY_AFTER };
             self.push_after(pause, Item::RetryDonors);
         }
     }
 
-    pub(super) fn push_after(&self, pause: Duration, item: Item) {
-        let core = self.core.clone();
-        self.core.tasks.spawn(async move {
-            core.runtime.sleep(pause).await;
-            core.mailbox.push(item);
-        });
-    }
-
-    pub(super) async fn retry_donors(&mut self) {
-        let Some(transfer) = &mut self.transfer else { return };
-        transfer.paused = false;
-        transfer.tried.clear();
+    pub(in crate::dispatch) async fn retry_donors(&mut self) {
+        let Some(search) = &mut self.transfer.search else { return };
+        search.paused = false;
+        search.tried.clear();
         self.advance().await;
     }
 
-    pub(super) async fn state_refused(&mut self, from: NodeId, ask: u64, why: StateRefusal) {
-        let Some(transfer) = self.transfer.as_mut().filter(|transfer| transfer.has_asked(ask, from)) else {
+    pub(in crate::dispatch) async fn state_refused(&mut self, from: NodeId, ask: u64, why: StateRefusal) {
+        let Some(search) = self.transfer.search.as_mut().filter(|search| search.has_asked(ask, from)) else {
             return;
         };
         let text = format!("node {from} does not send its state: {why:?}");
         self.core.log_line(Level::Debug, "devts::node", text);
-        transfer.end(ask);
-        if why == StateRefusal::NoState {
-            self.stateless.extend(transfer.donor(from));
+        search.end(ask);
+        if why == StateRefusal::NoState
+            && let Some(donor) = search.donor(from)
+        {
+            self.transfer.candidates.set_stateless(donor);
         }
         self.advance().await;
     }
 
     /// Restores or merges a snapshot, unless another one is needed.
-    pub(super) async fn state_given(
+    pub(in crate::dispatch) async fn state_given(
         &mut self,
         from: NodeId,
         ask: u64,
@@ -224,16 +222,16 @@ impl Dispatch {
         forgotten: &[Life],
         encoded: &Bytes,
     ) {
-        let Some(transfer) = self.transfer.as_mut().filter(|transfer| transfer.has_asked(ask, from)) else {
+        let Some(search) = self.transfer.search.as_mut().filter(|search| search.has_asked(ask, from)) else {
             return;
         };
-        transfer.end(ask);
-        let in_background = transfer.is_in_background();
-        let (gap, merging, had_state) = (transfer.gap, transfer.merging, self.has_state());
+        search.end(ask);
+        let in_background = search.is_in_background();
+        let (gap, merging, had_state) = (search.gap, search.merging, self.has_state());
         let Some((mut given, state)) = Contents::split(vector, encoded.clone()) else {
             let text = format!("node {from} sent an invalid snapshot");
             self.core.log_problem(Level::Warn, "devts::node", &text, &text);
-            self.ranks.remove(&from);
+            self.transfer.candidates.clear_rank(from);
             return self.advance().await;
         };
         self.note_answer(from, &given);
@@ -257,7 +255,7 @@ impl Dispatch {
                 self.merged(given, forgotten).await;
                 match in_background {
                     true => self.replace_log(), // turns go on, and the log lacks events before theirs
-                    false => self.on_disk.merged = true,
+                    false => self.transfer.has_unstored_merge = true,
                 }
             }
             Some(Ok(())) => self.restored(from, given, forgotten, state.len()),
@@ -273,9 +271,9 @@ impl Dispatch {
         self.skip_contained(&given);
         self.contents.replace(given);
         self.note_restored(forgotten);
-        let Some(transfer) = &mut self.transfer else { return };
-        transfer.replaced.get_or_insert(before);
-        if transfer.gap.is_none() {
+        let Some(search) = &mut self.transfer.search else { return };
+        search.replaced.get_or_insert(before);
+        if search.gap.is_none() {
             let (from, size) = (Names::among([]).of(from), bytes(len as u64));
             let text = format!("got the state from {from} ({size})");
             self.core.log_line(Level::Info, "devts::node", text);
@@ -307,30 +305,30 @@ impl Dispatch {
     }
 
     /// The node goes on without a state that its hook has refused.
-    pub(super) fn refuse(&self, from: NodeId, result: Option<Result<(), Error>>) {
+    pub(in crate::dispatch) fn refuse(&self, from: NodeId, result: Option<Result<(), Error>>) {
         let text = format!("cannot take the state of node {from}: {}", failure(result).line());
         self.core.log_problem(Level::Warn, "devts::node", "state", text);
     }
 
     fn fail_join(&mut self, error: Error) {
         self.core.joined(Err(JoinError::Restore(error)));
-        self.ended.get_or_insert(crate::shared::Cause::Requested);
+        self.ended.get_or_insert(crate::node_core::Cause::Requested);
     }
 
     /// Ends the search for a snapshot without one, so that the waiting turns run. Returns whether there was a search.
-    pub(super) async fn give_up_transfer(&mut self) -> bool {
-        let Some(transfer) = self.transfer.as_ref().filter(|transfer| !transfer.is_in_background()) else {
+    pub(in crate::dispatch) async fn give_up_transfer(&mut self) -> bool {
+        let Some(search) = self.transfer.search.as_ref().filter(|search| !search.is_in_background()) else {
             return false;
         };
-        self.finish(transfer.gap, transfer.has_restored()).await;
+        self.finish(search.gap, search.has_restored()).await;
         true
     }
 
-    /// Ends a transfer that has restored nothing, without reporting its gap, and lets turns run.
+    /// Ends a search that has restored nothing, without reporting its gap, and lets turns run.
     pub(super) fn abandon_transfer(&mut self) {
-        self.transfer = None;
+        self.transfer.search = None;
         self.core.awaited.end();
-        if std::mem::take(&mut self.on_disk.merged) {
+        if std::mem::take(&mut self.transfer.has_unstored_merge) {
             self.replace_log();
         }
         self.core.set_gate(Gate::Restoring, false);
@@ -338,12 +336,12 @@ impl Dispatch {
         self.tell_rank();
     }
 
-    /// Ends the transfer and lets turns run.
+    /// Ends the search and lets turns run.
     async fn finish(&mut self, gap: Option<Gap>, restored: bool) {
-        self.transfer = None;
+        self.transfer.search = None;
         self.core.awaited.end();
         let skipped = gap.is_none() && self.skip_events_before_join(restored);
-        let merged = std::mem::take(&mut self.on_disk.merged);
+        let merged = std::mem::take(&mut self.transfer.has_unstored_merge);
         if restored || merged {
             self.replace_log();
         }
@@ -378,10 +376,10 @@ impl Dispatch {
     /// missing here. Returns whether there were such events.
     fn skip_events_before_join(&mut self, restored: bool) -> bool {
         let gaps: Vec<Gap> = self.missed_events().collect();
-        self.baseline = Vector::new();
+        self.transfer.join.baseline = Vector::new();
         for gap in &gaps {
             self.advance_to(gap.origin, gap.last);
-            if self.state_existed && !restored {
+            if self.transfer.join.state_existed && !restored {
                 self.add_gap(*gap);
             }
         }
@@ -391,14 +389,14 @@ impl Dispatch {
     /// Resolves a mutual wait: two simultaneous joiners may each have the other as a donor. The one with the lower life
     /// continues without the other.
     pub(super) async fn stop_waiting_for(&mut self, joiner: Life) {
-        let joins = |transfer: &&mut Transfer| transfer.gap.is_none();
+        let joins = |search: &&mut Search| search.gap.is_none();
         let is_ready = self.core.views.view().member(joiner.node).is_some_and(|member| member.ready);
-        if let Some(transfer) = self.transfer.as_mut().filter(joins)
+        if let Some(search) = self.transfer.search.as_mut().filter(joins)
             && !is_ready // it has a state, and lacks events
             && self.life < Some(joiner)
-            && transfer.donors.contains(&joiner)
+            && search.donors.contains(&joiner)
         {
-            transfer.donors.retain(|donor| *donor != joiner);
+            search.donors.retain(|donor| *donor != joiner);
             self.advance().await;
         }
     }

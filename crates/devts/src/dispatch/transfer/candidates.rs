@@ -1,0 +1,125 @@
+//! Donor selection: what this node knows about the states of other members, and which of them to request.
+
+use crate::contents::Contents;
+use crate::members::info::make_room;
+use crate::members::member::Member;
+use crate::members::views::View;
+use crate::node_core::Core;
+use devts_proto::{Life, NodeId};
+use log::Level;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// After a gap the node tries up to this many donors.
+const MAX_DONORS: usize = 64;
+/// The number of donors to try if there are more than [`MAX_DONORS`]. Turns wait until all have refused, and
+/// each may take `donor_timeout`.
+const DONORS_OF_MANY: usize = 4;
+/// The limit of recorded schema mismatches: twice the size of a cluster. Above it, those of nodes outside the
+/// view are removed.
+const MAX_MISMATCHES: usize = 4096;
+
+/// Knowledge about possible donors that outlives a single search.
+pub(super) struct Candidates {
+    core: Arc<Core>,
+    /// The gap rank that each member has announced, until this node has requested its state.
+    ranks: BTreeMap<NodeId, u64>,
+    /// Members that have responded that they have no state.
+    stateless: BTreeSet<Life>,
+    /// Members whose state this node would decode incorrectly, with the reason.
+    mismatches: BTreeMap<Life, String>,
+}
+
+impl Candidates {
+    pub(super) fn new(core: Arc<Core>) -> Candidates {
+        Candidates { core, ranks: BTreeMap::new(), stateless: BTreeSet::new(), mismatches: BTreeMap::new() }
+    }
+
+    /// Whether `life` is another member of the same kind that may have a state.
+    pub(super) fn may_be_donor(&self, view: &View, life: Life) -> bool {
+        let same = |member: &Member| member.life() == life && member.kind == self.core.kind;
+        life.node != self.core.node
+            && !self.stateless.contains(&life)
+            && view.member(life.node).is_some_and(same)
+    }
+
+    /// The possible donors that have completed their join.
+    pub(super) fn ready_donors(&self, view: &View) -> impl Iterator<Item = Life> {
+        let ready = view.iter().filter(|member| member.ready).map(Member::life);
+        ready.filter(move |life| self.may_be_donor(view, *life))
+    }
+
+    /// The members that may have the missing events of `origin`, in request order.
+    pub(super) fn donors_after_gap(&self, view: &View, origin: Life) -> Vec<Life> {
+        let mut donors: Vec<Life> = self.ready_donors(view).collect();
+        if donors.is_empty() {
+            // A node that restarts from its disk announces its events before it is ready.
+            donors.extend(view.iter().map(Member::life).filter(|life| self.may_be_donor(view, *life)));
+        }
+        let many = donors.len() > MAX_DONORS;
+        // The origin comes first, because its state contains all of its events. In a large cluster many nodes
+        // may have the same gap, so each starts with the donors after its own id to spread the load.
+        donors.sort_by_key(|donor| (*donor != origin, many && donor.node < self.core.node));
+        donors.truncate(if many { DONORS_OF_MANY } else { MAX_DONORS });
+        donors
+    }
+
+    /// The members that have announced a lower gap rank than `contents` has, and were not tried since.
+    pub(super) fn with_fewer_gaps(&self, view: &View, contents: &Contents) -> Vec<Life> {
+        let own = contents.gaps.rank();
+        let has_fewer = |life: &Life| self.ranks.get(&life.node).is_some_and(|rank| *rank < own);
+        let donors = self.ready_donors(view).filter(has_fewer);
+        donors.filter(|life| !self.mismatches.contains_key(life)).collect()
+    }
+
+    /// Removes the donors whose state has another schema. Returns the mismatch if one of them is ready.
+    pub(super) fn remove_mismatched(&self, view: &View, donors: &mut Vec<Life>) -> Option<String> {
+        let mut found = None;
+        donors.retain(|donor| {
+            let Some(why) = self.mismatches.get(donor) else { return true };
+            self.core.log_problem(Level::Warn, "devts::node", why, why);
+            if view.member(donor.node).is_some_and(|member| member.ready) {
+                found = Some(why.clone());
+            }
+            false
+        });
+        found
+    }
+
+    /// Records the gap rank that a member has announced.
+    pub(super) fn set_rank(&mut self, node: NodeId, rank: u64) {
+        make_room(&mut self.ranks, &node, |node| self.core.views.view().member(*node).is_some());
+        self.ranks.insert(node, rank);
+    }
+
+    /// Gives a member the lowest rank, so that its state is requested again while this node has any gap.
+    pub(super) fn request_again(&mut self, node: NodeId) {
+        self.ranks.insert(node, 0);
+    }
+
+    /// Excludes a member from [`Self::with_fewer_gaps`] until it announces its rank again.
+    pub(super) fn clear_rank(&mut self, node: NodeId) {
+        self.ranks.remove(&node);
+    }
+
+    pub(super) fn set_stateless(&mut self, life: Life) {
+        self.stateless.insert(life);
+    }
+
+    pub(super) fn set_mismatch(&mut self, life: Life, why: String) {
+        if self.mismatches.len() >= MAX_MISMATCHES {
+            let view = self.core.views.view();
+            self.mismatches.retain(|life, _| view.member(life.node).is_some());
+        }
+        self.mismatches.insert(life, why);
+    }
+
+    pub(super) fn clear_mismatch(&mut self, life: Life) {
+        self.mismatches.remove(&life);
+    }
+
+    pub(super) fn forget(&mut self, life: Life) {
+        self.mismatches.remove(&life);
+        self.stateless.remove(&life);
+    }
+}
