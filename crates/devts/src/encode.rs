@@ -354,7 +354,7 @@ mod tests {
     #[cfg(feature = "cbor")]
     #[test]
     fn a_value_in_cbor_inside_of_another_is_refused_with_its_reason() {
-        let refused = append(&mut Vec::new(), [], &(1u8, crate::types::cbor::Cbor(Some(None::<u8>))), 10);
+        let refused = append(&mut Vec::new(), [], &(1u8, crate::message::cbor::Cbor(Some(None::<u8>))), 10);
         let Err(EncodeError::Serde(error)) = refused else { panic!("{refused:?}") };
         assert!(error.to_string().contains("`Some(None)`"), "{error}");
     }

@@ -142,7 +142,7 @@ pub(crate) fn bad_name(f: &mut fmt::Formatter<'_>, name: &str) -> fmt::Result {
 #[cfg(test)]
 mod tests {
     use super::Error;
-    use crate::types::config::NotLoopback;
+    use crate::config::NotLoopback;
 
     #[test]
     fn debug_shows_the_chain_and_the_type_is_kept() {

@@ -2,8 +2,8 @@
 
 use crate::data::log::{Log, Step};
 use crate::data::{Checkpoint, Journal};
+use crate::node_core::{Cause, Core};
 use crate::queues::mailbox::Item;
-use crate::shared::{Cause, Core};
 use crate::sync::{on_disk, within};
 use devts_rt::is_full;
 use log::Level;

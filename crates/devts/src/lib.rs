@@ -111,21 +111,27 @@
 
 mod address;
 mod api;
+mod config;
 mod contents;
 pub mod data;
 mod date;
+mod diagnostics;
 mod dispatch;
 mod driver;
 mod encode;
 mod error;
 mod event;
+mod joining;
 mod keeper;
+mod logging;
 mod macros;
+mod members;
+mod message;
+mod node_core;
 mod queues;
 mod runtimes;
 mod secure;
 mod shape;
-mod shared;
 #[cfg(feature = "sim")]
 #[allow(
     clippy::disallowed_types,
@@ -138,7 +144,7 @@ mod sync;
 pub mod testing;
 mod text;
 pub mod toolkit;
-mod types;
+mod traces;
 
 pub use api::channel::{Channel, ChannelError, Open};
 pub use api::cluster::Cluster;
@@ -153,14 +159,27 @@ pub use api::request::{Request, RequestError};
 pub use api::run::{run_until, try_run_until};
 pub use api::send::{Delivered, SendError, SendEvent};
 pub use api::shutdown::StopGuard;
+pub use config::{Config, ConfigError, EngineConfig, NotLoopback, OnMinority, OnPanic, Profile, Security};
 pub use contents::Gap;
 pub use devts_proto::claim::GUEST;
 pub use devts_proto::engine::{Counters, Refusal, Undeliverable};
 pub use devts_proto::{Life, NodeId};
+pub use diagnostics::stats::{Counted, Stats, StatsError};
+pub use diagnostics::why::{Why, WhyError};
+pub use diagnostics::{remote, stats, why};
 pub use encode::{Codec, CodecError, DecodeError};
 pub use error::{Error, Result};
 pub use event::{Event, Older};
+pub use joining::error::{JoinError, TableError};
 pub use macros::{Event, node, on};
+pub use members::info::InfoError;
+pub use members::member::{Incompatible, Member, PeerEvent};
+pub use members::views::{Membership, MembershipEvent, View};
+pub use message::bytes::Bytes;
+#[cfg(feature = "cbor")]
+pub use message::cbor::Cbor;
+pub use message::named::Named;
+pub use message::rejected::Rejected;
 pub use runtimes::{NoRuntime, block_on, ctrl_c};
 pub use secure::Protection;
 #[cfg(feature = "tls")]
@@ -172,23 +191,8 @@ pub use start::seeds::ToSeeds;
 pub use start::state_slot::State;
 pub use sync::feed::Fed;
 pub use sync::scope::untraced;
-pub use types::bytes::Bytes;
-#[cfg(feature = "cbor")]
-pub use types::cbor::Cbor;
-pub use types::config::{
-    Config, ConfigError, EngineConfig, NotLoopback, OnMinority, OnPanic, Profile, Security,
-};
-pub use types::info::InfoError;
-pub use types::join_error::{JoinError, TableError};
-pub use types::member::{Incompatible, Member, PeerEvent};
-pub use types::named::Named;
-pub use types::notice::Rejected;
-pub use types::stats::{Counted, Stats, StatsError};
 #[cfg(feature = "tracing")]
-pub use types::traces::{propagate_trace_context, propagate_traces};
-pub use types::views::{Membership, MembershipEvent, View};
-pub use types::why::{Why, WhyError};
-pub use types::{remote, stats, why};
+pub use traces::{propagate_trace_context, propagate_traces};
 
 pub use devts_rt as rt;
 pub use devts_rt::{Runtime, Transport};

@@ -5,10 +5,37 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The folders and files of `src`, the lowest first.
-const LAYERS: [&str; 24] = [
-    "macros", "address", "text", "date", "sync", "contents", "data", "encode", "event", "shape", "error",
-    "runtimes", "types", "queues", "shared", "secure", "api", "toolkit", "driver", "dispatch", "keeper",
-    "start", "testing", "sim",
+const LAYERS: [&str; 30] = [
+    "macros",
+    "address",
+    "text",
+    "date",
+    "sync",
+    "contents",
+    "data",
+    "encode",
+    "event",
+    "shape",
+    "error",
+    "runtimes",
+    "config",
+    "traces",
+    "message",
+    "members",
+    "diagnostics",
+    "joining",
+    "logging",
+    "queues",
+    "node_core",
+    "secure",
+    "api",
+    "toolkit",
+    "driver",
+    "dispatch",
+    "keeper",
+    "start",
+    "testing",
+    "sim",
 ];
 
 fn sources(folder: &Path, found: &mut Vec<PathBuf>) {

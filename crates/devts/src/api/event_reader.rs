@@ -2,7 +2,7 @@
 
 use crate::Event;
 use crate::encode::DecodeError;
-use crate::types::bytes::sharing;
+use crate::message::bytes::sharing;
 use bytes::Bytes;
 use devts_proto::claim::{EVENT_HEADER, event_at};
 use devts_proto::config::MAX_RUN;

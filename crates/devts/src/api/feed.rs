@@ -3,10 +3,10 @@
 use crate::api::cluster::Cluster;
 use crate::encode::DecodeError;
 use crate::event::{Event, Older};
+use crate::message::bytes::sharing;
+use crate::node_core::Core;
 use crate::queues::followers::Encoded;
-use crate::shared::Core;
 use crate::sync::feed::{Fed, FeedQueue};
-use crate::types::bytes::sharing;
 use futures_util::Stream;
 use std::fmt;
 use std::pin::Pin;

@@ -2,11 +2,11 @@
 
 use crate::api::cluster::Cluster;
 use crate::api::request::RequestError;
+use crate::diagnostics::questions::{AskEcho, AskEvents, AskNodes, AskStats, AskWhy, Topic};
+use crate::diagnostics::remote::{HandledEvent, KnownNode, StatsFrom, WhyFrom};
 use crate::encode::In;
 use crate::queues::command::Command;
 use crate::sync::oneshot::oneshot;
-use crate::types::questions::{AskEcho, AskEvents, AskNodes, AskStats, AskWhy, Topic};
-use crate::types::remote::{HandledEvent, KnownNode, StatsFrom, WhyFrom};
 use crate::{Bytes, Event};
 use devts_proto::NodeId;
 

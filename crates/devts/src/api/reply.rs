@@ -3,9 +3,9 @@
 
 use crate::Error;
 use crate::encode::{self, Codec, Encode, EncodeError};
+use crate::node_core::Core;
 use crate::queues::command::{Command, Replied};
 use crate::shape::{self, AnyValue, Check, ReadBack, ToSend};
-use crate::shared::Core;
 use crate::sync::oneshot::Sender;
 use crate::sync::scope::Scope;
 use bytes::Bytes;

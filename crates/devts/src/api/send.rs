@@ -4,12 +4,12 @@ use crate::api::emit::Unsent;
 use crate::api::unaccepted::Unaccepted;
 use crate::encode::CodecError;
 use crate::error;
+use crate::message::rejected;
+use crate::node_core::Core;
+use crate::node_core::outgoing::AnyEvent;
 use crate::queues::command::{CallKind, Receipt};
 use crate::queues::outbox::{Caller, Refused};
-use crate::shared::Core;
-use crate::shared::outgoing::AnyEvent;
 use crate::sync::oneshot::{Receiver, oneshot};
-use crate::types::notice;
 use crate::{Event, Undeliverable};
 use devts_proto::NodeId;
 use futures_util::FutureExt;
@@ -138,7 +138,7 @@ impl<E> fmt::Display for SendError<E> {
                 write!(
                     f,
                     "the event was not acknowledged by node {to}, which may have handled it: {}",
-                    notice::reason(*why)
+                    rejected::reason(*why)
                 )
             }
             SendError::Unacknowledged { to } => {

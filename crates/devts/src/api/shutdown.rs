@@ -1,7 +1,7 @@
 //! Taking part in a node's shutdown: delaying a requested stop, and stopping with an error.
 
 use crate::api::cluster::Cluster;
-use crate::shared::{Cause, Core};
+use crate::node_core::{Cause, Core};
 use log::Level;
 use std::fmt;
 use std::sync::Arc;

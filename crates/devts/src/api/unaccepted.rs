@@ -1,8 +1,8 @@
 //! Waiting for room in the outgoing buffer: what the futures of `emit`, `send`, `request` and `open` share.
 
+use crate::node_core::Core;
+use crate::node_core::turn;
 use crate::queues::outbox::{Caller, Refused};
-use crate::shared::Core;
-use crate::shared::turn;
 use std::task::{Context, Poll};
 
 /// A caller that may have to wait for room. Dropping it gives up its place among the others.

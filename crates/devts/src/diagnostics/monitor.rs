@@ -1,7 +1,7 @@
 //! Reports facts about a node to an observer, which only the simulator has.
 
 use crate::Undeliverable;
-use crate::types::member::PeerEvent;
+use crate::members::member::PeerEvent;
 use devts_proto::claim::Vector;
 use devts_proto::{Life, NodeId};
 use std::fmt::Debug;

@@ -1,6 +1,6 @@
 //! Questions to a member about the cluster and itself, and their wire names.
 
-use crate::types::remote::{HandledEvent, KnownNode, StatsFrom, WhyFrom, id};
+use crate::diagnostics::remote::{HandledEvent, KnownNode, StatsFrom, WhyFrom, id};
 use crate::{Bytes, Codec, Event};
 use devts_proto::NodeId;
 use serde::{Deserialize, Serialize};

@@ -3,13 +3,13 @@
 //! [`crate::Cluster::nodes_of`], [`crate::Cluster::why_from`] and [`crate::Cluster::stats_of`] ask a member. The answer waits for no handler
 //! there. Later versions add fields, and programs skip those that they do not know.
 
-pub use crate::types::names::{Name, Names};
+pub use crate::diagnostics::names::{Name, Names};
 
 use crate::Codec;
-use crate::types::definitions::Definition;
-use crate::types::member::Member;
-use crate::types::stats::{PeerStats, Queue, Stats, Unit, Way};
-use crate::types::why::{Cause, Fact, Standing, Why};
+use crate::diagnostics::stats::{PeerStats, Queue, Stats, Unit, Way};
+use crate::diagnostics::why::{Cause, Fact, Standing, Why};
+use crate::members::member::Member;
+use crate::message::definitions::Definition;
 use devts_proto::NodeId;
 use devts_proto::claim::Claim;
 use serde::{Deserialize, Serialize};

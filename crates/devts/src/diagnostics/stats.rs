@@ -3,11 +3,11 @@
 //! [`crate::Cluster::stats`] returns them. `docs/reference/limits.md` says what each queue holds and what happens at
 //! its bound.
 
-pub use crate::types::awaited::Arriving;
+pub use crate::diagnostics::awaited::Arriving;
 pub use devts_proto::engine::{Feed, Lag, PeerStats, Queue, Tree, Unit, Way};
 
+use crate::diagnostics::names::Names;
 use crate::sync::lock;
-use crate::types::names::Names;
 use devts_proto::NodeId;
 use devts_proto::engine::{Counters, DialFailure};
 use std::borrow::Cow;

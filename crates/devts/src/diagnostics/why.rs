@@ -2,7 +2,7 @@
 //!
 //! [`crate::Cluster::why`] returns them. `docs/internals/membership.md` has the rules.
 
-use crate::types::names::Names;
+use crate::diagnostics::names::Names;
 use devts_proto::claim;
 use devts_proto::engine::Engine;
 use devts_proto::member::evidence::FACTS;

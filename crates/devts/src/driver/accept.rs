@@ -2,8 +2,8 @@
 
 use super::{Driver, descriptors};
 use crate::address::canonical;
+use crate::node_core::Core;
 use crate::queues::report::Report;
-use crate::shared::Core;
 use devts_proto::{Instant, LinkId};
 use devts_rt::Listener;
 use log::Level;

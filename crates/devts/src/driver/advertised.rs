@@ -4,7 +4,7 @@
 //! host that this one replaced.
 
 use super::listen::{best, is_link_local};
-use crate::shared::Core;
+use crate::node_core::Core;
 use crate::sync::oneshot::{Receiver, Sender, oneshot};
 use crate::sync::{lock, within};
 use log::Level;

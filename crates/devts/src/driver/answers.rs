@@ -2,10 +2,10 @@
 
 use super::Driver;
 use super::accept::Budget;
+use crate::diagnostics::questions::{AskWhy, Topic};
+use crate::diagnostics::remote::{KnownNode, StatsFrom, WhyFrom};
+use crate::diagnostics::why::{Why, standing};
 use crate::encode::In;
-use crate::types::questions::{AskWhy, Topic};
-use crate::types::remote::{KnownNode, StatsFrom, WhyFrom};
-use crate::types::why::{Why, standing};
 use crate::{Codec, DecodeError};
 use devts_proto::claim::{Claim, TypeEntry};
 use devts_proto::engine::{Call, Outcome};

@@ -1,6 +1,6 @@
 //! Closes streams without losing the last written bytes.
 
-use crate::shared::Core;
+use crate::node_core::Core;
 use crate::sync::within;
 use devts_rt::Stream;
 use futures_io::{AsyncRead, AsyncWrite};

@@ -1,11 +1,11 @@
 //! Passes the events and commands of callers and dispatch to the engine.
 
 use super::{Driver, Stopping};
+use crate::diagnostics::awaited::NO_STATE;
+use crate::members::info::Published;
 use crate::queues::command::Command;
 use crate::queues::mailbox::Item;
 use crate::queues::outbox::Gate;
-use crate::types::awaited::NO_STATE;
-use crate::types::info::Published;
 use devts_proto::Instant;
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
 //! Warnings about the process's limit of file descriptors, each once for a process. Every connection needs a descriptor.
 
 use crate::Config;
-use crate::shared::Core;
+use crate::node_core::Core;
 use log::Level;
 use std::io;
 use std::sync::Once;

@@ -1,9 +1,9 @@
 //! Dials, and reports the connections to the driver. Each dial is a task of its own.
 
 use crate::driver::descriptors;
+use crate::node_core::Core;
+use crate::node_core::lookups::resolve;
 use crate::queues::report::{Dialled, Report};
-use crate::shared::Core;
-use crate::shared::lookups::resolve;
 use crate::sync::lock;
 use crate::sync::within;
 use devts_proto::LinkId;

@@ -1,10 +1,10 @@
 //! Reports other processes that have this node's id.
 
 use super::Driver;
+use crate::members::member::PeerEvent;
+use crate::node_core::Cause;
 use crate::queues::mailbox::Item;
-use crate::shared::Cause;
 use crate::sync::lock;
-use crate::types::member::PeerEvent;
 use crate::{JoinError, StopError};
 use devts_proto::Life;
 use devts_proto::engine::Refusal;

@@ -2,10 +2,10 @@
 
 use super::Driver;
 use crate::StopError;
-use crate::shared::Cause;
+use crate::config::OnMinority;
+use crate::joining::seed_fault::SeedFault;
+use crate::node_core::Cause;
 use crate::sync::lock;
-use crate::types::config::OnMinority;
-use crate::types::seed_fault::SeedFault;
 use devts_proto::Instant;
 use log::Level;
 use std::time::Duration;

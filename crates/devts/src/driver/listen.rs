@@ -2,10 +2,10 @@
 
 use crate::JoinError;
 use crate::address::{can_be_dialled, parse};
+use crate::config::NotLoopback;
 use crate::error::line;
-use crate::shared::lookups::no_answer;
+use crate::node_core::lookups::no_answer;
 use crate::sync::within;
-use crate::types::config::NotLoopback;
 use devts_rt::{Listener, Runtime, Transport};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};

@@ -3,7 +3,7 @@
 //! `docs/reference/metrics.md` has the same tables.
 
 use super::Driver;
-use crate::types::stats::{Counted, Gauge, PeerStats, Queue, Stats, Unit, Way};
+use crate::diagnostics::stats::{Counted, Gauge, PeerStats, Queue, Stats, Unit, Way};
 use crate::{NodeId, View};
 use devts_proto::Instant;
 use devts_proto::claim::GUEST;

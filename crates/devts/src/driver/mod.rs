@@ -26,13 +26,13 @@ mod stats;
 mod streams;
 mod untrusted;
 
+use crate::members::member::PeerEvent;
+use crate::node_core::{Cause, Core};
 use crate::queues::batch;
 use crate::queues::command::Commands;
 use crate::queues::mailbox::Item;
 use crate::queues::report::Report;
 use crate::secure::Secure;
-use crate::shared::{Cause, Core};
-use crate::types::member::PeerEvent;
 use accept::HandshakeBudget;
 use advertised::NameWatcher;
 use answers::Answers;

@@ -1,19 +1,19 @@
 //! Performs the engine's outputs, in their order.
 
 use super::{Driver, seeds};
+use crate::diagnostics::awaited::{GAPS, NO_STATE};
+use crate::diagnostics::names::{Name, Names};
+use crate::diagnostics::why::Votes;
 use crate::driver::dial::{Goal, dial};
+use crate::members::member::{Member, PeerEvent};
+use crate::members::picks::UNAVAILABLE;
+use crate::members::views::View;
+use crate::message::rejected::Rejected;
+use crate::node_core::Cause;
 use crate::queues::endpoint::Endpoint;
 use crate::queues::mailbox::{Item, PeerCall};
-use crate::shared::Cause;
-use crate::shared::picks::UNAVAILABLE;
 use crate::sync::lock;
-use crate::types::awaited::{GAPS, NO_STATE};
-use crate::types::member::{Member, PeerEvent};
-use crate::types::names::{Name, Names};
-use crate::types::notice::Rejected;
-use crate::types::traces::TRACEPARENT;
-use crate::types::views::View;
-use crate::types::why::Votes;
+use crate::traces::TRACEPARENT;
 use crate::{JoinError, StopError};
 use devts_proto::claim::Vector;
 use devts_proto::engine::{

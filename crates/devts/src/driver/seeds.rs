@@ -3,8 +3,8 @@
 use super::Driver;
 use super::dial::Goal;
 use super::outputs::one_line;
+use crate::joining::seed_fault::SeedFault;
 use crate::sync::lock;
-use crate::types::seed_fault::SeedFault;
 use devts_proto::LinkId;
 use devts_proto::engine::{CloseReason, DialFailure, Refusal};
 

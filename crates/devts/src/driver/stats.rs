@@ -3,8 +3,8 @@
 use super::Driver;
 use super::link::LinkStream;
 use super::link::MAX_WRITE;
+use crate::diagnostics::stats::{Counted, Queue, Stats, Unit};
 use crate::sync::lock;
-use crate::types::stats::{Counted, Queue, Stats, Unit};
 use devts_proto::Instant;
 
 impl Driver {
@@ -36,7 +36,7 @@ impl Driver {
             ),
             Queue::new("connections", Unit::Items, Some(core.config.connections), [connections])
                 .refused(counted.connections_refused),
-            core.log_queue(),
+            core.lines.queue(),
         ]);
         let paths = (engine.feeds().collect(), engine.tree());
         let mut stats = Stats::new(core.node, queues, engine.peers(now).collect(), paths, counted);

@@ -2,8 +2,8 @@
 
 use super::{Driver, LinkStream};
 use crate::JoinError;
+use crate::joining::seed_fault::SeedFault;
 use crate::secure::{self, Fault, Proof, Secure};
-use crate::types::seed_fault::SeedFault;
 use devts_proto::{Instant, LinkId};
 use log::Level;
 use std::time::Duration;

@@ -1,11 +1,11 @@
 //! Why a node did not join.
 
 use crate::Error;
+use crate::config::{ConfigError, NotLoopback};
 use crate::data::DataError;
+use crate::diagnostics::awaited::Arriving;
+use crate::members::info::InfoError;
 use crate::runtimes::NoRuntime;
-use crate::types::awaited::Arriving;
-use crate::types::config::{ConfigError, NotLoopback};
-use crate::types::info::InfoError;
 use devts_proto::NodeId;
 use devts_proto::engine::Refusal;
 use std::error::Error as StdError;

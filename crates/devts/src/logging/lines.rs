@@ -1,13 +1,12 @@
-//! Log lines on their way to the logger. It can stand still, as a terminal does after ctrl-s, and a node must not stand still with it. So a thread
-//! for blocking work passes the lines on.
+//! The queue between a node and the logger. A logger can block, as a terminal does after Ctrl-S, and must not
+//! stall the node, so a blocking thread drains the queue.
 
-use crate::shared::Core;
+use crate::diagnostics::stats::{Queue, Unit};
 use crate::sync::oneshot::{Sender, oneshot};
 use crate::sync::{lock, within};
-use crate::types::stats::{Queue, Unit};
+use devts_rt::Runtime;
 use log::Level;
 use std::collections::VecDeque;
-use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -85,37 +84,35 @@ impl Drop for Writer {
     }
 }
 
-impl Core {
-    /// Logs a line about this node, without waiting for the logger.
-    pub(crate) fn log_line(&self, level: Level, target: &'static str, text: impl fmt::Display) {
-        if log::log_enabled!(target: target, level) {
-            self.add_entry(Entry::Line(level, target, format!("{self}: {text}")));
-        }
+impl Lines {
+    /// Queues a line, or drops it if the queue is full.
+    pub(crate) fn push(&self, runtime: &dyn Runtime, level: Level, target: &'static str, text: String) {
+        self.add_entry(runtime, Entry::Line(level, target, text));
     }
 
-    fn add_entry(&self, entry: Entry) {
-        let waiting = &self.lines.0;
+    fn add_entry(&self, runtime: &dyn Runtime, entry: Entry) {
+        let waiting = &self.0;
         let mut locked = lock(waiting);
         locked.add(entry);
         let has_writer = std::mem::replace(&mut locked.has_writer, true);
         drop(locked);
         if !has_writer {
             let writer = Writer(waiting.clone());
-            self.runtime.logging(Box::new(move || drop(writer)));
+            runtime.logging(Box::new(move || drop(writer)));
         }
     }
 
     /// Waits until the logger has all lines, since the process may end next.
-    pub(crate) async fn flush_log(&self) {
-        if lock(&self.lines.0).has_writer {
+    pub(crate) async fn flush(&self, runtime: &dyn Runtime) {
+        if lock(&self.0).has_writer {
             let (end, ended) = oneshot();
-            self.add_entry(Entry::End(end));
-            within(&*self.runtime, LAST, ended).await;
+            self.add_entry(runtime, Entry::End(end));
+            within(runtime, LAST, ended).await;
         }
     }
 
-    pub(crate) fn log_queue(&self) -> Queue {
-        let waiting = lock(&self.lines.0);
+    pub(crate) fn queue(&self) -> Queue {
+        let waiting = lock(&self.0);
         Queue::new("log", Unit::Items, Some(WAITING), [waiting.entries.len()]).dropped(waiting.dropped)
     }
 }

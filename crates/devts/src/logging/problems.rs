@@ -1,17 +1,14 @@
-//! Log lines about problems that may repeat, such as a handler that fails for each event: the first of a kind is logged at once, and those
-//! that follow once an hour, with their number.
+//! Rate limiting for problems that may repeat, such as a handler that fails for every event. The first
+//! occurrence of each kind is logged immediately, and repetitions are summarized once an hour.
 
-use crate::shared::Core;
 use crate::sync::lock;
-use crate::types::why::{Fact, What};
 use log::Level;
 use std::collections::BTreeMap;
-use std::fmt::Display;
 use std::sync::Mutex;
 use std::time::Duration;
 
 /// The time between two lines about one kind of problem.
-const INTERVAL: Duration = Duration::from_secs(3600);
+pub(crate) const INTERVAL: Duration = Duration::from_secs(3600);
 /// The most kinds with a line of their own. Remote programs can cause any number, so all further ones count as one kind.
 const MAX_KINDS: usize = 256;
 
@@ -35,7 +32,7 @@ struct Repeated {
 
 impl Problems {
     /// Counts a problem. Returns whether it is the first of its kind.
-    fn add(&self, now: Duration, mut kind: Kind, text: &str) -> bool {
+    pub(crate) fn add(&self, now: Duration, mut kind: Kind, text: &str) -> bool {
         let mut kinds = lock(&self.0);
         if kinds.len() >= MAX_KINDS && !kinds.contains_key(&kind) {
             kind.2.clear();
@@ -50,7 +47,7 @@ impl Problems {
     }
 
     /// The lines that are due after `interval`. Forgets the kinds that have not repeated.
-    fn take_due(&self, now: Duration, interval: Duration) -> Vec<(Level, &'static str, String)> {
+    pub(crate) fn take_due(&self, now: Duration, interval: Duration) -> Vec<(Level, &'static str, String)> {
         let mut due = Vec::new();
         lock(&self.0).retain(|(level, target, _), repeated| {
             if now.saturating_sub(repeated.logged) < interval {
@@ -69,40 +66,8 @@ impl Problems {
     }
 
     /// When the last problem of each kind came, and its text.
-    fn last(&self) -> Vec<(Duration, String)> {
+    pub(crate) fn last(&self) -> Vec<(Duration, String)> {
         lock(&self.0).values().map(|repeated| repeated.last.clone()).collect()
-    }
-}
-
-impl Core {
-    /// Logs a problem, unless one of its kind was logged within the last hour: then a later line has the number.
-    pub(crate) fn log_problem(&self, level: Level, target: &'static str, kind: &str, text: impl Display) {
-        let text = text.to_string();
-        let is_first = self.problems.add(self.runtime.now(), (level, target, kind.to_owned()), &text);
-        self.log_line(if is_first { level } else { Level::Debug }, target, &text);
-    }
-
-    /// The problems of the last hour.
-    pub(crate) fn problems(&self) -> impl Iterator<Item = Fact> {
-        let now = self.runtime.now();
-        let fact = move |(at, text)| Fact { ago: now.saturating_sub(at), what: What::Warned(text) };
-        self.problems.last().into_iter().map(fact)
-    }
-
-    /// Logs how often problems have repeated, once an hour for each kind.
-    pub(crate) fn log_repeated(&self) {
-        self.log_due(INTERVAL);
-    }
-
-    /// Logs all that is left, when the node has stopped.
-    pub(crate) fn log_last_repeated(&self) {
-        self.log_due(Duration::ZERO);
-    }
-
-    fn log_due(&self, interval: Duration) {
-        for (level, target, text) in self.problems.take_due(self.runtime.now(), interval) {
-            self.log_line(level, target, &text);
-        }
     }
 }
 

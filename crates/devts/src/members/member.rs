@@ -1,7 +1,7 @@
 //! A member of the cluster, and what can change about it.
 
 use crate::encode::{CodecError, DecodeError, decode};
-use crate::types::info::Infos;
+use crate::members::info::Infos;
 use bytes::Bytes;
 use devts_proto::claim::{Claim, GUEST};
 use devts_proto::engine::ChangeKind;
@@ -199,7 +199,7 @@ pub(super) mod tests {
     use std::sync::Arc;
 
     /// A member with the info 5.
-    pub(in crate::types) fn member(number: u64) -> Member {
+    pub(in crate::members) fn member(number: u64) -> Member {
         let id = NodeId::new(number).unwrap();
         let address = ([127, 0, 0, 1], 1).into();
         let info = Info { bytes: Bytes::from_static(&[5]), is_kv_digest: false, infos: Arc::default() };

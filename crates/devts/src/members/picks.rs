@@ -1,8 +1,8 @@
 //! Round-robin load balancing for [`Cluster::pick_node`](crate::Cluster::pick_node).
 
+use crate::members::info::make_room;
+use crate::members::member::Member;
 use crate::sync::lock;
-use crate::types::info::make_room;
-use crate::types::member::Member;
 use devts_proto::{Life, NodeId};
 use std::collections::BTreeMap;
 use std::panic::Location;

@@ -1,10 +1,10 @@
 //! The members as this node sees them: views, their versions, and streams of changes.
 
+use crate::members::member::{Member, PeerEvent};
 use crate::sync::feed::{Fed, FeedQueue};
 use crate::sync::lock;
-use crate::types::member::{Member, PeerEvent};
-use crate::types::stats::{Queue, Unit};
 use devts_proto::NodeId;
+use devts_proto::engine::{Queue, Unit};
 use futures_util::Stream;
 use std::fmt;
 use std::ops::Deref;
@@ -277,7 +277,7 @@ impl Views {
 #[cfg(test)]
 mod tests {
     use super::{LAG, MembershipEvent, PeerEvent, View, Views, lock};
-    use crate::types::member::tests::member;
+    use crate::members::member::tests::member;
     use futures_util::FutureExt;
 
     fn change(views: &Views, number: u64, version: u64) {

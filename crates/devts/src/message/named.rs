@@ -1,7 +1,7 @@
 //! `Named`: events whose name is known only at run time.
 
+use crate::message::definitions;
 use crate::sync::lock;
-use crate::types::definitions;
 use crate::{Codec, Error, Event, Result};
 use serde::de::{DeserializeOwned, Deserializer};
 use serde::{Deserialize, Serialize, Serializer};

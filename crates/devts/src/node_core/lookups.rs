@@ -2,7 +2,7 @@
 //! keep it out.
 
 use crate::error;
-use crate::shared::Core;
+use crate::node_core::Core;
 use crate::sync::lock;
 use crate::sync::within;
 use devts_rt::BoxFuture;

@@ -1,44 +1,41 @@
-//! `Core`: the data that all tasks and callers of a node share: queues and settings. [`lifecycle`] has the stages of its life, and [`outgoing`] the
-//! path of its events and calls into the outbox.
+//! `Core`: the state that the tasks and callers of one node share. [`lifecycle`] tracks the node from join to
+//! stop, and [`outgoing`] is the path of its events and calls into the outbox.
 
 mod driver_waker;
 mod grace;
 mod lifecycle;
-mod lines;
+mod logs;
 pub(crate) mod lookups;
-pub(crate) mod monitor;
 pub(crate) mod outgoing;
-pub(crate) mod picks;
-mod problems;
 pub(crate) mod tasks;
 pub(crate) mod turn;
 
 use crate::JoinError;
+use crate::config::{Config, OnMinority, OnPanic};
 use crate::data::log::{Log, Mode};
+use crate::diagnostics::awaited::Awaited;
+use crate::diagnostics::monitor::Observer;
+use crate::diagnostics::names::Names;
+use crate::diagnostics::remote::HandledEvent;
+use crate::diagnostics::stats::{Counted, Gauge, Pulse};
+use crate::joining::seed_fault::SeedFault;
+use crate::logging::lines::Lines;
+use crate::logging::problems::Problems;
+use crate::members::info::Infos;
+use crate::members::picks::Picks;
+use crate::members::views::Views;
+use crate::node_core::driver_waker::DriverWaker;
+use crate::node_core::lifecycle::Lifecycle;
+use crate::node_core::lookups::Lookups;
+use crate::node_core::tasks::Tasks;
 use crate::queues::command::Command;
 use crate::queues::followers::Followers;
 use crate::queues::mailbox::Mailbox;
 use crate::queues::messages::Messages;
 use crate::queues::outbox::{Bounds, Gate, Outbox};
 use crate::queues::report::Report;
-use crate::shared::driver_waker::DriverWaker;
-use crate::shared::lifecycle::Lifecycle;
-use crate::shared::lines::Lines;
-use crate::shared::lookups::Lookups;
-use crate::shared::monitor::Observer;
-use crate::shared::picks::Picks;
-use crate::shared::problems::Problems;
-use crate::shared::tasks::Tasks;
 use crate::sync::lock;
 use crate::sync::oneshot::Sender;
-use crate::types::awaited::Awaited;
-use crate::types::config::{Config, OnMinority, OnPanic};
-use crate::types::info::Infos;
-use crate::types::names::Names;
-use crate::types::remote::HandledEvent;
-use crate::types::seed_fault::SeedFault;
-use crate::types::stats::{Counted, Gauge, Pulse};
-use crate::types::views::Views;
 use devts_proto::NodeId;
 use devts_rt::{BoxFuture, Runtime, Transport};
 use futures_util::future::AbortHandle;
@@ -87,7 +84,7 @@ pub(crate) struct Core {
     pub(crate) handled: Vec<HandledEvent>,
     pub(crate) tasks: Tasks,
     pub(crate) problems: Problems,
-    lines: Lines,
+    pub(crate) lines: Lines,
     pub(crate) pulse: Pulse,
     pub(crate) awaited: Awaited,
     pub(crate) monitor: Arc<dyn Observer>,

@@ -2,14 +2,14 @@
 
 use super::Core;
 use crate::data::log::Mode;
+use crate::diagnostics::questions::is_question;
 use crate::encode::{Codec, CodecError, Encode};
+use crate::message::definitions::{self, EventType};
 use crate::queues::command::CallKind;
 use crate::queues::mailbox::Item;
 use crate::queues::outbox::{Caller, Outbox, Refused};
 use crate::shape::{AnyValue, Check, ToSend};
-use crate::types::definitions::{self, EventType};
-use crate::types::questions::is_question;
-use crate::types::traces::{self, TRACEPARENT, TraceContext};
+use crate::traces::{self, TRACEPARENT, TraceContext};
 use crate::{Event, shape};
 use bytes::Bytes;
 use devts_proto::NodeId;

@@ -1,6 +1,6 @@
 //! Marks a thread while it polls a turn, catches the turn's panics, and measures how long it blocks the thread.
 
-use crate::shared::Core;
+use crate::node_core::Core;
 use crate::sync::scope::Scope;
 use devts_rt::BoxFuture;
 use std::any::Any;

@@ -1,11 +1,11 @@
 //! The commands of callers and dispatch to the driver, in one queue. Their bodies share one buffer.
 
+use crate::diagnostics::questions::Topic;
+use crate::diagnostics::stats::Stats;
+use crate::diagnostics::why::Why;
+use crate::members::info::Published;
 use crate::queues::endpoint::{Endpoint, Opening};
 use crate::sync::oneshot::Sender;
-use crate::types::info::Published;
-use crate::types::questions::Topic;
-use crate::types::stats::Stats;
-use crate::types::why::Why;
 use bytes::Bytes;
 use devts_proto::claim::{TypeEntry, Vector};
 use devts_proto::engine::{ChannelEnd, Outcome, RequestError, StateRefusal, Undeliverable};

@@ -1,12 +1,12 @@
 //! The tasks that follow events. Dispatch passes each event on to them at the end of its turn.
 
+use crate::diagnostics::stats::{Queue, Unit};
 use crate::event::{Event, Older};
+use crate::message::definitions::{Definition, EventType};
 use crate::queues::outbox::OVERHEAD;
 use crate::shape::Fingerprint;
 use crate::sync::feed::FeedQueue;
 use crate::sync::lock;
-use crate::types::definitions::{Definition, EventType};
-use crate::types::stats::{Queue, Unit};
 use bytes::Bytes;
 use devts_proto::claim::TypeEntry;
 use std::any::TypeId;

@@ -2,12 +2,12 @@
 //!
 //! Its length is bounded by credit for peers, and by the outbox for this node and its callers.
 
+use crate::members::member::PeerEvent;
+use crate::message::rejected::Rejected;
 use crate::queues::command::Replied;
 use crate::queues::endpoint::Endpoint;
 use crate::sync::lock;
 use crate::sync::oneshot::Sender;
-use crate::types::member::PeerEvent;
-use crate::types::notice::Rejected;
 use bytes::Bytes;
 use devts_proto::claim::{TypeEntry, Vector};
 use devts_proto::engine::StateRefusal;

@@ -1,9 +1,9 @@
 //! Shapes of channel messages. The event that opens a channel does not define their types, so two programs may use different ones.
 //! Each end sends the shape of its messages, and the other end compares it with the type that it reads.
 
+use crate::members::info::make_room;
 use crate::shape::{self, Form};
 use crate::sync::lock;
-use crate::types::info::make_room;
 use devts_proto::{Life, NodeId};
 use serde::{Serialize, de::DeserializeOwned};
 use std::any::type_name;

@@ -1,12 +1,12 @@
 //! Everything that callers and turns have submitted and the driver has not taken yet: the batch of events, the queue
 //! of commands, and this node's event types. Decides whether a caller waits or gets `Full`.
 
+use crate::diagnostics::stats::{self, Unit};
 use crate::encode::{self, CodecError, Encode, EncodeError};
+use crate::message::definitions::Types;
 use crate::queues::batch::{Batch, Buffer};
 use crate::queues::command::{CallKind, Command, Commands, Consumed, Queued};
 use crate::sync::waiters::{Waiters, Woken};
-use crate::types::definitions::Types;
-use crate::types::stats::{self, Unit};
 use devts_proto::NodeId;
 use std::collections::VecDeque;
 use std::task::Waker;

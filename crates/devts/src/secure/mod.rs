@@ -32,10 +32,10 @@ pub(crate) use settings::Secure;
 #[cfg(feature = "tls")]
 pub(crate) use tls::Tls;
 
+use crate::config::Security;
 #[cfg(feature = "tls")]
 use crate::error::line;
-use crate::shared::Core;
-use crate::types::config::Security;
+use crate::node_core::Core;
 use devts_proto::NodeId;
 use devts_proto::engine::Refusal;
 use devts_proto::wire::{Frame, MAX_VERSION, MIN_VERSION};

@@ -1,8 +1,8 @@
 //! Records panics in runs instead of printing them. Runs are repeated many times, and the report shows each panic
 //! once.
 
+use crate::node_core::turn;
 use crate::shape;
-use crate::shared::turn;
 use std::cell::RefCell;
 use std::panic::{self, PanicHookInfo};
 use std::sync::Once;

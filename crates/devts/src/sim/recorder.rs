@@ -6,9 +6,9 @@ use super::failure::Broken;
 use super::first_failure::FirstFailure;
 use super::invariants::Invariants;
 use super::panics;
-use crate::shared::monitor::Observer;
+use crate::diagnostics::monitor::Observer;
+use crate::members::member::PeerEvent;
 use crate::sync::lock;
-use crate::types::member::PeerEvent;
 use crate::{Life, NodeId, Undeliverable};
 use devts_proto::claim::Vector;
 use devts_sim::{Change, NOBODY, Tracer, What};
@@ -294,7 +294,7 @@ impl Observer for ProcessObserver {
 
     fn undeliverable(&self, to: NodeId, name: &str, why: Undeliverable) {
         self.recorder.count(|counts| counts.undeliverable += 1);
-        let reason = crate::types::notice::reason(why);
+        let reason = crate::message::rejected::reason(why);
         let text = format!("{name} cannot be delivered to n{}: {reason}", u32::from(machine_of(to)) + 1);
         self.record(What::Note { machine: self.machine, text: text.into() });
     }

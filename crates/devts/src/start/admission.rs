@@ -1,7 +1,7 @@
 //! The user's rule on which nodes may connect.
 
-use crate::shared::turn;
-use crate::types::member::Member;
+use crate::members::member::Member;
+use crate::node_core::turn;
 use devts_proto::claim::Claim;
 use std::fmt;
 use std::ops::Deref;

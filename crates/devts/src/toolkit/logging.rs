@@ -54,5 +54,5 @@ pub fn warn_throttled(cluster: &Cluster, target: &'static str, key: &str, text: 
 /// assert_eq!(devts::toolkit::format_size(1536), "1.5 KiB");
 /// ```
 pub fn format_size(bytes: usize) -> String {
-    crate::types::stats::bytes(bytes as u64)
+    crate::diagnostics::stats::bytes(bytes as u64)
 }

@@ -1,7 +1,7 @@
 //! The words, exactly.
 
 use super::{Cause, Fact, Rule, Sight, Span, Standing, Votes, What, Why, WhyError};
-use crate::types::names::Names;
+use crate::diagnostics::names::Names;
 use devts_proto::{Life, NodeId};
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
 //! The processes of a simulated cluster: each runs a node from its start to its end, and may be followed by another one.
 
 use super::{Inner, PORT, SimCluster, State};
-use crate::shared::turn;
+use crate::node_core::turn;
 use crate::sim::failure::Broken;
 use crate::sim::place::Place;
 use crate::sim::recorder::ProcessObserver;

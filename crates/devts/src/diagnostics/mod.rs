@@ -1,0 +1,11 @@
+//! What a node reports about itself and its peers: statistics, explanations of membership decisions, and the
+//! queries with which other members fetch both. The driver collects the data; this module defines and formats
+//! it.
+
+pub(crate) mod awaited;
+pub(crate) mod monitor;
+pub(crate) mod names;
+pub(crate) mod questions;
+pub mod remote;
+pub mod stats;
+pub mod why;

@@ -1,0 +1,6 @@
+//! The members as the user sees them: views of the cluster, published info, and load balancing.
+
+pub(crate) mod info;
+pub(crate) mod member;
+pub(crate) mod picks;
+pub(crate) mod views;
