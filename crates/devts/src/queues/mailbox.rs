@@ -45,7 +45,7 @@ pub(crate) enum Item {
     OwnTypes(Vec<TypeEntry>),
     /// The shape of a peer's state.
     Shape { of: Life, shape: String },
-    /// The rank of the gaps in a peer's state: see `dispatch::gaps`.
+    /// The rank of the gaps in a peer's state: see `dispatch::transfer::gaps`.
     Rank { of: NodeId, rank: u64 },
     /// The next events of a peer. `via` gets the credit for them. `None`: it has got that already, see [`Mailbox::prepay`].
     Events { origin: Life, first: u64, count: u32, events: Bytes, via: Option<NodeId> },
