@@ -29,11 +29,11 @@ const LAYERS: [&str; 30] = [
     "node_core",
     "secure",
     "api",
-    "toolkit",
     "driver",
     "dispatch",
     "keeper",
     "start",
+    "toolkit",
     "testing",
     "sim",
 ];
