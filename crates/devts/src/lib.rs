@@ -92,6 +92,11 @@
 //! | `join` | the node stops, and its port is free again |
 //! | all others, such as `Channel::recv` | nothing is lost |
 //!
+//! # Reusable nodes
+//!
+//! The module [`toolkit`] has what a library of nodes needs beyond the verbs: non-blocking logging, feeds for
+//! subscribers, disk I/O and checked encoding. The module [`data`] has a write-ahead log.
+//!
 //! # Runtimes
 //!
 //! The features `tokio` (the default) and `smol` each add a runtime; both can be enabled. A node uses the runtime
@@ -106,21 +111,27 @@
 
 mod address;
 mod api;
+mod config;
 mod contents;
 pub mod data;
 mod date;
+mod diagnostics;
 mod dispatch;
 mod driver;
 mod encode;
 mod error;
 mod event;
+mod joining;
 mod keeper;
+mod logging;
 mod macros;
+mod members;
+mod message;
+mod node_core;
 mod queues;
 mod runtimes;
 mod secure;
 mod shape;
-mod shared;
 #[cfg(feature = "sim")]
 #[allow(
     clippy::disallowed_types,
@@ -132,7 +143,8 @@ mod start;
 mod sync;
 pub mod testing;
 mod text;
-mod types;
+pub mod toolkit;
+mod traces;
 
 pub use api::channel::{Channel, ChannelError, Open};
 pub use api::cluster::Cluster;
@@ -147,14 +159,27 @@ pub use api::request::{Request, RequestError};
 pub use api::run::{run_until, try_run_until};
 pub use api::send::{Delivered, SendError, SendEvent};
 pub use api::shutdown::StopGuard;
+pub use config::{Config, ConfigError, EngineConfig, NotLoopback, OnMinority, OnPanic, Profile, Security};
 pub use contents::Gap;
 pub use devts_proto::claim::GUEST;
 pub use devts_proto::engine::{Counters, Refusal, Undeliverable};
 pub use devts_proto::{Life, NodeId};
+pub use diagnostics::stats::{Counted, Stats, StatsError};
+pub use diagnostics::why::{Why, WhyError};
+pub use diagnostics::{remote, stats, why};
 pub use encode::{Codec, CodecError, DecodeError};
 pub use error::{Error, Result};
 pub use event::{Event, Older};
+pub use joining::error::{JoinError, TableError};
 pub use macros::{Event, node, on};
+pub use members::info::InfoError;
+pub use members::member::{Incompatible, Member, PeerEvent};
+pub use members::views::{Membership, MembershipEvent, View};
+pub use message::bytes::Bytes;
+#[cfg(feature = "cbor")]
+pub use message::cbor::Cbor;
+pub use message::named::Named;
+pub use message::rejected::Rejected;
 pub use runtimes::{NoRuntime, block_on, ctrl_c};
 pub use secure::Protection;
 #[cfg(feature = "tls")]
@@ -166,23 +191,8 @@ pub use start::seeds::ToSeeds;
 pub use start::state_slot::State;
 pub use sync::feed::Fed;
 pub use sync::scope::untraced;
-pub use types::bytes::Bytes;
-#[cfg(feature = "cbor")]
-pub use types::cbor::Cbor;
-pub use types::config::{
-    Config, ConfigError, EngineConfig, NotLoopback, OnMinority, OnPanic, Profile, Security,
-};
-pub use types::info::InfoError;
-pub use types::join_error::{JoinError, TableError};
-pub use types::member::{Incompatible, Member, PeerEvent};
-pub use types::named::Named;
-pub use types::notice::Rejected;
-pub use types::stats::{Counted, Stats, StatsError};
 #[cfg(feature = "tracing")]
-pub use types::traces::{propagate_trace_context, propagate_traces};
-pub use types::views::{Membership, MembershipEvent, View};
-pub use types::why::{Why, WhyError};
-pub use types::{remote, stats, why};
+pub use traces::{propagate_trace_context, propagate_traces};
 
 pub use devts_rt as rt;
 pub use devts_rt::{Runtime, Transport};
@@ -195,8 +205,6 @@ pub use devts_tokio::Tokio;
 #[doc(hidden)]
 pub mod __private {
     pub use crate::api::returned::{Fallible, Other, Returned};
-    pub use crate::date::date;
-    pub use crate::sync::feed::FeedQueue;
     pub use serde::{Serialize, de::DeserializeOwned};
 
     /// Whether two names are equal, at compile time.
@@ -209,104 +217,18 @@ pub mod __private {
         at == one.len() && at == other.len()
     }
 
-    /// Logs a line about the node, without waiting for the logger.
-    pub fn log_line(
-        cluster: &crate::Cluster,
-        level: log::Level,
-        target: &'static str,
-        text: impl std::fmt::Display,
-    ) {
-        cluster.core.log_line(level, target, text);
-    }
-
-    /// Logs a warning that may repeat: the first of its kind at once, those that follow in a line each hour, with their number.
-    pub fn warn(cluster: &crate::Cluster, target: &'static str, kind: &str, text: impl std::fmt::Display) {
-        cluster.core.log_problem(log::Level::Warn, target, kind, text);
-    }
-
-    /// The feed of a queue. Its items wait for the disk of `cluster`, once that is set.
-    pub fn feed<T: Send + 'static>(
-        queue: std::sync::Arc<FeedQueue<T>>,
-        cluster: std::sync::Arc<std::sync::OnceLock<crate::Cluster>>,
-    ) -> crate::Feed<T> {
-        crate::Feed::of_queue(queue, cluster)
-    }
-
-    /// Runs work that waits for a disk. Other blocking work does not hold it up.
-    pub fn on_disk<T, W>(cluster: &crate::Cluster, work: W) -> impl Future<Output = T> + Send + use<T, W>
-    where
-        T: Send + 'static,
-        W: FnOnce() -> T + Send + 'static,
-    {
-        crate::sync::on_disk(cluster.core.runtime.clone(), work)
-    }
-
-    /// Opens a directory in the hook `joined`. While another process uses it, this waits for its end, as `join` does for [`crate::Builder::data`]:
-    /// for half of `join_timeout`, so that `join` returns the reason.
-    pub async fn when_unused<T: Send + 'static>(
-        cluster: crate::Cluster,
-        path: std::path::PathBuf,
-        open: impl Fn() -> Result<T, crate::data::DataError> + Clone + Send + 'static,
-    ) -> Result<T, crate::data::DataError> {
-        let patience = cluster.core.config.join_timeout / 2;
-        crate::data::when_unused(&cluster.core.runtime, &path, patience, open).await
-    }
-
-    /// Encodes a value in CBOR, and fails unless it is read back as it was.
-    ///
-    /// # Errors
-    /// If it cannot be encoded, or would be misread.
+    // Aliases of the toolkit.
+    pub use crate::toolkit::{
+        FeedQueue, feed_from_queue as feed, format_size as size, format_utc as date, log_line,
+        open_when_unlocked as when_unused, schema_of as form, unblock_disk as on_disk,
+        validate_seeds as check_seeds, warn_throttled as warn,
+    };
     #[cfg(feature = "cbor")]
-    pub fn to_cbor<T: Serialize + DeserializeOwned>(value: &T) -> Result<Vec<u8>, crate::CodecError> {
-        use crate::shape::{Check, encoded, read};
-        encoded(value, crate::Codec::Cbor, (read::<T>, Check::EachValue))
-    }
+    pub use crate::toolkit::{from_cbor_seed, to_cbor};
 
-    /// Encodes a value in CBOR. Reads it back only if that decides in which form it is written.
-    ///
-    /// # Errors
-    /// Why it cannot be encoded.
+    /// [`crate::toolkit::to_cbor_unchecked`], with the error as text.
     #[cfg(feature = "cbor")]
     pub fn to_cbor_unchecked<T: Serialize + DeserializeOwned>(value: &T) -> Result<Vec<u8>, String> {
-        use crate::encode::{Codec::Cbor, In, Notes, readable};
-        let read = |bytes: &[u8], notes: Notes| match notes.is_special {
-            true => Cbor.decode::<T>(bytes).map(drop).map_err(|error| error.to_string()),
-            false => Ok(()),
-        };
-        readable(|| In(Cbor, value).to_vec().map_err(|error| error.to_string()), read)
-    }
-
-    /// Decodes a value in CBOR with a seed.
-    ///
-    /// # Errors
-    /// If the bytes are not exactly one such value.
-    #[cfg(feature = "cbor")]
-    pub fn from_cbor_seed<'de, S: serde::de::DeserializeSeed<'de>>(
-        bytes: &'de [u8],
-        seed: S,
-    ) -> Result<S::Value, crate::DecodeError> {
-        match crate::encode::cbor::decode_seed(bytes, seed).map_err(crate::DecodeError::Serde)? {
-            (value, 0) => Ok(value),
-            (_, left) => Err(crate::DecodeError::Trailing(left)),
-        }
-    }
-
-    /// A number of bytes as the log has it.
-    pub fn size(bytes: usize) -> String {
-        crate::types::stats::bytes(bytes as u64)
-    }
-
-    /// The text of a type's form. Programs with the same text read its values alike.
-    pub fn form<T: DeserializeOwned>() -> String {
-        crate::shape::of_taken::<T>()
-    }
-
-    /// Checks seed addresses as `join` does, without a lookup. Returns the first invalid one and the reason.
-    pub fn check_seeds(seeds: &str) -> Result<(), String> {
-        let check = |seed: &String| match crate::address::seed(seed) {
-            Ok(_) => Ok(()),
-            Err(why) => Err(format!("{seed:?} {why}")),
-        };
-        crate::ToSeeds::to_seeds(seeds).iter().try_for_each(check)
+        crate::toolkit::to_cbor_unchecked(value).map_err(|error| error.to_string())
     }
 }

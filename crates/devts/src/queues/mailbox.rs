@@ -2,12 +2,12 @@
 //!
 //! Its length is bounded by credit for peers, and by the outbox for this node and its callers.
 
+use crate::members::member::PeerEvent;
+use crate::message::rejected::Rejected;
 use crate::queues::command::Replied;
 use crate::queues::endpoint::Endpoint;
 use crate::sync::lock;
 use crate::sync::oneshot::Sender;
-use crate::types::member::PeerEvent;
-use crate::types::notice::Rejected;
 use bytes::Bytes;
 use devts_proto::claim::{TypeEntry, Vector};
 use devts_proto::engine::StateRefusal;
@@ -45,7 +45,7 @@ pub(crate) enum Item {
     OwnTypes(Vec<TypeEntry>),
     /// The shape of a peer's state.
     Shape { of: Life, shape: String },
-    /// The rank of the gaps in a peer's state: see `dispatch::gaps`.
+    /// The rank of the gaps in a peer's state: see `dispatch::transfer::gaps`.
     Rank { of: NodeId, rank: u64 },
     /// The next events of a peer. `via` gets the credit for them. `None`: it has got that already, see [`Mailbox::prepay`].
     Events { origin: Life, first: u64, count: u32, events: Bytes, via: Option<NodeId> },

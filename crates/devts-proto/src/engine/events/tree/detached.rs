@@ -1,0 +1,105 @@
+//! Receivers that have just lost their link stay in the send window for a moment. Most reconnect immediately
+//! or find another parent, and would get a gap if their events were dropped meanwhile.
+
+use super::BroadcastTree;
+use crate::engine::env::Env;
+use crate::engine::env::link::Link;
+use crate::engine::events::topology::topology;
+use crate::id::{Life, NodeId};
+use crate::time::Instant;
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+/// How long they stay. A lost link is dialled again at once, and a receiver without events asks another neighbour after a second.
+const REATTACH_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The position of a receiver without a link, for one origin.
+#[derive(Debug)]
+struct Detached {
+    node: NodeId,
+    /// The last event that it and all receivers below it had.
+    upto: u64,
+    /// The last event of the origin when the receiver was heard of again. It counts as reattached once it has that.
+    last: Option<u64>,
+    until: Instant,
+}
+
+/// All receivers without a link, by origin. Each node occurs at most once.
+#[derive(Debug, Default)]
+pub(super) struct DetachedReceivers(BTreeMap<Life, Vec<Detached>>);
+
+impl DetachedReceivers {
+    /// A node has events of an origin up to `seq`, of `position` in all.
+    fn reattach(&mut self, node: NodeId, origin: Life, seq: u64, position: u64) {
+        let Some(all) = self.0.get_mut(&origin) else { return };
+        if let Some(at) = all.iter().position(|receiver| receiver.node == node) {
+            let receiver = &mut all[at];
+            receiver.upto = receiver.upto.max(seq);
+            if seq >= *receiver.last.get_or_insert(position) {
+                all.swap_remove(at);
+            }
+        }
+        if all.is_empty() {
+            self.0.remove(&origin);
+        }
+    }
+
+    /// When the first of them is dropped.
+    pub(super) fn next_expiry(&self) -> Instant {
+        self.0.values().flatten().map(|receiver| receiver.until).min().unwrap_or(Instant::NEVER)
+    }
+}
+
+impl BroadcastTree {
+    /// A link that carried events has closed.
+    pub(crate) fn detach_receivers(&mut self, env: &Env, link: &Link) {
+        let Some(life) = link.active_peer().filter(|_| topology(env).has_forwarders() && !link.draining)
+        else {
+            return;
+        };
+        let Some(peer) = env.peers.get(&life.node) else { return };
+        for origin in link.flow.cursors.keys().copied() {
+            let (upto, waited) = match origin == env.own_life() {
+                true => {
+                    (link.acked_below(origin, peer.acked), !peer.exclusion.is_excluded() && !link.is_guest)
+                }
+                false => (link.reached_by_others(origin), !link.is_excluded(origin)),
+            };
+            let all = self.detached.0.entry(origin).or_default();
+            all.retain(|receiver| receiver.node != life.node);
+            if waited {
+                all.push(Detached { node: life.node, upto, last: None, until: env.now + REATTACH_TIMEOUT });
+            }
+        }
+        self.detached.0.retain(|_, all| !all.is_empty());
+    }
+
+    /// The positions of the receivers without a link.
+    pub(crate) fn detached_positions(&self, env: &Env, origin: Life) -> impl Iterator<Item = u64> {
+        let all = self.detached.0.get(&origin).into_iter().flatten();
+        all.filter(|receiver| env.members.alive(receiver.node).is_some()).map(|receiver| receiver.upto)
+    }
+
+    /// Records that `node` has the events of `origin` up to `seq`, while this node has them up to `position`.
+    pub(crate) fn reattach(&mut self, node: NodeId, origin: Life, seq: u64, position: u64) {
+        self.detached.reattach(node, origin, seq, position);
+    }
+
+    /// Extends the deadlines after this node was suspended for `late`, since no receiver could reconnect.
+    pub(crate) fn forgive_suspension(&mut self, late: Duration) {
+        self.detached.0.values_mut().flatten().for_each(|receiver| receiver.until = receiver.until + late);
+    }
+
+    /// Drops the receivers that have not returned in time. Returns whether there were any.
+    pub(crate) fn expire_detached(&mut self, now: Instant) -> bool {
+        if now < self.detached.next_expiry() {
+            return false;
+        }
+        self.detached.0.retain(|_, all| {
+            all.retain(|receiver| now < receiver.until);
+            !all.is_empty()
+        });
+        true
+    }
+}

@@ -1,0 +1,224 @@
+//! The progress of the receivers below this node in the broadcast tree. Each node reports it to its parent,
+//! so that an emitter waits for the slowest of all receivers and not only for its neighbours.
+
+use super::BroadcastTree;
+use crate::config::MAX_RUN;
+use crate::engine::env::Env;
+use crate::engine::env::link::{AckKind, Link};
+use crate::engine::env::peer::Peer;
+use crate::engine::env::receivers::Subtree;
+use crate::engine::events::topology::topology;
+use crate::history::History;
+use crate::id::{Life, LinkId, NodeId};
+use crate::table::Table;
+use crate::time::Instant;
+use crate::wire::Frame;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+/// How many times within `slow_after` this node looks for lagging receivers, while any lacks events.
+pub(crate) const LOOKS: usize = 16;
+/// This node's position of an origin at the last looks, the latest one first.
+pub(crate) type Positions = [u64; LOOKS];
+
+impl Subtree {
+    pub(crate) const NOBODY: Subtree = Subtree { upto: u64::MAX, members: 0, depth: 0 };
+
+    /// With another receiver that has events up to `upto`, and the subtree below it.
+    fn with(self, upto: Option<u64>, beyond: Subtree) -> Subtree {
+        Subtree {
+            upto: upto.map_or(self.upto, |upto| self.upto.min(upto)),
+            members: self.members.saturating_add(1).saturating_add(beyond.members),
+            depth: self.depth.max(beyond.depth.saturating_add(1)),
+        }
+    }
+}
+
+/// Which events of an origin arrived some time ago.
+#[derive(Debug, Default)]
+pub(crate) struct Past {
+    moved: Instant,
+    /// The last event at the two most recent samples.
+    noted: [u64; 2],
+    noted_at: Instant,
+}
+
+impl Past {
+    /// Records that events after `last` arrive.
+    pub(crate) fn record(&mut self, now: Instant, last: u64, slow_after: Duration) {
+        let long = slow_after / 4;
+        if now >= self.moved + long {
+            (self.noted, self.noted_at) = ([last; 2], now);
+        } else if now >= self.noted_at + long {
+            (self.noted, self.noted_at) = ([last, self.noted[0]], now);
+        }
+        self.moved = now;
+    }
+
+    /// Whether this event arrived at least a quarter of `slow_after` ago.
+    pub(crate) fn is_old(&self, seq: u64) -> bool {
+        seq <= self.noted[1]
+    }
+}
+
+/// An origin of which a receiver below this node lacks events.
+#[derive(Debug)]
+pub(super) struct Outstanding {
+    look_at: Instant,
+    positions: Positions,
+    /// The last event for which the parent requested an acknowledgement; 0 if none.
+    asked: u64,
+}
+
+impl Link {
+    /// The last event that the peer and all receivers below it have.
+    pub(crate) fn acked_below(&self, origin: Life, has: u64) -> u64 {
+        self.flow.subtrees.get(&origin).map_or(has, |subtree| subtree.upto.min(has))
+    }
+
+    pub(crate) fn reached_by_others(&self, origin: Life) -> u64 {
+        self.acked_below(origin, self.flow.positions.get(&origin).copied().unwrap_or(0))
+    }
+
+    /// Whether events up to `last` are on their way to the peer. For an excluded one, only if a part of an event has been sent, and for a guest also
+    /// if it has room for more.
+    pub(crate) fn is_sending(&self, origin: Life, last: u64, peers: &Table<NodeId, Peer>) -> bool {
+        let Some(cursor) = self.flow.cursors.get(&origin).filter(|cursor| cursor.next <= last) else {
+            return false;
+        };
+        let slow = || {
+            self.peer()
+                .and_then(|life| peers.get(&life.node))
+                .is_some_and(|peer| peer.exclusion.is_excluded())
+        };
+        let takes_more = match self.is_guest {
+            true => self.flow.limit - self.flow.sent >= MAX_RUN as u64,
+            false => !(self.flow.excluded.contains(&origin) || slow()),
+        };
+        self.feeds(origin) && (cursor.offset > 0 || takes_more)
+    }
+
+    pub(crate) fn feeds(&self, origin: Life) -> bool {
+        !self.draining && self.is_active() && self.flow.cursors.contains_key(&origin)
+    }
+}
+
+impl BroadcastTree {
+    /// The receivers of `origin` below this node.
+    pub(crate) fn subtree(&self, env: &Env, origin: Life) -> Subtree {
+        let detached = self.detached_positions(env, origin);
+        let detached = detached.fold(Subtree::NOBODY, |all, upto| all.with(Some(upto), Subtree::NOBODY));
+        env.links.values().filter(|link| link.feeds(origin)).fold(detached, |all, link| {
+            let beyond = link.flow.subtrees.get(&origin).copied().unwrap_or(Subtree::NOBODY);
+            let waited = !link.is_excluded(origin);
+            all.with(waited.then(|| link.reached_by_others(origin)), beyond)
+        })
+    }
+
+    /// Tracks the receivers of new events of `origin`.
+    pub(crate) fn track_receivers(&mut self, env: &Env, origin: Life) {
+        if topology(env).has_forwarders() && !self.outstanding.contains_key(&origin) {
+            let (look_at, positions) = (next_look(env), [0; LOOKS]);
+            self.outstanding.insert(origin, Outstanding { look_at, positions, asked: 0 });
+        }
+    }
+
+    /// Whether a receiver below this node is missing events of `origin`.
+    pub(crate) fn is_outstanding(&self, origin: Life) -> bool {
+        self.outstanding.contains_key(&origin)
+    }
+
+    pub(crate) fn outstanding_origins(&self) -> Vec<Life> {
+        self.outstanding.keys().copied().collect()
+    }
+
+    /// The last event of `origin` for which the parent has requested an acknowledgement, or 0.
+    pub(crate) fn ack_requested(&self, origin: Life) -> u64 {
+        self.outstanding.get(&origin).map_or(0, |outstanding| outstanding.asked)
+    }
+
+    /// Schedules a report to the parent if the subtree of `origin` has changed. The report normally waits for
+    /// the next acknowledgement. Returns the parent's link if the parent has requested it immediately.
+    pub(crate) fn update_subtree(
+        &mut self,
+        env: &mut Env,
+        history: &History,
+        origin: Life,
+    ) -> Option<LinkId> {
+        let asked = self.outstanding.get(&origin)?.asked;
+        let subtree = self.subtree(env, origin);
+        if subtree.upto >= history.position(origin) {
+            self.outstanding.remove(&origin);
+        }
+        let parent = self.parents.get(&origin).filter(|parent| parent.reported != subtree)?;
+        let link = env.links.get_mut(&parent.link?)?;
+        link.owe_ack(env.now, AckKind::Events, 0);
+        link.acks.add_origin(origin);
+        (asked > 0).then_some(link.id)
+    }
+
+    /// Writes the changed subtrees of the origins that this link is about to acknowledge. They must precede
+    /// the acknowledgement, or the parent would take it for that of the whole subtree.
+    pub(crate) fn write_subtrees(&mut self, env: &mut Env, id: LinkId) {
+        if !topology(env).has_forwarders() {
+            return;
+        }
+        for at in 0.. {
+            let origin = env.links.get(&id).and_then(|link| link.acks.origins.get(at)).copied();
+            let Some(origin) = origin else { return };
+            self.write_subtree(env, id, origin);
+        }
+    }
+
+    fn write_subtree(&mut self, env: &mut Env, id: LinkId, origin: Life) {
+        let Some(parent) = self.parents.get(&origin).filter(|parent| parent.link == Some(id)) else { return };
+        let subtree = self.subtree(env, origin);
+        if subtree != parent.reported {
+            self.parents.get_mut(&origin).expect("just found").reported = subtree;
+            let Subtree { upto, members, depth } = subtree;
+            let link = env.links.get_mut(&id).expect("the caller found it");
+            link.push(&Frame::Behind { origin, upto, members, depth });
+        }
+    }
+
+    /// Records that the peer of this link requests acknowledgements. Returns the origins for which it is the
+    /// parent and has not requested them yet, each with its last event.
+    pub(crate) fn record_ack_request(&mut self, history: &History, id: LinkId) -> Vec<(Life, u64)> {
+        let mut origins = Vec::new();
+        for (origin, outstanding) in &mut self.outstanding {
+            let last = history.position(*origin);
+            if outstanding.asked < last
+                && self.parents.get(origin).is_some_and(|parent| parent.link == Some(id))
+            {
+                outstanding.asked = last;
+                origins.push((*origin, last));
+            }
+        }
+        origins
+    }
+
+    /// The origins whose receivers must be checked for lag, with this node's positions at the last checks.
+    pub(crate) fn due_lag_checks(&self, now: Instant) -> Vec<(Life, Positions)> {
+        let due = self.outstanding.iter().filter(|(_, outstanding)| now >= outstanding.look_at);
+        due.map(|(origin, outstanding)| (*origin, outstanding.positions)).collect()
+    }
+
+    /// Records this node's position at a lag check, and schedules the next one. After an exclusion the parent
+    /// is notified without delay, as if it had requested an acknowledgement.
+    pub(crate) fn finish_lag_check(&mut self, env: &Env, origin: Life, position: u64, has_excluded: bool) {
+        let Some(outstanding) = self.outstanding.get_mut(&origin) else { return };
+        outstanding.positions.rotate_right(1);
+        outstanding.positions[0] = position;
+        outstanding.look_at = next_look(env);
+        outstanding.asked = outstanding.asked.max(has_excluded.into());
+    }
+
+    /// When this node next looks for lagging receivers.
+    pub(super) fn next_lag_check(&self) -> Instant {
+        self.outstanding.values().map(|outstanding| outstanding.look_at).min().unwrap_or(Instant::NEVER)
+    }
+}
+
+fn next_look(env: &Env) -> Instant {
+    env.now + env.config.slow_after / LOOKS as u32
+}

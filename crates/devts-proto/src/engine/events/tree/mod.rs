@@ -1,0 +1,289 @@
+//! The broadcast tree: for each origin, the link over which its events arrive and the neighbours to which
+//! this node forwards them. It is idle in a [full mesh](super::topology).
+//!
+//! A node first forwards to all neighbours. A neighbour that receives an event twice prunes the slower link,
+//! and from then on only receives positions over it. This is the eager push of Plumtree (Leitao, Pereira,
+//! Rodrigues 2007), with cursors instead of payloads: missing events come from the event history, not from a
+//! message cache. The tree is not computed from the view, because such a tree would still need a repair
+//! mechanism for partitions and slow parents, and that mechanism alone is enough.
+//!
+//! [`lag`] aggregates acknowledgements up the tree, and [`detached`] covers receivers that change parents.
+
+mod detached;
+pub(super) mod lag;
+
+use super::topology::{direct_link, topology};
+use super::{credit, origins_where};
+use crate::engine::env::link::Link;
+use crate::engine::env::receivers::Subtree;
+use crate::engine::env::{Env, gossip};
+use crate::history::{Cursor, History};
+use crate::id::{Life, LinkId};
+use crate::time::Instant;
+use crate::wire::Frame;
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+use core::time::Duration;
+use detached::DetachedReceivers;
+use lag::{Outstanding, Past};
+
+/// How long to wait for the parent to deliver events that another neighbour already has. Two heartbeats,
+/// because neighbours announce their positions with each one.
+const GRAFT_AFTER: Duration = Duration::from_secs(1);
+
+/// This node's place in the broadcast tree of each origin. Its children are the cursors of its links.
+#[derive(Debug)]
+pub(crate) struct BroadcastTree {
+    parents: BTreeMap<Life, Parent>,
+    /// The deadline for announcing new positions to the neighbours.
+    announce_at: Instant,
+    /// The origins whose events have not reached all receivers below this node.
+    outstanding: BTreeMap<Life, Outstanding>,
+    detached: DetachedReceivers,
+}
+
+/// The peer that last delivered new events of one origin. The emitter's backpressure depends on it, so it
+/// stays the parent during a [repair](super::repair) until the other peer actually delivers.
+#[derive(Debug)]
+struct Parent {
+    link: Option<LinkId>,
+    /// When its last event or fragment arrived.
+    progressed_at: Instant,
+    /// Another neighbour has announced more events since then.
+    others_ahead: bool,
+    /// There are new events since the last announcement to pruned neighbours.
+    unannounced: bool,
+    /// The progress below this node that was last reported to the parent.
+    reported: Subtree,
+    past: Past,
+}
+
+impl Parent {
+    fn new(now: Instant) -> Parent {
+        Parent {
+            link: None,
+            progressed_at: now,
+            others_ahead: false,
+            unannounced: true,
+            reported: Subtree::NOBODY,
+            past: Past::default(),
+        }
+    }
+
+    /// Makes this link the parent, and prunes the previous one.
+    fn switch(&mut self, env: &mut Env, origin: Life, link: LinkId) {
+        if self.link != Some(link) {
+            self.reported = Subtree::NOBODY;
+            if let Some(before) = self.link.replace(link) {
+                prune(env, before, origin);
+            }
+        }
+    }
+}
+
+impl BroadcastTree {
+    pub(super) fn new() -> BroadcastTree {
+        BroadcastTree {
+            parents: BTreeMap::new(),
+            announce_at: Instant::NEVER,
+            outstanding: BTreeMap::new(),
+            detached: DetachedReceivers::default(),
+        }
+    }
+
+    /// Removes all parents and subtrees, because the cluster is a full mesh.
+    pub(crate) fn dissolve(&mut self, env: &mut Env) {
+        self.parents.clear();
+        self.outstanding.clear();
+        env.links.values_mut().for_each(|link| link.flow.subtrees.clear());
+    }
+
+    /// Forgets the parent of an origin whose events are no longer kept.
+    pub(super) fn forget(&mut self, origin: Life) {
+        self.parents.remove(&origin);
+    }
+
+    /// The earliest time at which a graft, an announcement, a lag check or an expiry is due.
+    pub(crate) fn next_deadline(&self) -> Instant {
+        self.next_graft().min(self.announce_at).min(self.next_lag_check()).min(self.detached.next_expiry())
+    }
+
+    pub(crate) fn is_announcement_due(&self, now: Instant) -> bool {
+        now >= self.announce_at
+    }
+
+    pub(super) fn parent_link(&self, origin: Life) -> Option<LinkId> {
+        self.parents.get(&origin)?.link
+    }
+
+    /// When the events of `origin` arrived here.
+    pub(super) fn past(&self, origin: Life) -> Option<&Past> {
+        self.parents.get(&origin).map(|parent| &parent.past)
+    }
+
+    /// Handles new events of `origin`: their link becomes the parent, and they are forwarded. Returns whether
+    /// this node has a new child.
+    pub(super) fn on_new_events(
+        &mut self,
+        env: &mut Env,
+        history: &History,
+        id: LinkId,
+        origin: Life,
+        first: u64,
+    ) -> bool {
+        let now = env.now;
+        if !topology(env).has_forwarders() {
+            return false;
+        }
+        if !self.parents.contains_key(&origin) {
+            // Neighbours refuse the events of an unknown origin, so its announcement must go first.
+            gossip::flush(env);
+        }
+        let stopped = env.links.get(&id).is_some_and(|link| link.flow.pruned_by_us.contains(&origin));
+        let parent = self.parents.entry(origin).or_insert_with(|| Parent::new(now));
+        parent.past.record(now, first - 1, env.config.slow_after);
+        (parent.progressed_at, parent.others_ahead, parent.unannounced) = (now, false, true);
+        if self.announce_at == Instant::NEVER {
+            self.announce_at = now + env.config.heartbeat;
+        }
+        if !stopped {
+            parent.switch(env, origin, id);
+        }
+        forward_to_neighbours(env, history, id, origin, first)
+    }
+
+    /// A fragment of a long event arrived, which counts as progress if it came from the parent.
+    pub(super) fn on_fragment(&mut self, now: Instant, link: LinkId, origin: Life) {
+        if let Some(parent) = self.parents.get_mut(&origin).filter(|parent| parent.link == Some(link)) {
+            parent.progressed_at = now;
+        }
+    }
+
+    /// Handles duplicate events of `origin`: their link is pruned, unless it leads to the parent.
+    pub(super) fn on_duplicate(&mut self, env: &mut Env, id: LinkId, origin: Life) {
+        let parent = self.parents.get_mut(&origin).filter(|parent| parent.link != Some(id));
+        let itself = env.links.get(&id).and_then(Link::active_peer) == Some(origin);
+        match parent {
+            Some(parent) if itself => parent.switch(env, origin, id), // the origin itself is never pruned
+            _ if !itself && (parent.is_some() || direct_link(env, origin).is_some()) => {
+                prune(env, id, origin)
+            }
+            _ => {}
+        }
+    }
+
+    /// Whether the parent is still delivering events of `origin`. A parent that waits for credit counts too:
+    /// turns are slow here, and another parent would be no faster.
+    pub(super) fn is_parent_delivering(&self, env: &Env, origin: Life) -> bool {
+        let Some(parent) = self.parents.get(&origin) else { return false };
+        let Some(link) = parent.link.and_then(|link| env.links.get(&link)) else { return false };
+        env.now < parent.progressed_at + GRAFT_AFTER || credit::is_short(env, link)
+    }
+
+    /// Records that another neighbour has more events of `origin`. They may already be in flight.
+    pub(super) fn others_are_ahead(&mut self, origin: Life) {
+        if let Some(parent) = self.parents.get_mut(&origin) {
+            parent.others_ahead = true;
+        }
+    }
+
+    /// Returns the origins whose parent has been behind another neighbour for too long, each only once.
+    pub(super) fn take_overdue(&mut self, now: Instant) -> Vec<Life> {
+        let late = |parent: &Parent| parent.others_ahead && now >= parent.progressed_at + GRAFT_AFTER;
+        let overdue = origins_where(&self.parents, late);
+        for origin in &overdue {
+            self.parents.get_mut(origin).expect("just listed").others_ahead = false;
+        }
+        overdue
+    }
+
+    fn next_graft(&self) -> Instant {
+        let behind = self.parents.values().filter(|parent| parent.others_ahead);
+        behind.map(|parent| parent.progressed_at + GRAFT_AFTER).min().unwrap_or(Instant::NEVER)
+    }
+
+    /// Removes a closed link as a parent. Returns the origins that need a new one.
+    pub(super) fn remove_parent(&mut self, closed: LinkId) -> Vec<Life> {
+        let orphaned = origins_where(&self.parents, |parent| parent.link == Some(closed));
+        for origin in &orphaned {
+            self.parents.get_mut(origin).expect("just listed").link = None;
+        }
+        orphaned
+    }
+
+    /// Announces new positions to pruned neighbours: with each heartbeat, or equally often on busy links.
+    pub(super) fn announce_positions(&mut self, env: &mut Env, history: &History) {
+        self.announce_at = Instant::NEVER;
+        let news = origins_where(&self.parents, |parent| parent.unannounced);
+        self.parents.values_mut().for_each(|parent| parent.unannounced = false);
+        if env.members.me().is_guest() {
+            return; // no node should request events from a guest
+        }
+        for id in env.active_links() {
+            let link = &env.links[&id];
+            let unfed = |origin: &&Life| {
+                self.parents[origin].link != Some(id)
+                    && link.peer() != Some(**origin)
+                    && !link.flow.cursors.contains_key(origin)
+            };
+            let have: Vec<_> =
+                news.iter().filter(unfed).map(|origin| (*origin, history.position(*origin))).collect();
+            if !have.is_empty() && link.flow.synced {
+                env.send_frame(id, &Frame::Have(have));
+            }
+        }
+    }
+}
+
+/// The neighbour with the most events of `origin`. A child of this node comes last, to avoid a cycle.
+pub(super) fn best_parent(env: &Env, origin: Life) -> Option<LinkId> {
+    let is_usable = |link: &&Link| {
+        link.active_peer().is_some_and(|peer| env.neighbours.contains(peer.node))
+            && link.flow.synced
+            && !link.draining
+    };
+    let rank = |link: &&Link| {
+        let is_child = link.flow.cursors.contains_key(&origin);
+        (!is_child, link.flow.positions.get(&origin).copied().unwrap_or(0))
+    };
+    env.links.values().filter(is_usable).max_by_key(rank).map(|link| link.id)
+}
+
+/// Starts forwarding to every neighbour that has not pruned this node, and returns whether there is a new
+/// child. Guests forward nothing.
+fn forward_to_neighbours(env: &mut Env, history: &History, from: LinkId, origin: Life, first: u64) -> bool {
+    if env.members.me().is_guest() {
+        return false;
+    }
+    let position = history.position(origin);
+    let near = &env.neighbours;
+    let mut has_new_child = false;
+    for link in env.links.values_mut().filter(|link| link.id != from && link.flow.synced && !link.draining) {
+        let Some(peer) = link.active_peer().filter(|peer| *peer != origin && near.contains(peer.node)) else {
+            continue;
+        };
+        let flow = &mut link.flow;
+        let has = flow.positions.get(&origin).copied().unwrap_or(0);
+        if flow.pruned_by_peer.contains(&origin) || flow.cursors.contains_key(&origin) || has >= position {
+            continue;
+        }
+        debug_assert!(peer != origin, "an origin is not told of its own events");
+        flow.cursors.insert(origin, Cursor { next: first.max(has + 1), offset: 0 });
+        has_new_child = true;
+    }
+    has_new_child
+}
+
+/// Asks a neighbour to stop forwarding the events of `origin`. The origin itself keeps sending, but stops
+/// waiting for the receivers below this node.
+fn prune(env: &mut Env, id: LinkId, origin: Life) {
+    let Some(link) = env.links.get_mut(&id).filter(|link| link.is_active()) else {
+        return;
+    };
+    if link.peer() == Some(origin) {
+        let Subtree { upto, members, depth } = Subtree::NOBODY;
+        env.send_frame(id, &Frame::Behind { origin, upto, members, depth });
+    } else if link.flow.pruned_by_us.insert(origin) {
+        env.send_frame(id, &Frame::Want { origin, from: u64::MAX });
+    }
+}

@@ -1,0 +1,200 @@
+//! A node's queues, the lag of its peers, and its counters.
+//!
+//! [`crate::Cluster::stats`] returns them. `docs/reference/limits.md` says what each queue holds and what happens at
+//! its bound.
+
+pub use crate::diagnostics::awaited::Arriving;
+pub use devts_proto::engine::{Feed, Lag, PeerStats, Queue, Tree, Unit, Way};
+
+use crate::diagnostics::names::Names;
+use crate::sync::lock;
+use devts_proto::NodeId;
+use devts_proto::engine::{Counters, DialFailure};
+use std::borrow::Cow;
+use std::fmt;
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
+/// The queues, peers and counters of a node at one moment. `Display` prints them as tables, the slowest peers first.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Stats {
+    /// The node that answers.
+    pub node: NodeId,
+    /// All queues, by kind, in the order in which messages pass through them.
+    pub queues: Vec<Queue>,
+    /// All nodes with which this one has exchanged messages. In a large cluster these are few of the members.
+    pub peers: Vec<PeerStats>,
+    /// From which neighbour the events of each member come.
+    pub feeds: Vec<Feed>,
+    /// How this node's own events reach the other members.
+    pub tree: Tree,
+    /// The snapshot that this node waits for. Its handlers wait until it has arrived.
+    pub snapshot: Option<Arriving>,
+    /// The counters since the start of the node.
+    pub counted: Counted,
+    /// What the node itself has set with [`crate::Cluster::set_gauge`], by name.
+    pub gauges: Vec<Gauge>,
+    /// The known guests. `Display` marks them.
+    pub(crate) guests: Vec<NodeId>,
+    names: Names,
+}
+
+impl Stats {
+    pub(crate) fn new(
+        node: NodeId,
+        queues: Vec<Queue>,
+        peers: Vec<PeerStats>,
+        (feeds, tree): (Vec<Feed>, Tree),
+        counted: Counted,
+    ) -> Stats {
+        let between = peers.iter().flat_map(|peer| match &peer.way {
+            Way::Through(nodes) => nodes.as_slice(),
+            _ => &[],
+        });
+        let names = Names::among(peers.iter().map(|peer| peer.node).chain(between.copied()).chain([node]));
+        let (snapshot, gauges, guests) = Default::default();
+        Stats { node, queues, peers, feeds, tree, snapshot, counted, gauges, guests, names }
+    }
+
+    /// The queue of this name, such as `history` or `session`.
+    pub fn queue(&self, name: &str) -> Option<&Queue> {
+        self.queues.iter().find(|queue| queue.name == name)
+    }
+
+    /// The figures of one peer.
+    pub fn peer(&self, node: NodeId) -> Option<&PeerStats> {
+        self.peers.iter().find(|peer| peer.node == node)
+    }
+}
+
+/// A value that a node has set with [`crate::Cluster::set_gauge`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Gauge {
+    /// Its name.
+    pub name: &'static str,
+    /// What it shows.
+    pub text: &'static str,
+    /// The last value.
+    pub value: u64,
+}
+
+/// Why a node returned no figures.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum StatsError {
+    /// This node is stopping or has stopped.
+    Stopped,
+}
+
+impl fmt::Display for StatsError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            StatsError::Stopped => f.write_str(crate::error::STOPPED),
+        }
+    }
+}
+
+impl std::error::Error for StatsError {}
+
+/// The counters of a node since its start: see [`crate::Cluster::counted`]. They never decrease.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Counted {
+    /// The counters of the engine: links, events, calls and membership.
+    pub engine: Counters,
+    /// Events that could not be decoded.
+    pub undecodable: u64,
+    /// Events without a handler.
+    pub unknown: u64,
+    /// Events that the hook `gap` was told of.
+    pub missed: u64,
+    /// Turns whose handler returned an error.
+    pub failed: u64,
+    /// Turns that panicked.
+    pub panicked: u64,
+    /// Requests that were not run, because their timeout had passed in the mailbox.
+    pub expired: u64,
+    /// Connections that were closed at once because of a limit.
+    pub connections_refused: u64,
+    /// How often a turn got [`crate::ChannelError::Full`].
+    pub channels_full: u64,
+    /// Completed dials of seed addresses and members. A name with several addresses counts once.
+    pub dials: u64,
+    /// Dials that ended without a connection.
+    pub dials_failed: u64,
+    /// Connections to or from nodes with another cluster key, no valid certificate, or no security.
+    pub untrusted: u64,
+    /// Warnings of slow turns in the log.
+    pub slow_turns: u64,
+}
+
+impl Counted {
+    /// Counts a completed dial, unless there was no address to dial.
+    pub(crate) fn dialled<T>(&mut self, result: &Result<T, DialFailure>) {
+        self.dials += u64::from(!matches!(result, Err(DialFailure::Known | DialFailure::Unresolved)));
+        self.dials_failed +=
+            u64::from(matches!(result, Err(DialFailure::Refused | DialFailure::Unreachable)));
+    }
+
+    /// All counters with their names.
+    pub(crate) fn named(&self) -> Vec<(&'static str, u64)> {
+        macro_rules! named {
+            ($($of:expr => $($name:ident)*;)*) => { vec![$($((stringify!($name), $of.$name)),*),*] };
+        }
+        let mut all = named! {
+            self.engine => links_up misbehaved handshake_timeouts refused frames_skipped events_emitted events_delivered events_known runs_early
+                events_missed events_evicted calls_sent calls_delivered calls_undeliverable requests_busy channels_refused replies_ignored
+                states_refused deadlocks slow pipes pipes_broken frames_relayed bytes_relayed frames_dropped reports_told reports_heard
+                suspected refuted failed rejoined digests_differed;
+            self => undecodable unknown missed panicked expired connections_refused channels_full dials dials_failed untrusted slow_turns;
+        };
+        all.push(("turns_failed", self.failed)); // the engine's `failed` counts members
+        all
+    }
+}
+
+/// The progress of dispatch, for the watchdog. Turns are counted, not timed.
+#[derive(Debug, Default)]
+pub(crate) struct Pulse {
+    turns: AtomicU64,
+    /// The name of the running handler, set once for consecutive events of one type.
+    name: Mutex<Option<Cow<'static, str>>>,
+    /// How often the watchdog has warned of a turn.
+    warned: AtomicU64,
+}
+
+impl Pulse {
+    /// Counts a turn. Only dispatch writes.
+    #[inline]
+    pub(crate) fn beat(&self) {
+        self.turns.store(self.turns.load(Relaxed).wrapping_add(1), Relaxed);
+    }
+
+    pub(crate) fn set(&self, name: Option<Cow<'static, str>>) {
+        *lock(&self.name) = name;
+    }
+
+    /// The watchdog warns of the running turn.
+    pub(crate) fn warn(&self) {
+        self.warned.fetch_add(1, Relaxed);
+    }
+
+    /// How often it has.
+    pub(crate) fn warnings(&self) -> u64 {
+        self.warned.load(Relaxed)
+    }
+
+    /// The number and name of the running turn. `None` between turns.
+    pub(crate) fn read(&self) -> Option<(u64, Cow<'static, str>)> {
+        let name = lock(&self.name).clone()?;
+        Some((self.turns.load(Relaxed), name))
+    }
+}
+
+mod words;
+pub(crate) use words::bytes;
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,115 @@
+//! The donor's side: serves snapshots of this node's state to other members, between two turns.
+//!
+//! A request waits until the state contains every event that the requester already has. Otherwise the
+//! requester would lose events by restoring the snapshot.
+
+use crate::diagnostics::awaited::NO_STATE;
+use crate::dispatch::Dispatch;
+use crate::node_core::turn::{Mark, guard, timed};
+use crate::queues::command::Command;
+use crate::queues::mailbox::Item;
+use crate::queues::outbox::Gate;
+use devts_proto::claim::Vector;
+use devts_proto::engine::StateRefusal;
+use devts_proto::{Instant, Life};
+
+/// A member's request for a snapshot.
+#[derive(Debug)]
+pub(in crate::dispatch) struct StateRequest {
+    pub(in crate::dispatch) from: Life,
+    pub(in crate::dispatch) ask: u64,
+    /// The events that the snapshot must contain.
+    pub(in crate::dispatch) vector: Vector,
+    /// Whether the requester merges the snapshot, which may then lack events.
+    pub(in crate::dispatch) merge: bool,
+    /// When the driver refuses the request.
+    pub(in crate::dispatch) deadline: Instant,
+}
+
+impl Dispatch {
+    pub(in crate::dispatch) async fn state_asked(&mut self, request: StateRequest) {
+        self.stop_waiting_for(request.from).await;
+        self.push_after(request.deadline.since(Instant::from_origin(self.now)), Item::CheckStateRequests);
+        self.transfer.incoming.push(request);
+        self.answer_state_requests();
+    }
+
+    /// Answers all requests that need not wait.
+    pub(in crate::dispatch) fn answer_state_requests(&mut self) {
+        if self.transfer.incoming.is_empty() {
+            return;
+        }
+        let requests = std::mem::take(&mut self.transfer.incoming);
+        self.transfer.incoming = requests.into_iter().filter_map(|request| self.answer(request)).collect();
+        // A request may wait only for messages of this node to itself. New ones of outside callers could then delay it
+        // without end.
+        let waits_for_own =
+            |request: &StateRequest| request.merge || self.contains(&request.vector, u64::MAX);
+        let waits_for_own = self.transfer.incoming.iter().any(waits_for_own);
+        self.core.set_gate(Gate::Donating, waits_for_own);
+    }
+
+    /// Answers a request, or returns it if it must wait.
+    fn answer(&mut self, request: StateRequest) -> Option<StateRequest> {
+        if Instant::from_origin(self.now) >= request.deadline {
+            return None;
+        }
+        let refusal = if !self.hooks.snapshot {
+            StateRefusal::NoState
+        } else if !self.has_state() {
+            StateRefusal::NotReady
+        } else if request.merge {
+            // The requester would apply an event twice if the state contained it and the count did not.
+            let Some(own) = self.core.outbox().exact_position() else { return Some(request) };
+            self.give_state(&request, own);
+            return None;
+        } else {
+            let settled = self.core.outbox().exact_position();
+            match settled.filter(|count| self.contains(&request.vector, *count)) {
+                Some(count) => {
+                    self.give_state(&request, count);
+                    return None;
+                }
+                None if self.transfer.awaits_snapshot() => StateRefusal::NotCovering, // it handles no events meanwhile
+                None => return Some(request),
+            }
+        };
+        self.core.command(Command::RefuseState { to: request.from, ask: request.ask, why: refusal });
+        None
+    }
+
+    /// Whether the state contains all events of `vector`. Of this node's own events it contains the first `own`.
+    fn contains(&self, vector: &Vector, own: u64) -> bool {
+        vector.iter().all(|(origin, last)| {
+            let have = if self.life == Some(*origin) { own } else { self.contents.last(*origin) };
+            have >= *last
+        })
+    }
+
+    fn give_state(&mut self, request: &StateRequest, own: u64) {
+        let (to, ask) = (request.from, request.ask);
+        self.core.command(Command::TakeState { to, ask });
+        let mark = Mark::new(&self.core);
+        let result = timed(&self.core, &mut self.now, "snapshot", || guard(mark, || self.node.snapshot()));
+        let why = match self.finish_turn(result) {
+            Some(Ok((mut state, shape))) => {
+                let mut vector = self.contents.listed.clone();
+                vector.extend(self.contents.forgotten.in_order());
+                if let Some(life) = self.life {
+                    // A snapshot that this node restored may contain more of its own events.
+                    let known = vector.entry(life).or_default();
+                    *known = own.max(*known);
+                }
+                self.contents.gaps.append_to(&mut state);
+                let state = state.into();
+                return self.core.command(Command::GiveState { to, ask, vector, state, shape });
+            }
+            Some(Err(error)) => error.line(),
+            None => "`snapshot` panicked".to_owned(),
+        };
+        let text = format!("cannot take a snapshot: {why}");
+        self.core.log_problem(log::Level::Warn, "devts::node", "snapshot", &text);
+        self.core.command(Command::Shape { kind: NO_STATE.into(), shape: text }); // the receiver needs it first
+        self.core.command(Command::RefuseState { to, ask, why: StateRefusal::NotReady });
+    }
+}

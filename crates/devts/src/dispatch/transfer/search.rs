@@ -1,0 +1,93 @@
+//! One search for a snapshot: its reason, the remaining donors, and the pending requests.
+
+use crate::contents::{Contents, Gap};
+use crate::dispatch::Dispatch;
+use crate::members::views::View;
+use devts_proto::{Life, NodeId};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// One search for a snapshot, from its first request until the node has a state or gives up.
+#[derive(Debug, Default)]
+pub(super) struct Search {
+    /// The events that no event history holds any more. `None` during a join.
+    pub(super) gap: Option<Gap>,
+    /// The possible donors, in request order. These are lives, because a restart loses the state.
+    pub(super) donors: Vec<Life>,
+    /// The donors that have responded since the last retry delay.
+    pub(super) tried: BTreeSet<NodeId>,
+    /// The donor of each pending request, and whether it has timed out. After a timeout the node tries the
+    /// next donor, but still accepts a late response for `join_timeout`.
+    pub(super) requests: BTreeMap<u64, (NodeId, bool)>,
+    /// What the node's own state contained before a snapshot replaced it. No turn has run since.
+    pub(super) replaced: Option<Contents>,
+    /// Whether the node merges the donors' states instead of restoring one of them.
+    pub(super) merging: bool,
+    /// Whether the gap has already been reported: see [`super::gaps`].
+    pub(super) heals: bool,
+    /// How many snapshots came from donors that had not reached a gap yet. Each doubles the retry delay.
+    pub(super) early_answers: u32,
+    /// Whether a retry is scheduled.
+    pub(super) paused: bool,
+    /// Why this node cannot restore a donor's state. Empty if it can.
+    pub(super) mismatch: String,
+}
+
+impl Search {
+    /// The first donor for which `allowed` holds and that has neither answered nor fallen silent.
+    pub(super) fn untried(&self, allowed: impl Fn(NodeId) -> bool) -> Option<NodeId> {
+        let is_silent = |donor: NodeId| self.requests.values().any(|request| *request == (donor, true));
+        let mut donors = self.donors.iter().map(|donor| donor.node);
+        donors.find(|donor| !self.tried.contains(donor) && !is_silent(*donor) && allowed(*donor))
+    }
+
+    /// The donor that must answer or fall silent before the node asks the next one.
+    pub(super) fn asked(&self) -> Option<NodeId> {
+        self.requests.values().find(|(_, is_silent)| !is_silent).map(|(donor, _)| *donor)
+    }
+
+    pub(super) fn donor(&self, node: NodeId) -> Option<Life> {
+        self.donors.iter().copied().find(|donor| donor.node == node)
+    }
+
+    pub(super) fn has_restored(&self) -> bool {
+        self.replaced.is_some()
+    }
+
+    /// Whether turns go on meanwhile.
+    pub(super) fn is_in_background(&self) -> bool {
+        self.heals && self.merging
+    }
+
+    /// Whether an answer to this request counts.
+    pub(super) fn has_asked(&self, ask: u64, donor: NodeId) -> bool {
+        self.requests.get(&ask).is_some_and(|(asked, _)| *asked == donor)
+    }
+
+    /// The donor has answered this request, or never will.
+    pub(super) fn end(&mut self, ask: u64) {
+        self.tried.extend(self.requests.remove(&ask).map(|(donor, _)| donor));
+    }
+}
+
+impl Dispatch {
+    /// Adapts the possible donors to the view, and to the snapshot that was restored.
+    pub(super) fn update_donors(&self, view: &View, search: &mut Search) {
+        let candidates = &self.transfer.candidates;
+        match search.gap {
+            _ if search.is_in_background() => {
+                search.donors = candidates.with_fewer_gaps(view, &self.contents)
+            }
+            // After a partition the nodes of the other side return one by one.
+            Some(gap) if !search.heals => search.donors = candidates.donors_after_gap(view, gap.origin),
+            _ => search.donors.retain(|life| candidates.may_be_donor(view, *life)),
+        }
+        if !self.has_state() {
+            // Members that joined later may have got the state before this node.
+            let known: BTreeSet<Life> = search.donors.iter().copied().collect();
+            search.donors.extend(candidates.ready_donors(view).filter(|life| !known.contains(life)));
+        }
+        if search.has_restored() {
+            search.donors.retain(|life| self.may_have_more(*life, search.gap));
+        }
+    }
+}

@@ -1,0 +1,110 @@
+//! Rate limiting for problems that may repeat, such as a handler that fails for every event. The first
+//! occurrence of each kind is logged immediately, and repetitions are summarized once an hour.
+
+use crate::sync::lock;
+use log::Level;
+use std::collections::BTreeMap;
+use std::sync::Mutex;
+use std::time::Duration;
+
+/// The time between two lines about one kind of problem.
+pub(crate) const INTERVAL: Duration = Duration::from_secs(3600);
+/// The most kinds with a line of their own. Remote programs can cause any number, so all further ones count as one kind.
+const MAX_KINDS: usize = 256;
+
+/// The level and target of its lines, and what tells it from others.
+type Kind = (Level, &'static str, String);
+
+/// The problems of the last hour.
+#[derive(Debug, Default)]
+pub(crate) struct Problems(Mutex<BTreeMap<Kind, Repeated>>);
+
+/// One kind of problem, since the last line about it.
+#[derive(Debug)]
+struct Repeated {
+    /// When that line was logged, on the runtime's clock.
+    logged: Duration,
+    /// How many followed.
+    count: u64,
+    /// When the last one came, and its text.
+    last: (Duration, String),
+}
+
+impl Problems {
+    /// Counts a problem. Returns whether it is the first of its kind.
+    pub(crate) fn add(&self, now: Duration, mut kind: Kind, text: &str) -> bool {
+        let mut kinds = lock(&self.0);
+        if kinds.len() >= MAX_KINDS && !kinds.contains_key(&kind) {
+            kind.2.clear();
+        }
+        let Some(known) = kinds.get_mut(&kind) else {
+            kinds.insert(kind, Repeated { logged: now, count: 0, last: (now, text.into()) });
+            return true;
+        };
+        known.count += 1;
+        known.last = (now, text.into());
+        false
+    }
+
+    /// The lines that are due after `interval`. Forgets the kinds that have not repeated.
+    pub(crate) fn take_due(&self, now: Duration, interval: Duration) -> Vec<(Level, &'static str, String)> {
+        let mut due = Vec::new();
+        lock(&self.0).retain(|(level, target, _), repeated| {
+            if now.saturating_sub(repeated.logged) < interval {
+                return true;
+            }
+            let Repeated { count, last: (at, text), .. } = repeated;
+            if *count == 0 {
+                return false;
+            }
+            let minutes = now.saturating_sub(*at).as_secs() / 60;
+            due.push((*level, *target, format!("{text} ({count} more, the last one {minutes} min ago)")));
+            (repeated.logged, repeated.count) = (now, 0);
+            true
+        });
+        due
+    }
+
+    /// When the last problem of each kind came, and its text.
+    pub(crate) fn last(&self) -> Vec<(Duration, String)> {
+        lock(&self.0).values().map(|repeated| repeated.last.clone()).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{INTERVAL, MAX_KINDS, Problems};
+    use log::Level;
+    use std::time::Duration;
+
+    fn kind(kind: impl ToString) -> super::Kind {
+        (Level::Warn, "devts::node", kind.to_string())
+    }
+
+    #[test]
+    fn repeated_problems_take_one_line_an_hour() {
+        let problems = Problems::default();
+        let mut lines = Vec::new();
+        for second in 0..=3 * 3600 {
+            let now = Duration::from_secs(second);
+            if second % 10 == 0 && second < 4000 && problems.add(now, kind("a"), &format!("at {second}")) {
+                lines.push((second, "first".into()));
+            }
+            lines.extend(problems.take_due(now, INTERVAL).into_iter().map(|(.., text)| (second, text)));
+        }
+        let expected = [
+            (0, "first"),
+            (3600, "at 3600 (360 more, the last one 0 min ago)"),
+            (7200, "at 3990 (39 more, the last one 53 min ago)"),
+        ];
+        assert_eq!(lines, expected.map(|(second, line)| (second, line.to_owned())));
+        assert!(problems.add(Duration::from_secs(3 * 3600), kind("a"), ""), "it was forgotten");
+    }
+
+    #[test]
+    fn the_kinds_are_bounded() {
+        let problems = Problems::default();
+        let first = (0..10_000).filter(|number| problems.add(Duration::ZERO, kind(number), "")).count();
+        assert_eq!(first, MAX_KINDS + 1);
+    }
+}

@@ -1,0 +1,352 @@
+//! The members as this node sees them: views, their versions, and streams of changes.
+
+use crate::members::member::{Member, PeerEvent};
+use crate::sync::feed::{Fed, FeedQueue};
+use crate::sync::lock;
+use devts_proto::NodeId;
+use devts_proto::engine::{Queue, Unit};
+use futures_util::Stream;
+use std::fmt;
+use std::ops::Deref;
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
+use std::task::{Context, Poll, ready};
+
+/// The longest queue of changes for one reader of [`Membership`]. Beyond it the reader gets
+/// [`MembershipEvent::Lagged`].
+const LAG: usize = 1024;
+
+/// All live members at one moment, this node included, ordered by id. Cheap to clone.
+#[derive(Clone)]
+pub struct View(Arc<(u64, Vec<Member>)>);
+
+impl View {
+    pub(crate) fn new(version: u64, members: Vec<Member>) -> View {
+        View(Arc::new((version, members)))
+    }
+
+    /// Applies a change. The first view may contain it already, so changes of an older life are ignored.
+    fn apply(&mut self, event: &PeerEvent) {
+        let (member, stays) = match event {
+            PeerEvent::Joined(member) | PeerEvent::Updated(member) | PeerEvent::Rejoined(member) => {
+                (member, true)
+            }
+            PeerEvent::Left(member) | PeerEvent::Failed(member) => (member, false),
+            PeerEvent::Incompatible(_) | PeerEvent::DuplicateId { .. } => return,
+        };
+        let (_, members) = Arc::make_mut(&mut self.0);
+        match (members.binary_search_by_key(&member.id, |known| known.id), stays) {
+            (Ok(at), _) if member.boot < members[at].boot => {}
+            (Ok(at), true) => members[at] = member.clone(),
+            (Ok(at), false) => _ = members.remove(at),
+            (Err(at), true) => members.insert(at, member.clone()),
+            (Err(_), false) => {}
+        }
+    }
+
+    fn set_version(&mut self, version: u64) {
+        Arc::make_mut(&mut self.0).0 = version;
+    }
+
+    /// Whether this event changes nothing in the view but the digest of a `Kv`.
+    fn is_digest_update(&self, event: &PeerEvent) -> bool {
+        let PeerEvent::Updated(member) = event else { return false };
+        self.member(member.id).is_some_and(|previous| member.is_digest_update_of(previous))
+    }
+
+    /// The version of this view. Each change that [`Membership`] reports raises it by one. Other nodes count
+    /// differently.
+    pub fn version(&self) -> u64 {
+        self.0.0
+    }
+
+    /// The member with this id.
+    pub fn member(&self, id: NodeId) -> Option<&Member> {
+        self.binary_search_by_key(&id, |member| member.id).ok().map(|index| &self[index])
+    }
+}
+
+impl Deref for View {
+    type Target = [Member];
+
+    fn deref(&self) -> &[Member] {
+        &self.0.1
+    }
+}
+
+impl fmt::Debug for View {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "view {} ", self.version())?;
+        f.debug_list().entries(self.iter()).finish()
+    }
+}
+
+/// An item of the stream [`Membership`].
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub enum MembershipEvent {
+    /// The current view. Always the first item.
+    Snapshot(View),
+    /// One change.
+    Changed {
+        /// The change.
+        event: PeerEvent,
+        /// The version of the view that contains it.
+        version: u64,
+    },
+    /// The reader was too slow: more than 1 024 changes waited and were dropped. Later changes follow this view.
+    Lagged(View),
+}
+
+/// A stream of the members and their changes: see [`crate::Cluster::membership`]. Ends when the node stops.
+#[derive(Debug)]
+pub struct Membership {
+    first: Option<View>,
+    changes: Arc<Changes>,
+    /// The version of the view in the last [`MembershipEvent::Lagged`]. A change that it contains can still arrive.
+    contained: u64,
+    views: Arc<Views>,
+}
+
+/// The changes that wait for one reader, each with its version.
+type Changes = FeedQueue<(PeerEvent, u64)>;
+
+impl Membership {
+    /// The next item. `None` when the node has stopped.
+    pub async fn next(&mut self) -> Option<MembershipEvent> {
+        std::future::poll_fn(|cx| self.poll(cx)).await
+    }
+
+    fn poll(&mut self, cx: &Context<'_>) -> Poll<Option<MembershipEvent>> {
+        if let Some(view) = self.first.take() {
+            return Poll::Ready(Some(MembershipEvent::Snapshot(view)));
+        }
+        loop {
+            match ready!(self.changes.poll_next(u64::MAX, cx)).expect("no change is later") {
+                Some(Fed::Item((_, version))) if version <= self.contained => {
+                    lock(&self.views.0).dropped += 1
+                }
+                Some(Fed::Item((event, version))) => {
+                    return Poll::Ready(Some(MembershipEvent::Changed { event, version }));
+                }
+                Some(Fed::Lagged(_)) => {
+                    // The view contains all changes that wait now.
+                    let mut dropped = 0;
+                    while let Poll::Ready(Ok(Some(change))) = self.changes.poll_next(u64::MAX, cx) {
+                        dropped += u64::from(matches!(change, Fed::Item(_)));
+                    }
+                    let mut shown = lock(&self.views.0);
+                    shown.dropped += dropped;
+                    self.contained = shown.view.version();
+                    return Poll::Ready(Some(MembershipEvent::Lagged(shown.view.clone())));
+                }
+                None => return Poll::Ready(None),
+            }
+        }
+    }
+}
+
+impl Stream for Membership {
+    type Item = MembershipEvent;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<MembershipEvent>> {
+        self.poll(cx)
+    }
+}
+
+/// The current view and its readers.
+#[derive(Debug)]
+pub(crate) struct Views(Mutex<Shown>);
+
+#[derive(Debug)]
+struct Shown {
+    view: View,
+    readers: Vec<Weak<Changes>>,
+    /// The number of changes that slow readers have lost.
+    dropped: u64,
+    /// The number of digest updates. The engine's versions count them, but those that readers see do not.
+    unreported: u64,
+    closed: bool,
+}
+
+impl Shown {
+    fn readers(&self) -> Vec<Arc<Changes>> {
+        self.readers.iter().filter_map(Weak::upgrade).collect()
+    }
+}
+
+impl Views {
+    pub(crate) fn new() -> Arc<Views> {
+        let view = View::new(0, Vec::new());
+        Arc::new(Views(Mutex::new(Shown {
+            view,
+            readers: Vec::new(),
+            dropped: 0,
+            unreported: 0,
+            closed: false,
+        })))
+    }
+
+    /// The current view.
+    pub(crate) fn view(&self) -> View {
+        lock(&self.0).view.clone()
+    }
+
+    /// A stream that starts with the current view.
+    pub(crate) fn watch(self: &Arc<Views>) -> Membership {
+        let changes = Arc::new(Changes::new(LAG));
+        let mut shown = lock(&self.0);
+        shown.readers.retain(|reader| reader.strong_count() > 0);
+        shown.readers.push(Arc::downgrade(&changes));
+        let (view, closed) = (shown.view.clone(), shown.closed);
+        drop(shown);
+        if closed {
+            changes.close();
+        }
+        Membership { first: Some(view), changes, contained: 0, views: self.clone() }
+    }
+
+    /// Publishes the first view, and the changes for its readers.
+    pub(crate) fn begin(&self, view: View, changes: &[(PeerEvent, u64)]) {
+        let mut shown = lock(&self.0);
+        shown.view = view;
+        shown.unreported = 0;
+        self.notify(shown, changes);
+    }
+
+    /// Applies changes to the view and publishes each with its version. Digest updates only change the view.
+    pub(crate) fn change(&self, version: u64, changes: &[(PeerEvent, u64)]) {
+        let mut shown = lock(&self.0);
+        let mut reported = Vec::new();
+        for (event, version) in changes {
+            match shown.view.is_digest_update(event) {
+                true => shown.unreported += 1,
+                false => reported.push((event.clone(), version - shown.unreported)),
+            }
+            shown.view.apply(event);
+        }
+        let version = version - shown.unreported;
+        shown.view.set_version(version);
+        self.notify(shown, &reported);
+    }
+
+    /// Whether the last of these changes, none of which is published yet, is only a digest update.
+    pub(crate) fn ends_with_digest_update(&self, pending: &[(PeerEvent, u64)]) -> bool {
+        let Some(((last @ PeerEvent::Updated(member), _), earlier)) = pending.split_last() else {
+            return false;
+        };
+        match earlier.iter().rfind(|(event, _)| event.id() == member.id) {
+            Some((
+                PeerEvent::Joined(previous) | PeerEvent::Rejoined(previous) | PeerEvent::Updated(previous),
+                _,
+            )) => member.is_digest_update_of(previous),
+            Some(_) => false,
+            None => lock(&self.0).view.is_digest_update(last),
+        }
+    }
+
+    /// Queues changes for all readers. Releases the lock first, since a waker may run its reader at once.
+    fn notify(&self, shown: MutexGuard<'_, Shown>, changes: &[(PeerEvent, u64)]) {
+        let readers = shown.readers();
+        drop(shown);
+        let push =
+            |reader: &Arc<Changes>| changes.iter().map(|change| reader.push(change.clone(), 1)).sum::<u64>();
+        let dropped: u64 = readers.iter().map(push).sum();
+        lock(&self.0).dropped += dropped;
+    }
+
+    /// The queue lengths of all readers, for the statistics.
+    pub(crate) fn queue(&self) -> Queue {
+        let shown = lock(&self.0);
+        let (readers, dropped) = (shown.readers(), shown.dropped);
+        drop(shown);
+        Queue::new("membership", Unit::Items, Some(LAG), readers.iter().map(|reader| reader.bytes()))
+            .dropped(dropped)
+    }
+
+    /// Ends the streams once they are read, because the node has stopped.
+    pub(crate) fn close(&self) {
+        let mut shown = lock(&self.0);
+        shown.closed = true;
+        let readers = shown.readers();
+        drop(shown);
+        readers.iter().for_each(|reader| reader.close());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{LAG, MembershipEvent, PeerEvent, View, Views, lock};
+    use crate::members::member::tests::member;
+    use futures_util::FutureExt;
+
+    fn change(views: &Views, number: u64, version: u64) {
+        views.change(version, &[(PeerEvent::Joined(member(number)), version)]);
+    }
+
+    #[test]
+    fn a_snapshot_then_each_change() {
+        let views = Views::new();
+        change(&views, 1, 1);
+        let mut stream = views.watch();
+        change(&views, 2, 2);
+        let mut next = || stream.next().now_or_never();
+        assert!(matches!(next(), Some(Some(MembershipEvent::Snapshot(view))) if view.version() == 1));
+        assert!(matches!(
+            next(),
+            Some(Some(MembershipEvent::Changed { event: PeerEvent::Joined(_), version: 2 }))
+        ));
+        assert!(next().is_none());
+        views.close();
+        assert!(matches!(next(), Some(None)));
+    }
+
+    #[test]
+    fn a_dropped_stream_leaves_nothing_behind() {
+        let views = Views::new();
+        let streams = [(); 3].map(|()| views.watch());
+        assert_eq!(lock(&views.0).readers().len(), 3);
+        drop(streams);
+        let _another = views.watch();
+        assert_eq!(lock(&views.0).readers.len(), 1);
+    }
+
+    #[test]
+    fn a_view_in_use_never_changes() {
+        let views = Views::new();
+        (1..=3).for_each(|number| change(&views, 4 - number, number));
+        let before = views.view();
+        let mut ready = member(3);
+        ready.ready = false;
+        views.change(6, &[(PeerEvent::Failed(member(2)), 4), (PeerEvent::Updated(ready.clone()), 5)]);
+        assert_eq!(*views.view(), [member(1), ready]);
+        assert_eq!(*before, [member(1), member(2), member(3)]);
+        assert_eq!((before.version(), views.view().version()), (3, 6));
+    }
+
+    #[test]
+    fn an_old_life_does_not_replace_a_newer_one() {
+        let (views, mut younger) = (Views::new(), member(1));
+        younger.boot = 2;
+        views.begin(View::new(2, vec![younger.clone()]), &[]);
+        views.change(2, &[(PeerEvent::Updated(member(1)), 1), (PeerEvent::Failed(member(1)), 1)]);
+        assert_eq!(*views.view(), [younger]);
+    }
+
+    #[test]
+    fn a_slow_reader_continues_with_the_newest_view() {
+        let views = Views::new();
+        let mut stream = views.watch();
+        let (changes, last) = (stream.changes.clone(), LAG as u64 + 5);
+        (1..=last).for_each(|version| change(&views, 1, version));
+        assert_eq!((views.queue().held, views.queue().dropped), (LAG, 5));
+        let mut next = || stream.next().now_or_never().flatten();
+        assert!(matches!(next(), Some(MembershipEvent::Snapshot(_))));
+        assert!(matches!(next(), Some(MembershipEvent::Lagged(view)) if view.version() == last));
+        assert_eq!((views.queue().held, views.queue().dropped), (0, last));
+        // A change is queued after the view has it, so a reader can get the view in between.
+        changes.push((PeerEvent::Joined(member(1)), last), 1);
+        change(&views, 1, last + 1);
+        assert!(matches!(next(), Some(MembershipEvent::Changed { version, .. }) if version == last + 1));
+    }
+}

@@ -1,0 +1,343 @@
+//! `Core`: the state that the tasks and callers of one node share. [`lifecycle`] tracks the node from join to
+//! stop, and [`outgoing`] is the path of its events and calls into the outbox.
+
+mod driver_waker;
+mod grace;
+mod lifecycle;
+mod logs;
+pub(crate) mod lookups;
+pub(crate) mod outgoing;
+pub(crate) mod tasks;
+pub(crate) mod turn;
+
+use crate::JoinError;
+use crate::config::{Config, OnMinority, OnPanic};
+use crate::data::log::{Log, Mode};
+use crate::diagnostics::awaited::Awaited;
+use crate::diagnostics::monitor::Observer;
+use crate::diagnostics::names::Names;
+use crate::diagnostics::remote::HandledEvent;
+use crate::diagnostics::stats::{Counted, Gauge, Pulse};
+use crate::joining::seed_fault::SeedFault;
+use crate::logging::lines::Lines;
+use crate::logging::problems::Problems;
+use crate::members::info::Infos;
+use crate::members::picks::Picks;
+use crate::members::views::Views;
+use crate::node_core::driver_waker::DriverWaker;
+use crate::node_core::lifecycle::Lifecycle;
+use crate::node_core::lookups::Lookups;
+use crate::node_core::tasks::Tasks;
+use crate::queues::command::Command;
+use crate::queues::followers::Followers;
+use crate::queues::mailbox::Mailbox;
+use crate::queues::messages::Messages;
+use crate::queues::outbox::{Bounds, Gate, Outbox};
+use crate::queues::report::Report;
+use crate::sync::lock;
+use crate::sync::oneshot::Sender;
+use devts_proto::NodeId;
+use devts_rt::{BoxFuture, Runtime, Transport};
+use futures_util::future::AbortHandle;
+use std::collections::BTreeMap;
+use std::fmt;
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
+
+pub(crate) use lifecycle::Cause;
+
+/// How much more a turn may queue than other callers before it gets `Full`.
+const TURN_EXTRA: usize = 1 << 20;
+
+/// The shared state of one node.
+#[derive(Debug)]
+pub(crate) struct Core {
+    pub(crate) node: NodeId,
+    /// The address at which others dial this node.
+    pub(crate) address: Mutex<SocketAddr>,
+    /// The advertised name and the address on which this node listens, until the user sets another address.
+    pub(crate) advertised_name: Mutex<Option<(String, SocketAddr)>>,
+    /// Another process with this node's id, while this one waits for its end.
+    pub(crate) duplicate: Mutex<Option<SocketAddr>>,
+    pub(crate) kind: String,
+    pub(crate) config: Config,
+    pub(crate) on_panic: OnPanic,
+    pub(crate) on_minority: OnMinority,
+    pub(crate) runtime: Arc<dyn Runtime>,
+    pub(crate) transport: Arc<dyn Transport>,
+    pub(crate) lookups: Lookups,
+    /// Why the last dial of a seed address led to no member.
+    pub(crate) seed_faults: Mutex<BTreeMap<String, SeedFault>>,
+    /// The member to which the seed addresses led.
+    pub(crate) joined_through: OnceLock<NodeId>,
+    /// The other nodes that wait to found a cluster with this one.
+    pub(crate) joiners: Mutex<Vec<SocketAddr>>,
+    pub(crate) mailbox: Mailbox,
+    /// The waker of the driver.
+    pub(crate) driver: DriverWaker,
+    pub(crate) views: Arc<Views>,
+    pub(crate) messages: Messages,
+    pub(crate) followers: Followers,
+    pub(crate) infos: Arc<Infos>,
+    /// The events that this node handles.
+    pub(crate) handled: Vec<HandledEvent>,
+    pub(crate) tasks: Tasks,
+    pub(crate) problems: Problems,
+    pub(crate) lines: Lines,
+    pub(crate) pulse: Pulse,
+    pub(crate) awaited: Awaited,
+    pub(crate) monitor: Arc<dyn Observer>,
+    counted: Mutex<Counted>,
+    /// What the user's node has set, by name.
+    pub(crate) gauges: Mutex<BTreeMap<&'static str, Gauge>>,
+    outbox: Mutex<Outbox>,
+    reports: Mutex<Vec<Report>>,
+    lifecycle: Mutex<Lifecycle>,
+    join: Mutex<Option<Sender<Result<(), JoinError>>>>,
+    dialled_back: Mutex<Option<Sender<Result<(), JoinError>>>>,
+    /// `join` has succeeded.
+    pub(crate) has_joined: AtomicBool,
+    /// Every change of the state follows from an event.
+    pub(crate) event_sourced: AtomicBool,
+    calls: AtomicU64,
+    pub(crate) picks: Picks,
+    /// Requests of this node to itself that wait for their reply.
+    own_requests: AtomicUsize,
+    /// What the node still has to write to its disk, if it keeps data.
+    pub(crate) log: Option<Arc<Log>>,
+}
+
+/// A request of this node to itself that waits for its reply.
+#[derive(Debug)]
+pub(crate) struct OwnRequest(Arc<Core>);
+
+impl OwnRequest {
+    pub(crate) fn new(core: &Arc<Core>) -> OwnRequest {
+        core.own_requests.fetch_add(1, Relaxed);
+        OwnRequest(core.clone())
+    }
+}
+
+impl Drop for OwnRequest {
+    fn drop(&mut self) {
+        if self.0.own_requests.fetch_sub(1, Relaxed) == 1 && self.0.is_stopping() {
+            self.0.driver.wake();
+        }
+    }
+}
+
+/// The parts from which a core is made.
+pub(crate) struct Parts {
+    pub(crate) node: NodeId,
+    pub(crate) address: SocketAddr,
+    pub(crate) advertised: Option<(String, SocketAddr)>,
+    pub(crate) kind: String,
+    pub(crate) config: Config,
+    pub(crate) on_panic: OnPanic,
+    pub(crate) on_minority: OnMinority,
+    pub(crate) runtime: Arc<dyn Runtime>,
+    pub(crate) transport: Arc<dyn Transport>,
+    pub(crate) join: Sender<Result<(), JoinError>>,
+    pub(crate) dialled_back: Sender<Result<(), JoinError>>,
+    pub(crate) monitor: Arc<dyn Observer>,
+    pub(crate) log: Option<Arc<Log>>,
+    pub(crate) handled: Vec<HandledEvent>,
+}
+
+/// Names the node in log lines, since a process can run several.
+impl fmt::Display for Core {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "node {}", Names::among([]).of(self.node))
+    }
+}
+
+impl Core {
+    pub(crate) fn new(parts: Parts) -> Core {
+        let soft = parts.config.outgoing;
+        let bounds = Bounds { soft, hard: soft + TURN_EXTRA, message: parts.config.engine.max_message };
+        Core {
+            node: parts.node,
+            address: Mutex::new(parts.address),
+            advertised_name: Mutex::new(parts.advertised),
+            duplicate: Mutex::new(None),
+            kind: parts.kind,
+            on_panic: parts.on_panic,
+            on_minority: parts.on_minority,
+            transport: parts.transport,
+            lookups: Lookups::default(),
+            seed_faults: Mutex::default(),
+            joined_through: OnceLock::new(),
+            joiners: Mutex::default(),
+            mailbox: Mailbox::default(),
+            driver: DriverWaker::default(),
+            views: Views::new(),
+            messages: Messages::default(),
+            followers: Followers::default(),
+            infos: Arc::default(),
+            handled: parts.handled,
+            tasks: Tasks::new(parts.runtime.clone()),
+            problems: Problems::default(),
+            lines: Lines::default(),
+            pulse: Pulse::default(),
+            awaited: Awaited::default(),
+            monitor: parts.monitor,
+            counted: Mutex::default(),
+            gauges: Mutex::default(),
+            outbox: Mutex::new(Outbox::new(bounds)),
+            reports: Mutex::default(),
+            lifecycle: Mutex::default(),
+            join: Mutex::new(Some(parts.join)),
+            dialled_back: Mutex::new(Some(parts.dialled_back)),
+            has_joined: AtomicBool::new(false),
+            event_sourced: AtomicBool::new(false),
+            calls: AtomicU64::new(0),
+            picks: Picks::default(),
+            own_requests: AtomicUsize::new(0),
+            log: parts.log,
+            runtime: parts.runtime,
+            config: parts.config,
+        }
+    }
+
+    /// Why a seed address led to no member.
+    pub(crate) fn seed_fault(&self, seed: &str) -> Option<SeedFault> {
+        let unresolved = self.lookups.failure(seed).map(SeedFault::Unresolved);
+        unresolved.or_else(|| lock(&self.seed_faults).get(seed).cloned())
+    }
+
+    /// The seed addresses, each with the reason why it led to no member if `shows` accepts it.
+    pub(crate) fn seeds_with_faults<'a>(
+        &self,
+        seeds: impl Iterator<Item = &'a str>,
+        shows: impl Fn(&SeedFault) -> bool,
+    ) -> Vec<String> {
+        let shown = |seed| self.seed_fault(seed).filter(&shows);
+        seeds.map(|seed| shown(seed).map_or(seed.into(), |why| format!("{seed} ({why})"))).collect()
+    }
+
+    /// The counters since the start of the node.
+    pub(crate) fn counted(&self) -> MutexGuard<'_, Counted> {
+        lock(&self.counted)
+    }
+
+    pub(crate) fn outbox(&self) -> MutexGuard<'_, Outbox> {
+        lock(&self.outbox)
+    }
+
+    /// Whether the node repeats turns of an earlier process, which have had their effects on others.
+    pub(crate) fn is_replay(&self) -> bool {
+        self.log.as_ref().is_some_and(|log| log.mode() == Mode::Replay)
+    }
+
+    /// Runs a future for a turn. A repeated turn starts none.
+    pub(crate) fn spawn(self: &Arc<Core>, future: impl Future<Output = ()> + Send + 'static) -> AbortHandle {
+        self.spawn_with(|_| future)
+    }
+
+    /// The same for a future that knows the handle with which it is cancelled.
+    pub(crate) fn spawn_with<F>(self: &Arc<Core>, future: impl FnOnce(AbortHandle) -> F) -> AbortHandle
+    where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        self.spawn_boxed(Box::new(|handle| Box::pin(future(handle))))
+    }
+
+    fn spawn_boxed(
+        self: &Arc<Core>,
+        future: Box<dyn FnOnce(AbortHandle) -> BoxFuture<()> + '_>,
+    ) -> AbortHandle {
+        if self.is_replay() {
+            return AbortHandle::new_pair().0;
+        }
+        self.tasks.spawn_with(|task, handle| turn::as_task(self.clone(), task, future(handle)))
+    }
+
+    /// Waits until everything that this node has emitted is on its disk, if it keeps data. `false` if the disk has failed.
+    pub(crate) async fn synced(&self) -> bool {
+        match &self.log {
+            Some(log) => log.synced().await,
+            None => true,
+        }
+    }
+
+    /// Queues a command.
+    pub(crate) fn command(&self, command: Command) {
+        let is_first = self.outbox().push(command);
+        self.driver.queued(is_first);
+    }
+
+    /// Queues a command whose answer the caller awaits. It may block its thread until then.
+    pub(crate) fn ask(&self, command: Command) {
+        self.command(command);
+        self.driver.release();
+    }
+
+    /// Changes the address at which others dial this node, and stops following the advertised name.
+    pub(crate) fn set_address(&self, address: SocketAddr) {
+        let mut outbox = self.outbox(); // held meanwhile, so that the last address is the same in both
+        *lock(&self.address) = address;
+        *lock(&self.advertised_name) = None;
+        let is_first = outbox.push(Command::SetAddress(address));
+        drop(outbox);
+        self.driver.queued(is_first);
+    }
+
+    /// Applies a new address of the advertised name. Returns `false` if the user has set an address meanwhile.
+    pub(crate) fn set_resolved_address(&self, address: SocketAddr) -> bool {
+        let mut outbox = self.outbox(); // excludes a concurrent `set_address`
+        if lock(&self.advertised_name).is_none() {
+            return false;
+        }
+        *lock(&self.address) = address;
+        let is_first = outbox.push(Command::SetAddress(address));
+        drop(outbox);
+        self.driver.queued(is_first);
+        true
+    }
+
+    /// Opens or closes a gate for callers outside of turns.
+    pub(crate) fn set_gate(&self, gate: Gate, closed: bool) {
+        let woken = self.outbox().set_gate(gate, closed);
+        woken.wake();
+    }
+
+    /// The number of the next request.
+    pub(crate) fn next_call(&self) -> u64 {
+        self.calls.fetch_add(1, Relaxed)
+    }
+
+    /// Whether a caller waits for a reply of its own node.
+    pub(crate) fn has_own_requests(&self) -> bool {
+        self.own_requests.load(Relaxed) > 0
+    }
+
+    /// Whether a turn of this node runs on this thread. Such a caller must not wait.
+    #[inline]
+    pub(crate) fn in_turn(&self) -> bool {
+        turn::current(self).is_some()
+    }
+
+    /// Reports to the driver. Returns `false`, and drops the report, if too many wait.
+    pub(crate) fn report(&self, report: Report) -> bool {
+        let mut reports = lock(&self.reports);
+        if reports.len() >= self.config.connections {
+            return false;
+        }
+        reports.push(report);
+        drop(reports);
+        self.driver.wake();
+        true
+    }
+
+    /// Reports to the driver even if many reports wait. For small reports that must not be lost.
+    pub(crate) fn report_always(&self, report: Report) {
+        lock(&self.reports).push(report);
+        self.driver.wake();
+    }
+
+    /// Takes all reports.
+    pub(crate) fn take_reports(&self, taken: &mut Vec<Report>) {
+        std::mem::swap(&mut *lock(&self.reports), taken);
+    }
+}

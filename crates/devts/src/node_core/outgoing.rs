@@ -1,0 +1,300 @@
+//! The path of events and calls into the outbox: their type is checked, and their value encoded.
+
+use super::Core;
+use crate::data::log::Mode;
+use crate::diagnostics::questions::is_question;
+use crate::encode::{Codec, CodecError, Encode};
+use crate::message::definitions::{self, EventType};
+use crate::queues::command::CallKind;
+use crate::queues::mailbox::Item;
+use crate::queues::outbox::{Caller, Outbox, Refused};
+use crate::shape::{AnyValue, Check, ToSend};
+use crate::traces::{self, TRACEPARENT, TraceContext};
+use crate::{Event, shape};
+use bytes::Bytes;
+use devts_proto::NodeId;
+use devts_proto::claim::TypeEntry;
+use std::any::TypeId;
+use std::sync::MutexGuard;
+
+/// The trace context to send ahead of a message of this type. The driver answers questions without a turn, so
+/// they carry none.
+#[inline]
+fn trace_context(ty: TypeId) -> Option<Box<TraceContext>> {
+    traces::outgoing().filter(|_| !is_question(ty))
+}
+
+/// An event without its type, so that the path of calls is compiled once.
+pub(crate) struct AnyEvent<'a> {
+    ty: EventType,
+    /// See [`Event::named`].
+    named: Option<(&'static str, u16)>,
+    value: &'a dyn AnyValue,
+}
+
+impl<'a> AnyEvent<'a> {
+    pub(crate) fn new<E: Event>(event: &'a E) -> AnyEvent<'a> {
+        AnyEvent { ty: EventType::of::<E>(), named: event.named(), value: event }
+    }
+}
+
+/// The outbox, the short id of an event's type in it, and what to encode.
+type Accepted<'a, 'b> = (MutexGuard<'a, Outbox>, u16, ToSend<'b, dyn AnyValue + 'b>);
+
+impl Core {
+    /// Locks the outbox for an event.
+    fn outbox_for<'a>(&self, event: &AnyEvent<'a>) -> Result<Accepted<'_, 'a>, Refused> {
+        let mut outbox = self.outbox();
+        if let Some((ty, Some(Check::Passed))) = outbox.types.checked(event.ty.id) {
+            return Ok((outbox, ty, ToSend::InPlace(event.ty.codec, event.value)));
+        }
+        drop(outbox);
+        let (outbox, ty, bytes) = self.check(event)?;
+        Ok((outbox, ty, ToSend::Encoded(bytes)))
+    }
+
+    /// The same for an event whose type is new here, or whose values may be misread. They are checked without the lock, because this calls the
+    /// user's `Deserialize`.
+    #[cold]
+    fn check(&self, event: &AnyEvent<'_>) -> Result<(MutexGuard<'_, Outbox>, u16, Vec<u8>), Refused> {
+        let AnyEvent { ty: of, named, value } = event;
+        let check = if named.is_some() { Check::EachValue } else { self.check_type(of)? };
+        let bytes = shape::encoded(*value, of.codec, (of.read[0], check)).map_err(Refused::Encode)?;
+        let mut outbox = self.outbox();
+        let ty = match *named {
+            None => outbox.types.checked(of.id).map(|(ty, _)| ty).ok_or(Refused::Name(of.name))?,
+            Some((name, version)) => {
+                let (ty, added) = outbox.types.named(name, version, of.codec).ok_or(Refused::Name(name))?;
+                added.into_iter().for_each(|entry| self.add_own_types(vec![entry]));
+                ty
+            }
+        };
+        Ok((outbox, ty, bytes))
+    }
+
+    /// Adds a type at its first use, unless other nodes would misread it.
+    fn check_type(&self, ty: &EventType) -> Result<Check, Refused> {
+        let known = self.outbox().types.checked(ty.id);
+        if let Some((_, Some(check))) = known {
+            return Ok(check);
+        }
+        if !definitions::is_name(ty.name) && !is_question(ty.id) {
+            return Err(Refused::Name(ty.name));
+        }
+        let shape = (ty.shape)();
+        if let Some(fault) = shape.fault {
+            return Err(Refused::Encode(CodecError::Misread(fault.into())));
+        }
+        let (check, entries) = (shape.checks[0], definitions::entries(ty));
+        let mut outbox = self.outbox();
+        let added = outbox.types.add(ty.id, entries, Some(check)).ok_or(Refused::Name(ty.name))?;
+        if !added.is_empty() {
+            self.add_own_types(added);
+        }
+        Ok(check)
+    }
+
+    /// Publishes the definition of an event that tasks follow, so that nodes report different ones.
+    pub(crate) fn declare<E: Event>(&self) {
+        if let Err(Refused::Name(name)) = self.check_type(&EventType::of::<E>()) {
+            let text = format!("nothing will follow: {name:?} is not a valid event name");
+            self.log_line(log::Level::Error, "devts::node", text);
+        }
+    }
+
+    /// Dispatch and the log get this node's types in the order of the outbox, which the caller holds.
+    pub(crate) fn add_own_types(&self, entries: Vec<TypeEntry>) {
+        self.log.iter().for_each(|log| log.own_types(&entries));
+        self.mailbox.push(Item::OwnTypes(entries));
+    }
+
+    /// Lets the log know that this process could not decode an event of this type. A later one that cannot either loses nothing by it.
+    pub(crate) fn could_not_decode(&self, name: &str, version: u16) {
+        if self.log.is_some() {
+            let mut outbox = self.outbox();
+            let entry = outbox.types.set_undecodable(name, version);
+            entry.into_iter().for_each(|entry| self.add_own_types(vec![entry]));
+        }
+    }
+
+    /// Queues an event, and again if it is refused in CBOR: maybe only because it lacks a field. The second try tells whether others can read it: from now
+    /// on events of its type are encoded and read back before the outbox is locked.
+    #[inline]
+    fn queue(
+        &self,
+        ty: (TypeId, Codec),
+        mut caller: Caller<'_>,
+        mut queue: impl FnMut(Caller<'_>) -> Result<(), Refused>,
+    ) -> Result<(), Refused> {
+        if !ty.1.names_fields() {
+            return queue(caller);
+        }
+        match queue(caller.reborrow()) {
+            Err(Refused::Encode(_)) => {
+                self.outbox().types.set_incomplete(ty.0);
+                queue(caller)
+            }
+            result => result,
+        }
+    }
+
+    /// Emits an event, or returns why not.
+    #[inline]
+    pub(crate) fn emit<E: Event>(&self, event: &E, to_self: bool, caller: Caller<'_>) -> Result<(), Refused> {
+        self.queue((TypeId::of::<E>(), E::CODEC), caller, |caller| self.try_emit(event, to_self, caller))
+    }
+
+    #[inline]
+    fn try_emit<E: Event>(&self, event: &E, to_self: bool, caller: Caller<'_>) -> Result<(), Refused> {
+        match self.log.as_ref().map_or(Mode::Open, |log| log.mode()) {
+            Mode::Open => {}
+            Mode::Replay => return Ok(()),
+            Mode::Full => return Err(Refused::StorageFull),
+        }
+        let context = trace_context(TypeId::of::<E>());
+        let mut outbox = self.outbox();
+        let Some(ty) = outbox.types.get::<E>().filter(|_| context.is_none()) else {
+            drop(outbox);
+            return self.emit_any(&AnyEvent::new(event), context, to_self, caller);
+        };
+        let appended = self.append((&mut outbox, ty), &ToSend::InPlace(E::CODEC, event), to_self, caller)?;
+        drop(outbox);
+        self.emitted(appended);
+        Ok(())
+    }
+
+    /// Emits an event that needs a check, or continues a trace. This is compiled once, so the code for each type has neither.
+    #[cold]
+    fn emit_any(
+        &self,
+        event: &AnyEvent<'_>,
+        context: Option<Box<TraceContext>>,
+        to_self: bool,
+        mut caller: Caller<'_>,
+    ) -> Result<(), Refused> {
+        let (mut outbox, ty, event) = self.outbox_for(event)?;
+        let mut appended = Vec::new();
+        let preceded = self.queue_context(context, &mut outbox, |outbox, ty, body| {
+            appended.push(self.append((outbox, ty), body, to_self, caller.reborrow())?);
+            Ok(())
+        });
+        let last = preceded.and_then(|()| self.append((&mut outbox, ty), &event, to_self, caller));
+        drop(outbox);
+        appended.into_iter().for_each(|context| self.emitted(context)); // also if the event is refused
+        last.map(|last| self.emitted(last))
+    }
+
+    /// Reports an appended event, after the lock is released.
+    #[inline]
+    fn emitted(&self, (is_first, number): (bool, u64)) {
+        self.monitor.emitted(number);
+        self.driver.queued(is_first);
+    }
+
+    /// Appends an event to those that wait. Returns whether it is the first of them, and its number.
+    #[inline]
+    fn append<E: Encode>(
+        &self,
+        (outbox, ty): (&mut Outbox, u16),
+        event: &E,
+        to_self: bool,
+        caller: Caller<'_>,
+    ) -> Result<(bool, u64), Refused> {
+        let (is_first, number, encoded) = outbox.emit(ty, event, to_self, caller)?;
+        self.log.iter().for_each(|log| log.emitted(number, encoded, self.in_turn().then_some(!to_self)));
+        if to_self {
+            // Queued under the lock, so that this node handles its own events in the order of their numbers.
+            self.mailbox.push_own_event(number, encoded);
+        }
+        Ok((is_first, number))
+    }
+
+    /// Calls `queue` for each event that carries the trace context of the next message. The context is left out
+    /// if the table of types is full.
+    #[inline]
+    fn queue_context(
+        &self,
+        context: Option<Box<TraceContext>>,
+        outbox: &mut Outbox,
+        mut queue: impl FnMut(&mut Outbox, u16, &ToSend<'_, dyn AnyValue>) -> Result<(), Refused>,
+    ) -> Result<(), Refused> {
+        let Some(context) = context else { return Ok(()) };
+        let Some((ty, added)) = outbox.types.named(TRACEPARENT, 1, Codec::Postcard) else { return Ok(()) };
+        added.into_iter().for_each(|entry| self.add_own_types(vec![entry]));
+        context.encode(self.config.engine.max_message).try_for_each(|body| queue(outbox, ty, &body))
+    }
+
+    /// Queues a call, or returns why not. Takes the kind only on success.
+    pub(crate) fn call(
+        &self,
+        to: NodeId,
+        event: &AnyEvent<'_>,
+        kind: &mut Option<CallKind>,
+        caller: Caller<'_>,
+    ) -> Result<(), Refused> {
+        self.queue((event.ty.id, event.ty.codec), caller, |caller| self.try_call(to, event, kind, caller))
+    }
+
+    fn try_call(
+        &self,
+        to: NodeId,
+        event: &AnyEvent<'_>,
+        kind: &mut Option<CallKind>,
+        mut caller: Caller<'_>,
+    ) -> Result<(), Refused> {
+        if self.is_replay() {
+            if let Some(CallKind::Send(Some(receipt))) = kind.take() {
+                receipt.send(Ok(()));
+            }
+            return Ok(());
+        }
+        if to == self.node {
+            return self.call_self(event, kind, caller);
+        }
+        if self.views.view().member(to).is_none() {
+            return Err(if self.is_stopping() { Refused::Stopped } else { Refused::NotMember });
+        }
+        let context = trace_context(event.ty.id);
+        let (mut outbox, ty, event) = self.outbox_for(event)?;
+        let mut context_is_first = false;
+        let preceded = self.queue_context(context, &mut outbox, |outbox, ty, body| {
+            context_is_first |=
+                outbox.call((to, ty), body, &mut Some(CallKind::Send(None)), caller.reborrow())?;
+            Ok(())
+        });
+        let queued = preceded.and_then(|()| outbox.call((to, ty), &event, kind, caller));
+        drop(outbox);
+        if context_is_first {
+            self.driver.wake(); // also if the call is refused
+        }
+        self.driver.queued(queued?);
+        Ok(())
+    }
+
+    fn call_self(
+        &self,
+        event: &AnyEvent<'_>,
+        kind: &mut Option<CallKind>,
+        mut caller: Caller<'_>,
+    ) -> Result<(), Refused> {
+        let context = trace_context(event.ty.id);
+        let (mut outbox, ty, event) = self.outbox_for(event)?;
+        self.queue_context(context, &mut outbox, |outbox, ty, body| {
+            let body = Bytes::from(outbox.call_self(body, false, caller.reborrow())?);
+            self.mailbox.push(Item::OwnCall { ty, body, reply: None });
+            Ok(())
+        })?;
+        let is_request = matches!(kind, Some(CallKind::Request(_)));
+        let body = Bytes::from(outbox.call_self(&event, is_request, caller)?);
+        let (reply, receipt) = match kind.take() {
+            Some(CallKind::Request(request)) => (Some(request.tx), None),
+            Some(CallKind::Send(receipt)) => (None, receipt),
+            // `Open` refuses this node itself before.
+            Some(CallKind::Open(_)) | None => (None, None),
+        };
+        if self.mailbox.push(Item::OwnCall { ty, body, reply }) {
+            receipt.into_iter().for_each(|receipt| receipt.send(Ok(())));
+        }
+        Ok(())
+    }
+}
