@@ -19,36 +19,25 @@
 //!
 //! The page `docs/kv.md` of the repository has sessions and the limits.
 
-mod client;
 mod clock;
-mod countdowns;
-mod deadlines;
-mod deprecated;
-mod entry;
-mod estimates;
-mod expiry;
 mod feed;
 mod hash;
 mod kv;
 mod limits;
-mod map;
-mod notice;
 #[cfg(feature = "page")]
 pub mod page;
-mod remote;
 pub mod store;
-mod writing;
 
-pub use client::KvHandle;
 pub use clock::Stamp;
-pub use deprecated::ClockTooFarAhead;
-#[allow(deprecated, reason = "for programs that name it")]
-pub use deprecated::{Clock, Store};
 pub use devts::{Fed, Feed};
-pub use entry::{Entry, Saw, Version};
-pub use kv::{Kv, KvConfig, KvError, KvInfo, Written};
+pub use kv::deprecated::ClockTooFarAhead;
+#[allow(deprecated, reason = "for programs that name it")]
+pub use kv::deprecated::{Clock, Store};
+pub use kv::entry::{Entry, Saw, Version};
+pub use kv::handle::KvHandle;
+pub use kv::map::{Applied, Change, KvMap, Overwrote, Snapshot, Write};
+pub use kv::node::{Kv, KvConfig, KvError, KvInfo, Written};
+pub use kv::notice::{Notice, Refusal};
+pub use kv::remote::{RemoteChanges, RemoteKv};
+pub use kv::writing::Writing;
 pub use limits::{KEY_MAX, Limits, VALUE_MAX, WriteError};
-pub use map::{Applied, Change, KvMap, Overwrote, Snapshot, Write};
-pub use notice::{Notice, Refusal};
-pub use remote::{RemoteChanges, RemoteKv};
-pub use writing::Writing;

@@ -1,7 +1,7 @@
 //! Why a call of a store failed, and whether anything has happened.
 
-use super::message::Refused;
-use super::state::Versioned;
+use crate::store::raft::message::Refused;
+use crate::store::storage::map::Versioned;
 use devts::{NodeId, TurnError};
 use std::fmt;
 
@@ -59,7 +59,7 @@ pub enum StoreError {
 
 impl StoreError {
     /// The error of a call that was refused until its end.
-    pub(super) fn of(refused: Refused) -> StoreError {
+    pub(crate) fn of(refused: Refused) -> StoreError {
         match refused {
             Refused::NotLeader => StoreError::NoMajority,
             Refused::StorageFull => StoreError::StorageFull,
@@ -70,7 +70,7 @@ impl StoreError {
 }
 
 /// The text of each error after which no write has happened has these words: [`RemoteStore`](super::RemoteStore) gets the text alone.
-pub(super) const NOTHING: &str = "nothing has happened";
+pub(crate) const NOTHING: &str = "nothing has happened";
 
 impl fmt::Display for StoreError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

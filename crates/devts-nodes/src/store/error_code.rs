@@ -12,7 +12,7 @@ const NOT_APPLIED: &str = " [code: not-applied]";
 const INDETERMINATE: &str = " [code: indeterminate]";
 
 /// The error to send to another node.
-pub(super) fn encode(error: &StoreError) -> Error {
+pub(crate) fn encode(error: &StoreError) -> Error {
     let text = error.to_string();
     if !is_not_applied(error) {
         Error::msg(format!("{text}{INDETERMINATE}"))
@@ -25,7 +25,7 @@ pub(super) fn encode(error: &StoreError) -> Error {
 }
 
 /// Whether a write may have been applied, according to the error that another node has sent.
-pub(super) fn may_have_been_applied(text: &str) -> bool {
+pub(crate) fn may_have_been_applied(text: &str) -> bool {
     if text.ends_with(NOT_APPLIED) {
         return false;
     }

@@ -19,84 +19,41 @@
 //! ```
 //!
 //! In the repository the page `docs/one-owner.md` has leases, and `docs/store.md` states of your own, upgrades and limits.
-//!
-//! | file | job |
-//! |---|---|
-//! | `handle` | what users call |
-//! | `contest`, `lease` | a node competes for a lease, and has it |
-//! | `schedule` | the work of a lease at the times of a cron expression |
-//! | `holding`, `grant` | what the node knows about that lease, and what the map does |
-//! | `node`, `disk`, `stop` | the node: its messages and its callers, its journal, and its clean stop |
-//! | `perform` | what follows once something is stored |
-//! | `pace` | what goes on while the disk is slow |
-//! | `writers`, `watchers` | the callers that wait for a majority, and those that follow changes |
-//! | `election` | when a node asks for votes |
-//! | `members`, `voters` | who is there, the first voters, and later changes |
-//! | `handover` | a stopping node leaves a quorum behind |
-//! | `compare` | nodes whose maps differ |
-//! | `convert` | the types of the Raft core, and those of files and messages |
-//! | `replica` | the log and the map, without I/O: a Raft core with the writes of its entries |
-//! | `record`, `message`, `state`, `encoded` | what is stored and sent |
-//! | `snapshot` | a follower that lacks entries gets the map |
-//! | `backup` | a file with the map, and a new store that begins with it |
-//! | `machine` | a state of the user's own beside the map, its callers, and its check in the simulator |
-//! | `status`, `remote` | what other nodes see of it |
-//! | `error`, `error_code` | why a call failed, and how other nodes learn that |
-//!
-//! # A write
-//!
-//! `handle` finds the leader, whose `node` adds the write to the log. `disk` stores it, and only then is it sent. The others store it and answer. Once a
-//! majority has it, `replica` applies it and `writers` answers the caller. The disk gets the map itself only with a checkpoint.
 
-mod backup;
-mod compare;
-mod contest;
-mod convert;
-mod disk;
-mod election;
-mod encoded;
+mod api;
+mod client;
+mod cron;
 mod error;
 mod error_code;
 #[cfg(test)]
 mod from_seeds;
-mod grant;
-mod handle;
-mod handover;
-mod holding;
 mod lease;
+mod lease_state;
 mod machine;
-mod members;
-mod message;
-mod node;
-mod pace;
-mod perform;
-#[cfg(test)]
-mod random;
-mod record;
+mod raft;
 mod remote;
-mod replica;
 mod schedule;
-mod snapshot;
-mod state;
+mod server;
 mod status;
-mod stop;
-mod voters;
-mod watchers;
-mod writers;
+mod storage;
+mod waiters;
 
-pub use contest::LeaseBuilder;
+pub use api::node::{Change, Store};
+pub use api::schedule::{Missed, Schedule};
+pub use client::{Put, StoreHandle};
+pub use cron::times::{Due, ScheduleError};
 pub use error::StoreError;
-pub use handle::{Put, StoreHandle};
-pub use lease::Lease;
+pub use lease::acquire::LeaseBuilder;
+pub use lease::renew::Lease;
+pub use lease_state::runs::{CurrentRun, RunOutcome, RunRecord, Runs};
 #[doc(hidden)]
 pub use machine::Never;
-pub use machine::{At, Check, Machine};
-pub use node::{Change, Store};
+pub use machine::check::Check;
+pub use machine::{At, Machine};
 pub use remote::RemoteStore;
-pub use schedule::{CurrentRun, Due, Missed, RunOutcome, RunRecord, Runs, Schedule, ScheduleError};
-pub use state::Versioned;
 #[doc(hidden)]
 pub use status::leases_of;
 #[cfg(feature = "page")]
 pub(crate) use status::status_within;
 pub use status::{LeaseInfo, Leases, Status, leases, status};
+pub use storage::map::Versioned;

@@ -1,14 +1,15 @@
 //! What the nodes of a store know about it: who leads and votes, how far each node is, and who has which lease. The command `devts`, the live page
 //! and the metrics have their figures from here.
 
-use super::election::ELECTION;
-use super::grant::Grant;
-use super::machine::Machine;
-use super::node::Store;
-use super::replica::Replica;
-use super::schedule::{Runs, all_runs};
-use super::state::LEASES;
 use crate::clock::Stamp;
+use crate::store::api::node::Store;
+use crate::store::api::schedule::all_runs;
+use crate::store::lease_state::grant::Grant;
+use crate::store::lease_state::runs::Runs;
+use crate::store::machine::Machine;
+use crate::store::raft::replica::Replica;
+use crate::store::server::election::ELECTION;
+use crate::store::storage::map::LEASES;
 use devts::{Cluster, Context, Event, Member, NodeId, RequestError};
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
@@ -73,15 +74,15 @@ pub struct LeaseInfo {
 /// Asks a node what it knows. Fields go by their names, so that other releases can ask, too.
 #[derive(Debug, Serialize, Deserialize, Event)]
 #[event("raft-store.status", codec = "cbor", reply = Status)]
-pub(super) struct AskStatus {}
+pub(crate) struct AskStatus {}
 
 /// Asks a node for the outcomes of all schedules, by the name of their lease.
 #[derive(Debug, Serialize, Deserialize, Event)]
 #[event("raft-store.runs", codec = "cbor", reply = BTreeMap<String, Runs>)]
-pub(super) struct AskRuns {}
+pub(crate) struct AskRuns {}
 
 impl AskRuns {
-    pub(super) fn answer<M: Machine>(self, store: &Store<M>) -> BTreeMap<String, Runs> {
+    pub(crate) fn answer<M: Machine>(self, store: &Store<M>) -> BTreeMap<String, Runs> {
         all_runs(store).map(|(name, runs)| (name.to_owned(), runs)).collect()
     }
 }
@@ -109,7 +110,7 @@ const GAUGES: [Gauge<Status>; 6] = [
 ];
 
 impl Status {
-    pub(super) fn of<M: Machine>(store: &Store<M>, now: Duration) -> Status {
+    pub(crate) fn of<M: Machine>(store: &Store<M>, now: Duration) -> Status {
         let found = store.map_at(0).into_iter().flat_map(|map| map.scan(LEASES));
         let stamp = |millis| Stamp::at(Duration::from_millis(millis));
         let run = |secs| (secs > 0).then(|| Stamp::at(Duration::from_secs(secs)));
@@ -153,7 +154,7 @@ impl Status {
     }
 
     /// Sets the gauges of this node.
-    pub(super) fn publish<M: Machine>(store: &mut Store<M>, cx: &mut Context<Store<M>>) {
+    pub(crate) fn publish<M: Machine>(store: &mut Store<M>, cx: &mut Context<Store<M>>) {
         let status = Status::without_leases(store, cx.now());
         GAUGES.iter().for_each(|(name, text, value)| cx.set_gauge(name, text, value(&status)));
         let runs: Vec<Runs> = all_runs(store).map(|(_, runs)| runs).collect();

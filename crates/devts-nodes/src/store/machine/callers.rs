@@ -5,7 +5,7 @@
 //! later one. A command that this node has not seen by then is sent again.
 
 use crate::store::error::StoreError;
-use crate::store::record::Position;
+use crate::store::storage::record::Position;
 use bytes::Bytes;
 use futures_channel::oneshot::{Receiver, Sender, channel};
 use std::collections::{BTreeMap, VecDeque};
@@ -17,7 +17,7 @@ const MAX_BYTES: usize = 8 << 20;
 const BATCH: usize = 256 << 10;
 
 /// The reply of a command, once this node has applied it. It ends without one if the node stops.
-pub(super) type Ending<R> = Receiver<Result<R, StoreError>>;
+pub(crate) type Ending<R> = Receiver<Result<R, StoreError>>;
 
 struct Caller<R> {
     value: Bytes,
@@ -36,7 +36,7 @@ fn end_of(term: u64) -> Position {
 }
 
 /// Commands on their way to the leader of a term.
-pub(super) struct Batch {
+pub(crate) struct Batch {
     term: u64,
     ids: Vec<u64>,
     /// Those of earlier batches of the term that have got no answer.
@@ -44,7 +44,7 @@ pub(super) struct Batch {
 }
 
 /// See the module.
-pub(super) struct Callers<R> {
+pub(crate) struct Callers<R> {
     /// By the ids of their commands.
     callers: BTreeMap<u64, Caller<R>>,
     bytes: usize,
@@ -67,12 +67,12 @@ impl<R> Default for Callers<R> {
 }
 
 impl<R> Callers<R> {
-    pub(super) fn has_room(&self) -> bool {
+    pub(crate) fn has_room(&self) -> bool {
         self.bytes < MAX_BYTES
     }
 
     /// Adds a command, with the value of its entry.
-    pub(super) fn add(&mut self, id: u64, value: Bytes, end: Duration) -> Ending<R> {
+    pub(crate) fn add(&mut self, id: u64, value: Bytes, end: Duration) -> Ending<R> {
         let (reply, ending) = channel();
         self.bytes += value.len();
         self.callers.insert(id, Caller { value, reply, end, latest: None, may_be_skipped: false });
@@ -81,7 +81,7 @@ impl<R> Callers<R> {
     }
 
     /// Ends a call, if it is one of this node.
-    pub(super) fn end(&mut self, id: u64, reply: Result<R, StoreError>) {
+    pub(crate) fn end(&mut self, id: u64, reply: Result<R, StoreError>) {
         if let Some(caller) = self.callers.remove(&id) {
             self.bytes -= caller.value.len();
             _ = caller.reply.send(reply);
@@ -89,7 +89,7 @@ impl<R> Callers<R> {
     }
 
     /// The next batch for the leader of this term, and its values. One without any only asks where the log ends.
-    pub(super) fn next(&mut self, term: u64) -> Option<(Batch, Vec<Bytes>)> {
+    pub(crate) fn next(&mut self, term: u64) -> Option<(Batch, Vec<Bytes>)> {
         if self.pauses || self.sends == Some(term) {
             return None;
         }
@@ -114,7 +114,7 @@ impl<R> Callers<R> {
     }
 
     /// The receiver has taken the first commands of a batch, and refused the others. If it leads in that term, its log ends at this index now.
-    pub(super) fn answered(
+    pub(crate) fn answered(
         &mut self,
         mut batch: Batch,
         taken: usize,
@@ -141,7 +141,7 @@ impl<R> Callers<R> {
     }
 
     /// A batch has got no answer.
-    pub(super) fn lost(&mut self, batch: Batch) {
+    pub(crate) fn lost(&mut self, batch: Batch) {
         self.answered(batch, usize::MAX, None, None);
     }
 
@@ -155,7 +155,7 @@ impl<R> Callers<R> {
     }
 
     /// Queues the commands that will never come, since this node has applied so much, and ends the calls whose time is up.
-    pub(super) fn tick(&mut self, applied: Position, now: Duration) {
+    pub(crate) fn tick(&mut self, applied: Position, now: Duration) {
         let mut ended = Vec::new();
         for (id, caller) in &mut self.callers {
             if caller.may_be_skipped && caller.latest.is_some_and(|latest| latest <= applied) {
@@ -179,7 +179,7 @@ impl<R> Callers<R> {
     ///
     /// The commands that were sent must not be retried, unless the leader refuses them. Their callers keep waiting,
     /// because a command can still arrive after the snapshot.
-    pub(super) fn skipped_entries(&mut self) {
+    pub(crate) fn skipped_entries(&mut self) {
         for caller in self.callers.values_mut() {
             caller.may_be_skipped = caller.latest.is_some();
         }

@@ -77,23 +77,23 @@ impl<M: Machine> Check<M> {
     }
 
     /// A node has found a mistake itself.
-    pub(super) fn fail(&self, text: &str) {
+    pub(crate) fn fail(&self, text: &str) {
         self.lock().verify(false, || text.into());
     }
 
-    pub(super) fn known(&self) -> u64 {
+    pub(crate) fn known(&self) -> u64 {
         self.lock().known
     }
 
     /// A caller sends a command with this id.
-    pub(super) fn begins(&self, id: u64) {
+    pub(crate) fn begins(&self, id: u64) {
         let mut record = self.lock();
         let known = record.known;
         record.began.insert(id, known);
     }
 
     /// A node has applied a command.
-    pub(super) fn applied(&self, (id, at): (u64, &At), command: &[u8], state: &M, reply: &M::Reply) {
+    pub(crate) fn applied(&self, (id, at): (u64, &At), command: &[u8], state: &M, reply: &M::Reply) {
         let (index, mut record) = (at.index, self.lock());
         let result = result(state, reply);
         if !record.results.contains_key(&index) {
@@ -114,7 +114,7 @@ impl<M: Machine> Check<M> {
     }
 
     /// A caller has the reply of its command, or this error.
-    pub(super) fn ended(&self, id: u64, error: Option<&StoreError>) {
+    pub(crate) fn ended(&self, id: u64, error: Option<&StoreError>) {
         let mut record = self.lock();
         let index = record.happened.get(&id).copied();
         match error {
@@ -130,7 +130,7 @@ impl<M: Machine> Check<M> {
     }
 
     /// A caller that knew of one index reads the state at another one.
-    pub(super) fn read(&self, known: u64, index: u64) {
+    pub(crate) fn read(&self, known: u64, index: u64) {
         let mut record = self.lock();
         record.known = record.known.max(index);
         record.verify(known <= index, || format!("a read at {index} began after the end of {known}"));

@@ -3,7 +3,7 @@
 //! [`At::time`](super::At::time) never goes back, so a single timestamp from the future would freeze it on all
 //! nodes. A median is not moved by one wrong clock, whether that is the caller's or the leader's.
 
-use crate::store::record::DiskId;
+use crate::store::storage::record::DiskId;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -12,35 +12,35 @@ use std::time::Duration;
 /// Extrapolating with the monotonic clock makes the estimate independent of our own wall clock. A delayed response
 /// or a suspended machine can only make the estimate too early, which at worst holds the time back briefly.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Reading {
-    pub(super) wall: Duration,
-    pub(super) received: Duration,
+pub(crate) struct Reading {
+    pub(crate) wall: Duration,
+    pub(crate) received: Duration,
 }
 
 /// The clocks of the other nodes. The last reading of a node that is down still counts, and breaks the tie between
 /// the two remaining nodes of a store of three.
 #[derive(Debug, Default)]
-pub(super) struct Clocks {
+pub(crate) struct Clocks {
     /// `None` for a node of a release that does not report its clock.
     peers: BTreeMap<DiskId, Option<Reading>>,
 }
 
 impl Clocks {
-    pub(super) fn record(&mut self, disk: DiskId, reading: Option<Reading>) {
+    pub(crate) fn record(&mut self, disk: DiskId, reading: Option<Reading>) {
         self.peers.insert(disk, reading);
     }
 
-    pub(super) fn retain(&mut self, is_member: impl Fn(DiskId) -> bool) {
+    pub(crate) fn retain(&mut self, is_member: impl Fn(DiskId) -> bool) {
         self.peers.retain(|disk, _| is_member(*disk));
     }
 
-    pub(super) fn has_heard(&self, disk: DiskId) -> bool {
+    pub(crate) fn has_heard(&self, disk: DiskId) -> bool {
         self.peers.contains_key(&disk)
     }
 
     /// The median of all clocks. Of two middle values it takes the earlier one, because a timestamp that is too
     /// early has no lasting effect.
-    pub(super) fn median(&self, own_wall: Duration, now: Duration) -> Duration {
+    pub(crate) fn median(&self, own_wall: Duration, now: Duration) -> Duration {
         let estimate = |reading: &Reading| reading.wall.saturating_add(now.saturating_sub(reading.received));
         let mut times: Vec<Duration> =
             self.peers.values().flatten().map(estimate).chain([own_wall]).collect();

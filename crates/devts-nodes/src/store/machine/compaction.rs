@@ -5,10 +5,10 @@ use super::Machine;
 use super::digest::Sample;
 use super::format::encode;
 use super::replay::{Compacted, Loaded, compact};
-use crate::store::encoded::Encoded;
+use crate::store::api::node::Store;
 use crate::store::error::StoreError;
-use crate::store::node::Store;
-use crate::store::perform::discard;
+use crate::store::server::apply::discard;
+use crate::store::storage::encoded::Encoded;
 use bytes::Bytes;
 use devts::__private::{on_disk, warn};
 use devts::Context;
@@ -39,7 +39,7 @@ struct Sampling {
 
 /// The compactions of a state. This is reset when the state is replaced.
 #[derive(Default)]
-pub(super) struct Compaction {
+pub(crate) struct Compaction {
     /// The index up to which the last one went, and whether it failed.
     tried: u64,
     fails: bool,
@@ -64,17 +64,17 @@ fn running_len(encoded: &Encoded) -> usize {
 
 impl Compaction {
     /// The command after which the newest sample was taken.
-    pub(super) fn last_sampled(&self) -> Option<u64> {
+    pub(crate) fn last_sampled(&self) -> Option<u64> {
         self.samples.front().map(|(index, _)| *index)
     }
 
     /// The sample of the state after this command, if this node has taken one.
-    pub(super) fn sample(&self, index: u64) -> Option<Sample> {
+    pub(crate) fn sample(&self, index: u64) -> Option<Sample> {
         self.samples.iter().find(|(at, _)| *at == index).map(|(_, sample)| *sample)
     }
 
     /// Plans a sample if the last command has moved the time from `before` into a new period.
-    pub(super) fn applied<M: Machine>(
+    pub(crate) fn applied<M: Machine>(
         &mut self,
         before: Duration,
         running: &Loaded<M>,
@@ -110,7 +110,7 @@ impl Compaction {
     }
 
     /// Why the state takes only commands that make room.
-    pub(super) fn refusal<M: Machine>(&self, encoded: &Encoded) -> Option<StoreError> {
+    pub(crate) fn refusal<M: Machine>(&self, encoded: &Encoded) -> Option<StoreError> {
         if self.fails {
             return Some(StoreError::Invalid { text: "the state cannot be stored: the log has the reason" });
         }
@@ -122,7 +122,7 @@ impl Compaction {
     }
 
     /// Whether the last one has seen all commands.
-    pub(super) fn is_current(&self, encoded: &Encoded) -> bool {
+    pub(crate) fn is_current(&self, encoded: &Encoded) -> bool {
         encoded.last() <= self.tried.max(encoded.base().index)
     }
 
@@ -136,7 +136,7 @@ impl Compaction {
 
 impl<M: Machine> Store<M> {
     /// Begins a compaction, if one is due and none runs.
-    pub(in crate::store) fn begin_compaction(&mut self, cx: &mut Context<Store<M>>) {
+    pub(crate) fn begin_compaction(&mut self, cx: &mut Context<Store<M>>) {
         let (machine, begun) = (&mut self.machine, cx.now());
         let Some(replica) = self.replica.as_ref().filter(|_| !machine.compacts) else { return };
         let encoded = &replica.map().machine;

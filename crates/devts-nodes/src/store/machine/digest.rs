@@ -14,23 +14,23 @@ const END: u8 = 0xff;
 
 /// Two hashes of a value in CBOR. Neither depends on the order in its maps. They are the same in all releases.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Digest {
+pub(crate) struct Digest {
     /// Nor does this one depend on the order in its lists, since a set is one, too.
-    pub(super) content: u64,
-    pub(super) order: u64,
+    pub(crate) content: u64,
+    pub(crate) order: u64,
 }
 
 /// The digest of a node's state after some command.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Sample {
-    pub(super) digest: Digest,
+pub(crate) struct Sample {
+    pub(crate) digest: Digest,
     /// Whether it was taken from the state that serves reads, rather than from a replay of the commands.
-    pub(super) is_served: bool,
+    pub(crate) is_served: bool,
 }
 
 impl Digest {
     /// The digest of a value that this node has encoded.
-    pub(super) fn of(mut value: &[u8]) -> Digest {
+    pub(crate) fn of(mut value: &[u8]) -> Digest {
         next(&mut value)
     }
 

@@ -19,14 +19,14 @@ use std::collections::{BTreeMap, BTreeSet};
 ///
 /// Type names are not part of a field's identity, because they are not stored and may change between releases.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct FieldSet(BTreeMap<String, BTreeSet<String>>);
+pub(crate) struct FieldSet(BTreeMap<String, BTreeSet<String>>);
 
 impl FieldSet {
-    pub(super) fn contains(&self, field: Field<'_>) -> bool {
+    pub(crate) fn contains(&self, field: Field<'_>) -> bool {
         self.0.get(field.parent).is_some_and(|names| names.contains(field.name))
     }
 
-    pub(super) fn insert(&mut self, field: Field<'_>) {
+    pub(crate) fn insert(&mut self, field: Field<'_>) {
         if !self.contains(field) {
             self.0.entry(field.parent.into()).or_default().insert(field.name.into());
         }
@@ -41,11 +41,11 @@ impl FieldSet {
 
 /// How a stored state uses its fields.
 #[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct FieldUsage {
+pub(crate) struct FieldUsage {
     /// Fields that have their default value wherever they occur.
-    pub(super) defaults: FieldSet,
+    pub(crate) defaults: FieldSet,
     /// Fields that are required, or have ever had another value. They are not tested again.
-    pub(super) in_use: FieldSet,
+    pub(crate) in_use: FieldSet,
 }
 
 impl FieldUsage {
@@ -53,7 +53,7 @@ impl FieldUsage {
     ///
     /// Each test decodes and encodes the whole state, so fields are tested in groups, and a group that fails is
     /// bisected.
-    pub(super) fn of<M: Machine>(
+    pub(crate) fn of<M: Machine>(
         state: &[u8],
         digest: Digest,
         present: &FieldSet,

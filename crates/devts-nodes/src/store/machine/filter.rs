@@ -15,16 +15,16 @@ type Names = &'static [&'static str];
 
 /// One occurrence of a struct field in the input.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Field<'a> {
+pub(crate) struct Field<'a> {
     /// The name of the closest field or variant around the struct. Empty at the top level.
-    pub(super) parent: &'a str,
-    pub(super) name: &'a str,
+    pub(crate) parent: &'a str,
+    pub(crate) name: &'a str,
     /// Whether the type being deserialized has this field.
-    pub(super) is_known: bool,
+    pub(crate) is_known: bool,
 }
 
 /// Wraps a seed, deserializer, visitor or accessor, and wraps everything that it hands on.
-pub(super) struct Filtered<'a, T> {
+pub(crate) struct Filtered<'a, T> {
     inner: T,
     scope: Scope<'a>,
 }
@@ -38,7 +38,7 @@ struct Scope<'a> {
 }
 
 impl<'a, T> Filtered<'a, T> {
-    pub(super) fn new(seed: T, hides: &'a dyn Fn(Field<'_>) -> bool) -> Filtered<'a, T> {
+    pub(crate) fn new(seed: T, hides: &'a dyn Fn(Field<'_>) -> bool) -> Filtered<'a, T> {
         Filtered { inner: seed, scope: Scope { hides, parent: "", names: None } }
     }
 }

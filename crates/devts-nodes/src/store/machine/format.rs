@@ -12,7 +12,7 @@ use std::time::Duration;
 
 /// The value of a command's entry, in CBOR. Later fields need `#[serde(default)]`, and earlier releases skip them. They stop at a later variant.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Sent {
+pub(crate) enum Sent {
     Command {
         /// A random number of the call.
         id: u64,
@@ -24,18 +24,18 @@ pub(super) enum Sent {
 
 /// The head of a stored state. Later fields need `#[serde(default)]`, and earlier releases skip them.
 #[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Head {
+pub(crate) struct Head {
     /// Only read: the state, unless it has an entry of its own.
-    pub(super) state: Bytes,
+    pub(crate) state: Bytes,
     /// The time of the last command.
-    pub(super) time: Duration,
+    pub(crate) time: Duration,
     /// Missing in states that earlier releases wrote.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) fields: Option<FieldUsage>,
+    pub(crate) fields: Option<FieldUsage>,
 }
 
 /// Runs user code, and turns a panic into an error with the panic's message.
-pub(super) fn catch<T>(run: impl FnOnce() -> T) -> Result<T, String> {
+pub(crate) fn catch<T>(run: impl FnOnce() -> T) -> Result<T, String> {
     catch_unwind(AssertUnwindSafe(run)).map_err(|panic| {
         let message = panic.downcast_ref::<String>().map(String::as_str);
         message.or(panic.downcast_ref::<&str>().copied()).unwrap_or("no message").to_owned()
@@ -43,17 +43,17 @@ pub(super) fn catch<T>(run: impl FnOnce() -> T) -> Result<T, String> {
 }
 
 /// Runs fallible user code. A panic is an error too, even with `OnPanic::Continue`, because its effects are unknown.
-pub(super) fn guard<T>(run: impl FnOnce() -> Result<T, String>) -> Result<T, String> {
+pub(crate) fn guard<T>(run: impl FnOnce() -> Result<T, String>) -> Result<T, String> {
     catch(run).unwrap_or_else(|message| Err(format!("user code panicked: {message}")))
 }
 
 /// Decodes a user's value. Fails on an unknown field, because dropping it would make this node diverge.
-pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
+pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
     decode_hiding(bytes, &|_| false)
 }
 
 /// Like [`decode`], as if the input did not contain the fields for which `hides` returns true.
-pub(super) fn decode_hiding<T: DeserializeOwned>(
+pub(crate) fn decode_hiding<T: DeserializeOwned>(
     bytes: &[u8],
     hides: &dyn Fn(Field<'_>) -> bool,
 ) -> Result<T, String> {
@@ -61,12 +61,12 @@ pub(super) fn decode_hiding<T: DeserializeOwned>(
 }
 
 /// Encodes a value, without a check of what others will read.
-pub(super) fn encode<T: Serialize + DeserializeOwned>(value: &T) -> Result<Bytes, String> {
+pub(crate) fn encode<T: Serialize + DeserializeOwned>(value: &T) -> Result<Bytes, String> {
     guard(|| to_cbor_unchecked(value)).map(Bytes::from)
 }
 
 /// Encodes a value of the user, and fails unless other nodes will read it as it is.
-pub(super) fn encode_checked<T: Serialize + DeserializeOwned>(value: &T) -> Result<Bytes, String> {
+pub(crate) fn encode_checked<T: Serialize + DeserializeOwned>(value: &T) -> Result<Bytes, String> {
     let bytes = guard(|| to_cbor(value).map_err(|error| error.to_string()))?;
     decode::<T>(&bytes)?;
     Ok(bytes.into())

@@ -5,7 +5,7 @@ use super::fields::{FieldSet, FieldUsage};
 use super::filter::Field;
 use super::format::{Head, Sent, decode, decode_hiding, encode, guard};
 use super::{At, Machine};
-use crate::store::encoded::{Base, Encoded, long};
+use crate::store::storage::encoded::{Base, Encoded, long};
 use bytes::Bytes;
 use devts::Codec;
 use std::cell::RefCell;
@@ -14,10 +14,10 @@ use std::time::Duration;
 
 /// A machine after some commands.
 #[derive(Default)]
-pub(in crate::store) struct Loaded<M> {
-    pub(super) state: M,
+pub(crate) struct Loaded<M> {
+    pub(crate) state: M,
     /// The time of the last command.
-    pub(super) time: Duration,
+    pub(crate) time: Duration,
 }
 
 impl<M> fmt::Debug for Loaded<M> {
@@ -27,12 +27,12 @@ impl<M> fmt::Debug for Loaded<M> {
 }
 
 /// A command that was applied.
-pub(super) struct Done<R> {
+pub(crate) struct Done<R> {
     /// The id of its call.
-    pub(super) id: u64,
-    pub(super) command: Bytes,
-    pub(super) at: At,
-    pub(super) reply: R,
+    pub(crate) id: u64,
+    pub(crate) command: Bytes,
+    pub(crate) at: At,
+    pub(crate) reply: R,
 }
 
 impl<M: Machine> Loaded<M> {
@@ -40,7 +40,7 @@ impl<M: Machine> Loaded<M> {
     ///
     /// If `encoded` has no initial state, it gets `M::default()`, and the caller must persist that. From then on the
     /// state no longer depends on the `Default` of the running binary.
-    pub(in crate::store) fn of(encoded: &mut Encoded) -> Result<Loaded<M>, String> {
+    pub(crate) fn of(encoded: &mut Encoded) -> Result<Loaded<M>, String> {
         if M::NAME.is_empty() {
             return match *encoded == Encoded::default() {
                 true => Ok(Loaded::default()),
@@ -83,7 +83,7 @@ impl<M: Machine> Loaded<M> {
     }
 
     /// Applies the value of the entry with this index.
-    pub(super) fn apply(&mut self, index: u64, value: &[u8]) -> Result<Done<M::Reply>, String> {
+    pub(crate) fn apply(&mut self, index: u64, value: &[u8]) -> Result<Done<M::Reply>, String> {
         let applied = guard(|| {
             let Sent::Command { id, time, command } =
                 Codec::Cbor.decode(value).map_err(|_| "it is of a later release of devts")?;
@@ -103,16 +103,16 @@ impl<M: Machine> Loaded<M> {
 }
 
 /// The result of [`compact`].
-pub(super) struct Compacted {
-    pub(super) base: Base,
-    pub(super) digest: Digest,
+pub(crate) struct Compacted {
+    pub(crate) base: Base,
+    pub(crate) digest: Digest,
     /// The digest of the replayed state, if the base was made of the served state instead.
-    pub(super) replayed: Option<Digest>,
+    pub(crate) replayed: Option<Digest>,
 }
 
 /// Folds the commands up to this index into a new base. If `served` is given, it is the encoding of the running
 /// state at that index, and takes precedence over the replay.
-pub(super) fn compact<M: Machine>(
+pub(crate) fn compact<M: Machine>(
     encoded: &Encoded,
     index: u64,
     served: Option<Bytes>,
@@ -127,7 +127,7 @@ pub(super) fn compact<M: Machine>(
 /// Makes a base of an encoded state, after checking that the state survives a round trip.
 ///
 /// Each value is dropped before the next one is made, to keep the peak memory low.
-pub(super) fn to_base<M: Machine>(
+pub(crate) fn to_base<M: Machine>(
     written: Bytes,
     time: Duration,
     index: u64,

@@ -1,12 +1,12 @@
 //! One attempt to run a scheduled job, from its start until its outcome is recorded.
 
-use super::RECORDING;
-use super::jobs::{Group, Job};
-use super::ledger::{Ledger, log_attempt};
-use super::runs::{CurrentRun, RunOutcome, secs};
+use crate::store::api::schedule::RECORDING;
 use crate::store::error::StoreError;
-use crate::store::holding::Running;
-use crate::store::lease::Lease;
+use crate::store::lease::renew::Lease;
+use crate::store::lease_state::jobs::{Group, Job};
+use crate::store::lease_state::ledger::{Ledger, log_attempt};
+use crate::store::lease_state::ownership::Running;
+use crate::store::lease_state::runs::{CurrentRun, RunOutcome, secs};
 use crate::store::machine::Machine;
 use devts::StopGuard;
 use futures_channel::oneshot;
@@ -26,7 +26,7 @@ struct Permit {
 }
 
 /// An attempt that is committed to the ledger. Dropping it records an interruption.
-pub(super) struct Attempt<M: Machine> {
+pub(crate) struct Attempt<M: Machine> {
     lease: Lease<M>,
     run: CurrentRun,
     /// `None` once the attempt has ended.
@@ -37,7 +37,7 @@ impl<M: Machine> Attempt<M> {
     /// Commits the start of an attempt, so that other nodes notice if it never ends.
     ///
     /// Fails with `Stopped` if the node has been asked to stop.
-    pub(super) async fn start(
+    pub(crate) async fn start(
         lease: &Lease<M>,
         group: &Group<M>,
         job: &Job<M>,
@@ -57,7 +57,7 @@ impl<M: Machine> Attempt<M> {
     }
 
     /// Runs the job, and returns its outcome with the ledger in which that outcome is committed.
-    pub(super) async fn run(mut self, job: &Job<M>) -> Result<(RunOutcome, Ledger), StoreError> {
+    pub(crate) async fn run(mut self, job: &Job<M>) -> Result<(RunOutcome, Ledger), StoreError> {
         let (outcome, cause) = self.race(job).await?;
         let ledger = self.end(outcome, &cause).await.map_err(|_| StoreError::Stopped)??;
         Ok((outcome, ledger))
@@ -135,7 +135,7 @@ impl<M: Machine> Drop for Attempt<M> {
 }
 
 /// The output of whichever future completes first. `preferred` wins a tie.
-pub(super) async fn first<T>(preferred: impl Future<Output = T>, other: impl Future<Output = T>) -> T {
+pub(crate) async fn first<T>(preferred: impl Future<Output = T>, other: impl Future<Output = T>) -> T {
     select(pin!(preferred), pin!(other)).await.factor_first().0
 }
 

@@ -3,13 +3,13 @@
 //! Normally the next owner of the lease records the interruption. But the dead node may have been the only one
 //! with the schedule, and its run would then appear to be in progress forever.
 
-use super::ledger::{self, ABANDONED, Ledger, log_attempt};
-use super::runs::RunOutcome;
-use crate::store::grant::Grant;
-use crate::store::handle::{StoreHandle, TIMEOUT};
+use crate::store::api::node::Store;
+use crate::store::client::{StoreHandle, TIMEOUT};
+use crate::store::lease_state::grant::Grant;
+use crate::store::lease_state::ledger::{self, ABANDONED, Ledger, log_attempt};
+use crate::store::lease_state::runs::RunOutcome;
 use crate::store::machine::Machine;
-use crate::store::node::Store;
-use crate::store::state::{Only, Write};
+use crate::store::storage::map::{Only, Write};
 use devts::Context;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,14 +18,14 @@ use std::time::Duration;
 const MARGIN: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Default)]
-pub(super) struct Reaper {
+pub(crate) struct Reaper {
     /// For each lease with an open attempt: the versions of its ledger and of the owner's grant, and since when
     /// they have not changed. As for the lease itself, expiry is measured without comparing clocks.
     watched: BTreeMap<String, ((u64, Option<u64>), Duration)>,
 }
 
 /// Runs periodically on each node.
-pub(in crate::store) fn reap<M: Machine>(store: &mut Store<M>, cx: &mut Context<Store<M>>) {
+pub(crate) fn reap<M: Machine>(store: &mut Store<M>, cx: &mut Context<Store<M>>) {
     let previous = std::mem::take(&mut store.jobs.reaper.watched);
     // While there is no quorum the owner cannot renew, so only time spent as a working leader counts.
     let Some(map) = store.map_at(0).filter(|_| store.leads_majority(cx.now(), MARGIN)) else { return };

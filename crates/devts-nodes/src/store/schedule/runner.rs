@@ -1,12 +1,12 @@
 //! What the owner of a lease does for its schedules: it takes over the ledger, then runs or skips each due time.
 
 use super::attempt::Attempt;
-use super::jobs::{Group, Job};
-use super::ledger::{ABANDONED, Ledger, log_attempt};
-use super::runs::{CurrentRun, RunOutcome, RunRecord, secs, stamp};
 use crate::store::error::StoreError;
-use crate::store::grant::Plan;
-use crate::store::lease::Lease;
+use crate::store::lease::renew::Lease;
+use crate::store::lease_state::grant::Plan;
+use crate::store::lease_state::jobs::{Group, Job};
+use crate::store::lease_state::ledger::{ABANDONED, Ledger, log_attempt};
+use crate::store::lease_state::runs::{CurrentRun, RunOutcome, RunRecord, secs, stamp};
 use crate::store::machine::Machine;
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,7 +26,7 @@ const MISSED: &str = "no node could start it in time, or an earlier run was stil
 const UNRECORDED: &str = "a node with a previous version of devts started it, and did not complete it";
 
 /// Runs the group's jobs until the node stops, or until an attempt does not complete.
-pub(super) async fn run<M: Machine>(lease: Lease<M>, group: Arc<Group<M>>) -> devts::Result {
+pub(crate) async fn run<M: Machine>(lease: Lease<M>, group: Arc<Group<M>>) -> devts::Result {
     let now = lease.node().wall().as_secs();
     let mut runner = Runner { lease, group, ledger: Ledger::default(), cursor: now, idle_since: now };
     match runner.run().await {

@@ -1,14 +1,14 @@
 //! What a node does for a schedule while another node owns the lease.
 
-use super::jobs::Job;
-use super::ledger::{self, Ledger};
-use crate::store::contest::LeaseBuilder;
-use crate::store::grant::Grant;
-use crate::store::handle::StoreHandle;
-use crate::store::lease::PAUSE;
+use crate::store::api::node::Store;
+use crate::store::client::StoreHandle;
+use crate::store::lease::acquire::LeaseBuilder;
+use crate::store::lease::renew::PAUSE;
+use crate::store::lease_state::grant::Grant;
+use crate::store::lease_state::jobs::Job;
+use crate::store::lease_state::ledger::{self, Ledger};
 use crate::store::machine::Machine;
-use crate::store::node::Store;
-use crate::store::state::Map;
+use crate::store::storage::map::Map;
 use devts::{Cluster, Event, NodeId, RequestError};
 use futures_util::FutureExt;
 use futures_util::future::join_all;
@@ -23,16 +23,16 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 /// Asks a node whether it runs a scheduled job, and whether it is about to stop.
 #[derive(Debug, Serialize, Deserialize, Event)]
 #[event("raft-store.activity", codec = "cbor", reply = Activity)]
-pub(in crate::store) struct AskActivity {}
+pub(crate) struct AskActivity {}
 
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub(in crate::store) struct Activity {
+pub(crate) struct Activity {
     is_running: bool,
     is_stopping: bool,
 }
 
 impl Activity {
-    pub(in crate::store) fn of<M: Machine>(store: &Store<M>, node: &Cluster) -> Activity {
+    pub(crate) fn of<M: Machine>(store: &Store<M>, node: &Cluster) -> Activity {
         let is_stopping = node.stop_requested().now_or_never().is_some();
         Activity { is_running: store.jobs.is_running(), is_stopping }
     }
@@ -43,7 +43,7 @@ impl Activity {
 /// When all instances are stopped at once, the owner would otherwise lose quorum, and with it the lease and the
 /// ability to record an outcome. A node reports that it is stopping before it queries its peers, so two nodes
 /// cannot both leave on the assumption that the other one stays.
-pub(super) async fn support_runs<M: Machine>(store: &StoreHandle<M>) {
+pub(crate) async fn support_runs<M: Machine>(store: &StoreHandle<M>) {
     let node = store.node();
     let has_run = |store: &mut Store<M>, _: &mut _| {
         store.map_at(0).is_some_and(|map| ledger::all(map).any(|(_, ledger)| ledger.runs.running().is_some()))
@@ -84,7 +84,7 @@ async fn is_vote_needed<M: Machine>(store: &StoreHandle<M>) -> bool {
 /// Warns at each due time at which the owner of the lease does not have this schedule. Never returns.
 ///
 /// Such a difference cannot be an error, because it is normal while a deployment changes an expression.
-pub(super) async fn watch_owner<M: Machine>(lease: &LeaseBuilder<M>, job: &Job<M>) {
+pub(crate) async fn watch_owner<M: Machine>(lease: &LeaseBuilder<M>, job: &Job<M>) {
     let node = lease.store.node();
     while let Some(due) = job.times.after(node.wall().as_secs()) {
         node.sleep(due.wall().saturating_sub(node.wall()).min(POLL)).await;

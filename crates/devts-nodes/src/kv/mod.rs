@@ -1,0 +1,11 @@
+//! `Kv`: an eventually consistent, last-writer-wins map that every member holds in full.
+
+pub(crate) mod deprecated;
+pub(crate) mod entry;
+pub(crate) mod handle;
+pub(crate) mod map;
+pub(crate) mod node;
+pub(crate) mod notice;
+pub(crate) mod remote;
+pub(crate) mod ttl;
+pub(crate) mod writing;

@@ -1,0 +1,425 @@
+//! The `Kv` node: a replicated map that every member holds completely. Its handlers never wait.
+
+use super::deprecated::ClockTooFarAhead;
+use super::entry::Version;
+use super::handle::KvHandle;
+use super::map::{Change, KvMap, Snapshot, Write};
+use super::notice::{Notice, Reports};
+use super::remote::{self, Follow, Lend, Page, Put, Read};
+use super::ttl::countdowns;
+use super::ttl::deadlines::Source;
+use super::ttl::estimates::{AskRemaining, Remaining};
+use super::ttl::expiry::Expiry;
+use super::writing::{Has, Job};
+use crate::clock::Stamp;
+use crate::limits::{KEY_MAX, Limits, WriteError};
+use bytes::Bytes;
+use devts::__private::log_line;
+use devts::{Context, Deferred, EmitError, Event, Feed, Node, NodeId, Reply, TurnError};
+use log::Level;
+use serde::{Deserialize, Serialize};
+use std::collections::VecDeque;
+use std::fmt;
+use std::time::Duration;
+
+/// How often a node deletes entries that have ended, and publishes its digest. Only operators and tests read that, so one a write is too many.
+const PERIOD: Duration = Duration::from_millis(500);
+
+/// The settings of a [`Kv`]. Use the same on every node of a cluster.
+#[derive(Clone, Debug)]
+pub struct KvConfig {
+    /// The capacity of the map. Default: a million keys and 256 MiB.
+    pub limits: Limits,
+    /// Without effect.
+    #[deprecated = "no write is refused for its timestamp"]
+    pub max_drift: Duration,
+    /// How many bytes are queued for each watcher. Default: 4 MiB.
+    ///
+    /// When the queue is full, its oldest changes are dropped and the watcher gets [`Fed::Lagged`](crate::Fed::Lagged).
+    pub watch_bound: usize,
+}
+
+#[allow(deprecated, reason = "the deprecated field needs a value")]
+impl Default for KvConfig {
+    fn default() -> KvConfig {
+        KvConfig { limits: Limits::default(), max_drift: Duration::from_secs(60), watch_bound: 4 << 20 }
+    }
+}
+
+/// What a `Kv` publishes about itself, at most half a second after a change. Nodes with equal digests hold the same map.
+///
+/// Read it with [`devts::Member::info`] from a current view. A new digest is not a membership change, so neither
+/// [`devts::Cluster::membership`] nor the `peer` hook reports it.
+// `devts` recognises this info by the names and types of its fields, so they must not change.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KvInfo {
+    /// The number of keys, deleted ones included.
+    pub entries: u64,
+    /// [`KvMap::digest`].
+    pub digest: u64,
+}
+
+/// The event that replicates one write or a batch of writes.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, Event)]
+#[event("kv.write")]
+pub struct Written {
+    writes: Vec<Write>,
+}
+
+/// Why a call to the map failed. Nothing was changed, except after `Unconfirmed`, and perhaps after [`TurnError::Unacknowledged`].
+#[derive(Debug)]
+#[non_exhaustive]
+pub enum KvError {
+    /// The key or value is too long, or the map is full.
+    Write(WriteError),
+    /// This node's clock was set back.
+    #[deprecated = "no write is refused for its timestamp"]
+    Clock(ClockTooFarAhead),
+    /// The write could not be sent to the other nodes.
+    Emit(EmitError<Written>),
+    /// The node is stopping, or the caller is one of its own handlers.
+    Turn(TurnError),
+    /// The write has happened on this node, but these members have not confirmed it in time: see [`Writing::everywhere`](crate::Writing::everywhere).
+    Unconfirmed(Vec<NodeId>),
+}
+
+impl KvError {
+    /// Whether the same call may succeed a little later.
+    pub fn is_retryable(&self) -> bool {
+        matches!(self, KvError::Emit(error) if error.is_retryable())
+    }
+}
+
+#[allow(deprecated, reason = "programs may still make the deprecated variant")]
+impl fmt::Display for KvError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            KvError::Write(error) => error.fmt(f),
+            KvError::Clock(error) => error.fmt(f),
+            KvError::Emit(error) => error.fmt(f),
+            KvError::Turn(error) => error.fmt(f),
+            KvError::Unconfirmed(nodes) => {
+                let nodes: Vec<String> = nodes.iter().map(NodeId::to_string).collect();
+                let nodes = nodes.join(", ");
+                write!(
+                    f,
+                    "the write has happened on this node, but these members have not confirmed it in time: {nodes}. They get it once they can: \
+                     do not repeat it. `devts why` tells what delays a member"
+                )
+            }
+        }
+    }
+}
+
+impl std::error::Error for KvError {}
+
+impl From<WriteError> for KvError {
+    fn from(error: WriteError) -> KvError {
+        KvError::Write(error)
+    }
+}
+
+impl From<EmitError<Written>> for KvError {
+    fn from(error: EmitError<Written>) -> KvError {
+        KvError::Emit(error)
+    }
+}
+
+impl From<TurnError> for KvError {
+    fn from(error: TurnError) -> KvError {
+        KvError::Turn(error)
+    }
+}
+
+/// A node that holds a replicated map in memory.
+///
+/// When two nodes write the same key at once, all nodes keep the same one of the two writes, and report the other as a
+/// [`Notice`]. Tasks use the map through [`crate::KvHandle`]. A closure given to `NodeHandle::with` uses it directly, and
+/// no other write of this node comes between its reads and writes.
+#[derive(Debug)]
+pub struct Kv {
+    pub(crate) map: KvMap,
+    pub(crate) reports: Reports,
+    pub(crate) expiry: Expiry,
+    /// This process's boot number, known once it has joined.
+    pub(crate) boot: u64,
+    published: Option<KvInfo>,
+    /// What other nodes ask for while the outgoing buffer is full, in their order. The limit is `Config::engine.requests` for each of them.
+    jobs: VecDeque<(Job, Reply<bool>)>,
+    /// Whether a task waits for room in the buffer.
+    awaits_room: bool,
+}
+
+/// The state that a joining node gets, and that [on disk](devts::Builder::data).
+///
+/// **Its fields never change**, nor those of the types in it: directories of all earlier releases have this form, and nodes of release 0.1 read
+/// it. postcard has no names and skips nothing, so a new field would make both unreadable.
+#[derive(Debug, Serialize, Deserialize)]
+struct Given {
+    map: Snapshot,
+    /// Extra writes, each with a number. They carry what the frozen schema has no field for:
+    ///
+    /// * a copy of one write of `map`, with [`KvMap::forgotten`] as its number;
+    /// * the markers of [`countdowns`].
+    ///
+    /// A snapshot of release 0.1 has the writes that it refused for their timestamps, with their age in ms.
+    refused: Vec<(Write, i64)>,
+}
+
+impl Default for Kv {
+    fn default() -> Kv {
+        Kv::new(KvConfig::default())
+    }
+}
+
+#[devts::node("kv")]
+impl Node for Kv {
+    async fn joined(&mut self, cx: &mut Context<Self>) -> devts::Result {
+        self.reports.cluster = Some((**cx).clone());
+        self.reports.changes.wait_for_disk(cx);
+        self.boot = cx.origin().boot;
+        self.resume_countdowns(true);
+        self.tend(cx);
+        cx.every(PERIOD, Kv::tend);
+        cx.set_event_sourced();
+        Ok(())
+    }
+
+    #[on]
+    fn written(&mut self, event: Written, cx: &mut Context<Self>) {
+        // Events of a process that has exited may have waited on its disk for any length of time.
+        let is_late = event.writes.iter().any(|write| write.entry.lifetime().is_some())
+            && cx.view().member(cx.from()).is_none_or(|writer| writer.life() != cx.origin());
+        let source = if is_late { Source::Estimated } else { Source::Measured };
+        event.writes.into_iter().for_each(|write| self.apply(write, source));
+    }
+
+    #[on]
+    fn remaining(&mut self, ask: AskRemaining, cx: &mut Context<Self>) -> Vec<Option<Remaining>> {
+        self.answer_remaining(&ask, cx.now())
+    }
+
+    #[on]
+    fn read(&mut self, read: Read) -> Page {
+        read.answer(&self.map)
+    }
+
+    #[on]
+    fn has(&mut self, Has { key, version }: Has) -> bool {
+        self.map.has(&key, version)
+    }
+
+    #[on]
+    fn put_from(&mut self, put: Put, cx: &mut Context<Self>) -> Deferred<bool> {
+        let (reply, later) = cx.defer();
+        self.perform(Some((put.into(), reply)), cx);
+        later
+    }
+
+    #[on]
+    fn lend(&mut self, lend: Lend, cx: &mut Context<Self>) -> Deferred<bool> {
+        let (reply, later) = cx.defer();
+        self.perform(Some((lend.into(), reply)), cx);
+        later
+    }
+
+    #[on]
+    fn follow(&mut self, Follow { prefix }: Follow, cx: &mut Context<Self>) -> devts::Result {
+        let (changes, channel) = (self.watch(prefix), cx.accept()?);
+        cx.spawn(remote::follow(changes, channel, |change| change));
+        Ok(())
+    }
+
+    #[snapshot]
+    fn snapshot(&self) -> Given {
+        let map = self.map.snapshot();
+        let shortest = map.writes().min_by_key(|(_, entry)| entry.len());
+        let forgotten = self.map.forgotten.zip(shortest).map(|(stamp, (key, entry))| {
+            let write = Write { key: key.to_owned(), entry: entry.clone() };
+            (write, i64::try_from(stamp.get()).unwrap_or(i64::MAX))
+        });
+        Given { refused: forgotten.into_iter().chain(self.countdown_markers(&map)).collect(), map }
+    }
+
+    #[restore]
+    fn restore(&mut self, given: Given) -> devts::Result {
+        self.map.retain(&given.map, |change| self.reports.changed(&change));
+        self.merge(given)
+    }
+
+    #[merge]
+    fn merge(&mut self, Given { map, refused }: Given) -> devts::Result {
+        let countdowns = countdowns::decode(&map, &refused);
+        self.map.merge(map, |applied| self.reports.applied(applied))?;
+        self.expiry.received.extend(countdowns);
+        for (write, forgotten) in refused.into_iter().filter(|(write, _)| !countdowns::is_marker(write)) {
+            // An age is less than any timestamp, and does no harm here.
+            let forgotten = u64::try_from(forgotten).ok().map(Stamp::of);
+            self.map.forgotten = self.map.forgotten.max(forgotten);
+            self.apply_to_map(write);
+        }
+        self.resume_countdowns(false);
+        Ok(())
+    }
+}
+
+impl Kv {
+    /// Creates an empty map.
+    pub fn new(config: KvConfig) -> Kv {
+        Kv {
+            map: KvMap::new(config.limits),
+            reports: Reports::new(config.watch_bound),
+            expiry: Expiry::default(),
+            boot: 0,
+            published: None,
+            jobs: VecDeque::new(),
+            awaits_room: false,
+        }
+    }
+
+    /// The content of the map, for reading.
+    pub fn store(&self) -> &KvMap {
+        &self.map
+    }
+
+    /// Sets a key.
+    ///
+    /// # Errors
+    ///
+    /// When the write is refused or the outgoing buffer is full. Nothing is changed then.
+    pub fn put(
+        &mut self,
+        key: impl Into<String>,
+        value: impl Into<Bytes>,
+        cx: &mut Context<Self>,
+    ) -> Result<(), KvError> {
+        self.write([(key.into(), Some(value.into()))], cx)
+    }
+
+    /// Deletes a key, and returns whether it had a value.
+    ///
+    /// # Errors
+    ///
+    /// As [`Kv::put`].
+    pub fn delete(&mut self, key: &str, cx: &mut Context<Self>) -> Result<bool, KvError> {
+        let had = self.map.get(key).is_some();
+        // An earlier put may be on its way here, so a delete counts although the key has no value. A longer key never has one.
+        if key.len() <= KEY_MAX {
+            self.write([(key.to_owned(), None)], cx)?;
+        }
+        Ok(had)
+    }
+
+    /// Sets several keys, and deletes those whose value is `None`. All are written as one event, or none is.
+    ///
+    /// # Errors
+    ///
+    /// As [`Kv::put`].
+    pub fn write(
+        &mut self,
+        values: impl IntoIterator<Item = (String, Option<Bytes>)>,
+        cx: &mut Context<Self>,
+    ) -> Result<(), KvError> {
+        self.write_for(None, values, cx)
+    }
+
+    /// The same for values that have this lifetime.
+    pub(crate) fn write_for(
+        &mut self,
+        lifetime: Option<Duration>,
+        values: impl IntoIterator<Item = (String, Option<Bytes>)>,
+        cx: &mut Context<Self>,
+    ) -> Result<(), KvError> {
+        let values: Vec<_> = values.into_iter().collect();
+        let mut stamp = self.map.stamp(values.iter().map(|(key, _)| key.as_str()), cx.wall());
+        if values.iter().any(|(_, value)| value.is_none()) {
+            stamp = stamp.max(self.map.delete_stamp(cx.wall()));
+        }
+        let version = Version { stamp, node: cx.id().get(), boot: self.boot };
+        self.send(self.map.prepare_for(lifetime, version, values)?, cx)
+    }
+
+    /// Emits writes, and then applies them: if the first fails, nothing is changed here either.
+    pub(crate) fn send(&mut self, writes: Vec<Write>, cx: &mut Context<Self>) -> Result<(), KvError> {
+        cx.emit(Written { writes: writes.clone() })?;
+        writes.into_iter().for_each(|write| self.apply(write, Source::Measured));
+        Ok(())
+    }
+
+    /// Streams all later changes of keys that start with `prefix`.
+    pub fn watch(&mut self, prefix: impl Into<String>) -> Feed<Change> {
+        self.reports.changes.listen(prefix.into())
+    }
+
+    /// Streams all later [notices](Notice) about lost and refused writes.
+    pub fn notices(&mut self) -> Feed<Notice> {
+        self.reports.notices.listen(String::new())
+    }
+
+    /// Writes for other nodes, in the order of their requests, until the outgoing buffer is full.
+    fn perform(&mut self, new: Option<(Job, Reply<bool>)>, cx: &mut Context<Self>) {
+        // A caller that no longer waits may have written the key again, elsewhere too.
+        self.jobs.retain(|(_, reply)| reply.is_awaited());
+        self.jobs.extend(new);
+        while let Some((job, reply)) = self.jobs.pop_front() {
+            match reply.in_span(|| job.perform(self, cx)) {
+                Err(KvError::Emit(EmitError::Full(_))) => {
+                    self.jobs.push_front((job, reply));
+                    return self.await_room(cx);
+                }
+                Ok(had) => reply.send(had),
+                Err(error) => reply.fail(error),
+            }
+        }
+    }
+
+    fn await_room(&mut self, cx: &mut Context<Self>) {
+        if !std::mem::replace(&mut self.awaits_room, true) {
+            let kv = KvHandle::from(cx.handle());
+            cx.then(async move { kv.room().await }, |kv, cx, _| {
+                kv.awaits_room = false;
+                kv.perform(None, cx);
+            });
+        }
+    }
+
+    /// Applies the write of an event, and starts its countdown.
+    fn apply(&mut self, write: Write, source: Source) {
+        let version = write.entry.version;
+        let key = self.apply_to_map(write);
+        self.start_countdown(&key, version, source);
+    }
+
+    /// Applies a write and reports the outcome. Returns its key.
+    fn apply_to_map(&mut self, write: Write) -> String {
+        let key = write.key.clone();
+        let version = write.entry.version;
+        match self.map.apply(write) {
+            Ok(applied) => self.reports.applied(applied),
+            Err(error) => self.reports.refused(key.clone(), version, error),
+        }
+        key
+    }
+
+    fn tend(&mut self, cx: &mut Context<Self>) {
+        self.check_estimates(cx);
+        self.end_entries(cx);
+        self.publish(cx);
+    }
+
+    fn publish(&mut self, cx: &mut Context<Self>) {
+        let info = KvInfo { entries: self.map.entries() as u64, digest: self.map.digest() };
+        if self.published == Some(info) {
+            return;
+        }
+        match cx.set_info(&info) {
+            Ok(()) => self.published = Some(info),
+            Err(error) => {
+                log_line(cx, Level::Debug, "devts::kv", format_args!("cannot publish the digest: {error}"));
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,111 @@
+//! What a map reports to its watchers and its operators: changes, and writes that were lost or refused.
+
+use super::deprecated::ClockTooFarAhead;
+use super::entry::Version;
+use super::map::{Applied, Change, Overwrote};
+use crate::feed::Listeners;
+use crate::limits::WriteError;
+use bytes::Bytes;
+use devts::Cluster;
+use std::fmt;
+
+/// The approximate size of a queued change or notice without its keys and values.
+const ITEM_BYTES: usize = 100;
+
+/// A problem with a write that an operator should know of. Notices are also logged.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Notice {
+    /// A write was overwritten by a node that had not seen it. Every node that receives both writes reports this.
+    Overwrote(Overwrote),
+    /// A write of another node was refused, so the nodes differ at this key until its next write.
+    Refused {
+        /// The key.
+        key: String,
+        /// The refused write.
+        version: Version,
+        /// The reason.
+        why: Refusal,
+    },
+}
+
+/// Why a write of another node was refused.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Refusal {
+    /// The clock of the writer or of this node is wrong.
+    #[deprecated = "no write is refused for its timestamp"]
+    Clock(ClockTooFarAhead),
+    /// The key or value is too long.
+    Write(WriteError),
+}
+
+#[allow(deprecated, reason = "programs may still make the deprecated variant")]
+impl fmt::Display for Refusal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Refusal::Clock(error) => error.fmt(f),
+            Refusal::Write(error) => error.fmt(f),
+        }
+    }
+}
+
+impl fmt::Display for Notice {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Notice::Overwrote(Overwrote { key, winner, loser }) => {
+                let (winner, loser) = (winner.version, loser.version);
+                write!(
+                    f,
+                    "key {key:?}: the write of {winner} replaced that of {loser}, which its writer had not seen"
+                )
+            }
+            Notice::Refused { key, version, why } => {
+                write!(f, "key {key:?}: refused the write of {version}: {why}")
+            }
+        }
+    }
+}
+
+/// Tells the listeners of a map what has happened to it, and logs its problems.
+#[derive(Debug)]
+pub(crate) struct Reports {
+    /// `None` until the node has joined. An empty map has no problems.
+    pub(crate) cluster: Option<Cluster>,
+    pub(crate) changes: Listeners<Change>,
+    pub(crate) notices: Listeners<Notice>,
+}
+
+impl Reports {
+    /// Each listener's queue holds `bound` bytes.
+    pub(crate) fn new(bound: usize) -> Reports {
+        Reports { cluster: None, changes: Listeners::new(bound), notices: Listeners::new(bound) }
+    }
+
+    pub(crate) fn applied(&self, Applied { change, lost }: Applied) {
+        if let Some(change) = change {
+            self.changed(&change);
+        }
+        if let Some(lost) = lost {
+            let bytes = ITEM_BYTES + lost.key.len() + lost.winner.len() + lost.loser.len();
+            self.notice("lost", &Notice::Overwrote(lost), bytes);
+        }
+    }
+
+    pub(crate) fn changed(&self, change: &Change) {
+        let bytes = ITEM_BYTES + change.key.len() + change.value.as_ref().map_or(0, Bytes::len);
+        self.changes.tell(&change.key, change, bytes);
+    }
+
+    pub(crate) fn refused(&self, key: String, version: Version, error: WriteError) {
+        let bytes = ITEM_BYTES + key.len();
+        self.notice("refused", &Notice::Refused { key, version, why: Refusal::Write(error) }, bytes);
+    }
+
+    fn notice(&self, kind: &str, notice: &Notice, bytes: usize) {
+        if let Some(cluster) = &self.cluster {
+            devts::__private::warn(cluster, "devts::kv", kind, notice);
+        }
+        self.notices.tell("", notice, bytes);
+    }
+}

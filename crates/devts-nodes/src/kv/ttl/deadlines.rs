@@ -1,0 +1,81 @@
+//! The expiry deadlines of one node's entries, on its monotonic clock.
+
+use crate::kv::entry::Version;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// Where a deadline comes from. The more reliable source sorts first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Source {
+    /// Monotonic clocks have counted down since a node received the write, whatever wall clocks say.
+    Measured,
+    /// The countdown was interrupted or has started late, so the time since the write is a guess.
+    Estimated,
+}
+
+/// When one version of an entry expires.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Deadline {
+    pub(crate) version: Version,
+    pub(crate) source: Source,
+    pub(crate) at: Duration,
+}
+
+/// The deadlines of all entries with a TTL. Each key of `by_key` is in either `armed` or `unchecked`.
+#[derive(Debug, Default)]
+pub(crate) struct Deadlines {
+    by_key: BTreeMap<String, Deadline>,
+    /// The deadlines that this node acts on, the earliest first.
+    armed: BTreeSet<(Duration, String)>,
+    /// Estimates that have not been compared with the deadlines of other members yet. They expire nothing,
+    /// because a node that restarts with a wrong wall clock would delete live entries on all nodes.
+    unchecked: BTreeSet<String>,
+}
+
+impl Deadlines {
+    /// The deadline of this version of a key.
+    pub(crate) fn get(&self, key: &str, version: Version) -> Option<Deadline> {
+        self.by_key.get(key).copied().filter(|deadline| deadline.version == version)
+    }
+
+    /// Records a deadline, unless one from a better source, or an earlier one from an equal source, is known.
+    /// Delays in transit only ever make a deadline late, so the earlier one is the more accurate.
+    pub(crate) fn offer(&mut self, key: &str, new: Deadline) {
+        if self.get(key, new.version).is_some_and(|known| (known.source, known.at) <= (new.source, new.at)) {
+            return;
+        }
+        self.remove(key);
+        self.by_key.insert(key.to_owned(), new);
+        match new.source {
+            Source::Measured => self.armed.insert((new.at, key.to_owned())),
+            Source::Estimated => self.unchecked.insert(key.to_owned()),
+        };
+    }
+
+    /// Starts to act on an estimate.
+    pub(crate) fn arm(&mut self, key: &str, version: Version) {
+        if let Some(deadline) = self.get(key, version)
+            && let Some(key) = self.unchecked.take(key)
+        {
+            self.armed.insert((deadline.at, key));
+        }
+    }
+
+    pub(crate) fn remove(&mut self, key: &str) {
+        if let Some((key, deadline)) = self.by_key.remove_entry(key) {
+            self.unchecked.remove(&key);
+            self.armed.remove(&(deadline.at, key));
+        }
+    }
+
+    /// The entries that have expired by `now`.
+    pub(crate) fn due(&self, now: Duration) -> impl Iterator<Item = (String, Version)> {
+        let due = self.armed.iter().take_while(move |(at, _)| *at <= now);
+        due.map(|(_, key)| (key.clone(), self.by_key[key].version))
+    }
+
+    /// The entries whose estimates are not armed yet.
+    pub(crate) fn unchecked(&self) -> impl Iterator<Item = (String, Version)> {
+        self.unchecked.iter().map(|key| (key.clone(), self.by_key[key].version))
+    }
+}

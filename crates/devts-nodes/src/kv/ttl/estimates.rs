@@ -1,0 +1,117 @@
+//! Checks estimated deadlines against those of other members, before this node acts on them.
+//!
+//! A node has only estimates for the entries from its own disk, and for those in a snapshot without countdowns.
+//! A member that kept running has measured their time, so its deadlines replace the estimates.
+
+use super::deadlines::{Deadline, Source};
+use crate::kv::entry::Version;
+use crate::kv::node::Kv;
+use devts::{Cluster, Context, Event, Member, Node, NodeId};
+use serde::{Deserialize, Serialize};
+use std::collections::VecDeque;
+use std::time::Duration;
+
+/// The approximate size of one request, far below the default message limit.
+const REQUEST_BYTES: usize = 32 << 10;
+/// An upper bound for the size of one entry in a request, without its key.
+const ENTRY_BYTES: usize = 64;
+/// How many members are asked at most, the longest-running first.
+const MAX_PEERS: usize = 16;
+
+/// Asks how much of their TTL these entries have left. The reply has `None` for those without a known deadline.
+#[derive(Debug, Serialize, Deserialize, Event)]
+#[event("kv.remaining", codec = "cbor", reply = Vec<Option<Remaining>>)]
+pub(crate) struct AskRemaining {
+    entries: Vec<(String, Version)>,
+}
+
+/// How much of its TTL an entry has left.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) struct Remaining {
+    time: Duration,
+    is_measured: bool,
+}
+
+impl Kv {
+    pub(crate) fn answer_remaining(&self, ask: &AskRemaining, now: Duration) -> Vec<Option<Remaining>> {
+        let remaining = |deadline: Deadline| Remaining {
+            time: deadline.at.saturating_sub(now),
+            is_measured: deadline.source == Source::Measured,
+        };
+        let deadlines = &self.expiry.deadlines;
+        ask.entries.iter().map(|(key, version)| deadlines.get(key, *version).map(remaining)).collect()
+    }
+
+    /// Starts to check the unchecked estimates, unless a check is running.
+    pub(crate) fn check_estimates(&mut self, cx: &mut Context<Self>) {
+        if !self.expiry.is_checking && self.expiry.deadlines.unchecked().next().is_some() {
+            self.check_next_batch(peers(cx), cx);
+        }
+    }
+
+    fn check_next_batch(&mut self, peers: VecDeque<NodeId>, cx: &mut Context<Self>) {
+        if peers.is_empty() {
+            let unchecked: Vec<_> = self.expiry.deadlines.unchecked().collect();
+            unchecked.iter().for_each(|(key, version)| self.expiry.deadlines.arm(key, *version));
+        }
+        let mut bytes = 0;
+        let fits = |(key, _): &(String, Version)| {
+            bytes += key.len() + ENTRY_BYTES;
+            bytes <= REQUEST_BYTES
+        };
+        let entries: Vec<_> = self.expiry.deadlines.unchecked().take_while(fits).collect();
+        self.expiry.is_checking = !entries.is_empty();
+        if entries.is_empty() {
+            return;
+        }
+        let answers = ask_peers((**cx).clone(), peers, entries.clone());
+        cx.then(answers, move |kv, cx, (peers, found)| {
+            let deadlines = &mut kv.expiry.deadlines;
+            for (key, deadline) in found {
+                // The entry may have been overwritten meanwhile, and its new deadline must stay.
+                if deadlines.get(&key, deadline.version).is_some() {
+                    deadlines.offer(&key, deadline);
+                }
+            }
+            entries.iter().for_each(|(key, version)| deadlines.arm(key, *version));
+            kv.check_next_batch(peers, cx);
+        });
+    }
+}
+
+/// The other `Kv` nodes that have a state.
+fn peers(cluster: &Cluster) -> VecDeque<NodeId> {
+    let view = cluster.view();
+    let is_peer = |member: &&Member| member.kind == Kv::kind() && member.ready && member.id != cluster.id();
+    let mut peers: Vec<&Member> = view.iter().filter(is_peer).collect();
+    peers.sort_by_key(|member| member.boot);
+    peers.iter().take(MAX_PEERS).map(|member| member.id).collect()
+}
+
+/// Asks one peer after the other until every entry has a measured deadline. Returns the peers that have not
+/// failed, so that a silent one costs only one timeout, and the deadlines that were found.
+async fn ask_peers(
+    cluster: Cluster,
+    mut peers: VecDeque<NodeId>,
+    mut entries: Vec<(String, Version)>,
+) -> (VecDeque<NodeId>, Vec<(String, Deadline)>) {
+    let mut found = Vec::new();
+    for peer in peers.clone() {
+        let Ok(answers) = cluster.request(peer, AskRemaining { entries: entries.clone() }).await else {
+            peers.retain(|other| *other != peer);
+            continue;
+        };
+        let now = cluster.now();
+        let mut answers = answers.into_iter();
+        entries.retain(|(key, version)| {
+            let Some(Remaining { time, is_measured }) = answers.next().flatten() else { return true };
+            let source = if is_measured { Source::Measured } else { Source::Estimated };
+            found.push((key.clone(), Deadline { version: *version, source, at: now.saturating_add(time) }));
+            !is_measured
+        });
+        if entries.is_empty() {
+            break;
+        }
+    }
+    (peers, found)
+}

@@ -1,0 +1,168 @@
+//! TTL expiry.
+//!
+//! Each node counts an entry's TTL down on its own monotonic clock, so wall clocks may differ. The countdown
+//! starts when the write arrives, and snapshots pass it on (`countdowns`). Where it was interrupted, a node
+//! estimates the deadline from wall clocks, and asks the other members for a better one (`estimates`).
+//!
+//! The longest-running node deletes expired entries on all nodes. The others step in if it does not.
+
+use super::countdowns::{self, Countdowns};
+use super::deadlines::{Deadline, Deadlines, Source};
+use crate::kv::entry::{Entry, Version};
+use crate::kv::map::{Snapshot, Write};
+use crate::kv::node::{Kv, KvError};
+use bytes::Bytes;
+use devts::{Cluster, Context, Member, Node};
+use std::time::Duration;
+
+/// How long a node waits for each one that has run longer, before it deletes in its place.
+const TURN: Duration = Duration::from_secs(1);
+/// The clock skew that an estimate from another node's timestamp allows for.
+const SKEW: Duration = Duration::from_secs(24 * 3600);
+/// The most keys that one turn deletes.
+const BATCH: usize = 1000;
+
+/// The expiry state of a `Kv`.
+#[derive(Debug, Default)]
+pub(crate) struct Expiry {
+    pub(crate) deadlines: Deadlines,
+    /// The countdowns of snapshots that have not become deadlines yet. A node has no clock before it has joined.
+    pub(crate) received: Vec<Countdowns>,
+    /// Whether estimates are being checked with other members.
+    pub(crate) is_checking: bool,
+}
+
+impl Kv {
+    /// Sets a key for this time. Each later write replaces the lifetime, too.
+    ///
+    /// # Errors
+    ///
+    /// As [`Kv::put`].
+    pub fn put_with_ttl(
+        &mut self,
+        key: impl Into<String>,
+        value: impl Into<Bytes>,
+        ttl: Duration,
+        cx: &mut Context<Self>,
+    ) -> Result<(), KvError> {
+        self.write_for(Some(ttl), [(key.into(), Some(value.into()))], cx)
+    }
+
+    /// Gives a key this time from now on, and returns false if it has no value. Its value is sent again.
+    ///
+    /// If another node writes the key at the same time, that write stays, with its own lifetime.
+    ///
+    /// # Errors
+    ///
+    /// As [`Kv::put`].
+    pub fn touch(&mut self, key: &str, ttl: Duration, cx: &mut Context<Self>) -> Result<bool, KvError> {
+        let Some(entry) = self.store().entry(key).filter(|entry| entry.value.is_some()) else {
+            return Ok(false);
+        };
+        let entry = entry.renewed(ttl, cx.wall());
+        self.send(vec![Write { key: key.to_owned(), entry }], cx)?;
+        Ok(true)
+    }
+
+    /// Starts the countdown of a write that has just been applied, if it is the current one and has a TTL.
+    pub(crate) fn start_countdown(&mut self, key: &str, version: Version, source: Source) {
+        let Some(cluster) = &self.reports.cluster else { return }; // `joined` estimates the deadline
+        let deadlines = &mut self.expiry.deadlines;
+        match self.map.entry(key).map(|entry| (entry.version, entry.lifetime())) {
+            Some((current, Some(ttl))) => {
+                // A duplicate says nothing about when the entry was written.
+                if current == version && deadlines.get(key, version).is_none() {
+                    deadlines.offer(key, Deadline { version, source, at: cluster.now().saturating_add(ttl) });
+                }
+            }
+            _ => deadlines.remove(key),
+        }
+    }
+
+    /// The countdowns for a snapshot of this node, as markers.
+    pub(crate) fn countdown_markers(&self, map: &Snapshot) -> Vec<(Write, i64)> {
+        let Some(cluster) = &self.reports.cluster else { return Vec::new() };
+        let now = cluster.now();
+        countdowns::encode(map, cluster.id().get(), cluster.wall(), |key, entry| {
+            match self.expiry.deadlines.get(key, entry.version) {
+                Some(deadline) => (deadline.source, deadline.at.saturating_sub(now)),
+                None => (Source::Estimated, entry.lifetime().unwrap_or_default()),
+            }
+        })
+    }
+
+    /// Gives every entry with a TTL a deadline, after snapshots were restored or merged.
+    pub(crate) fn resume_countdowns(&mut self, is_start: bool) {
+        let Some(cluster) = self.reports.cluster.clone() else { return }; // `joined` follows
+        for countdowns in std::mem::take(&mut self.expiry.received) {
+            self.adopt_countdowns(countdowns, &cluster);
+        }
+        self.estimate_missing_deadlines(is_start && self.elders(&cluster) == 0, &cluster);
+    }
+
+    fn adopt_countdowns(&mut self, Countdowns { node, wall, entries }: Countdowns, cluster: &Cluster) {
+        // A donor's snapshot is fresh. One with this node's id comes from its disk, and only the wall clock
+        // knows how long the node was down.
+        let is_from_disk = node == cluster.id().get();
+        let downtime = if is_from_disk { cluster.wall().saturating_sub(wall) } else { Duration::ZERO };
+        let now = cluster.now();
+        for countdown in entries {
+            if self.map.entry(&countdown.key).is_some_and(|entry| entry.version == countdown.version) {
+                let source = if is_from_disk { Source::Estimated } else { countdown.source };
+                let at = now.saturating_add(countdown.remaining.saturating_sub(downtime));
+                self.expiry
+                    .deadlines
+                    .offer(&countdown.key, Deadline { version: countdown.version, source, at });
+            }
+        }
+    }
+
+    /// Estimates deadlines from the timestamps of the writes. Another node's clock may be wrong, so its writes
+    /// get up to their whole TTL again, unless this node `is_first` and no member can know better.
+    fn estimate_missing_deadlines(&mut self, is_first: bool, cluster: &Cluster) {
+        let now = cluster.now();
+        let wall = cluster.wall();
+        let deadlines = &mut self.expiry.deadlines;
+        for (key, entry) in self.map.writes() {
+            let version = entry.version;
+            if let Some(ttl) = entry.lifetime()
+                && deadlines.get(key, version).is_none()
+            {
+                let skew = if is_first || version.node == cluster.id().get() { Duration::ZERO } else { SKEW };
+                let remaining = entry.began().saturating_add(ttl).saturating_add(skew).saturating_sub(wall);
+                let at = now.saturating_add(remaining.min(ttl));
+                deadlines.offer(key, Deadline { version, source: Source::Estimated, at });
+            }
+        }
+    }
+
+    /// Deletes expired entries on all nodes. Those that do not fit the outgoing buffer follow later.
+    pub(crate) fn end_entries(&mut self, cx: &mut Context<Self>) {
+        let now = cx.now();
+        if self.expiry.deadlines.due(now).next().is_none() {
+            return;
+        }
+        let ended = self.expiry.deadlines.due(now.saturating_sub(TURN * self.elders(cx)));
+        let ended: Vec<(String, Version)> = ended.take(BATCH).collect();
+        let is_full = ended.len() == BATCH;
+        for (key, version) in ended {
+            let entry = self.map.entry(&key).filter(|entry| entry.version == version).map(Entry::ended);
+            if let Some(entry) = entry
+                && self.send(vec![Write { key: key.clone(), entry }], cx).is_err()
+            {
+                return;
+            }
+            self.expiry.deadlines.remove(&key);
+        }
+        if is_full {
+            cx.then(async {}, |kv, cx, ()| kv.end_entries(cx)); // other turns come in between
+        }
+    }
+
+    /// The number of `Kv` nodes that have run longer than this one.
+    fn elders(&self, cluster: &Cluster) -> u32 {
+        let own = (self.boot, cluster.id());
+        let is_elder = |member: &&Member| member.kind == Kv::kind() && (member.boot, member.id) < own;
+        cluster.view().iter().filter(is_elder).count() as u32
+    }
+}

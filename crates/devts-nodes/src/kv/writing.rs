@@ -1,0 +1,205 @@
+//! The writes of a [`KvHandle`], and the wait until all other nodes have handled them.
+
+use super::entry::Version;
+use super::handle::KvHandle;
+use super::node::{Kv, KvError};
+use super::remote::{Lend, Put, RemoteKv};
+use bytes::Bytes;
+use devts::{Context, Event, Member, Node, NodeId, RequestError};
+use futures_util::future::join_all;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use std::fmt;
+use std::pin::Pin;
+use std::task::Poll;
+use std::time::Duration;
+
+/// How long the others have to confirm a write. A silent member is declared failed within 4 s, and then nobody waits for it.
+const PATIENCE: Duration = Duration::from_secs(10);
+/// The first and the longest pause before a member is asked again.
+const PAUSES: [Duration; 2] = [Duration::from_millis(1), Duration::from_millis(50)];
+
+/// Asks whether a write has come to a node.
+#[derive(Debug, Serialize, Deserialize, Event)]
+#[event("kv.has", codec = "cbor", reply = bool)]
+pub(crate) struct Has {
+    pub(crate) key: String,
+    pub(crate) version: Version,
+}
+
+/// What a task or another node wants to change.
+#[derive(Clone, Debug)]
+pub(crate) enum Job {
+    /// Sets keys, perhaps for a time only.
+    Write(Vec<(String, Option<Bytes>)>, Option<Duration>),
+    Delete(String),
+    Touch(String, Duration),
+}
+
+impl From<Put> for Job {
+    fn from(Put { key, value }: Put) -> Job {
+        match value {
+            Some(_) => Job::Write(vec![(key, value)], None),
+            None => Job::Delete(key),
+        }
+    }
+}
+
+impl From<Lend> for Job {
+    fn from(Lend { key, value, ttl }: Lend) -> Job {
+        match value {
+            Some(_) => Job::Write(vec![(key, value)], Some(ttl)),
+            None => Job::Touch(key, ttl),
+        }
+    }
+}
+
+impl Job {
+    /// Writes, and returns whether there was something to delete or to renew.
+    pub(crate) fn perform(&self, kv: &mut Kv, cx: &mut Context<Kv>) -> Result<bool, KvError> {
+        match self {
+            Job::Write(values, ttl) => kv.write_for(*ttl, values.clone(), cx).map(|()| true),
+            Job::Delete(key) => kv.delete(key, cx),
+            Job::Touch(key, ttl) => kv.touch(key, *ttl, cx),
+        }
+    }
+
+    /// One of the keys. All are written with one event.
+    fn key(&self) -> Option<&str> {
+        match self {
+            Job::Write(values, _) => values.first().map(|(key, _)| key.as_str()),
+            Job::Delete(key) | Job::Touch(key, _) => Some(key),
+        }
+    }
+}
+
+/// The future of a write through a [`KvHandle`].
+///
+/// ```
+/// use devts_nodes::{Kv, KvHandle};
+/// use std::time::Duration;
+///
+/// # fn main() -> devts::Result { devts::block_on(async {
+/// let kv = KvHandle::from(devts::join((), Kv::default()).await?);
+/// kv.put("session/7", "Ada").ttl(Duration::from_secs(1800)).everywhere().await?;
+/// # Ok(kv.node().stop().await?) }) }
+/// ```
+#[must_use = "nothing is written until this is awaited"]
+pub struct Writing<'a, T = ()> {
+    kv: &'a KvHandle,
+    job: Job,
+    is_everywhere: bool,
+    output: fn(bool) -> T,
+    /// Set at the first poll.
+    running: Option<Running<'a>>,
+}
+
+type Running<'a> = Pin<Box<dyn Future<Output = Result<bool, KvError>> + Send + 'a>>;
+
+impl<'a, T> Writing<'a, T> {
+    pub(crate) fn new(kv: &'a KvHandle, job: Job, output: fn(bool) -> T) -> Writing<'a, T> {
+        Writing { kv, job, is_everywhere: false, output, running: None }
+    }
+
+    /// Returns once all present `Kv` nodes have handled the write: then a read on any of them has it, or a later one. A node that fails meanwhile is not
+    /// waited for, and later ones join with the write.
+    ///
+    /// # Errors
+    ///
+    /// `Unconfirmed` if a member has not answered within 10 s. The write stays, and reaches the member once it can.
+    pub fn everywhere(mut self) -> Writing<'a, T> {
+        self.is_everywhere = true;
+        self
+    }
+}
+
+impl<'a> Writing<'a> {
+    /// Deletes the keys after this time on all nodes, unless they are written again or [touched](KvHandle::touch). Each write replaces the lifetime: one
+    /// without a `ttl` ends it.
+    pub fn ttl(mut self, ttl: Duration) -> Writing<'a> {
+        if let Job::Write(_, lifetime) = &mut self.job {
+            *lifetime = Some(ttl);
+        }
+        self
+    }
+}
+
+impl<T> Future for Writing<'_, T> {
+    type Output = Result<T, KvError>;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut std::task::Context<'_>) -> Poll<Self::Output> {
+        let this = &mut *self;
+        let running = this.running.get_or_insert_with(|| {
+            let (kv, job, is_everywhere) = (this.kv, this.job.clone(), this.is_everywhere);
+            Box::pin(async move { write(kv, job, is_everywhere).await })
+        });
+        running.as_mut().poll(cx).map_ok(this.output)
+    }
+}
+
+impl<T> fmt::Debug for Writing<'_, T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Writing").field(&self.job).finish()
+    }
+}
+
+async fn write(kv: &KvHandle, job: Job, is_everywhere: bool) -> Result<bool, KvError> {
+    loop {
+        let again = job.clone();
+        let turn = move |kv: &mut Kv, cx: &mut Context<Kv>| {
+            let had = again.perform(kv, cx)?;
+            let written = again.key().and_then(|key| Some((key.to_owned(), kv.store().entry(key)?.version)));
+            Ok((had, written))
+        };
+        match kv.node().with(turn).await? {
+            Ok((had, Some((key, version)))) if is_everywhere => {
+                return confirm(kv, &key, version).await.map(|()| had);
+            }
+            Ok((had, _)) => return Ok(had),
+            Err(error @ KvError::Emit(_)) if error.is_retryable() => kv.room().await?,
+            Err(error) => return Err(error),
+        }
+    }
+}
+
+/// Waits until all present nodes have handled a write. Those that become ready meanwhile may lack it, too.
+async fn confirm(kv: &KvHandle, key: &str, version: Version) -> Result<(), KvError> {
+    let (node, until) = (kv.node(), kv.node().now() + PATIENCE);
+    let (mut asked, mut missing) = (BTreeSet::from([node.id()]), Vec::new());
+    loop {
+        let view = node.view();
+        let is_new = |member: &&Member| member.kind == Kv::kind() && member.ready && asked.insert(member.id);
+        let new: Vec<NodeId> = view.iter().filter(is_new).map(|member| member.id).collect();
+        if new.is_empty() {
+            return if missing.is_empty() { Ok(()) } else { Err(KvError::Unconfirmed(missing)) };
+        }
+        let answers = join_all(new.iter().map(|member| has(kv, *member, key, version, until))).await;
+        missing.extend(new.into_iter().zip(answers).filter(|(_, has)| !has).map(|(member, _)| member));
+    }
+}
+
+/// Asks a member until it has the write. Returns false if that takes too long.
+async fn has(kv: &KvHandle, member: NodeId, key: &str, version: Version, until: Duration) -> bool {
+    use RequestError::{NoHandler, NotMember, PeerDown, PeerRestarted, Stopped};
+    let (node, [mut pause, longest]) = (kv.node(), PAUSES);
+    loop {
+        let left = until.saturating_sub(node.now());
+        if left.is_zero() {
+            return false;
+        }
+        match node.request(member, Has { key: key.into(), version }).timeout(left).await {
+            Ok(true) | Err(NotMember { .. } | PeerDown { .. } | PeerRestarted { .. }) => return true,
+            Err(NoHandler { .. }) if has_value(kv, member, key).await => return true,
+            Err(Stopped) => return false,
+            _ => node.sleep(pause).await,
+        }
+        pause = longest.min(2 * pause);
+    }
+}
+
+/// Whether a node of an earlier release has the same value as this one. It tells no versions.
+async fn has_value(kv: &KvHandle, member: NodeId, key: &str) -> bool {
+    let theirs = RemoteKv::new(kv.node(), member).get(key).await;
+    let ours = kv.get(key).await;
+    matches!((ours, theirs), (Ok(ours), Ok(theirs)) if ours == theirs)
+}

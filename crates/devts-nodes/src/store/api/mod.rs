@@ -1,0 +1,9 @@
+//! The public types that are generic over the state machine.
+//!
+//! Generic code is compiled again in every crate that uses it, so these types only erase the machine's type
+//! and delegate. Logic belongs in the layers below, which are compiled once.
+
+pub(crate) mod node;
+pub(crate) mod schedule;
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,181 @@
+//! Tests that need private messages or records: lost responses, and data of an earlier release.
+
+use super::node::Store;
+use crate::store::client::StoreHandle;
+use crate::store::machine::check::Check;
+use crate::store::machine::format::Sent;
+use crate::store::machine::{At, Machine};
+use crate::store::server::machine::commands::Commands;
+use crate::store::status::Status;
+use crate::store::storage::map::{MACHINE, Only, Write};
+use crate::store::storage::record::{Entry, Record, Saved, Voters};
+use devts::__private::to_cbor;
+use devts::Context;
+use devts::data::{Identity, Journal, Owner};
+use devts::sim::{Fault, Faults, MachineId, Run, Shared, Sim, block_on, seeds};
+use futures_util::future::{join, join_all};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::time::Duration;
+
+const SECOND: Duration = Duration::from_secs(1);
+/// This command arrives late.
+const LATE: u64 = 1_000_000;
+
+/// How often each command has happened.
+#[derive(Debug, Default, Serialize, Deserialize)]
+struct Counts(BTreeMap<u64, u32>);
+
+impl Machine for Counts {
+    const NAME: &'static str = "counts";
+    type Command = u64;
+    type Reply = u32;
+
+    fn apply(&mut self, command: u64, _at: &mut At) -> u32 {
+        let count = self.0.entry(command).or_default();
+        *count += 1;
+        *count
+    }
+}
+
+fn on(run: &Run<Store<Counts>>, at: usize) -> StoreHandle<Counts> {
+    StoreHandle::from(run.node(at).expect("it runs"))
+}
+
+/// The place of the node that leads, and its term.
+async fn leader(run: &Run<Store<Counts>>) -> (usize, u64) {
+    loop {
+        for at in 0..run.len() {
+            let Some(node) = run.node(at) else { continue };
+            let status =
+                |store: &mut Store<Counts>, cx: &mut Context<Store<Counts>>| Status::of(store, cx.now());
+            match node.with(status).await {
+                Ok(status) if status.leads => return (at, status.term),
+                _ => run.sleep(SECOND / 10).await,
+            }
+        }
+    }
+}
+
+/// What the leader sends no longer reaches the caller's node. Then the leader fails: on slow disks, so that some commands are on the third disk by then, and
+/// others are not. After that the next leader gets a command that a slow link has held up since the term before.
+async fn lose_answers(run: &Run<Store<Counts>>, round: u64) -> devts::Result<usize> {
+    let (at, term) = leader(run).await;
+    let (caller, link) = ((at + 1) % 3, [at, (at + 1) % 3].map(MachineId));
+    let store = on(run, caller);
+    run.apply(&Fault::one_way(link[0], link[1]))?;
+    let fail = async {
+        run.sleep(Duration::from_millis(20 + run.below(100))).await;
+        run.kill(at);
+    };
+    let commands = (0..10).map(|number| store.apply(10 * round + number));
+    let (replies, ()) = join(join_all(commands), fail).await;
+    run.apply(&Fault::Heal)?;
+    let (next, _) = leader(run).await;
+    let command = to_cbor(&LATE).expect("a number can be encoded").into();
+    let late = Sent::Command { id: run.random(), time: Duration::ZERO, command };
+    let late = to_cbor(&late).expect("numbers and bytes can be encoded");
+    let node = run.node(next).expect("it runs");
+    node.request(node.id(), Commands { term, values: vec![late.into()] }).await?;
+    run.start(at);
+    run.sleep(2 * SECOND).await;
+    Ok(replies.iter().filter(|reply| reply.is_ok()).count())
+}
+
+#[test]
+fn a_command_whose_answer_is_lost_happens_once() {
+    seeds(2).check(|sim: &mut Sim<Store<Counts>>| {
+        let (check, ends) = (Check::<Counts>::default(), Shared::<bool>::default());
+        let (seen, is_over) = (check.clone(), ends.clone());
+        sim.joining(3, move |place| {
+            place.disk().set_speed(Some(4096 * 50)); // a sync takes 20 ms
+            let disk = place.runtime().disk(Path::new("store")).expect("a simulated disk can be opened");
+            devts::join(place.seeds(), Store::on(disk).machine::<Counts>().check(&seen)).expect(3)
+        });
+        sim.faults(Faults::none());
+        sim.lasting(150 * SECOND);
+        sim.always("the counts are linearizable", move || check.verdict());
+        sim.eventually("the workload has ended", Duration::ZERO, move || is_over.get());
+        sim.workload(async move |run: Run<Store<Counts>>| {
+            let mut replies = 0;
+            for round in 0..8 {
+                replies += lose_answers(&run, round).await?;
+            }
+            assert!(
+                replies > 40,
+                "only {replies} of 80 callers have found out what became of their commands"
+            );
+            let counts = on(&run, 0).read(|counts| counts.0.clone()).await?;
+            assert!(counts.values().all(|count| *count == 1), "a command has happened twice: {counts:?}");
+            assert!(!counts.contains_key(&LATE), "a command of an earlier term has happened");
+            ends.set(true);
+            Ok(())
+        });
+    });
+}
+
+/// A sum that starts at `START`.
+#[derive(Serialize, Deserialize)]
+struct Sum<const START: u64>(u64);
+
+impl<const START: u64> Default for Sum<START> {
+    fn default() -> Self {
+        Sum(START)
+    }
+}
+
+impl<const START: u64> Machine for Sum<START> {
+    const NAME: &'static str = "sum";
+    type Command = u64;
+    type Reply = ();
+
+    fn apply(&mut self, amount: u64, _at: &mut At) {
+        self.0 += amount;
+    }
+}
+
+/// The journal of a single node of a release that did not store the initial state, after it has added 1 and 2.
+fn write_journal_without_initial_state(disk: std::sync::Arc<dyn devts::rt::Disk>) -> devts::Result {
+    const DISK: u64 = 7;
+    let owner = Owner { cluster: String::new(), kind: "raft-store/sum".into(), node: None };
+    let identity = Identity { node: devts::NodeId::new(1).expect("it is not zero"), disk: DISK };
+    let (mut journal, _) = Journal::open(disk, &owner, identity)?;
+    let add = |amount: u64| -> devts::Result<Entry> {
+        let sent = Sent::Command { id: amount, time: Duration::ZERO, command: to_cbor(&amount)?.into() };
+        let value = Some(to_cbor(&sent)?.into());
+        Ok(Entry::Write(Write { key: MACHINE.into(), value, only: Only::Version(1) }))
+    };
+    let voters = Voters { voters: [DISK].into(), ..Voters::default() };
+    let mut records = Vec::new();
+    for record in [
+        Record::State(Saved { founders: [DISK].into(), voters, ..Saved::default() }),
+        Record::Vote { term: 1, vote: Some(DISK) },
+        Record::Append { after: 0, entries: vec![Entry::Term(1), add(1)?] },
+        Record::committed(2),
+        Record::Append { after: 2, entries: vec![add(2)?] },
+    ] {
+        record.add_to(&mut records);
+    }
+    journal.push(&records);
+    Ok(journal.commit()?)
+}
+
+#[test]
+fn existing_store_keeps_the_default_with_which_it_is_first_opened() {
+    let result = block_on(1, async |runtime| {
+        let store = |directory: &str| runtime.disk(Path::new(directory)).map(Store::on);
+        write_journal_without_initial_state(runtime.disk(Path::new("old"))?)?;
+        let node = devts::join((), store("old")?.machine::<Sum<10>>()).expect(1).runtime(runtime.clone());
+        node.await?.stop().await?;
+
+        let old =
+            devts::join((), store("old")?.machine::<Sum<20>>()).expect(1).runtime(runtime.clone()).await?;
+        assert_eq!(StoreHandle::from(old.clone()).read(|sum| sum.0).await?, 13);
+        let new = devts::join(old.address(), store("new")?.machine::<Sum<20>>()).expect(1);
+        let new = StoreHandle::from(new.runtime(runtime.clone()).await?);
+        assert_eq!(new.read(|sum| sum.0).await?, 13);
+        devts::Result::Ok(())
+    });
+    result.expect("the store works");
+}

@@ -1,0 +1,4 @@
+//! Leases.
+
+pub(crate) mod acquire;
+pub(crate) mod renew;

@@ -1,0 +1,260 @@
+//! Random runs of replicas alone: messages are lost, doubled and late, machines lose power between any two steps, and the voters change. All replicas
+//! apply the same writes, a term has one leader, and a read has all that was acknowledged before it.
+//!
+//! Run more after a change of `replica`: `DEVTS_SEEDS=20000 cargo test --release -p devts-nodes --lib replicas_agree`.
+
+use super::message::Packet;
+use super::replica::{Output, Replica};
+use crate::hash::hash_bytes;
+use crate::store::from_seeds::from_seeds;
+use crate::store::storage::map::{Only, Write};
+use crate::store::storage::record::{DiskId, Position, Voters, encode, read};
+use devts::data::Found;
+use proptest::prelude::Rng;
+use proptest::test_runner::{RngAlgorithm, TestRng};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+const STEPS: u64 = 6000;
+const MACHINES: u64 = 5;
+/// A longer log is replaced by the map.
+const MAX_LOG: usize = 1000;
+const MAX_PACKETS: usize = 100;
+
+#[derive(Default)]
+struct Machine {
+    /// `None` while it is off.
+    replica: Option<Replica>,
+    disk: Found,
+    /// What is being stored, and the checkpoint that follows.
+    writing: Option<(Output, Option<Vec<u8>>)>,
+    /// The entries of callers that wait.
+    writers: BTreeSet<Position>,
+    readers: Vec<Reader>,
+}
+
+struct Reader {
+    term: u64,
+    round: u64,
+    index: u64,
+    /// What was acknowledged when it asked.
+    acknowledged: u64,
+}
+
+impl Machine {
+    fn start(&mut self, id: DiskId) {
+        self.replica = Some(match read(&self.disk).expect("the disk has whole records") {
+            Some(saved) => Replica::restart(id, saved, 0),
+            None => Replica::new_store(id, [1, 2, 3].into()),
+        });
+    }
+
+    fn store(&mut self, records: Vec<u8>, checkpoint: Option<Vec<u8>>) {
+        self.disk.commits.push(records.into());
+        if let Some(state) = checkpoint {
+            self.disk = Found { state: Some(state.into()), commits: Vec::new() };
+        }
+    }
+
+    /// Power is lost. The last write may be on the disk, or not.
+    fn crash(&mut self, is_stored: bool) {
+        if let Some((mut output, checkpoint)) = self.writing.take().filter(|_| is_stored) {
+            self.store(output.take_records()(), checkpoint);
+        }
+        *self = Machine { disk: std::mem::take(&mut self.disk), ..Machine::default() };
+    }
+}
+
+/// What is known of all machines.
+#[derive(Default)]
+struct Facts {
+    entries: BTreeMap<u64, (u64, Option<Write>)>,
+    /// A hash of the map after each entry.
+    maps: BTreeMap<u64, u64>,
+    leaders: BTreeMap<u64, DiskId>,
+    acknowledged: u64,
+    reads: u64,
+}
+
+impl Facts {
+    fn check_map(&mut self, replica: &Replica) {
+        let hash = hash_bytes(&encode(replica.map()));
+        let known = *self.maps.entry(replica.applied()).or_insert(hash);
+        assert_eq!(known, hash, "two maps differ after entry {}", replica.applied());
+    }
+
+    fn check(&mut self, id: DiskId, machine: &mut Machine) {
+        let Some(replica) = &machine.replica else { return };
+        if replica.is_leader() {
+            let leader = *self.leaders.entry(replica.term()).or_insert(id);
+            assert_eq!(leader, id, "term {} has two leaders", replica.term());
+        }
+        machine.readers.retain(|reader| replica.is_leader() && reader.term == replica.term());
+        for reader in machine.readers.extract_if(.., |reader| reader.round <= replica.confirmed_round()) {
+            assert!(reader.index >= reader.acknowledged, "a read misses entry {}", reader.acknowledged);
+            self.reads += 1;
+        }
+    }
+}
+
+struct World {
+    rng: TestRng,
+    machines: BTreeMap<DiskId, Machine>,
+    network: VecDeque<(DiskId, Packet)>,
+    /// These machines reach only each other.
+    cut: BTreeSet<DiskId>,
+    facts: Facts,
+}
+
+impl World {
+    fn new(seed: u64) -> World {
+        let mut bytes = [0; 32];
+        bytes[..8].copy_from_slice(&seed.to_le_bytes());
+        let rng = TestRng::from_seed(RngAlgorithm::ChaCha, &bytes);
+        let machines = (1..=MACHINES).map(|id| (id, Machine::default())).collect();
+        let (network, cut, facts) = Default::default();
+        World { rng, machines, network, cut, facts }
+    }
+
+    fn below(&mut self, bound: u64) -> u64 {
+        self.rng.next_u64() % bound
+    }
+
+    /// Begins with what the replica wants done, as a `Store` does.
+    fn advance(&mut self, id: DiskId) {
+        loop {
+            let machine = self.machines.get_mut(&id).expect("it exists");
+            let Some(replica) = machine.replica.as_mut().filter(|replica| replica.has_output()) else {
+                return;
+            };
+            if machine.writing.is_some() {
+                return;
+            }
+            let output = replica.take_output();
+            let checkpoint = replica.is_long(MAX_LOG).then(|| encode(&replica.checkpoint()));
+            replica.shorten(MAX_LOG / 4, MAX_LOG, |disk| disk % 2 == 0);
+            if output.has_records() || checkpoint.is_some() {
+                machine.writing = Some((output, checkpoint));
+                return;
+            }
+            self.perform(id, output);
+        }
+    }
+
+    /// The disk has what was being written.
+    fn stored(&mut self, id: DiskId) {
+        let machine = self.machines.get_mut(&id).expect("it exists");
+        if let Some((mut output, checkpoint)) = machine.writing.take() {
+            machine.store(output.take_records()(), checkpoint);
+            self.perform(id, output);
+            self.advance(id);
+        }
+    }
+
+    fn perform(&mut self, id: DiskId, output: Output) {
+        let machine = self.machines.get_mut(&id).expect("it exists");
+        let Some(replica) = &mut machine.replica else { return };
+        assert!(output.losers.is_empty(), "all disks keep what they have acknowledged");
+        self.network.extend(output.packets);
+        while let Some(applied) = replica.apply_next(output.commit) {
+            let entry = (applied.position.term, applied.write.map(|(write, _)| write));
+            let known = self.facts.entries.entry(applied.position.index).or_insert_with(|| entry.clone());
+            assert_eq!(*known, entry, "entry {} was decided twice", applied.position.index);
+            self.facts.check_map(replica);
+            if machine.writers.remove(&applied.position) {
+                self.facts.acknowledged = self.facts.acknowledged.max(applied.position.index);
+            }
+        }
+        let packets = output.snapshots.into_iter().filter_map(|to| Some((to, replica.snapshot()?)));
+        self.network.extend(packets);
+    }
+
+    /// Delivers a message, mostly the oldest. Some are lost, and some stay to come again.
+    fn deliver(&mut self) {
+        let Some(last) = self.network.len().checked_sub(1) else { return };
+        let at = if self.below(5) == 0 { self.below(last as u64 + 1) as usize } else { 0 };
+        let (to, packet) = self.network[at].clone();
+        if self.below(30) > 0 {
+            self.network.remove(at);
+        }
+        if self.below(20) == 0 || self.cut.contains(&packet.from) != self.cut.contains(&to) {
+            return;
+        }
+        if let Some(replica) = self.machines.get_mut(&to).and_then(|machine| machine.replica.as_mut())
+            && replica.receive(packet).expect("all disks are whole").is_some()
+        {
+            self.facts.check_map(replica);
+        }
+        self.advance(to);
+    }
+
+    /// Something that a caller, time or the node of a leader does.
+    fn act(&mut self, id: DiskId, kind: u64) {
+        let (random, acknowledged) = (self.rng.next_u64(), self.facts.acknowledged);
+        let machine = self.machines.get_mut(&id).expect("it exists");
+        let Some(replica) = &mut machine.replica else { return };
+        if machine.writing.is_some() && kind < 18 {
+            self.network.extend(replica.pulse());
+        }
+        match kind {
+            0..18 if replica.is_leader() || random % 60 == 0 => replica.time_is_up(),
+            18.. if !replica.is_ready() => {}
+            18..34 => {
+                let (key, value) = (["a", "b"][random as usize % 2].into(), Some(random.to_string().into()));
+                let only = if random % 3 == 0 { Only::Version(acknowledged) } else { Only::Always };
+                machine.writers.extend(replica.propose(Write { key, value, only }));
+            }
+            34..46 => {
+                let (round, index) = replica.begin_round();
+                machine.readers.push(Reader { term: replica.term(), round, index, acknowledged });
+            }
+            46.. if replica.is_steady() => {
+                let Voters { voters, .. } = replica.voters();
+                let leaves = voters.iter().nth(random as usize % voters.len()).copied();
+                let joins = 1 + random / 8 % MACHINES;
+                let next: BTreeSet<_> =
+                    voters.iter().copied().filter(|id| Some(*id) != leaves).chain([joins]).collect();
+                let others = (1..=MACHINES).filter(|id| !voters.contains(id) && !next.contains(id)).collect();
+                if next.len() > 1 {
+                    replica.change(&Voters { voters, next, others });
+                }
+            }
+            _ => {}
+        }
+        self.advance(id);
+    }
+
+    fn step(&mut self) {
+        let (kind, id, other) = (self.below(1000), 1 + self.below(MACHINES), 1 + self.below(MACHINES));
+        match kind {
+            0..600 => self.deliver(),
+            600..920 => self.stored(id),
+            920..970 => (1..=MACHINES).for_each(|id| self.act(id, kind - 920)),
+            970..990 if self.machines[&id].replica.is_none() => {
+                self.machines.get_mut(&id).expect("it exists").start(id);
+                self.advance(id);
+            }
+            990..992 => self.machines.get_mut(&id).expect("it exists").crash(other % 2 == 0),
+            992..994 => self.cut = [id, other].into(),
+            994.. => self.cut.clear(),
+            _ => {}
+        }
+        while self.network.len() > MAX_PACKETS {
+            self.network.pop_front();
+        }
+        self.machines.iter_mut().for_each(|(id, machine)| self.facts.check(*id, machine));
+    }
+}
+
+#[test]
+fn replicas_agree() {
+    let (mut entries, mut reads) = (0, 0);
+    let seeds = from_seeds("cargo test -p devts-nodes --lib replicas_agree", |seed| {
+        let mut world = World::new(seed);
+        (0..STEPS).for_each(|_| world.step());
+        (entries, reads) = (entries + world.facts.acknowledged, reads + world.facts.reads);
+    });
+    assert!(
+        seeds == 1 || entries > 20 * seeds && reads > 5 * seeds,
+        "{entries} entries and {reads} reads in {seeds} runs are too few to find anything"
+    );
+}

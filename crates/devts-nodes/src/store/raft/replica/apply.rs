@@ -1,0 +1,60 @@
+//! What is committed: its writes change the map, one after the other.
+
+use super::Replica;
+use crate::store::storage::encoded::Base;
+use crate::store::storage::map::{Only, Outcome, Part, Write};
+use crate::store::storage::record::Position;
+use noraft::{LogEntry, LogIndex};
+
+/// So many digests of the map are kept for nodes that are a little behind.
+const DIGESTS: usize = 1024;
+
+/// An entry that was applied.
+#[derive(Debug)]
+pub(crate) struct Applied {
+    pub(crate) position: Position,
+    /// The write and what it did. `None` for entries without a write.
+    pub(crate) write: Option<(Write, Outcome)>,
+}
+
+impl Replica {
+    /// The last known digest of the map that is not after this entry, and its index.
+    pub(crate) fn digest(&self, until: u64) -> Option<(u64, u64)> {
+        let now = (self.applied, self.map.digest());
+        std::iter::once(&now).chain(&self.digests).find(|(index, _)| *index <= until).copied()
+    }
+
+    /// Takes a later state of the machine, and returns what that replaces.
+    pub(crate) fn replace_base(&mut self, base: Base) -> impl Send + use<> {
+        self.map.machine.replace_base(base)
+    }
+
+    /// Applies the next entry up to this index.
+    pub(crate) fn apply_next(&mut self, commit: u64) -> Option<Applied> {
+        if self.applied >= commit {
+            return None;
+        }
+        let index = LogIndex::new(self.applied + 1);
+        let entries = self.raft.log().entries();
+        let term = entries.get_term(index).expect("committed entries are in the log").get();
+        let position = Position { term, index: index.get() };
+        let write = (entries.get_entry(index) == Some(LogEntry::Command)).then(|| {
+            let write = self.writes.get(position).clone();
+            let outcome = match Part::of(&write.key) {
+                Part::Machine if write.value.is_some() && write.only != Only::Version(position.term) => {
+                    Outcome::Changed(None)
+                }
+                Part::Machine => {
+                    write.value.iter().for_each(|command| self.map.machine.push(position.index, command));
+                    Outcome::Done(position.index)
+                }
+                _ => self.map.apply(&write, position.index),
+            };
+            (write, outcome)
+        });
+        self.applied = position.index;
+        self.digests.truncate(DIGESTS - 1);
+        self.digests.push_front((position.index, self.map.digest()));
+        Some(Applied { position, write })
+    }
+}

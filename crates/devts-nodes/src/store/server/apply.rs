@@ -1,0 +1,86 @@
+//! What follows once the disk of a node has what its replica wants stored: messages, applied entries, and answers.
+
+use crate::store::api::node::Store;
+use crate::store::machine::Machine;
+use crate::store::raft::message::Packet;
+use crate::store::raft::replica::Output;
+use crate::store::storage::record::DiskId;
+use devts::__private::{log_line, on_disk, warn};
+use devts::{Cluster, Context, SendError};
+use log::Level;
+use std::ops::ControlFlow;
+
+/// A turn applies entries of so many bytes. After a restart there can be millions.
+const TURN_BYTES: usize = 8 << 20;
+/// A shorter entry counts as so many bytes there.
+const LEAST_ENTRY: usize = 4 << 10;
+
+/// Drops a value beside the turns. For a long state that takes seconds.
+pub(crate) fn discard(node: &Cluster, value: impl Send + 'static) {
+    node.spawn(on_disk(node, move || drop(value)));
+}
+
+impl<M: Machine> Store<M> {
+    /// `Break`: this turn has done enough, and a later one goes on.
+    pub(crate) fn perform(&mut self, output: Output, cx: &mut Context<Store<M>>) -> ControlFlow<()> {
+        for (to, packet) in output.packets {
+            self.send(to, packet, cx);
+        }
+        for disk in output.losers {
+            let text = format!(
+                "the disk of {} has lost writes that it had acknowledged, and gets them again. An old copy does that, and a disk that does not \
+                 keep what it has synced: look for the cause, since on two disks at a time it loses data",
+                self.members.name(disk)
+            );
+            log_line(cx, Level::Warn, module_path!(), text);
+        }
+        self.apply(output.commit, cx);
+        output.snapshots.into_iter().for_each(|to| self.send_snapshot(to, cx));
+        if self.replica.as_ref().is_some_and(|replica| replica.applied() < output.commit) {
+            cx.then(async {}, |store, cx, ()| store.advance(cx));
+            return ControlFlow::Break(());
+        }
+        ControlFlow::Continue(())
+    }
+
+    /// Applies the next entries up to this index, as many as a turn can.
+    fn apply(&mut self, commit: u64, cx: &mut Context<Store<M>>) {
+        let Some(replica) = &mut self.replica else { return };
+        let (mut bytes, last_command) = (0, replica.map().machine.last());
+        while bytes < TURN_BYTES
+            && let Some(applied) = replica.apply_next(commit)
+        {
+            if let Err(why) = self.machine.applied(&applied, &replica.map().machine, cx) {
+                return self.halt(why, cx);
+            }
+            self.writers.answer(&applied);
+            self.watchers.applied(&applied);
+            bytes += applied.write.map_or(0, |(write, _)| write.len()).max(LEAST_ENTRY);
+        }
+        if replica.map().machine.last() > last_command {
+            replica.announce(); // the nodes of the callers compute the replies
+        }
+        self.machine.show(replica.applied(), cx);
+        self.answer_reaching();
+    }
+
+    /// The next messages replace one that is lost.
+    pub(crate) fn send(&self, to: DiskId, packet: Packet, cx: &mut Context<Store<M>>) {
+        if let Some(node) = self.members.node(to)
+            && let Err(SendError::TooLarge { len, max, .. }) = cx.send(node, packet)
+        {
+            let text = format!(
+                "{} lacks entries, and gets no others: the map has {len} bytes, and a message at most {max}",
+                self.members.name(to)
+            );
+            warn(cx, module_path!(), "large state", text);
+        }
+    }
+
+    pub(crate) fn answer_reaching(&mut self) {
+        let applied = self.applied();
+        for (_, reply) in self.reaching.extract_if(.., |(index, _)| *index <= applied) {
+            reply.send(());
+        }
+    }
+}

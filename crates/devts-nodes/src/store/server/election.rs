@@ -1,0 +1,102 @@
+//! When a node asks for votes. The node with the furthest log does, if it is there: the others may have lost data, or are old copies.
+
+use crate::store::api::node::Store;
+use crate::store::machine::Machine;
+use crate::store::raft::message::{AskFurther, AskLeads};
+use crate::store::raft::replica::Replica;
+use crate::store::storage::record::{DiskId, Position};
+use devts::__private::warn;
+use devts::{Context, NodeId};
+use futures_util::future::{join, join_all};
+use std::time::Duration;
+
+/// The leader's pause between two heartbeats.
+pub(crate) const HEARTBEAT: Duration = Duration::from_millis(200);
+/// A follower that has not heard of a leader for this time, and up to twice as long, asks for votes.
+pub(crate) const ELECTION: Duration = Duration::from_secs(1);
+/// A leader that a majority has confirmed within this time answers so to a follower that does not hear it. That one waits as long for answers.
+pub(crate) const CONFIRMED: Duration = Duration::from_millis(500);
+/// After the leader has left the view, the voters ask one after the other, with this pause. At the same time none would get a majority.
+const SUCCESSION: Duration = Duration::from_millis(200);
+/// So often in a row a node leaves the election to one with a further log. That one may have a reason not to lead.
+const MAX_YIELDED: u32 = 3;
+
+impl<M: Machine> Store<M> {
+    pub(crate) fn restart_timer(&mut self, cx: &mut Context<Store<M>>) {
+        let is_leader = self.replica.as_ref().is_some_and(Replica::is_leader);
+        let more = Duration::from_micros(cx.random() % ELECTION.as_micros() as u64);
+        self.deadline = cx.now() + if is_leader { HEARTBEAT } else { ELECTION + more + self.pace.of_votes() };
+    }
+
+    /// A member has gone. If it led, an election follows soon.
+    pub(crate) fn lose(&mut self, node: NodeId, cx: &Context<Store<M>>) {
+        if self.leader(cx.id()) == Some(node) {
+            let pause = SUCCESSION * self.voters_before_me(node);
+            self.deadline = self.deadline.min(cx.now() + pause);
+        }
+        self.members.forget(node);
+    }
+
+    /// The number of voters that are there, apart from one, and have a lower disk id.
+    fn voters_before_me(&self, except: NodeId) -> u32 {
+        let voters = self.replica.as_ref().map(Replica::voters).unwrap_or_default().voters;
+        let is_there = |disk: &DiskId| self.members.node(*disk).is_some_and(|node| node != except);
+        voters.range(..self.me).filter(|disk| is_there(disk)).count() as u32
+    }
+
+    /// A leader sends heartbeats. Another node asks for votes, unless its leader answers that it still leads: a pause of this node or a large message
+    /// may have delayed the heartbeats.
+    pub(crate) fn time_is_up(&mut self, cx: &mut Context<Store<M>>) {
+        let (leader, sees_majority) = (self.leader(cx.id()), self.sees_majority());
+        let Some(replica) = self.replica.as_mut().filter(|_| !self.journal.is_full()) else { return };
+        if replica.is_leader() {
+            return replica.time_is_up();
+        }
+        // Only the founder may have a backup. So no other disk leads before it has entries.
+        let may_lead = replica.last().index > 0 || replica.founders().first() == Some(&self.me);
+        if !sees_majority {
+            return;
+        }
+        if !may_lead {
+            let founder = replica.founders().first().map(|disk| self.members.name(*disk)).unwrap_or_default();
+            let text = format!(
+                "the store waits for {founder}, which has founded it and may have a backup. If its directory is lost, start all nodes again with \
+                 new ones"
+            );
+            return warn(cx, module_path!(), "founder", text);
+        }
+        let (node, deadline, last) = (cx.handle(), self.deadline, replica.last());
+        let voters: Vec<NodeId> =
+            replica.voters().voters.into_iter().filter_map(|disk| self.members.node(disk)).collect();
+        let asked = async move {
+            let further = voters.iter().map(|to| node.request(*to, AskFurther { last }).timeout(CONFIRMED));
+            let leads = async {
+                let Some(leader) = leader else { return false };
+                node.request(leader, AskLeads).timeout(CONFIRMED).await == Ok(true)
+            };
+            let (leads, further) = join(leads, join_all(further)).await;
+            (leads, further.contains(&Ok(true)))
+        };
+        cx.then(asked, move |store, cx, (leads, is_behind)| {
+            let is_silent = store.deadline == deadline; // else there was a heartbeat, or the leader has left
+            let Some(replica) = store.replica.as_mut().filter(|_| is_silent && !leads) else { return };
+            store.yielded = if is_behind { (store.yielded + 1) % (MAX_YIELDED + 1) } else { 0 };
+            if store.yielded == 0 {
+                replica.time_is_up();
+                store.advance(cx);
+            }
+        });
+    }
+
+    /// Whether this node should lead rather than one whose log ends there.
+    pub(crate) fn should_lead(&self, last: Position, now: Duration) -> bool {
+        let may_hang = self.journal.is_writing() && self.pace.may_hang(now);
+        let can_lead = |replica: &&Replica| {
+            !self.journal.is_full()
+                && !may_hang
+                && self.sees_majority()
+                && replica.voters().voters.contains(&self.me)
+        };
+        self.replica.as_ref().filter(can_lead).is_some_and(|replica| replica.last() > last)
+    }
+}

@@ -1,0 +1,100 @@
+//! The way of commands: the node of their callers sends them in batches, and the leader adds them to its log.
+
+use crate::store::api::node::Store;
+use crate::store::client::TIMEOUT;
+use crate::store::error::StoreError;
+use crate::store::machine::Machine;
+use crate::store::machine::callers::Batch;
+use crate::store::raft::message::Refused;
+use crate::store::raft::replica::Replica;
+use crate::store::storage::map::{MACHINE, Only, Write};
+use bytes::Bytes;
+use devts::{Context, Event, NodeId, RequestError};
+use serde::{Deserialize, Serialize};
+
+/// The values of entries, for the leader of this term.
+#[derive(Debug, Serialize, Deserialize, Event)]
+#[event("raft-store.commands", reply = Taken)]
+pub(crate) struct Commands {
+    pub(crate) term: u64,
+    pub(crate) values: Vec<Bytes>,
+}
+
+/// The answer comes at once. The sender sees in its own log what becomes of the commands.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Taken {
+    /// So many are in the log, from the first one on.
+    count: usize,
+    /// Why the others are not.
+    refused: Option<Refused>,
+    /// The index at which the log ends, if the node leads in the term of the commands.
+    last: Option<u64>,
+}
+
+impl Taken {
+    fn none(refused: Refused) -> Taken {
+        Taken { count: 0, refused: Some(refused), last: None }
+    }
+}
+
+impl<M: Machine> Store<M> {
+    /// Handles the commands of another node.
+    ///
+    /// The sender computes the replies by applying the commands itself, which it cannot do if they reach it inside
+    /// a snapshot. So a sender that needs a snapshot is refused, and retries until it has caught up.
+    pub(crate) fn take_from(&mut self, sender: NodeId, commands: Commands) -> Taken {
+        let disk = self.members.disk(sender);
+        if self.replica.as_ref().zip(disk).is_some_and(|(replica, disk)| replica.needs_snapshot(disk)) {
+            return Taken::none(Refused::NotLeader);
+        }
+        self.take(commands)
+    }
+
+    /// Adds commands to the log. Those for another term are void there: see `Replica::apply_next`.
+    fn take(&mut self, Commands { term, values }: Commands) -> Taken {
+        let mut taken = Taken { count: 0, refused: None, last: None };
+        for value in values {
+            let write = Write { key: MACHINE.into(), value: Some(value), only: Only::Version(term) };
+            taken.refused = self.refusal(Some(&write));
+            if taken.refused.is_some() {
+                break;
+            }
+            self.add(write, None);
+            taken.count += 1;
+        }
+        let leader = self.replica.as_ref().filter(|replica| replica.is_leader() && replica.term() == term);
+        Taken { last: leader.map(|replica| replica.last().index), ..taken }
+    }
+
+    /// Sends the commands that wait, unless others are on their way.
+    pub(crate) fn send_commands(&mut self, cx: &mut Context<Store<M>>) {
+        while let Some((leader, term)) = self.leader(cx.id()).zip(self.replica.as_ref().map(Replica::term))
+            && let Some((batch, values)) = self.machine.callers.next(term)
+        {
+            let commands = Commands { term, values };
+            if leader == cx.id() {
+                let taken = self.take(commands);
+                self.answered(batch, Ok(taken));
+                continue;
+            }
+            let node = cx.handle();
+            cx.then(
+                async move { node.request(leader, commands).timeout(TIMEOUT).await },
+                |store, cx, taken| {
+                    store.answered(batch, taken);
+                    store.advance(cx);
+                },
+            );
+        }
+    }
+
+    fn answered(&mut self, batch: Batch, taken: Result<Taken, RequestError>) {
+        let Taken { count, refused, last } = match taken {
+            Ok(taken) => taken,
+            Err(RequestError::Busy { .. } | RequestError::Full { .. }) => Taken::none(Refused::Busy),
+            Err(error) if !error.may_have_run() => Taken::none(Refused::NotLeader),
+            Err(_) => return self.machine.callers.lost(batch),
+        };
+        self.machine.callers.answered(batch, count, refused.map(StoreError::of), last);
+    }
+}

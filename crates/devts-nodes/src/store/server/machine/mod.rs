@@ -1,0 +1,6 @@
+//! How the server drives the state machine: it admits and proposes commands, compacts the stored state, and
+//! compares that state with its peers.
+
+pub(crate) mod commands;
+pub(crate) mod divergence;
+pub(crate) mod polling;

@@ -1,0 +1,163 @@
+//! Each node polls the others for their command schema, their clock and a sample of their state.
+
+use crate::store::api::node::Store;
+use crate::store::machine::Machine;
+use crate::store::machine::clock::Reading;
+use crate::store::machine::digest::{Digest, Sample};
+use crate::store::machine::format::decode;
+use crate::store::storage::record::DiskId;
+use bytes::Bytes;
+use devts::__private::warn;
+use devts::{Context, Event, Life, Member, NodeId};
+use futures_util::future::join_all;
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+
+/// How long a node waits for the responses.
+const TIMEOUT: Duration = Duration::from_secs(1);
+/// A node logs a warning if its wall clock is further than this from the median.
+const CLOCK_TOLERANCE: Duration = Duration::from_secs(10);
+
+/// Asks a node about its machine. Fields go by their names, so that other releases can ask, too.
+#[derive(Debug, Serialize, Deserialize, Event)]
+#[event("raft-store.program", codec = "cbor", reply = Program)]
+pub(crate) struct AskProgram {
+    /// Asks for the state after this command.
+    index: u64,
+}
+
+#[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Program {
+    /// The fingerprint of the command schema.
+    commands: u64,
+    /// The fingerprint of the state's schema. Digests are comparable only if this is equal.
+    form: u64,
+    /// The digest of the requested state, if the node has sampled it.
+    digest: Option<Digest>,
+    /// See [`Sample::is_served`]. Earlier releases do not say, so their digests never stop this node.
+    is_served: bool,
+    /// The node's wall clock. Earlier releases do not report it.
+    wall: Option<Duration>,
+}
+
+impl Program {
+    fn sample(&self) -> Option<Sample> {
+        Some(Sample { digest: self.digest?, is_served: self.is_served })
+    }
+}
+
+/// The response of one node to [`AskProgram`].
+struct Response {
+    disk: DiskId,
+    life: Life,
+    program: Program,
+    received: Duration,
+}
+
+/// Asks a node whether it can apply a command, which is in CBOR.
+#[derive(Debug, Serialize, Deserialize, Event)]
+#[event("raft-store.knows", codec = "cbor", reply = bool)]
+pub(crate) struct Knows {
+    pub(crate) command: Bytes,
+}
+
+impl Knows {
+    pub(crate) fn answer<M: Machine>(&self) -> bool {
+        decode::<M::Command>(&self.command).is_ok()
+    }
+}
+
+impl AskProgram {
+    pub(crate) fn answer<M: Machine>(&self, store: &Store<M>, wall: Duration) -> Program {
+        let [commands, form] = store.machine.forms;
+        let sample = store.machine.compaction.sample(self.index);
+        Program {
+            commands,
+            form,
+            digest: sample.map(|sample| sample.digest),
+            is_served: sample.is_some_and(|sample| sample.is_served),
+            wall: Some(wall),
+        }
+    }
+}
+
+impl<M: Machine> Store<M> {
+    /// The nodes that may not know each command of this program. One that is still starting is not asked, as one that is not there.
+    pub(crate) fn strangers(&self) -> Vec<NodeId> {
+        self.members.nodes().filter(|node| !self.members.alike.contains(node)).collect()
+    }
+
+    /// Polls the other nodes of the store.
+    pub(crate) fn compare_programs(&mut self, cx: &mut Context<Store<M>>) {
+        let Some(replica) = self.replica.as_ref().filter(|_| !M::NAME.is_empty()) else { return };
+        let node = cx.handle();
+        let index = self.machine.compaction.last_sampled().unwrap_or_default();
+        let disks = self.members.of_store(replica.founders());
+        let voters = replica.voters();
+        self.machine.clocks.retain(|disk| disks.contains(&disk) || voters.voters.contains(&disk));
+        let life = |disk| cx.view().member(self.members.node(disk)?).map(Member::life);
+        let others: Vec<(DiskId, Life)> =
+            disks.into_iter().filter_map(|disk| Some((disk, life(disk)?))).collect();
+        let responses = async move {
+            let ask = async |(disk, life): (DiskId, Life)| {
+                let program = node.request(life.node, AskProgram { index }).timeout(TIMEOUT).await.ok()?;
+                Some(Response { disk, life, program, received: node.now() })
+            };
+            join_all(others.into_iter().map(ask)).await
+        };
+        cx.then(responses, move |store, cx, responses| {
+            store.on_programs(index, responses.into_iter().flatten(), cx);
+        });
+    }
+
+    fn on_programs(
+        &mut self,
+        index: u64,
+        responses: impl Iterator<Item = Response>,
+        cx: &mut Context<Store<M>>,
+    ) {
+        let local = AskProgram { index }.answer(self, cx.wall());
+        let mut samples = Vec::new();
+        for Response { disk, life, program, received } in responses {
+            // The node may have restarted with another binary since it responded.
+            let is_running = cx.view().member(life.node).is_some_and(|member| member.life() == life);
+            if is_running && program.commands == local.commands {
+                self.members.alike.insert(life.node);
+            }
+            self.machine.clocks.record(disk, program.wall.map(|wall| Reading { wall, received }));
+            if program.form == local.form {
+                samples.extend(program.sample().map(|sample| (disk, sample)));
+            }
+        }
+        self.check_clock(cx);
+        if let Some(sample) = local.sample() {
+            samples.push((self.me, sample));
+            self.compare_states(index, sample, &samples, cx);
+        }
+    }
+
+    fn check_clock(&self, cx: &Context<Store<M>>) {
+        let wall = cx.wall();
+        let median = self.machine.clocks.median(wall, cx.now());
+        let offset = wall.abs_diff(median);
+        if offset > CLOCK_TOLERANCE {
+            let direction = if wall > median { "ahead of" } else { "behind" };
+            let text = format!(
+                "the wall clock of this node is {offset:.0?} {direction} the median of its store's nodes. \
+                 Commands get the median as their time; check the time synchronisation of these machines"
+            );
+            warn(cx, module_path!(), "clock offset", text);
+        }
+        // This takes a store of one node, a majority of wrong clocks, or a caller of an earlier release.
+        let ahead = self.machine.running.time.saturating_sub(median.max(wall));
+        if ahead > CLOCK_TOLERANCE {
+            let text = format!(
+                "a command of `{}` has a time that is {ahead:.0?} in the future, and `At::time` stands still until \
+                 then. Check the time synchronisation of the store's machines",
+                M::NAME
+            );
+            warn(cx, module_path!(), "frozen time", text);
+        }
+    }
+}

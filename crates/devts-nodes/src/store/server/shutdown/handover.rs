@@ -1,0 +1,139 @@
+//! A node that is asked to stop first makes sure that the store keeps its quorum without it.
+//!
+//! The stopping node announces itself to all others and waits for the leader's release. The leader withholds that
+//! while the voters that stay are no quorum but spare nodes could make one, and meanwhile moves votes to the
+//! spares. The leader decides for all nodes, so any number of them can stop at once. A rolling restart always
+//! leaves a quorum, and so moves no vote.
+
+use crate::store::api::node::Store;
+use crate::store::machine::Machine;
+use crate::store::storage::record::{DiskId, Voters};
+use devts::__private::log_line;
+use devts::{Context, Event, NodeHandle, NodeId, RequestError, StopGuard};
+use futures_util::future::join_all;
+use log::Level;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// How long a stop waits for the leader's release.
+const TIMEOUT: Duration = Duration::from_secs(5);
+/// How long each announcement waits for responses.
+const REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
+/// The interval between announcements.
+const RETRY: Duration = Duration::from_millis(100);
+/// How long the leader waits before it moves a vote. In a fast rolling restart, the node that was restarted last
+/// may be up without having introduced itself yet.
+const SETTLE: Duration = Duration::from_millis(500);
+
+/// Announces that the sender is stopping. Earlier releases do not know this event.
+#[derive(Clone, Debug, Serialize, Deserialize, Event)]
+#[event("raft-store.stopping", codec = "cbor", reply = Release)]
+pub(crate) struct Stopping {}
+
+/// Whether a stopping node may leave. Only the leader says so.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Release {
+    may_leave: bool,
+}
+
+/// What the quorum needs in order to survive the stops that have been announced.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Shortage {
+    /// The voter to replace next.
+    pub(crate) voter: DiskId,
+    /// Whether the need has lasted long enough to act on it.
+    pub(crate) is_settled: bool,
+}
+
+impl<M: Machine> Store<M> {
+    /// Starts the task that runs the handover once a stop is requested.
+    pub(crate) fn prepare_handover(cx: &Context<Store<M>>) {
+        // The guard outlasts the task's own timeout, so that the task gets to log the reason.
+        if let Some(guard) = cx.delay_stop(TIMEOUT + 2 * REQUEST_TIMEOUT) {
+            cx.spawn(hand_over(cx.handle(), guard));
+        }
+    }
+
+    pub(crate) fn on_stopping(&mut self, cx: &Context<Store<M>>) -> Release {
+        let disk = if cx.from() == cx.id() { Some(self.me) } else { self.members.disk(cx.from()) };
+        let Some(disk) = disk else { return Release::default() };
+        self.members.set_stopping(cx.from(), disk, cx.now());
+        // During a change of voters, even a spare may already be needed for the joint quorum.
+        let is_stable =
+            self.replica.as_ref().is_some_and(|replica| replica.is_ready() && replica.is_steady());
+        Release { may_leave: is_stable && self.shortage(cx.now()).is_none() }
+    }
+
+    /// The disks of this store whose nodes are running, including this one.
+    pub(crate) fn present(&self) -> BTreeSet<DiskId> {
+        let others = self.replica.as_ref().map(|replica| self.members.of_store(replica.founders()));
+        others.unwrap_or_default().into_iter().chain([self.me]).collect()
+    }
+
+    /// `None` if the voters that stay are a quorum, or if no move of votes could make them one.
+    pub(crate) fn shortage(&self, now: Duration) -> Option<Shortage> {
+        let voters = self.replica.as_ref()?.voters().voters;
+        let present = self.present();
+        let staying: BTreeSet<DiskId> =
+            present.iter().copied().filter(|disk| self.members.stopping_since(*disk).is_none()).collect();
+        let quorum = voters.len() / 2 + 1;
+        if voters.intersection(&staying).count() >= quorum || staying.len() < quorum {
+            return None;
+        }
+        let since = voters.iter().filter_map(|disk| self.members.stopping_since(*disk)).max()?;
+        // Voters that are already gone come first. The leader comes last, since replacing it costs an election.
+        let voter =
+            voters.difference(&staying).min_by_key(|disk| (present.contains(disk), **disk == self.me))?;
+        Some(Shortage { voter: *voter, is_settled: now >= since + SETTLE })
+    }
+
+    /// The nodes to which a stop is announced, including this one. Empty if no vote could move.
+    fn handover_audience(&self, me: NodeId) -> Vec<NodeId> {
+        let Some(replica) = self.replica.as_ref().filter(|_| self.goes_on()) else { return Vec::new() };
+        let Voters { voters, .. } = replica.voters();
+        let present = self.present();
+        if present.is_subset(&voters) && replica.is_steady() {
+            return Vec::new();
+        }
+        present.into_iter().filter_map(|disk| self.members.node(disk)).chain([me]).collect()
+    }
+}
+
+async fn hand_over<M: Machine>(node: NodeHandle<Store<M>>, guard: StopGuard) {
+    node.stop_requested().await;
+    let deadline = node.now() + TIMEOUT;
+    while !announce(&node).await {
+        if node.now() >= deadline {
+            let text = format!(
+                "stops although no leader has confirmed within {TIMEOUT:?} that the store keeps its quorum. If \
+                 calls fail with `NoMajority`, start this node again with its directory"
+            );
+            log_line(&node, Level::Warn, module_path!(), text);
+            break;
+        }
+        node.sleep(RETRY).await;
+    }
+    drop(guard);
+    // Other stop guards can keep the node running for a while, and it must not be given a vote meanwhile.
+    loop {
+        node.sleep(SETTLE).await;
+        announce(&node).await;
+    }
+}
+
+/// Announces the stop. Returns whether the node may leave.
+async fn announce<M: Machine>(node: &NodeHandle<Store<M>>) -> bool {
+    let find = |store: &mut Store<M>, cx: &mut Context<Store<M>>| {
+        (store.handover_audience(cx.id()), store.leader(cx.id()))
+    };
+    let Ok((audience, leader)) = node.with(find).await else { return true };
+    let ask = async |to: &NodeId| match node.request(*to, Stopping {}).timeout(REQUEST_TIMEOUT).await {
+        Ok(release) => release.may_leave,
+        // A leader of an earlier release moves no votes for a stop.
+        Err(RequestError::NoHandler { .. }) => leader == Some(*to),
+        Err(_) => false,
+    };
+    audience.is_empty() || join_all(audience.iter().map(ask)).await.contains(&true)
+}

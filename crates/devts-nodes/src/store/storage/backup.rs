@@ -1,0 +1,179 @@
+//! Backups: a file with the map of a store, and a new store that begins with it.
+//!
+//! A copy of a directory would have the votes of its disk. This file has none.
+
+use super::map::Map;
+use super::record::{Position, Saved, encode};
+use crate::hash::hash_bytes;
+use crate::store::api::node::Store;
+use crate::store::client::StoreHandle;
+use crate::store::error::StoreError;
+use crate::store::machine::Machine;
+use crate::store::server::apply::discard;
+use bytes::Bytes;
+use devts::__private::{log_line, on_disk};
+use devts::data::{DataError, Identity};
+use devts::rt::Disk;
+use devts::{Context, Deferred, Error, Event};
+use log::Level;
+use serde::{Deserialize, Serialize};
+use std::io::{self, ErrorKind};
+use std::time::Duration;
+
+/// A new store begins with the file of this name, in the directory of one node.
+pub(crate) const FILE: &str = "backup";
+/// The file begins with this and a hash of the rest: the index of the last entry in the map, and the map.
+const HEAD: &[u8; 16] = b"devts store 1\r\n\0";
+/// A wall clock before this time (2020-01-01) has not been set.
+const EARLIEST_VALID_TIME: Duration = Duration::from_secs(1_577_836_800);
+/// Without a usable clock, a restored store skips at least this many versions.
+const SKIPPED_VERSIONS: u64 = 1 << 32;
+/// A reply has so many bytes of the file.
+const PIECE: usize = 4 << 20;
+/// A node keeps a longer file for this time after a piece.
+const PATIENCE: Duration = Duration::from_secs(30);
+
+/// Asks a node for a piece of a backup. Fields go by their names, so that other releases can ask, too.
+#[derive(Debug, Serialize, Deserialize, Event)]
+#[event("raft-store.backup", codec = "cbor", reply = Piece)]
+pub(crate) struct AskBackup {
+    /// The time for the answer, in milliseconds.
+    pub(crate) time: u64,
+    /// The id of the file, and the offset in it. `None`: the first piece of a new one.
+    pub(crate) from: Option<(u64, usize)>,
+}
+
+/// A piece of a backup.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Piece {
+    pub(crate) bytes: Bytes,
+    /// The `from` of the next piece, unless this is the last.
+    pub(crate) next: Option<(u64, usize)>,
+}
+
+/// A backup that is being read. A node keeps one, since it can be long.
+#[derive(Debug)]
+pub(crate) struct OpenBackup {
+    id: u64,
+    file: Bytes,
+    pub(crate) until: Duration,
+}
+
+impl OpenBackup {
+    fn piece(&mut self, offset: usize, now: Duration) -> Piece {
+        let end = self.file.len().min(offset.saturating_add(PIECE));
+        let next = (end < self.file.len()).then_some((self.id, end));
+        self.until = if next.is_some() { now + PATIENCE } else { now };
+        Piece { bytes: self.file.slice(offset.min(end)..end), next }
+    }
+}
+
+impl AskBackup {
+    pub(crate) fn answer<M: Machine>(
+        self,
+        store: &mut Store<M>,
+        cx: &mut Context<Store<M>>,
+    ) -> Deferred<Piece> {
+        let (reply, later) = cx.defer();
+        let Some((id, offset)) = self.from else {
+            let store = StoreHandle::from(cx.handle()).within(Duration::from_millis(self.time));
+            cx.then(make(store), |store, cx, made| match made {
+                Ok(file) => reply.send(first_piece(store, file, cx)),
+                Err(error) => reply.fail(error),
+            });
+            return later;
+        };
+        match store.open_backup.as_mut().filter(|open| open.id == id) {
+            Some(open) => reply.send(open.piece(offset, cx.now())),
+            None => reply.fail(Error::msg("the node has begun another backup, or has restarted: try again")),
+        }
+        later
+    }
+}
+
+/// A backup with all that was acknowledged before.
+async fn make<M: Machine>(store: StoreHandle<M>) -> Result<Bytes, StoreError> {
+    let (index, map) = store.map_for_backup().await?;
+    Ok(on_disk(store.node(), move || write(index, &map)).await.into())
+}
+
+/// The first piece of a file. The node keeps that if others follow.
+fn first_piece<M: Machine>(store: &mut Store<M>, file: Bytes, cx: &mut Context<Store<M>>) -> Piece {
+    let mut open = OpenBackup { id: cx.random(), file, until: Duration::ZERO };
+    let first = open.piece(0, cx.now());
+    if first.next.is_some() {
+        discard(cx, store.open_backup.replace(open));
+    }
+    first
+}
+
+/// The content of a backup.
+fn write(index: u64, map: &Map) -> Vec<u8> {
+    let mut file = encode(&(HEAD, [0_u8; 8], index, map));
+    let (hash, body) = file[HEAD.len()..].split_at_mut(8);
+    hash.copy_from_slice(&hash_bytes(body).to_le_bytes());
+    file
+}
+
+/// The file `backup` in a store's directory.
+pub(crate) struct Backup {
+    /// A read error is deferred, because the file matters only if the directory holds no store yet.
+    content: io::Result<Vec<u8>>,
+}
+
+/// Looks for a backup, and returns it with the identity for a new disk. The disk with the lowest id founds the
+/// store, so a disk with a backup gets an id below all others.
+pub(crate) fn find(disk: &dyn Disk, new: Identity) -> (Identity, Option<Backup>) {
+    // A dangling symbolic link is listed but not found. The user meant to restore from it.
+    let is_listed = || disk.list().is_ok_and(|names| names.iter().any(|name| name == FILE));
+    match disk.read(FILE) {
+        Err(error) if error.kind() == ErrorKind::IsADirectory => (new, None),
+        Err(error) if error.kind() == ErrorKind::NotFound && !is_listed() => (new, None),
+        content => (Identity { disk: new.disk & u64::from(u32::MAX), ..new }, Some(Backup { content })),
+    }
+}
+
+impl Backup {
+    /// The initial content of a store that is restored from this backup at wall-clock time `now`.
+    pub(crate) fn restore(self, now: Duration) -> Result<Saved, DataError> {
+        let content = self.content.map_err(|source| DataError::Io { file: FILE.into(), source })?;
+        let (index, map) = parse(&content).ok_or_else(|| DataError::Damaged { file: FILE.into(), at: 0 })?;
+        let index = first_index(index, now);
+        Ok(Saved { start: Position { term: 0, index }, applied: index, map, ..Saved::default() })
+    }
+}
+
+fn parse(backup: &[u8]) -> Option<(u64, Map)> {
+    let (head, rest) = backup.split_first_chunk::<16>()?;
+    let (hash, body) = rest.split_first_chunk::<8>()?;
+    if head != HEAD || hash_bytes(body).to_le_bytes() != *hash {
+        return None;
+    }
+    postcard::from_bytes(body).ok()
+}
+
+/// The Raft log index at which a restored store starts. Versions and fencing tokens are log indexes.
+///
+/// The index must exceed all that were used after the backup was taken, by the original store and by every
+/// earlier restore. The backup cannot know those, so the index is the wall-clock time in microseconds: no store
+/// sustains a million writes per second, so no log overtakes the clock. The result stays below 2^53, which
+/// JSON clients represent exactly.
+fn first_index(last_in_backup: u64, now: Duration) -> u64 {
+    match now >= EARLIEST_VALID_TIME && micros(now) > last_in_backup {
+        true => micros(now),
+        false => last_in_backup + SKIPPED_VERSIONS + micros(now),
+    }
+}
+
+/// Warns if the first index of a restored store could not be taken from the clock.
+pub(crate) fn check_clock<M: Machine>(restored: &Saved, cx: &Context<Store<M>>) {
+    if restored.applied > micros(cx.wall()) {
+        let text = "restoring a backup, but this host's clock is behind, or a clock was ahead during an earlier \
+                    restore: fencing tokens may be lower than those of another restore of the same data";
+        log_line(cx, Level::Warn, module_path!(), text);
+    }
+}
+
+fn micros(time: Duration) -> u64 {
+    u64::try_from(time.as_micros()).unwrap_or(0)
+}

@@ -1,0 +1,247 @@
+//! The map that the nodes of a store agree on, and the writes that change it.
+
+use super::encoded::Encoded;
+use crate::hash::{hash_bytes, hash_words};
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::ops::Bound;
+
+/// The keys of leases begin with this. Those of users cannot.
+pub(crate) const LEASES: &str = "\0lease/";
+/// The key of a [`Machine`](crate::store::Machine): each write to it is a command.
+pub(crate) const MACHINE: &str = "\0machine";
+
+/// The entries of users, those of leases, or the commands of a machine. Each part has its own limits, so neither can crowd out the other.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Part {
+    Users,
+    Leases,
+    Machine,
+}
+
+impl Part {
+    /// The part to which a key belongs.
+    pub(crate) fn of(key: &str) -> Part {
+        match key {
+            MACHINE => Part::Machine,
+            _ if key.starts_with(LEASES) => Part::Leases,
+            _ => Part::Users,
+        }
+    }
+}
+
+/// A value with its version.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Versioned {
+    /// The value.
+    pub value: Bytes,
+    /// The number of the write. Later writes have greater numbers, and no two writes of a store have the same.
+    pub version: u64,
+}
+
+/// What must hold for a write to happen.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Only {
+    Always,
+    /// The key has this version. 0: it has no value. A command happens only in this term.
+    Version(u64),
+    /// The value begins with these bytes.
+    Begins(Bytes),
+}
+
+/// A write that the nodes agree on. `None` deletes the key.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Write {
+    pub(crate) key: String,
+    pub(crate) value: Option<Bytes>,
+    pub(crate) only: Only,
+}
+
+impl Write {
+    /// The length of the entry that it makes.
+    pub(crate) fn len(&self) -> usize {
+        len(&self.key, self.value.as_ref())
+    }
+}
+
+/// What a write did.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Outcome {
+    /// It happened, and has this version.
+    Done(u64),
+    /// Its condition did not hold. The key has this value.
+    Changed(Option<Versioned>),
+}
+
+/// What an entry counts beside its key and value.
+const OVERHEAD: usize = 32;
+
+/// The map. Nodes that have applied the same writes have the same.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "BTreeMap<String, Versioned>", into = "BTreeMap<String, Versioned>")]
+pub(crate) struct Map {
+    entries: BTreeMap<String, Versioned>,
+    /// The length of all entries, by their [`Part`].
+    bytes: [usize; 3],
+    /// The sum of the hashes of all entries.
+    digest: u64,
+    /// Nodes compact it at different times, so it does not count in the digest.
+    pub(crate) machine: Box<Encoded>,
+}
+
+impl From<BTreeMap<String, Versioned>> for Map {
+    fn from(mut entries: BTreeMap<String, Versioned>) -> Map {
+        let (machine, mut bytes, mut digest) = (Encoded::take(&mut entries).into(), [0; 3], 0_u64);
+        for (key, value) in &entries {
+            bytes[Part::of(key) as usize] += len(key, Some(&value.value));
+            digest = digest.wrapping_add(hash(key, value));
+        }
+        Map { entries, bytes, digest, machine }
+    }
+}
+
+impl From<Map> for BTreeMap<String, Versioned> {
+    fn from(Map { mut entries, machine, .. }: Map) -> BTreeMap<String, Versioned> {
+        entries.extend(machine.into_entries());
+        entries
+    }
+}
+
+/// About so many bytes has an entry in messages and on disks.
+fn len(key: &str, value: Option<&Bytes>) -> usize {
+    OVERHEAD + key.len() + value.map_or(0, Bytes::len)
+}
+
+fn hash(key: &str, value: &Versioned) -> u64 {
+    hash_words(&[hash_bytes(key.as_bytes()), hash_bytes(&value.value), value.version])
+}
+
+impl Map {
+    /// Equal maps have the same, whatever the state of their machine is.
+    pub(crate) fn digest(&self) -> u64 {
+        self.digest
+    }
+
+    pub(crate) fn get(&self, key: &str) -> Option<&Versioned> {
+        self.entries.get(key)
+    }
+
+    /// The length of a key's entry. 0 if there is none.
+    pub(crate) fn len_of(&self, key: &str) -> usize {
+        self.get(key).map_or(0, |found| len(key, Some(&found.value)))
+    }
+
+    /// All entries whose keys begin with `prefix`, sorted by key.
+    pub(crate) fn scan<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = (&'a String, &'a Versioned)> {
+        let from = (Bound::Included(prefix), Bound::Unbounded);
+        self.entries.range::<str, _>(from).take_while(move |(key, _)| key.starts_with(prefix))
+    }
+
+    /// The bytes of all entries.
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes.iter().sum()
+    }
+
+    /// The bytes of the entries in this part.
+    pub(crate) fn bytes_of(&self, part: Part) -> usize {
+        self.bytes[part as usize]
+    }
+
+    /// Applies the write with this number. It follows from the map and the write alone, so all nodes do the same.
+    pub(crate) fn apply(&mut self, write: &Write, version: u64) -> Outcome {
+        let found = self.entries.get(&write.key);
+        let holds = match &write.only {
+            Only::Always => true,
+            Only::Version(version) => found.map_or(0, |found| found.version) == *version,
+            Only::Begins(bytes) => found.is_some_and(|found| found.value.starts_with(bytes)),
+        };
+        if !holds {
+            return Outcome::Changed(found.cloned());
+        }
+        let len = |value: &Versioned| len(&write.key, Some(&value.value));
+        let new = write.value.clone().map(|value| Versioned { value, version });
+        let bytes = &mut self.bytes[Part::of(&write.key) as usize];
+        *bytes += new.as_ref().map_or(0, len);
+        let hash = |value: &Versioned| hash(&write.key, value);
+        self.digest = self.digest.wrapping_add(new.as_ref().map_or(0, hash));
+        let old = match new {
+            Some(new) => self.entries.insert(write.key.clone(), new),
+            None => self.entries.remove(&write.key),
+        };
+        *bytes -= old.as_ref().map_or(0, len);
+        self.digest = self.digest.wrapping_sub(old.as_ref().map_or(0, hash));
+        Outcome::Done(version)
+    }
+
+    /// The keys that have another version here than in `other`, with their values here.
+    pub(crate) fn changes<'a>(
+        &'a self,
+        other: &'a Map,
+    ) -> impl Iterator<Item = (&'a String, Option<&'a Versioned>)> {
+        let new = self
+            .entries
+            .iter()
+            .filter(|(key, value)| other.get(key).is_none_or(|other| other.version != value.version));
+        let gone = other.entries.keys().filter(|key| self.get(key).is_none());
+        new.map(|(key, value)| (key, Some(value))).chain(gone.map(|key| (key, None)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{LEASES, Map, Only, Outcome, Part, Versioned, Write};
+    use bytes::Bytes;
+
+    fn write(key: &str, value: Option<&'static str>, only: Only) -> Write {
+        Write { key: key.into(), value: value.map(Bytes::from), only }
+    }
+
+    #[test]
+    fn a_write_happens_only_if_its_condition_holds() {
+        let mut map = Map::default();
+        let one = Versioned { value: "one".into(), version: 5 };
+        assert_eq!(map.apply(&write("a", Some("one"), Only::Version(0)), 5), Outcome::Done(5));
+        assert_eq!(
+            map.apply(&write("a", Some("two"), Only::Version(0)), 6),
+            Outcome::Changed(Some(one.clone()))
+        );
+        assert_eq!(map.apply(&write("a", None, Only::Begins("x".into())), 7), Outcome::Changed(Some(one)));
+        assert_eq!(map.apply(&write("a", Some("three"), Only::Begins("on".into())), 8), Outcome::Done(8));
+        assert_eq!(map.apply(&write("b", None, Only::Version(1)), 9), Outcome::Changed(None));
+        assert_eq!(map.get("a").unwrap().version, 8);
+    }
+
+    #[test]
+    fn bytes_are_those_of_all_entries() {
+        let mut map = Map::default();
+        for (version, value) in [Some("long value"), Some("short"), None, None].into_iter().enumerate() {
+            map.apply(&write("a", value, Only::Always), version as u64);
+            assert_eq!(map.bytes(), value.map_or(0, |value| super::OVERHEAD + 1 + value.len()));
+        }
+    }
+
+    #[test]
+    fn leases_count_apart() {
+        let mut map = Map::default();
+        map.apply(&write("a", Some("1"), Only::Always), 1);
+        let users = map.bytes();
+        map.apply(&write(&format!("{LEASES}job"), Some("long value"), Only::Always), 2);
+        assert_eq!(map.bytes_of(Part::Users), users);
+        assert_eq!(map.bytes_of(Part::Leases), map.bytes() - users);
+        assert_eq!(Map::from(std::collections::BTreeMap::from(map.clone())), map);
+    }
+
+    #[test]
+    fn changes_are_the_difference_of_two_maps() {
+        let (mut old, mut new) = (Map::default(), Map::default());
+        for map in [&mut old, &mut new] {
+            map.apply(&write("same", Some("1"), Only::Always), 1);
+        }
+        old.apply(&write("gone", Some("1"), Only::Always), 2);
+        old.apply(&write("other", Some("1"), Only::Always), 3);
+        new.apply(&write("other", Some("1"), Only::Always), 4);
+        let changes: Vec<_> = new.changes(&old).map(|(key, value)| (key.as_str(), value.is_some())).collect();
+        assert_eq!(changes, [("other", true), ("gone", false)]);
+    }
+}

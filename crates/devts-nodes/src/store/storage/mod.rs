@@ -1,0 +1,6 @@
+//! The replicated map, and its formats on disk: write-ahead log records, checkpoints and backups.
+
+pub(crate) mod backup;
+pub(crate) mod encoded;
+pub(crate) mod map;
+pub(crate) mod record;

@@ -1,0 +1,4 @@
+//! The callers that wait for the Raft log to advance: readers, writers and watchers.
+
+pub(crate) mod watchers;
+pub(crate) mod writers;
