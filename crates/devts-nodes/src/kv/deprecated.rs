@@ -60,4 +60,4 @@ impl Clock {
 
 /// The map of a `Kv` node.
 #[deprecated = "renamed to `KvMap`. The `Store` that a majority of nodes agrees on is `devts_nodes::store::Store`"]
-pub type Store = crate::KvMap;
+pub type Store = super::map::KvMap;

@@ -1,9 +1,10 @@
 //! `KvHandle`: access to a `Kv` node from tasks, which wait when the node's outgoing buffer is full.
 
+use super::job::Job;
 use super::map::Change;
 use super::node::{Kv, KvError, Written};
 use super::notice::Notice;
-use super::writing::{Job, Writing};
+use super::writing::Writing;
 use bytes::Bytes;
 use devts::{Feed, NodeHandle};
 use std::time::Duration;

@@ -3,9 +3,10 @@
 pub(crate) mod deprecated;
 pub(crate) mod entry;
 pub(crate) mod handle;
+mod job;
 pub(crate) mod map;
 pub(crate) mod node;
 pub(crate) mod notice;
 pub(crate) mod remote;
-pub(crate) mod ttl;
+mod ttl;
 pub(crate) mod writing;

@@ -2,7 +2,8 @@
 
 use super::deprecated::ClockTooFarAhead;
 use super::entry::Version;
-use super::handle::KvHandle;
+
+use super::job::{Has, Job};
 use super::map::{Change, KvMap, Snapshot, Write};
 use super::notice::{Notice, Reports};
 use super::remote::{self, Follow, Lend, Page, Put, Read};
@@ -10,7 +11,6 @@ use super::ttl::countdowns;
 use super::ttl::deadlines::Source;
 use super::ttl::estimates::{AskRemaining, Remaining};
 use super::ttl::expiry::Expiry;
-use super::writing::{Has, Job};
 use crate::clock::Stamp;
 use crate::limits::{KEY_MAX, Limits, WriteError};
 use bytes::Bytes;
@@ -356,13 +356,22 @@ impl Kv {
         self.reports.notices.listen(String::new())
     }
 
+    /// Writes, and returns whether there was something to delete or to renew.
+    pub(crate) fn run_job(&mut self, job: &Job, cx: &mut Context<Kv>) -> Result<bool, KvError> {
+        match job {
+            Job::Write(values, ttl) => self.write_for(*ttl, values.clone(), cx).map(|()| true),
+            Job::Delete(key) => self.delete(key, cx),
+            Job::Touch(key, ttl) => self.touch(key, *ttl, cx),
+        }
+    }
+
     /// Writes for other nodes, in the order of their requests, until the outgoing buffer is full.
     fn perform(&mut self, new: Option<(Job, Reply<bool>)>, cx: &mut Context<Self>) {
         // A caller that no longer waits may have written the key again, elsewhere too.
         self.jobs.retain(|(_, reply)| reply.is_awaited());
         self.jobs.extend(new);
         while let Some((job, reply)) = self.jobs.pop_front() {
-            match reply.in_span(|| job.perform(self, cx)) {
+            match reply.in_span(|| self.run_job(&job, cx)) {
                 Err(KvError::Emit(EmitError::Full(_))) => {
                     self.jobs.push_front((job, reply));
                     return self.await_room(cx);
@@ -375,8 +384,9 @@ impl Kv {
 
     fn await_room(&mut self, cx: &mut Context<Self>) {
         if !std::mem::replace(&mut self.awaits_room, true) {
-            let kv = KvHandle::from(cx.handle());
-            cx.then(async move { kv.room().await }, |kv, cx, _| {
+            // Outside of a turn, `emit` waits for capacity.
+            let node = cx.handle();
+            cx.then(async move { node.emit(Written::default()).await }, |kv, cx, _| {
                 kv.awaits_room = false;
                 kv.perform(None, cx);
             });

@@ -2,12 +2,13 @@
 
 use super::entry::Version;
 use super::handle::KvHandle;
+use super::job::{Has, Job};
 use super::node::{Kv, KvError};
-use super::remote::{Lend, Put, RemoteKv};
-use bytes::Bytes;
-use devts::{Context, Event, Member, Node, NodeId, RequestError};
+use super::remote::RemoteKv;
+
+use devts::{Context, Member, Node, NodeId, RequestError};
 use futures_util::future::join_all;
-use serde::{Deserialize, Serialize};
+
 use std::collections::BTreeSet;
 use std::fmt;
 use std::pin::Pin;
@@ -18,60 +19,6 @@ use std::time::Duration;
 const PATIENCE: Duration = Duration::from_secs(10);
 /// The first and the longest pause before a member is asked again.
 const PAUSES: [Duration; 2] = [Duration::from_millis(1), Duration::from_millis(50)];
-
-/// Asks whether a write has come to a node.
-#[derive(Debug, Serialize, Deserialize, Event)]
-#[event("kv.has", codec = "cbor", reply = bool)]
-pub(crate) struct Has {
-    pub(crate) key: String,
-    pub(crate) version: Version,
-}
-
-/// What a task or another node wants to change.
-#[derive(Clone, Debug)]
-pub(crate) enum Job {
-    /// Sets keys, perhaps for a time only.
-    Write(Vec<(String, Option<Bytes>)>, Option<Duration>),
-    Delete(String),
-    Touch(String, Duration),
-}
-
-impl From<Put> for Job {
-    fn from(Put { key, value }: Put) -> Job {
-        match value {
-            Some(_) => Job::Write(vec![(key, value)], None),
-            None => Job::Delete(key),
-        }
-    }
-}
-
-impl From<Lend> for Job {
-    fn from(Lend { key, value, ttl }: Lend) -> Job {
-        match value {
-            Some(_) => Job::Write(vec![(key, value)], Some(ttl)),
-            None => Job::Touch(key, ttl),
-        }
-    }
-}
-
-impl Job {
-    /// Writes, and returns whether there was something to delete or to renew.
-    pub(crate) fn perform(&self, kv: &mut Kv, cx: &mut Context<Kv>) -> Result<bool, KvError> {
-        match self {
-            Job::Write(values, ttl) => kv.write_for(*ttl, values.clone(), cx).map(|()| true),
-            Job::Delete(key) => kv.delete(key, cx),
-            Job::Touch(key, ttl) => kv.touch(key, *ttl, cx),
-        }
-    }
-
-    /// One of the keys. All are written with one event.
-    fn key(&self) -> Option<&str> {
-        match self {
-            Job::Write(values, _) => values.first().map(|(key, _)| key.as_str()),
-            Job::Delete(key) | Job::Touch(key, _) => Some(key),
-        }
-    }
-}
 
 /// The future of a write through a [`KvHandle`].
 ///
@@ -147,7 +94,7 @@ async fn write(kv: &KvHandle, job: Job, is_everywhere: bool) -> Result<bool, KvE
     loop {
         let again = job.clone();
         let turn = move |kv: &mut Kv, cx: &mut Context<Kv>| {
-            let had = again.perform(kv, cx)?;
+            let had = kv.run_job(&again, cx)?;
             let written = again.key().and_then(|key| Some((key.to_owned(), kv.store().entry(key)?.version)));
             Ok((had, written))
         };

@@ -38,13 +38,14 @@ mod status;
 mod storage;
 mod waiters;
 
-pub use api::node::{Change, Store};
-pub use api::schedule::{Missed, Schedule};
-pub use client::{Put, StoreHandle};
+pub use api::handle::{Put, StoreHandle};
+pub use api::lease::Lease;
+pub use api::lease_builder::LeaseBuilder;
+pub use api::node::Store;
+pub use api::schedule::Schedule;
 pub use cron::times::{Due, ScheduleError};
 pub use error::StoreError;
-pub use lease::acquire::LeaseBuilder;
-pub use lease::renew::Lease;
+pub use lease_state::jobs::Missed;
 pub use lease_state::runs::{CurrentRun, RunOutcome, RunRecord, Runs};
 #[doc(hidden)]
 pub use machine::Never;
@@ -57,3 +58,4 @@ pub use status::leases_of;
 pub(crate) use status::status_within;
 pub use status::{LeaseInfo, Leases, Status, leases, status};
 pub use storage::map::Versioned;
+pub use waiters::watchers::Change;

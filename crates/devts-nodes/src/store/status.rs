@@ -2,15 +2,9 @@
 //! and the metrics have their figures from here.
 
 use crate::clock::Stamp;
-use crate::store::api::node::Store;
-use crate::store::api::schedule::all_runs;
-use crate::store::lease_state::grant::Grant;
 use crate::store::lease_state::runs::Runs;
-use crate::store::machine::Machine;
-use crate::store::raft::replica::Replica;
-use crate::store::server::election::ELECTION;
-use crate::store::storage::map::LEASES;
-use devts::{Cluster, Context, Event, Member, NodeId, RequestError};
+use crate::store::machine::erased::is_store_kind;
+use devts::{Cluster, Event, Member, NodeId, RequestError};
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -81,86 +75,10 @@ pub(crate) struct AskStatus {}
 #[event("raft-store.runs", codec = "cbor", reply = BTreeMap<String, Runs>)]
 pub(crate) struct AskRuns {}
 
-impl AskRuns {
-    pub(crate) fn answer<M: Machine>(self, store: &Store<M>) -> BTreeMap<String, Runs> {
-        all_runs(store).map(|(name, runs)| (name.to_owned(), runs)).collect()
-    }
-}
-
-/// Each with its name, its description and its value.
-type Gauge<T> = (&'static str, &'static str, fn(&T) -> u64);
-
-/// Sums over the replicated outcomes, so every node reports the runs of a node that has died.
-const RUN_GAUGES: [Gauge<Runs>; 4] = [
-    ("devts_store_runs_completed", "due times of all schedules that completed", |runs| runs.completed),
-    ("devts_store_runs_failed", "due times of all schedules that failed", |runs| runs.failed),
-    ("devts_store_runs_interrupted", "due times of all schedules that were interrupted", |runs| {
-        runs.interrupted
-    }),
-    ("devts_store_runs_skipped", "due times of all schedules that were skipped", |runs| runs.skipped),
-];
-
-const GAUGES: [Gauge<Status>; 6] = [
-    ("devts_store_leads", "1 while this node leads a majority of its store", |status| status.leads.into()),
-    ("devts_store_voters", "votes in the store, as this node knows it", |status| status.voters),
-    ("devts_store_term", "number of the last election in the store", |status| status.term),
-    ("devts_store_applied", "number of the last write that this node has", |status| status.applied),
-    ("devts_store_writes_waiting", "writes that wait for a majority at this node", |status| status.waiting),
-    ("devts_store_leases", "leases with which this node works", |status| status.holds),
-];
-
 impl Status {
-    pub(crate) fn of<M: Machine>(store: &Store<M>, now: Duration) -> Status {
-        let found = store.map_at(0).into_iter().flat_map(|map| map.scan(LEASES));
-        let stamp = |millis| Stamp::at(Duration::from_millis(millis));
-        let run = |secs| (secs > 0).then(|| Stamp::at(Duration::from_secs(secs)));
-        let leases = found.filter_map(|(key, value)| {
-            let grant = Grant::read(value).ok()?;
-            Some(LeaseInfo {
-                name: key.strip_prefix(LEASES)?.to_owned(),
-                node: NodeId::new(grant.node).filter(|_| !grant.is_free()),
-                fence: if grant.fence == 0 { value.version } else { grant.fence },
-                last: grant.once.map(|(last, _)| last),
-                since: stamp(grant.since),
-                until: stamp(grant.renewed + grant.duration),
-                duration: Duration::from_millis(grant.duration),
-                next_run: run(grant.plan.next),
-                last_run: run(grant.plan.last),
-                runs: None,
-            })
-        });
-        Status { leases: leases.collect(), ..Status::without_leases(store, now) }
-    }
-
     /// The node with the greatest knows most about the leases. A leader that another one has replaced may not know that yet.
     pub(crate) fn rank(&self) -> (Option<u64>, u64) {
         (self.leads.then_some(self.term), self.applied)
-    }
-
-    fn without_leases<M: Machine>(store: &Store<M>, now: Duration) -> Status {
-        let voters = store.replica.as_ref().map(Replica::voters).unwrap_or_default();
-        let is_ready = store.replica.as_ref().is_some_and(Replica::is_ready) && store.goes_on();
-        Status {
-            // Within this time no other node asks for votes.
-            leads: is_ready && store.leads_majority(now, ELECTION),
-            votes: voters.voters.contains(&store.me),
-            voters: voters.voters.len() as u64,
-            term: store.replica.as_ref().map_or(0, Replica::term),
-            applied: store.applied(),
-            waiting: store.writers.len() as u64,
-            holds: store.holdings.iter().filter(|holding| !holding.has_ended()).count() as u64,
-            leases: Vec::new(),
-        }
-    }
-
-    /// Sets the gauges of this node.
-    pub(crate) fn publish<M: Machine>(store: &mut Store<M>, cx: &mut Context<Store<M>>) {
-        let status = Status::without_leases(store, cx.now());
-        GAUGES.iter().for_each(|(name, text, value)| cx.set_gauge(name, text, value(&status)));
-        let runs: Vec<Runs> = all_runs(store).map(|(_, runs)| runs).collect();
-        for (name, text, value) in RUN_GAUGES {
-            cx.set_gauge(name, text, runs.iter().map(value).sum());
-        }
     }
 }
 
@@ -189,7 +107,7 @@ pub(crate) async fn status_within(
     patience: Duration,
 ) -> Vec<(Member, Result<Status, RequestError>)> {
     let view = cluster.view();
-    let nodes = view.iter().filter(|member| Store::is_kind(&member.kind)).cloned();
+    let nodes = view.iter().filter(|member| is_store_kind(&member.kind)).cloned();
     let ask = async |node: Member| {
         let status = status_of(cluster, node.id, patience).await;
         (node, status)
@@ -242,7 +160,7 @@ pub enum Leases {
 pub async fn leases(cluster: &Cluster) -> Result<Option<Leases>, RequestError> {
     let view = cluster.view();
     let own = view.member(cluster.id()).map(|member| &member.kind);
-    let kinds = view.iter().map(|member| &member.kind).filter(|kind| Store::is_kind(kind));
+    let kinds = view.iter().map(|member| &member.kind).filter(|kind| is_store_kind(kind));
     match kinds.min_by_key(|kind| (Some(*kind) != own, *kind)) {
         Some(kind) => leases_of(cluster, kind).await,
         None => Ok(None),

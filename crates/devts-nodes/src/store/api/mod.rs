@@ -3,6 +3,10 @@
 //! Generic code is compiled again in every crate that uses it, so these types only erase the machine's type
 //! and delegate. Logic belongs in the layers below, which are compiled once.
 
+mod context;
+pub(crate) mod handle;
+pub(crate) mod lease;
+pub(crate) mod lease_builder;
 pub(crate) mod node;
 pub(crate) mod schedule;
 #[cfg(test)]

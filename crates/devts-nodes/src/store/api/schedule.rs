@@ -1,52 +1,22 @@
-//! `Schedule`: a job that runs at the times of a cron expression, on the node that owns a lease.
-//!
-//! Every due time gets exactly one outcome in the lease's ledger. An attempt is committed before the job starts,
-//! so any node can tell that it never ended.
+//! `Schedule`: configures a job that runs at the times of a cron expression.
 
-use super::node::Store;
+use super::lease::Lease;
 use crate::store::cron::times::{Due, ScheduleError, Times};
-use crate::store::lease::acquire::LeaseBuilder;
-use crate::store::lease::renew::{Lease, PAUSE};
-use crate::store::lease_state::jobs::Job;
-use crate::store::lease_state::ledger;
-use crate::store::lease_state::runs::Runs;
+use crate::store::lease::LeaseClient;
+use crate::store::lease::renew::HeldLease;
+use crate::store::lease_state::jobs::{Missed, Options};
 use crate::store::machine::Machine;
-use crate::store::schedule::attempt::first;
-use crate::store::schedule::{runner, standby};
-use crate::store::storage::map::{Only, Write};
+use crate::store::schedule;
 use devts::Task;
+use futures_util::future::BoxFuture;
 use std::future::Future;
+use std::marker::PhantomData;
 use std::time::Duration;
 
-/// How long a stopping node waits, beyond the grace period, for an outcome to be committed.
-pub(crate) const RECORDING: Duration = Duration::from_secs(2);
 /// Longer settings are reduced to this, so that arithmetic on them cannot overflow.
 const LONGEST: Duration = Duration::from_secs(365 * 24 * 3600);
 
-/// What a schedule does with times that came due while no node had the lease, or during an earlier run.
-///
-/// Times that do not run are recorded as [`RunOutcome::Skipped`].
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Missed {
-    /// The newest of them runs at once.
-    #[default]
-    Newest,
-    /// Each of them runs, the oldest first.
-    All,
-    /// None of them runs. A time is missed after a minute, such as when the machine was suspended.
-    Skip,
-}
-
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Options {
-    pub(crate) missed: Missed,
-    pub(crate) grace: Duration,
-    pub(crate) timeout: Option<Duration>,
-    pub(crate) retries: u32,
-    pub(crate) retry_delay: Duration,
-}
-
-/// A job that runs at the times of a cron expression. Created by [`LeaseBuilder::schedule`].
+/// A job that runs at the times of a cron expression. Created by [`LeaseBuilder::schedule`](crate::store::LeaseBuilder::schedule).
 ///
 /// ```
 /// # use devts_nodes::store::{Store, StoreHandle};
@@ -71,14 +41,15 @@ pub(crate) struct Options {
 #[derive(Clone, Debug)]
 #[must_use = "a schedule does nothing until `spawn`"]
 pub struct Schedule<M: Machine = ()> {
-    lease: LeaseBuilder<M>,
+    lease: LeaseClient,
     times: Times,
     options: Options,
+    machine: PhantomData<fn() -> M>,
 }
 
 impl<M: Machine> Schedule<M> {
-    pub(crate) fn new(
-        lease: LeaseBuilder<M>,
+    pub(super) fn new(
+        lease: LeaseClient,
         expression: &str,
         zone: &str,
     ) -> Result<Schedule<M>, ScheduleError> {
@@ -90,7 +61,7 @@ impl<M: Machine> Schedule<M> {
             retries: 0,
             retry_delay: Duration::from_secs(5),
         };
-        Ok(Schedule { lease, times: Times::new(expression, zone)?, options })
+        Ok(Schedule { lease, times: Times::new(expression, zone)?, options, machine: PhantomData })
     }
 
     /// Sets what happens to times that came due while the job could not run. Default: the newest of them runs.
@@ -101,7 +72,7 @@ impl<M: Machine> Schedule<M> {
 
     /// Sets how long a graceful stop of the node waits for a run in progress. Default: 20 s.
     ///
-    /// After that the run is dropped and recorded as [interrupted](RunOutcome::Interrupted). The supervisor of
+    /// After that the run is dropped and recorded as [interrupted](crate::store::RunOutcome::Interrupted). The supervisor of
     /// the process must allow this much time before SIGKILL, plus the time that the node needs to stop.
     pub fn grace_period(mut self, grace: Duration) -> Schedule<M> {
         self.options.grace = grace.min(LONGEST);
@@ -110,7 +81,7 @@ impl<M: Machine> Schedule<M> {
 
     /// Limits the duration of each attempt. Default: no limit.
     ///
-    /// An attempt that exceeds the limit is dropped at its next `.await`, and has [failed](RunOutcome::Failed).
+    /// An attempt that exceeds the limit is dropped at its next `.await`, and has [failed](crate::store::RunOutcome::Failed).
     pub fn timeout(mut self, limit: Duration) -> Schedule<M> {
         self.options.timeout = Some(limit.min(LONGEST));
         self
@@ -134,8 +105,8 @@ impl<M: Machine> Schedule<M> {
     /// Competes for the lease, and runs `work` at each due time while this node owns it.
     ///
     /// Runs never overlap, and without [`retries`](Schedule::retries) each due time starts at most once in the
-    /// cluster. Its [outcome](RunOutcome) is recorded in the store, and logged unless the run completed. As with
-    /// [`LeaseBuilder::spawn`], a run is dropped at its next `.await` if the lease is lost.
+    /// cluster. Its [outcome](crate::store::RunOutcome) is recorded in the store, and logged unless the run completed. As with
+    /// [`LeaseBuilder::spawn`](crate::store::LeaseBuilder::spawn), a run is dropped at its next `.await` if the lease is lost.
     ///
     /// Several schedules on one lease form a single job that runs at the times of all of them. If two are due
     /// in the same second, only one runs, and a warning is logged.
@@ -144,41 +115,10 @@ impl<M: Machine> Schedule<M> {
         F: FnOnce(Lease<M>, Due) -> W + Clone + Send + 'static,
         W: Future<Output = devts::Result> + Send + 'static,
     {
-        let Schedule { lease, times, options } = self;
-        let (job, alive) = Job::new(times, options, work);
-        let node = lease.store.node().clone();
-        let task = async move {
-            let _alive = alive;
-            let node = lease.store.node();
-            // Created in this task, so that a job which stops its own node does not wait for the guard.
-            let Some(guard) = node.delay_stop(options.grace + 2 * RECORDING) else { return };
-            let name = lease.name().to_owned();
-            let registered = job.clone();
-            let Ok(group) = node.with(move |store, _| store.jobs.register(name, &registered)).await else {
-                return;
-            };
-            let compete = lease.compete(move |owned| runner::run(owned, group));
-            first(compete, standby::watch_owner(&lease, &job)).await;
-            first(standby::support_runs(&lease.store), node.sleep(options.grace + RECORDING)).await;
-            drop(guard);
-            // The task of another schedule may be running this job, which returning would cancel.
-            while node.with(|store, _| store.jobs.is_running()).await.unwrap_or(false) {
-                node.sleep(PAUSE).await;
-            }
+        let lease = self.lease.clone();
+        let work = move |ownership, due| -> BoxFuture<'static, devts::Result> {
+            Box::pin(work.clone()(Lease::new(HeldLease::resume(&lease, ownership)), due))
         };
-        // The task renews its lease for as long as the node runs, so it must not join the caller's trace.
-        devts::untraced(|| node.spawn(task))
+        schedule::spawn(self.lease, self.times, self.options, Box::new(work))
     }
-}
-
-/// The outcomes of all schedules as this node knows them, with the names of their leases.
-pub(crate) fn all_runs<M: Machine>(store: &Store<M>) -> impl Iterator<Item = (&str, Runs)> {
-    store.map_at(0).into_iter().flat_map(ledger::all).map(|(name, ledger)| (name, ledger.runs))
-}
-
-/// The write that deletes the outcomes of a lease, if it has any.
-pub(crate) fn forget_runs<M: Machine>(store: &Store<M>, name: &str) -> Option<Write> {
-    let key = ledger::key(name);
-    let version = store.map_at(0)?.get(&key)?.version;
-    Some(Write { key, value: None, only: Only::Version(version) })
 }

@@ -1,12 +1,11 @@
 //! Tests that need private messages or records: lost responses, and data of an earlier release.
 
+use super::handle::StoreHandle;
 use super::node::Store;
-use crate::store::client::StoreHandle;
 use crate::store::machine::check::Check;
 use crate::store::machine::format::Sent;
 use crate::store::machine::{At, Machine};
 use crate::store::server::machine::commands::Commands;
-use crate::store::status::Status;
 use crate::store::storage::map::{MACHINE, Only, Write};
 use crate::store::storage::record::{Entry, Record, Saved, Voters};
 use devts::__private::to_cbor;
@@ -49,7 +48,7 @@ async fn leader(run: &Run<Store<Counts>>) -> (usize, u64) {
         for at in 0..run.len() {
             let Some(node) = run.node(at) else { continue };
             let status =
-                |store: &mut Store<Counts>, cx: &mut Context<Store<Counts>>| Status::of(store, cx.now());
+                |store: &mut Store<Counts>, cx: &mut Context<Store<Counts>>| store.server().status(cx.now());
             match node.with(status).await {
                 Ok(status) if status.leads => return (at, status.term),
                 _ => run.sleep(SECOND / 10).await,

@@ -1,19 +1,21 @@
-//! `StoreHandle`: reads and writes from any task, through whichever node leads.
+//! The client side of a store: it finds the leader, and retries a call for as long as that is safe.
+//!
+//! The methods that the public API calls return boxed futures. The body of an `async fn` would be compiled again in
+//! every crate that awaits it.
 
-pub(crate) mod machine;
+mod machine;
 
 use crate::limits::{KEY_MAX, VALUE_MAX};
-use crate::store::api::node::{Change, Store};
 use crate::store::error::StoreError;
-use crate::store::lease::acquire::LeaseBuilder;
-use crate::store::machine::Machine;
 use crate::store::raft::message::{Answer, Ask, Propose, Reach, Refused};
-use crate::store::storage::map::{Only, Outcome, Part, Versioned, Write};
+use crate::store::server::Server;
+use crate::store::server::context::{Cx, Handle};
+use crate::store::storage::map::{Outcome, Part, Versioned, Write};
+use crate::store::waiters::watchers::Change;
 use bytes::Bytes;
-use devts::{Context, Fed, Feed, NodeHandle, NodeId, RequestError};
-use futures_util::future::{Either, select};
-use std::future::{Future, IntoFuture};
-use std::pin::{Pin, pin};
+use devts::{Fed, Feed, NodeId, RequestError};
+use futures_util::future::{BoxFuture, Either, select};
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -27,6 +29,8 @@ const REACH: Duration = Duration::from_secs(1);
 /// The id of a write that another node gets, and the answer as this node sees it.
 type Sent = (u64, Feed<Answer>);
 
+type Entries = Vec<(String, Versioned)>;
+
 /// The way of a call to the leader.
 struct Route {
     leader: NodeId,
@@ -38,131 +42,96 @@ struct Route {
 
 impl Route {
     /// For a read, or a write to this part of the map. Leases do not wait for calls of users.
-    fn to<M: Machine>(
-        leader: NodeId,
-        written: Option<Part>,
-        store: &mut Store<M>,
-        cx: &mut Context<Store<M>>,
-    ) -> Result<Route, Refused> {
+    fn to(leader: NodeId, written: Option<Part>, server: &mut Server, cx: &mut Cx) -> Result<Route, Refused> {
         if leader == cx.id() {
             return Ok(Route { leader, sent: None, permit: None });
         }
         let permit = match written {
             Some(Part::Leases) => None,
-            _ => Some(store.permit().ok_or(Refused::Busy)?),
+            _ => Some(server.permit().ok_or(Refused::Busy)?),
         };
         let id = cx.random();
-        let sent = written.map(|_| (id, store.writers.sent(id)));
+        let sent = written.map(|_| (id, server.writers().sent(id)));
         Ok(Route { leader, sent, permit })
     }
 }
 
-/// A handle to a [`Store`] node, for use from any task. Cheap to clone. See the [module](super).
-#[derive(Debug)]
-pub struct StoreHandle<M: Machine = ()> {
-    node: NodeHandle<Store<M>>,
-    /// The time until a call gives up.
-    pub(crate) time: Duration,
+/// The client of a store, for use from any task on one of its nodes.
+#[derive(Clone, Debug)]
+pub(crate) struct Client {
+    node: Handle,
+    /// The timeout of a call.
+    time: Duration,
 }
 
-impl<M: Machine> Clone for StoreHandle<M> {
-    fn clone(&self) -> StoreHandle<M> {
-        StoreHandle { node: self.node.clone(), time: self.time }
+impl Client {
+    pub(crate) fn new(node: Handle) -> Client {
+        Client { node, time: TIMEOUT }
     }
-}
 
-impl<M: Machine> From<NodeHandle<Store<M>>> for StoreHandle<M> {
-    fn from(node: NodeHandle<Store<M>>) -> StoreHandle<M> {
-        StoreHandle { node, time: TIMEOUT }
-    }
-}
-
-impl<M: Machine> StoreHandle<M> {
-    /// The handle of the node itself: to see the members, and to stop it.
-    pub fn node(&self) -> &NodeHandle<Store<M>> {
+    pub(crate) fn node(&self) -> &Handle {
         &self.node
     }
 
     /// Sets the time until a call gives up.
-    pub(crate) fn within(mut self, time: Duration) -> StoreHandle<M> {
+    pub(crate) fn within(mut self, time: Duration) -> Client {
         self.time = time;
         self
     }
 
-    /// Sets a key. Await it. Once it returns the new version, a majority of the disks has the value.
-    ///
-    /// # Errors
-    /// See [`StoreError`].
-    pub fn put(&self, key: impl Into<String>, value: impl AsRef<[u8]>) -> Put<M> {
-        let value = Some(Bytes::copy_from_slice(value.as_ref()));
-        Put { store: self.clone(), write: Write { key: key.into(), value, only: Only::Always } }
+    /// Validates a write of the user, commits it, and returns its version.
+    pub(crate) fn put(self, write: Write) -> BoxFuture<'static, Result<u64, StoreError>> {
+        Box::pin(async move {
+            validate(&write)?;
+            self.write(write, self.time).await
+        })
     }
 
-    /// Deletes a key. Await it.
-    ///
-    /// # Errors
-    /// See [`StoreError`].
-    pub fn delete(&self, key: impl Into<String>) -> Put<M> {
-        Put { store: self.clone(), write: Write { key: key.into(), value: None, only: Only::Always } }
-    }
-
-    /// The newest value of a key.
-    ///
-    /// # Errors
-    /// See [`StoreError`].
-    pub async fn get(&self, key: &str) -> Result<Option<Versioned>, StoreError> {
+    pub(crate) fn get(&self, key: &str) -> BoxFuture<'_, Result<Option<Versioned>, StoreError>> {
         let key = key.to_owned();
-        self.see(move |store| store.map_at(0).and_then(|map| map.get(&key)).cloned()).await
+        Box::pin(self.see(move |server| server.map_at(0).and_then(|map| map.get(&key)).cloned()))
     }
 
-    /// All keys that begin with `prefix` with their newest values, sorted by key.
-    ///
-    /// # Errors
-    /// See [`StoreError`].
-    pub async fn scan(&self, prefix: &str) -> Result<Vec<(String, Versioned)>, StoreError> {
+    pub(crate) fn scan(&self, prefix: &str) -> BoxFuture<'_, Result<Entries, StoreError>> {
         let prefix = prefix.to_owned();
-        self.see(move |store| entries(store, &prefix)).await
+        Box::pin(self.see(move |server| entries(server, &prefix)))
     }
 
-    /// The same as [`StoreHandle::scan`], and a stream of the later changes.
-    ///
-    /// A node that was away for long gets the map instead of each change. Then the stream has [`Fed::Lagged`](crate::Fed::Lagged), with 1 because
-    /// nobody knows the number, and the newest value of each key that has changed.
-    ///
-    /// # Errors
-    /// See [`StoreError`].
-    pub async fn watch(&self, prefix: &str) -> Result<(Vec<(String, Versioned)>, Feed<Change>), StoreError> {
+    pub(crate) fn watch(&self, prefix: &str) -> BoxFuture<'_, Result<(Entries, Feed<Change>), StoreError>> {
         let prefix = prefix.to_owned();
-        self.see(move |store| (entries(store, &prefix), store.watchers.add(prefix))).await
+        Box::pin(self.see(move |server| (entries(server, &prefix), server.watch(prefix))))
     }
 
-    /// A lease: at most one node of the cluster has it.
-    pub fn lease(&self, name: &str) -> LeaseBuilder<M> {
-        LeaseBuilder::new(self.clone(), name)
+    /// Asks the leader for the index that a linearizable read must wait for.
+    fn read_index(&self, end: Duration) -> BoxFuture<'_, Result<u64, StoreError>> {
+        Box::pin(async move {
+            match self.ask(Ask::Read, end).await? {
+                Answer::Read(index) => Ok(index),
+                _ => Err(StoreError::NoMajority),
+            }
+        })
     }
 
     /// Reads on this node, once its map has all that was acknowledged before the call.
     pub(crate) async fn see<T, F>(&self, read: F) -> Result<T, StoreError>
     where
         T: Send + 'static,
-        F: FnOnce(&mut Store<M>) -> T + Send + 'static,
+        F: FnOnce(&mut Server) -> T + Send + 'static,
     {
         let end = self.node.now() + self.time;
-        match self.ask(Ask::Read, end).await? {
-            Answer::Read(index) => self.see_at(index, end, read).await,
-            _ => Err(StoreError::NoMajority),
-        }
+        let index = self.read_index(end).await?;
+        self.see_at(index, end, read).await
     }
 
     /// Reads on this node, once it has the entries up to this index.
     pub(crate) async fn see_at<T, F>(&self, index: u64, end: Duration, mut read: F) -> Result<T, StoreError>
     where
         T: Send + 'static,
-        F: FnOnce(&mut Store<M>) -> T + Send + 'static,
+        F: FnOnce(&mut Server) -> T + Send + 'static,
     {
         loop {
-            let at = move |store: &mut Store<M>, _: &mut Context<Store<M>>| match store.map_at(index) {
-                Some(_) => Ok(read(store)),
+            let at = move |server: &mut Server, _: &mut Cx| match server.map_at(index) {
+                Some(_) => Ok(read(server)),
                 None => Err(read),
             };
             read = match self.node.with(at).await? {
@@ -170,7 +139,7 @@ impl<M: Machine> StoreHandle<M> {
                 Err(read) => read,
             };
             if self.node.now() >= end {
-                let is_full = self.node.with(|store, _| store.journal.is_full()).await?;
+                let is_full = self.node.with(|server, _| server.is_disk_full()).await?;
                 return Err(if is_full { StoreError::StorageFull } else { StoreError::NoMajority });
             }
             // The answer may be lost while the disk fails.
@@ -199,8 +168,8 @@ impl<M: Machine> StoreHandle<M> {
             Ask::Read => None,
         };
         loop {
-            let find = move |store: &mut Store<M>, cx: &mut Context<Store<M>>| {
-                store.leader(cx.id()).map(|leader| Route::to(leader, written, store, cx))
+            let find = move |server: &mut Server, cx: &mut Cx| {
+                server.leader(cx.id()).map(|leader| Route::to(leader, written, server, cx))
             };
             let found = self.node.with(find).await?;
             let left = end.saturating_sub(self.node.now());
@@ -239,7 +208,7 @@ impl<M: Machine> StoreHandle<M> {
             Either::Right((Err(error), _)) if error.may_have_run() => error,
             Either::Right((answer, _)) => return answer,
         };
-        _ = self.node.with(move |store, _| store.writers.lost(id)).await;
+        _ = self.node.with(move |server, _| server.writers().lost(id)).await;
         match select(outcome, pin!(self.node.sleep(end.saturating_sub(self.node.now())))).await {
             Either::Left((Some(Fed::Item(answer)), _)) => Ok(answer),
             _ => Err(error),
@@ -269,8 +238,8 @@ impl<M: Machine> StoreHandle<M> {
 }
 
 /// All but the leases.
-fn entries<M: Machine>(store: &Store<M>, prefix: &str) -> Vec<(String, Versioned)> {
-    let entries = store
+fn entries(server: &Server, prefix: &str) -> Entries {
+    let entries = server
         .map_at(0)
         .into_iter()
         .flat_map(|map| map.scan(prefix))
@@ -278,41 +247,13 @@ fn entries<M: Machine>(store: &Store<M>, prefix: &str) -> Vec<(String, Versioned
     entries.map(|(key, value)| (key.clone(), value.clone())).collect()
 }
 
-/// A write that happens once it is awaited.
-#[must_use = "a write does nothing until it is awaited"]
-#[derive(Clone, Debug)]
-pub struct Put<M: Machine = ()> {
-    store: StoreHandle<M>,
-    write: Write,
-}
-
-impl<M: Machine> Put<M> {
-    /// Writes only if the key has this [version](Versioned::version). 0: only if it has no value.
-    pub fn if_version(mut self, version: u64) -> Put<M> {
-        self.write.only = Only::Version(version);
-        self
-    }
-
-    fn check(&self) -> Result<(), StoreError> {
-        let value = self.write.value.as_ref().map_or(0, Bytes::len);
-        let text = match &self.write.key {
-            key if key.starts_with('\0') => "a key cannot begin with the character 0",
-            key if key.len() > KEY_MAX => "a key has at most 1 KiB",
-            _ if value > VALUE_MAX => "a value has at most 1 MiB",
-            _ => return Ok(()),
-        };
-        Err(StoreError::Invalid { text })
-    }
-}
-
-impl<M: Machine> IntoFuture for Put<M> {
-    type Output = Result<u64, StoreError>;
-    type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send>>;
-
-    fn into_future(self) -> Self::IntoFuture {
-        Box::pin(async move {
-            self.check()?;
-            self.store.write(self.write, self.store.time).await
-        })
-    }
+fn validate(write: &Write) -> Result<(), StoreError> {
+    let value = write.value.as_ref().map_or(0, Bytes::len);
+    let text = match &write.key {
+        key if key.starts_with('\0') => "a key cannot begin with the character 0",
+        key if key.len() > KEY_MAX => "a key has at most 1 KiB",
+        _ if value > VALUE_MAX => "a value has at most 1 MiB",
+        _ => return Ok(()),
+    };
+    Err(StoreError::Invalid { text })
 }

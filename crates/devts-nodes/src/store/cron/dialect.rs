@@ -13,13 +13,13 @@ const FIELDS: [(&str, u32); 6] =
 ///
 /// The parser treats a day field of `*/1` as a restriction, and runs on the days that match *either* day
 /// field. `0 9 */1 * 1-5` would then include weekends.
-pub(crate) fn normalize(expression: &str) -> String {
+pub(super) fn normalize(expression: &str) -> String {
     let fields = expression.split_whitespace().map(|field| if field == "*/1" { "*" } else { field });
     fields.collect::<Vec<_>>().join(" ")
 }
 
 /// Adds the offending field to an error of the parser, by parsing each field on its own.
-pub(crate) fn locate(parser: &CronParser, expression: &str, cause: &str) -> String {
+pub(super) fn locate(parser: &CronParser, expression: &str, cause: &str) -> String {
     let mut fields = expression.split(' ').rev().zip(FIELDS.iter().enumerate().rev());
     let invalid = fields.find(|(field, (index, _))| {
         let mut alone = ["*"; FIELDS.len()];

@@ -1,4 +1,4 @@
 //! Cron expressions and their due times.
 
-pub(crate) mod dialect;
+mod dialect;
 pub(crate) mod times;

@@ -1,4 +1,68 @@
-//! Leases.
+//! Leases: work that runs on one node at a time.
+//!
+//! A lease is a key in the map. Its holder rewrites the key before the lease's duration has passed, measured from
+//! before the previous write was sent. Another node takes over once it has seen no new version for longer than
+//! that. Clocks of different nodes are never compared.
 
-pub(crate) mod acquire;
+mod acquire;
+mod admin;
 pub(crate) mod renew;
+
+use crate::store::client::{Client, TIMEOUT};
+use crate::store::storage::map::LEASES;
+use devts::__private::warn;
+use futures_util::future::{Either, select};
+use std::fmt::Display;
+use std::pin::pin;
+use std::time::Duration;
+
+/// The default time for which a lease is valid without a renewal.
+const DURATION: Duration = Duration::from_secs(10);
+const LONGEST: Duration = Duration::from_secs(365 * 24 * 3600);
+/// The pause after an error.
+pub(crate) const PAUSE: Duration = Duration::from_millis(200);
+
+/// A named lease, whether or not this node holds it.
+#[derive(Clone, Debug)]
+pub(crate) struct LeaseClient {
+    pub(crate) store: Client,
+    key: String,
+    duration: Duration,
+}
+
+impl LeaseClient {
+    pub(crate) fn new(store: Client, name: &str) -> LeaseClient {
+        LeaseClient { store, key: format!("{LEASES}{name}"), duration: DURATION }
+    }
+
+    pub(crate) fn duration(&self) -> Duration {
+        self.duration
+    }
+
+    pub(crate) fn set_duration(&mut self, duration: Duration) {
+        self.duration = duration.clamp(Duration::from_secs(1), LONGEST);
+    }
+
+    pub(crate) fn name(&self) -> &str {
+        self.key.strip_prefix(LEASES).unwrap_or_default()
+    }
+
+    /// The time for one attempt to write the lease. If the disk of the leader hangs, the next attempt reaches another one.
+    pub(crate) fn patience(&self) -> Duration {
+        (self.duration / 2).min(TIMEOUT)
+    }
+
+    /// Logs a problem, and later ones of its kind once an hour.
+    pub(crate) fn warn(&self, kind: &str, text: impl Display) {
+        let kind = format!("{kind} {}", self.key);
+        warn(self.store.node(), module_path!(), &kind, text);
+    }
+
+    /// Awaits the future, or returns `None` as soon as the node is asked to stop.
+    pub(crate) async fn unless_stopping<T>(&self, future: impl Future<Output = T>) -> Option<T> {
+        match select(pin!(self.store.node().stop_requested()), pin!(future)).await {
+            Either::Left(_) => None,
+            Either::Right((output, _)) => Some(output),
+        }
+    }
+}

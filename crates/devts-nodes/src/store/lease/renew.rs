@@ -1,17 +1,13 @@
-//! `Lease`: a job that runs on one node at a time.
-//!
-//! A lease is a key of the map. Its holder writes it again before its duration is over, counted from before the write was sent. Other nodes take it
-//! once they have seen no new version for a longer time. No clock is compared with that of another node.
+//! Ownership a lease: it is renewed while its work runs, and released afterwards.
 
-use super::acquire::LeaseBuilder;
+use super::{LeaseClient, PAUSE};
 use crate::store::error::StoreError;
 use crate::store::lease_state::grant::Plan;
-use crate::store::lease_state::ownership::{Holding, Moment, Running};
-use crate::store::machine::Machine;
+use crate::store::lease_state::ownership::{Moment, Ownership, Running};
 use crate::store::storage::map::{Only, Write};
 use devts::{Cluster, Error, Result};
 use futures_util::FutureExt;
-use futures_util::future::select;
+use futures_util::future::{BoxFuture, select};
 use std::future::{Future, poll_fn};
 use std::panic::AssertUnwindSafe;
 use std::pin::pin;
@@ -19,32 +15,23 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
-/// The pause after an error.
-pub(crate) const PAUSE: Duration = Duration::from_millis(200);
-
-/// A lease that this node has. The work gets it.
-#[derive(Debug)]
-pub struct Lease<M: Machine = ()> {
-    of: LeaseBuilder<M>,
-    holding: Arc<Holding>,
-}
-
-impl<M: Machine> Clone for Lease<M> {
-    fn clone(&self) -> Lease<M> {
-        Lease { of: self.of.clone(), holding: self.holding.clone() }
-    }
+/// A lease that this node has acquired.
+#[derive(Clone, Debug)]
+pub(crate) struct HeldLease {
+    of: LeaseClient,
+    ownership: Arc<Ownership>,
 }
 
 /// A node competes for a lease, or works with it. The end of that gives the lease back, also if the task is cancelled.
-pub(crate) struct Claim<M: Machine> {
-    pub(crate) lease: Lease<M>,
+pub(crate) struct Claim {
+    pub(crate) lease: HeldLease,
     /// The work. `None` while the node competes.
     pub(crate) running: Option<Running>,
 }
 
-impl<M: Machine> Drop for Claim<M> {
+impl Drop for Claim {
     fn drop(&mut self) {
-        if self.lease.holding.may_have() {
+        if self.lease.ownership.may_have() {
             self.lease.of.store.node().spawn(self.lease.clone().give_back());
         }
     }
@@ -57,32 +44,41 @@ pub(crate) enum Ended {
     Stopped,
 }
 
-impl<M: Machine> Lease<M> {
-    pub(crate) fn new(of: LeaseBuilder<M>, holding: Arc<Holding>) -> Lease<M> {
-        Lease { of, holding }
+impl HeldLease {
+    pub(crate) fn new(of: LeaseClient, ownership: Arc<Ownership>) -> HeldLease {
+        HeldLease { of, ownership }
+    }
+
+    /// The lease under an ownership that another task of this node may have acquired, with that task's duration.
+    pub(crate) fn resume(lease: &LeaseClient, ownership: Arc<Ownership>) -> HeldLease {
+        HeldLease { of: LeaseClient { duration: ownership.duration, ..lease.clone() }, ownership }
+    }
+
+    pub(crate) fn ownership(&self) -> Arc<Ownership> {
+        self.ownership.clone()
     }
 
     pub(crate) fn node(&self) -> &Cluster {
         self.of.store.node()
     }
 
-    pub(crate) fn builder(&self) -> &LeaseBuilder<M> {
+    pub(crate) fn client(&self) -> &LeaseClient {
         &self.of
     }
 
-    /// The greatest number that [`once`](Lease::once) has committed.
+    /// The greatest number that [`once`](HeldLease::once) has committed.
     pub(crate) fn last_number(&self) -> Option<u64> {
-        self.holding.last_number()
+        self.ownership.last_number()
     }
 
     /// Keeps the lease from being given back until the result is dropped.
     pub(crate) fn retain(&self) -> std::result::Result<Running, StoreError> {
-        self.holding.begin_closure().ok_or(StoreError::LeaseLost)
+        self.ownership.begin_closure().ok_or(StoreError::LeaseLost)
     }
 
     /// Why the work is being dropped before it has returned.
     pub(crate) fn why_dropped(&self) -> &'static str {
-        if self.holding.is_given_up() {
+        if self.ownership.is_given_up() {
             "it gave up the lease"
         } else if self.node().now() >= self.until() {
             "its node lost the lease"
@@ -94,53 +90,43 @@ impl<M: Machine> Lease<M> {
     }
 
     pub(crate) fn plan(&self) -> Plan {
-        self.holding.plan()
+        self.ownership.plan()
     }
 
     pub(crate) fn set_plan(&self, plan: Plan) {
-        self.holding.set_plan(plan);
+        self.ownership.set_plan(plan);
     }
 
-    /// A number that is greater than those of all earlier holders.
-    ///
-    /// Give it to what the work changes, such as a database, and let that refuse smaller numbers than it has seen. A process that was paused can
-    /// still send what it was about to send, after another one has got the lease.
-    pub fn fence(&self) -> u64 {
-        self.holding.fence()
+    pub(crate) fn fence(&self) -> u64 {
+        self.ownership.fence()
     }
 
-    /// Whether the lease is still valid.
-    ///
-    /// After a jump of the wall clock by about the duration of the lease, the machine may have been suspended. Then this is false until the lease
-    /// has been renewed. That happens at once, so ask again a second later before you give up.
-    pub fn is_valid(&self) -> bool {
+    pub(crate) fn is_valid(&self) -> bool {
         let is_certain = self.is_certain();
         if !is_certain {
-            self.holding.waker.wake(); // the next poll renews the lease
+            self.ownership.waker.wake(); // the next poll renews the lease
         }
         is_certain && self.has_time()
     }
 
-    /// Gives the lease back on purpose, so that another node can take it at once. The work is dropped at its next `.await`, as after a loss of the lease.
-    /// This node competes again after a second, or up to a minute if that repeats.
-    pub fn give_up(&self) {
-        self.holding.give_up();
+    pub(crate) fn give_up(&self) {
+        self.ownership.give_up();
     }
 
     fn has_time(&self) -> bool {
         let may_work =
-            !self.holding.is_stopping() && !self.holding.is_given_up() && !self.holding.has_ended();
+            !self.ownership.is_stopping() && !self.ownership.is_given_up() && !self.ownership.has_ended();
         may_work && self.of.store.node().now() < self.until()
     }
 
     /// When the lease ends, if it is not renewed.
     fn until(&self) -> Duration {
-        self.holding.renewed().now + self.of.duration
+        self.ownership.renewed().now + self.of.duration
     }
 
     /// The longest time that can have passed since the last renewal was sent.
     fn age(&self) -> Duration {
-        Moment::of(self.of.store.node()).since(self.holding.renewed())
+        Moment::of(self.of.store.node()).since(self.ownership.renewed())
     }
 
     /// Whether the lease has time left even if the machine was suspended for as long as its clocks differ. Else only another renewal can tell.
@@ -148,18 +134,14 @@ impl<M: Machine> Lease<M> {
         self.age() < self.of.duration
     }
 
-    /// Whether this is the first call with this number or a greater one, on any node that has had the lease. For jobs that must not run twice:
-    /// number them, such as with the hour.
-    ///
-    /// If the node fails after this has returned true, nobody runs the job with this number. A call that is cancelled can be repeated. After a
-    /// number that is too great, such as one from a clock that was ahead, the job runs again with greater ones, or after
-    /// [`renumber`](LeaseBuilder::renumber).
-    ///
-    /// # Errors
-    /// `LeaseLost` if another node may have the lease.
-    pub async fn once(&self, number: u64) -> std::result::Result<bool, StoreError> {
+    /// Commits a number, and returns whether this is the first call with that number or a greater one.
+    pub(crate) fn once(&self, number: u64) -> BoxFuture<'_, std::result::Result<bool, StoreError>> {
+        Box::pin(self.commit_number(number))
+    }
+
+    async fn commit_number(&self, number: u64) -> std::result::Result<bool, StoreError> {
         while self.has_time() {
-            if let Some(is_first) = self.holding.number(number, self.of.store.node().now()) {
+            if let Some(is_first) = self.ownership.number(number, self.of.store.node().now()) {
                 return Ok(is_first);
             }
             match self.renew(Some(number)).await {
@@ -175,15 +157,8 @@ impl<M: Machine> Lease<M> {
         Err(StoreError::LeaseLost)
     }
 
-    /// Runs a closure that blocks, on a thread for such work. No other node gets the lease before it has returned, even if the work that waits
-    /// for it is dropped.
-    ///
-    /// A node that stops does not wait for it: then the lease ends when its duration is over. So a closure that can take longer must ask
-    /// [`is_valid`](Lease::is_valid) between its steps.
-    ///
-    /// # Errors
-    /// `LeaseLost` if the lease is no longer valid, and `Stopped`. The closure has not run then.
-    pub async fn unblock<T, F>(&self, closure: F) -> std::result::Result<T, StoreError>
+    /// Runs a blocking closure, and keeps the lease until it returns.
+    pub(crate) async fn unblock<T, F>(&self, closure: F) -> std::result::Result<T, StoreError>
     where
         T: Send + 'static,
         F: FnOnce() -> T + Send + 'static,
@@ -206,9 +181,9 @@ impl<M: Machine> Lease<M> {
         Err(StoreError::LeaseLost)
     }
 
-    /// The next call of [`once`](Lease::once) may be hours away, so the renewals look for skipped numbers.
+    /// The next call of [`once`](HeldLease::once) may be hours away, so the renewals look for skipped numbers.
     fn log_skipped(&self) {
-        if let Some((number, last)) = self.holding.skipped(self.node().now()) {
+        if let Some((number, last)) = self.ownership.skipped(self.node().now()) {
             let name = self.of.name();
             self.of.warn(
                 "skipped",
@@ -223,16 +198,16 @@ impl<M: Machine> Lease<M> {
 
     /// Writes the lease again, unless a write of this holder came between: then it learns of that one.
     async fn renew(&self, number: Option<u64>) -> std::result::Result<(), StoreError> {
-        let (store, holding, sent) = (&self.of.store, &self.holding, Moment::of(self.of.store.node()));
-        let (grant, version) = holding.renewal(sent, number);
+        let (store, ownership, sent) = (&self.of.store, &self.ownership, Moment::of(self.of.store.node()));
+        let (grant, version) = ownership.renewal(sent, number);
         let write = grant.write(self.of.key.clone(), Only::Version(version));
         match store.write(write, self.of.patience()).await {
             Ok(version) => {
-                holding.learn(version, grant);
-                holding.extend(sent);
+                ownership.learn(version, grant);
+                ownership.extend(sent);
                 Ok(())
             }
-            Err(StoreError::Changed { now: Some(now) }) if holding.sees(&now) => Ok(()),
+            Err(StoreError::Changed { now: Some(now) }) if ownership.sees(&now) => Ok(()),
             Err(StoreError::Changed { .. }) => Err(StoreError::LeaseLost),
             Err(error) => Err(error),
         }
@@ -243,7 +218,7 @@ impl<M: Machine> Lease<M> {
     async fn due(&self) {
         let (node, quarter) = (self.of.store.node(), self.of.duration / 4);
         let mut timer = pin!(node.sleep(quarter.saturating_sub(self.age())));
-        poll_fn(|cx| match self.age() >= quarter || self.holding.has_news() {
+        poll_fn(|cx| match self.age() >= quarter || self.ownership.has_news() {
             true => Poll::Ready(()),
             false => timer.as_mut().poll(cx),
         })
@@ -279,29 +254,29 @@ impl<M: Machine> Lease<M> {
     /// duration.
     async fn give_back(self) {
         let has_ended = poll_fn(|cx| {
-            self.holding.waker.register(cx.waker());
-            if self.holding.has_ended() { Poll::Ready(()) } else { Poll::Pending }
+            self.ownership.waker.register(cx.waker());
+            if self.ownership.has_ended() { Poll::Ready(()) } else { Poll::Pending }
         });
         select(has_ended, pin!(self.keep())).await;
         let node = self.of.store.node();
         let end = node.now() + self.of.duration;
-        while let Some((release, version)) = self.holding.release().filter(|_| node.now() < end) {
+        while let Some((release, version)) = self.ownership.release().filter(|_| node.now() < end) {
             // Somebody may have let the numbers begin anew. Then this node must not write the earlier ones again.
             let release = Write { only: Only::Version(version), ..release };
             match self.of.store.write(release, self.of.patience()).await {
-                Err(StoreError::Changed { now: Some(now) }) if self.holding.sees(&now) => {}
+                Err(StoreError::Changed { now: Some(now) }) if self.ownership.sees(&now) => {}
                 Ok(_) | Err(StoreError::Changed { .. }) => break,
                 Err(StoreError::Stopped) => return, // the node gives it back as it stops
                 Err(_) => node.sleep(PAUSE).await,
             }
         }
-        self.holding.has_none();
+        self.ownership.has_none();
     }
 }
 
-impl<M: Machine> Claim<M> {
+impl Claim {
     /// Runs the work as long as the lease is valid, and drops it.
-    pub(crate) async fn run<W: Future<Output = Result>>(self, work: impl FnOnce(Lease<M>) -> W) -> Ended {
+    pub(crate) async fn run<W: Future<Output = Result>>(self, work: impl FnOnce(HeldLease) -> W) -> Ended {
         let lease = self.lease.clone();
         let node = lease.of.store.node();
         let work = async { work(lease.clone()).await };
@@ -309,11 +284,11 @@ impl<M: Machine> Claim<M> {
             let (mut end, mut keep, mut work) =
                 (pin!(lease.end()), pin!(lease.keep()), pin!(AssertUnwindSafe(work).catch_unwind()));
             poll_fn(|cx| {
-                lease.holding.waker.register(cx.waker());
-                if lease.holding.is_stopping() {
+                lease.ownership.waker.register(cx.waker());
+                if lease.ownership.is_stopping() {
                     return Poll::Ready(Ended::Stopped);
                 }
-                if lease.holding.is_given_up() {
+                if lease.ownership.is_given_up() {
                     return Poll::Ready(Ended::GivenUp);
                 }
                 if !lease.has_time() || end.as_mut().poll(cx).is_ready() || keep.as_mut().poll(cx).is_ready()
@@ -325,7 +300,7 @@ impl<M: Machine> Claim<M> {
                     return Poll::Pending;
                 }
                 let panicked = |_| Err(Error::msg("it panicked"));
-                work.as_mut().poll(cx).map(|ended| match lease.holding.is_given_up() {
+                work.as_mut().poll(cx).map(|ended| match lease.ownership.is_given_up() {
                     true => Ended::GivenUp,
                     false => Ended::Returned(ended.unwrap_or_else(panicked)),
                 })

@@ -3,11 +3,8 @@
 //! Each spawned schedule competes for its lease in its own task, but only one task can win. The winner
 //! therefore runs the jobs of all schedules in its group.
 
-use crate::store::api::schedule::{Missed, Options};
+use super::ownership::Ownership;
 use crate::store::cron::times::{Due, Times};
-use crate::store::lease::renew::Lease;
-use crate::store::machine::Machine;
-use crate::store::schedule::reaper::Reaper;
 use devts::Result;
 use futures_channel::oneshot;
 use futures_util::FutureExt;
@@ -15,38 +12,56 @@ use futures_util::future::{BoxFuture, Shared};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::time::Duration;
 
 /// With [`Missed::Skip`], a due time is missed after this many seconds, such as after a suspend.
 const LATE: u64 = 60;
 
-type Work<M> = Box<dyn Fn(Lease<M>, Due) -> BoxFuture<'static, Result> + Send>;
+/// What a schedule does with times that came due while no node had the lease, or during an earlier run.
+///
+/// Times that do not run are recorded as [`RunOutcome::Skipped`](crate::store::RunOutcome::Skipped).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Missed {
+    /// The newest of them runs at once.
+    #[default]
+    Newest,
+    /// Each of them runs, the oldest first.
+    All,
+    /// None of them runs. A time is missed after a minute, such as when the machine was suspended.
+    Skip,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Options {
+    pub(crate) missed: Missed,
+    pub(crate) grace: Duration,
+    pub(crate) timeout: Option<Duration>,
+    pub(crate) retries: u32,
+    pub(crate) retry_delay: Duration,
+}
+
+/// Starts one attempt of a job, under the ownership of whichever task has won the lease.
+pub(crate) type JobWork = Box<dyn Fn(Arc<Ownership>, Due) -> BoxFuture<'static, Result> + Send>;
 
 /// A spawned schedule.
-pub(crate) struct Job<M: Machine> {
+pub(crate) struct Job {
     pub(crate) times: Times,
     pub(crate) options: Options,
     /// The mutex only makes the user's closure `Sync`.
-    work: Mutex<Work<M>>,
+    work: Mutex<JobWork>,
     cancelled: Shared<oneshot::Receiver<()>>,
 }
 
-impl<M: Machine> Job<M> {
+impl Job {
     /// The job is cancelled when the returned sender is dropped.
-    pub(crate) fn new<F, W>(times: Times, options: Options, work: F) -> (Arc<Job<M>>, oneshot::Sender<()>)
-    where
-        F: FnOnce(Lease<M>, Due) -> W + Clone + Send + 'static,
-        W: Future<Output = Result> + Send + 'static,
-    {
+    pub(crate) fn new(times: Times, options: Options, work: JobWork) -> (Arc<Job>, oneshot::Sender<()>) {
         let (alive, cancelled) = oneshot::channel();
-        let work: Work<M> = Box::new(move |lease, due| {
-            let work = work.clone();
-            async move { work(lease, due).await }.boxed()
-        });
+
         (Arc::new(Job { times, options, work: Mutex::new(work), cancelled: cancelled.shared() }), alive)
     }
 
-    pub(crate) fn start(&self, lease: Lease<M>, due: Due) -> BoxFuture<'static, Result> {
-        self.work.lock().unwrap_or_else(PoisonError::into_inner)(lease, due)
+    pub(crate) fn start(&self, ownership: Arc<Ownership>, due: Due) -> BoxFuture<'static, Result> {
+        self.work.lock().unwrap_or_else(PoisonError::into_inner)(ownership, due)
     }
 
     pub(crate) async fn cancelled(&self) {
@@ -71,15 +86,15 @@ impl<M: Machine> Job<M> {
 }
 
 /// The jobs of one lease on this node, in the order in which they were registered.
-pub(crate) struct Group<M: Machine> {
-    jobs: Mutex<Vec<Weak<Job<M>>>>,
+pub(crate) struct Group {
+    jobs: Mutex<Vec<Weak<Job>>>,
     /// See [`Jobs::attempts`].
     pub(crate) attempts: Weak<()>,
 }
 
-impl<M: Machine> Group<M> {
+impl Group {
     /// The jobs that have not been cancelled.
-    pub(crate) fn jobs(&self) -> Vec<Arc<Job<M>>> {
+    pub(crate) fn jobs(&self) -> Vec<Arc<Job>> {
         let mut jobs = self.jobs.lock().unwrap_or_else(PoisonError::into_inner);
         jobs.retain(|job| job.strong_count() > 0);
         let alive = jobs.iter().filter_map(Weak::upgrade);
@@ -88,15 +103,15 @@ impl<M: Machine> Group<M> {
 }
 
 /// The state that a store's node keeps for schedules.
-pub(crate) struct Jobs<M: Machine> {
-    groups: BTreeMap<String, Weak<Group<M>>>,
+#[derive(Default)]
+pub(crate) struct Jobs {
+    groups: BTreeMap<String, Weak<Group>>,
     /// Each attempt on this node holds a strong reference until its outcome is recorded.
     attempts: Arc<()>,
-    pub(crate) reaper: Reaper,
 }
 
-impl<M: Machine> Jobs<M> {
-    pub(crate) fn register(&mut self, name: String, job: &Arc<Job<M>>) -> Arc<Group<M>> {
+impl Jobs {
+    pub(crate) fn register(&mut self, name: String, job: &Arc<Job>) -> Arc<Group> {
         self.groups.retain(|_, group| group.strong_count() > 0);
         let known = self.groups.get(&name).and_then(Weak::upgrade);
         let group = known.unwrap_or_else(|| {
@@ -113,13 +128,7 @@ impl<M: Machine> Jobs<M> {
     }
 }
 
-impl<M: Machine> Default for Jobs<M> {
-    fn default() -> Jobs<M> {
-        Jobs { groups: BTreeMap::new(), attempts: Arc::default(), reaper: Reaper::default() }
-    }
-}
-
-impl<M: Machine> fmt::Debug for Jobs<M> {
+impl fmt::Debug for Jobs {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Jobs").field("leases", &self.groups.keys()).finish_non_exhaustive()
     }

@@ -8,9 +8,6 @@
 
 use super::runs::{CurrentRun, RunOutcome, Runs};
 use crate::store::error::StoreError;
-use crate::store::lease::acquire::LeaseBuilder;
-use crate::store::lease::renew::PAUSE;
-use crate::store::machine::Machine;
 use crate::store::storage::map::{LEASES, Map, Only, Versioned, Write};
 use bytes::Bytes;
 use devts::__private::log_line;
@@ -57,6 +54,13 @@ pub(crate) fn all(map: &Map) -> impl Iterator<Item = (&str, Ledger)> {
     map.scan(PREFIX).filter_map(|(key, value)| Some((key.strip_prefix(PREFIX)?, Ledger::decode(value).ok()?)))
 }
 
+/// The write that deletes the ledger of a lease, if it has one.
+pub(crate) fn delete(map: &Map, name: &str) -> Option<Write> {
+    let key = key(name);
+    let version = map.get(&key)?.version;
+    Some(Write { key, value: None, only: Only::Version(version) })
+}
+
 impl Ledger {
     /// An unknown format is an error, so that it is never overwritten.
     pub(crate) fn decode(value: &Versioned) -> Result<Ledger, StoreError> {
@@ -65,39 +69,8 @@ impl Ledger {
         Ok(Ledger { version: value.version, ..ledger.ok_or(StoreError::Invalid { text })? })
     }
 
-    fn encode(&self) -> Bytes {
+    pub(crate) fn encode(&self) -> Bytes {
         postcard::to_extend(self, HEADER.to_vec()).expect("all lists have a known length").into()
-    }
-
-    /// A linearizable read. The ledger is empty if the schedule has never run.
-    pub(crate) async fn load<M: Machine>(lease: &LeaseBuilder<M>) -> Result<Ledger, StoreError> {
-        let key = key(lease.name());
-        let found = lease.store.see(move |store| store.map_at(0)?.get(&key).cloned()).await?;
-        found.as_ref().map_or(Ok(Ledger::default()), Ledger::decode)
-    }
-
-    /// Commits the ledger, and retries transient errors for the duration of the lease.
-    ///
-    /// Fails with `LeaseLost` if another node has written the ledger since it was read.
-    pub(crate) async fn save<M: Machine>(&mut self, lease: &LeaseBuilder<M>) -> Result<(), StoreError> {
-        let node = lease.store.node();
-        let deadline = node.now() + lease.duration;
-        let value = self.encode();
-        let write =
-            Write { key: key(lease.name()), value: Some(value.clone()), only: Only::Version(self.version) };
-        self.version = loop {
-            match lease.store.write(write.clone(), lease.patience()).await {
-                Ok(version) => break version,
-                // An earlier attempt with an unknown result has been applied.
-                Err(StoreError::Changed { now: Some(now) }) if now.value == value => break now.version,
-                Err(StoreError::Changed { .. }) => return Err(StoreError::LeaseLost),
-                Err(
-                    StoreError::Unknown | StoreError::NoMajority | StoreError::Busy | StoreError::StorageFull,
-                ) if node.now() < deadline => node.sleep(PAUSE).await,
-                Err(error) => return Err(error),
-            }
-        };
-        Ok(())
     }
 }
 

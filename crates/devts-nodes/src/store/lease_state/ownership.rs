@@ -1,4 +1,5 @@
-//! `Holding`: a lease that this node has, or that it may just be getting. The work, its renewals and the clean stop of the node share it.
+//! `Ownership`: a lease that this node holds or is acquiring. It is shared by the work, the renewals and the
+//! graceful shutdown of the node.
 
 use super::grant::{Grant, Plan};
 use crate::store::storage::map::{Versioned, Write};
@@ -32,8 +33,10 @@ impl Moment {
 
 /// See the module.
 #[derive(Debug)]
-pub(crate) struct Holding {
+pub(crate) struct Ownership {
     pub(crate) key: String,
+    /// How long the lease is valid without a renewal.
+    pub(crate) duration: Duration,
     /// A random number. No other holder has the same.
     pub(crate) holder: [u8; 8],
     inside: Mutex<Inside>,
@@ -73,7 +76,7 @@ struct Skipped {
 
 /// The work of a lease runs, or a closure of [`Lease::unblock`](crate::store::Lease::unblock).
 #[derive(Debug)]
-pub(crate) struct Running(Arc<Holding>);
+pub(crate) struct Running(Arc<Ownership>);
 
 impl Drop for Running {
     fn drop(&mut self) {
@@ -82,10 +85,18 @@ impl Drop for Running {
     }
 }
 
-impl Holding {
-    pub(crate) fn new(key: String, holder: u64) -> Holding {
+impl Ownership {
+    pub(crate) fn new(key: String, duration: Duration, holder: u64) -> Ownership {
         let (inside, is_stopping, is_given_up, waker) = Default::default();
-        Holding { key, holder: holder.max(1).to_le_bytes(), inside, is_stopping, is_given_up, waker }
+        Ownership {
+            key,
+            duration,
+            holder: holder.max(1).to_le_bytes(),
+            inside,
+            is_stopping,
+            is_given_up,
+            waker,
+        }
     }
 
     fn lock(&self) -> MutexGuard<'_, Inside> {
@@ -110,7 +121,7 @@ impl Holding {
     }
 
     /// This node has the lease: the map has the grant, in this version. It was sent at `renewed`.
-    pub(crate) fn hold(self: &Arc<Holding>, grant: Grant, version: u64, renewed: Moment) -> Running {
+    pub(crate) fn hold(self: &Arc<Ownership>, grant: Grant, version: u64, renewed: Moment) -> Running {
         self.attempt(Grant { fence: version, ..grant });
         let mut inside = self.lock();
         (inside.version, inside.renewed, inside.running) = (version, renewed, 1);
@@ -118,7 +129,7 @@ impl Holding {
     }
 
     /// Begins a closure, unless the lease may already have been given back.
-    pub(crate) fn begin_closure(self: &Arc<Holding>) -> Option<Running> {
+    pub(crate) fn begin_closure(self: &Arc<Ownership>) -> Option<Running> {
         let mut inside = self.lock();
         if inside.running == 0 {
             return None;
@@ -127,7 +138,7 @@ impl Holding {
         Some(Running(self.clone()))
     }
 
-    /// Ends the work. [`has_ended`](Holding::has_ended) follows.
+    /// Ends the work. [`has_ended`](Ownership::has_ended) follows.
     pub(crate) fn stop(&self) {
         self.is_stopping.store(true, SeqCst);
         self.waker.wake();

@@ -1,6 +1,6 @@
 //! `Runs`: the replicated record of what happened at the due times of a schedule.
 
-use crate::Stamp;
+use crate::clock::Stamp;
 use devts::NodeId;
 use serde::{Deserialize, Serialize};
 use std::fmt;

@@ -179,7 +179,7 @@ impl<R> Callers<R> {
     ///
     /// The commands that were sent must not be retried, unless the leader refuses them. Their callers keep waiting,
     /// because a command can still arrive after the snapshot.
-    pub(crate) fn skipped_entries(&mut self) {
+    pub(super) fn skipped_entries(&mut self) {
         for caller in self.callers.values_mut() {
             caller.may_be_skipped = caller.latest.is_some();
         }

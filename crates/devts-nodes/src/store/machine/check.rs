@@ -1,5 +1,6 @@
 //! `Check`: a test in the simulator verifies that a machine is linearizable. The log is the order to verify, so it needs no search.
 
+use super::erased::{AnyMachine, AnyReply, downcast_state};
 use super::format::decode;
 use super::{At, Machine};
 use crate::hash::{hash_bytes, hash_words};
@@ -75,27 +76,42 @@ impl<M: Machine> Check<M> {
     fn lock(&self) -> MutexGuard<'_, Record<M>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
 
-    /// A node has found a mistake itself.
-    pub(crate) fn fail(&self, text: &str) {
+/// The observations that a node reports to a [`Check`].
+pub(crate) trait Verifier: Send + Sync {
+    /// The node has detected a violation itself.
+    fn fail(&self, text: &str);
+    /// The highest log index that any caller has seen.
+    fn known(&self) -> u64;
+    /// A caller submits the command with this id.
+    fn begins(&self, id: u64);
+    /// The node has applied a command.
+    fn applied(&self, id: u64, at: &At, command: &[u8], state: &dyn AnyMachine, reply: &dyn AnyReply);
+    /// A caller has received its reply, or this error.
+    fn ended(&self, id: u64, error: Option<&StoreError>);
+    /// A read that started when `known` was the highest index seen has observed the state at `index`.
+    fn read(&self, known: u64, index: u64);
+}
+
+impl<M: Machine> Verifier for Check<M> {
+    fn fail(&self, text: &str) {
         self.lock().verify(false, || text.into());
     }
 
-    pub(crate) fn known(&self) -> u64 {
+    fn known(&self) -> u64 {
         self.lock().known
     }
 
-    /// A caller sends a command with this id.
-    pub(crate) fn begins(&self, id: u64) {
+    fn begins(&self, id: u64) {
         let mut record = self.lock();
         let known = record.known;
         record.began.insert(id, known);
     }
 
-    /// A node has applied a command.
-    pub(crate) fn applied(&self, (id, at): (u64, &At), command: &[u8], state: &M, reply: &M::Reply) {
+    fn applied(&self, id: u64, at: &At, command: &[u8], state: &dyn AnyMachine, reply: &dyn AnyReply) {
         let (index, mut record) = (at.index, self.lock());
-        let result = result(state, reply);
+        let result = result(downcast_state::<M>(state), reply);
         if !record.results.contains_key(&index) {
             let Ok(command) = decode::<M::Command>(command) else { return };
             let reply = record.model.apply(command, &mut at.clone());
@@ -113,8 +129,7 @@ impl<M: Machine> Check<M> {
         record.verify(is_same, || format!("two nodes differ after command {index}: {reply:?}"));
     }
 
-    /// A caller has the reply of its command, or this error.
-    pub(crate) fn ended(&self, id: u64, error: Option<&StoreError>) {
+    fn ended(&self, id: u64, error: Option<&StoreError>) {
         let mut record = self.lock();
         let index = record.happened.get(&id).copied();
         match error {
@@ -129,15 +144,14 @@ impl<M: Machine> Check<M> {
         }
     }
 
-    /// A caller that knew of one index reads the state at another one.
-    pub(crate) fn read(&self, known: u64, index: u64) {
+    fn read(&self, known: u64, index: u64) {
         let mut record = self.lock();
         record.known = record.known.max(index);
         record.verify(known <= index, || format!("a read at {index} began after the end of {known}"));
     }
 }
 
-fn result<M: Machine>(state: &M, reply: &M::Reply) -> u64 {
+fn result<M: Machine>(state: &M, reply: &dyn AnyReply) -> u64 {
     let state = postcard::to_allocvec(&Cbor(state)).unwrap_or_default();
     hash_words(&[hash_bytes(&state), hash_bytes(format!("{reply:?}").as_bytes())])
 }

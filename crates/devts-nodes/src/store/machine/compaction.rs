@@ -1,17 +1,11 @@
 //! Compaction: a later state takes the place of the stored one and its commands. It also tells how long the state is, and gives the digest that nodes
 //! compare.
 
-use super::Machine;
 use super::digest::Sample;
-use super::format::encode;
-use super::replay::{Compacted, Loaded, compact};
-use crate::store::api::node::Store;
+use super::replay::Loaded;
 use crate::store::error::StoreError;
-use crate::store::server::apply::discard;
 use crate::store::storage::encoded::Encoded;
 use bytes::Bytes;
-use devts::__private::{on_disk, warn};
-use devts::Context;
 use std::collections::VecDeque;
 use std::time::Duration;
 
@@ -40,6 +34,7 @@ struct Sampling {
 /// The compactions of a state. This is reset when the state is replaced.
 #[derive(Default)]
 pub(crate) struct Compaction {
+    max_bytes: usize,
     /// The index up to which the last one went, and whether it failed.
     tried: u64,
     fails: bool,
@@ -62,7 +57,52 @@ fn running_len(encoded: &Encoded) -> usize {
     encoded.state_len() + encoded.commands_len()
 }
 
+/// A compaction to start.
+pub(crate) struct NextCompaction {
+    /// The last command to fold into the state.
+    pub(crate) index: u64,
+    pub(crate) served: Option<Bytes>,
+    pub(crate) takes_sample: bool,
+}
+
 impl Compaction {
+    pub(crate) fn new(max_bytes: usize) -> Compaction {
+        Compaction { max_bytes, ..Compaction::default() }
+    }
+
+    /// The compaction that is due, if any.
+    pub(crate) fn next(
+        &mut self,
+        running: &Loaded,
+        encoded: &Encoded,
+        now: Duration,
+    ) -> Option<NextCompaction> {
+        self.plan_if_idle(running, encoded, now);
+        match self.planned.take() {
+            Some(Sampling { index, served }) => Some(NextCompaction { index, served, takes_sample: true }),
+            None if self.is_due(encoded, now) => {
+                Some(NextCompaction { index: encoded.last(), served: None, takes_sample: false })
+            }
+            None => None,
+        }
+    }
+
+    pub(super) fn succeeded(&mut self, index: u64, sample: Option<Sample>) {
+        self.tried = index;
+        self.fails = false;
+        if let Some(sample) = sample {
+            self.samples.truncate(SAMPLES - 1);
+            self.samples.push_front((index, sample));
+        }
+    }
+
+    /// Backs off, so that failing compactions use at most a tenth of a thread.
+    pub(crate) fn failed(&mut self, index: u64, started: Duration, now: Duration) {
+        self.tried = index;
+        self.fails = true;
+        self.rests = now + 9 * (now - started);
+    }
+
     /// The command after which the newest sample was taken.
     pub(crate) fn last_sampled(&self) -> Option<u64> {
         self.samples.front().map(|(index, _)| *index)
@@ -74,10 +114,10 @@ impl Compaction {
     }
 
     /// Plans a sample if the last command has moved the time from `before` into a new period.
-    pub(crate) fn applied<M: Machine>(
+    pub(crate) fn applied(
         &mut self,
         before: Duration,
-        running: &Loaded<M>,
+        running: &Loaded,
         encoded: &Encoded,
         has_diverged: bool,
         now: impl Fn() -> Duration,
@@ -91,7 +131,7 @@ impl Compaction {
 
     /// Plans a sample once no command has arrived for a whole period. Otherwise a divergence in the last commands
     /// would stay unnoticed for as long as the store only serves reads.
-    fn plan_if_idle<M: Machine>(&mut self, running: &Loaded<M>, encoded: &Encoded, now: Duration) {
+    fn plan_if_idle(&mut self, running: &Loaded, encoded: &Encoded, now: Duration) {
         let last = encoded.last();
         if self.idle.0 != last {
             self.idle = (last, Some(now + period(encoded)));
@@ -104,21 +144,21 @@ impl Compaction {
         }
     }
 
-    fn plan<M: Machine>(&mut self, running: &Loaded<M>, encoded: &Encoded, max_len: usize) {
-        let served = (running_len(encoded) <= max_len).then(|| encode(&running.state).ok()).flatten();
+    fn plan(&mut self, running: &Loaded, encoded: &Encoded, max_len: usize) {
+        let served = (running_len(encoded) <= max_len).then(|| running.state.encode().ok()).flatten();
         self.planned = Some(Sampling { index: encoded.last(), served });
     }
 
     /// Why the state takes only commands that make room.
-    pub(crate) fn refusal<M: Machine>(&self, encoded: &Encoded) -> Option<StoreError> {
+    pub(crate) fn refusal(&self, encoded: &Encoded) -> Option<StoreError> {
         if self.fails {
             return Some(StoreError::Invalid { text: "the state cannot be stored: the log has the reason" });
         }
-        if encoded.state_len() > M::MAX_BYTES {
+        if encoded.state_len() > self.max_bytes {
             return Some(StoreError::Full);
         }
         // Commands can come faster than a compaction ends.
-        (running_len(encoded) > M::MAX_BYTES / 4 * 5).then_some(StoreError::Busy)
+        (running_len(encoded) > self.max_bytes / 4 * 5).then_some(StoreError::Busy)
     }
 
     /// Whether the last one has seen all commands.
@@ -127,76 +167,9 @@ impl Compaction {
     }
 
     /// Whether the commands are long beside the state, or may change whether it takes others.
-    fn is_due<M: Machine>(&self, encoded: &Encoded, now: Duration) -> bool {
+    fn is_due(&self, encoded: &Encoded, now: Duration) -> bool {
         let len = encoded.state_len();
-        let is_long = encoded.commands_len() >= (len / 2).min(M::MAX_BYTES.saturating_sub(len)).max(LEAST);
-        (is_long || self.refusal::<M>(encoded).is_some()) && !self.is_current(encoded) && now >= self.rests
-    }
-}
-
-impl<M: Machine> Store<M> {
-    /// Begins a compaction, if one is due and none runs.
-    pub(crate) fn begin_compaction(&mut self, cx: &mut Context<Store<M>>) {
-        let (machine, begun) = (&mut self.machine, cx.now());
-        let Some(replica) = self.replica.as_ref().filter(|_| !machine.compacts) else { return };
-        let encoded = &replica.map().machine;
-        machine.compaction.plan_if_idle(&machine.running, encoded, begun);
-        let planned = machine.compaction.planned.take();
-        let takes_sample = planned.is_some();
-        if !takes_sample && !machine.compaction.is_due::<M>(encoded, begun) {
-            return;
-        }
-        let Sampling { index, served } = planned.unwrap_or(Sampling { index: encoded.last(), served: None });
-        let (encoded, restores) = (encoded.clone(), machine.restores);
-        machine.compacts = true;
-        cx.then(on_disk(cx, move || compact::<M>(&encoded, index, served)), move |store, cx, compacted| {
-            store.machine.compacts = false;
-            if store.machine.restores != restores {
-                return discard(cx, compacted);
-            }
-            let compaction = &mut store.machine.compaction;
-            (compaction.tried, compaction.fails) = (index, compacted.is_err());
-            match compacted {
-                Ok(compacted) => store.compacted(compacted, takes_sample, cx),
-                Err(why) => {
-                    compaction.rests = cx.now() + 9 * (cx.now() - begun);
-                    let text =
-                        format!("cannot store the state of `{}`, so it takes no commands: {why}", M::NAME);
-                    warn(cx, module_path!(), "state", text);
-                }
-            }
-        });
-    }
-
-    fn compacted(&mut self, compacted: Compacted, takes_sample: bool, cx: &mut Context<Store<M>>) {
-        let Compacted { base, digest, replayed } = compacted;
-        if takes_sample {
-            let samples = &mut self.machine.compaction.samples;
-            samples.truncate(SAMPLES - 1);
-            samples.push_front((base.index, Sample { digest, is_served: replayed.is_some() }));
-        }
-        if replayed.is_some_and(|replayed| replayed.content != digest.content) {
-            self.machine.has_diverged = true;
-            let text = format!(
-                "the stored state of `{}` and the commands up to {} give another state than the one that runs, so a restart would change it. `apply` must \
-                 follow from the state and the command alone, and each field that it needs must be serialized",
-                M::NAME,
-                base.index
-            );
-            warn(cx, module_path!(), "replay", &text);
-            self.machine.check.iter().for_each(|check| check.fail(&text));
-        }
-        if base.state.len() > M::MAX_BYTES {
-            let text = format!(
-                "the state of `{}` has {} bytes, and its `MAX_BYTES` are {}: it takes only commands that make room",
-                M::NAME,
-                base.state.len(),
-                M::MAX_BYTES
-            );
-            warn(cx, module_path!(), "full", text);
-        }
-        if let Some(replica) = &mut self.replica {
-            discard(cx, replica.replace_base(base));
-        }
+        let is_long = encoded.commands_len() >= (len / 2).min(self.max_bytes.saturating_sub(len)).max(LEAST);
+        (is_long || self.refusal(encoded).is_some()) && !self.is_current(encoded) && now >= self.rests
     }
 }

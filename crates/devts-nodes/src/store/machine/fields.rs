@@ -7,10 +7,9 @@
 //!
 //! The values of listed fields are still stored, so a later change of a default does not change the state.
 
-use super::Machine;
 use super::digest::Digest;
+use super::erased::MachineType;
 use super::filter::Field;
-use super::format::{decode_hiding, encode};
 use serde::{Deserialize, Serialize};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -53,7 +52,8 @@ impl FieldUsage {
     ///
     /// Each test decodes and encodes the whole state, so fields are tested in groups, and a group that fails is
     /// bisected.
-    pub(crate) fn of<M: Machine>(
+    pub(crate) fn of(
+        machine_type: MachineType,
         state: &[u8],
         digest: Digest,
         present: &FieldSet,
@@ -66,7 +66,7 @@ impl FieldUsage {
             if group.is_empty() {
                 continue;
             }
-            match hide_without_loss::<M>(state, digest, &group) {
+            match hide_without_loss(machine_type, state, digest, &group) {
                 Some(hidden) => {
                     hidden.iter().for_each(|field| usage.defaults.insert(field));
                     // A field that is nested in a hidden one has not been tested yet.
@@ -83,7 +83,12 @@ impl FieldUsage {
 
 /// Decodes the state without these fields. Returns the fields that were hidden, if there were any and the result
 /// is the same state.
-fn hide_without_loss<M: Machine>(state: &[u8], digest: Digest, fields: &[Field<'_>]) -> Option<FieldSet> {
+fn hide_without_loss(
+    machine_type: MachineType,
+    state: &[u8],
+    digest: Digest,
+    fields: &[Field<'_>],
+) -> Option<FieldSet> {
     let mut wanted = FieldSet::default();
     fields.iter().for_each(|field| wanted.insert(*field));
     let hidden = RefCell::new(FieldSet::default());
@@ -94,7 +99,7 @@ fn hide_without_loss<M: Machine>(state: &[u8], digest: Digest, fields: &[Field<'
         }
         is_wanted
     };
-    let encoded = encode(&decode_hiding::<M>(state, &hides).ok()?).ok()?;
+    let encoded = (machine_type.decode)(state, &hides).ok()?.encode().ok()?;
     let hidden = hidden.into_inner();
     (Digest::of(&encoded).content == digest.content && !hidden.0.is_empty()).then_some(hidden)
 }

@@ -1,6 +1,5 @@
 //! Commands and states as disks and other nodes have them: in CBOR, with the names of their fields.
 
-use super::fields::FieldUsage;
 use super::filter::{Field, Filtered};
 use bytes::Bytes;
 use devts::__private::{from_cbor_seed, to_cbor, to_cbor_unchecked};
@@ -22,20 +21,8 @@ pub(crate) enum Sent {
     },
 }
 
-/// The head of a stored state. Later fields need `#[serde(default)]`, and earlier releases skip them.
-#[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Head {
-    /// Only read: the state, unless it has an entry of its own.
-    pub(crate) state: Bytes,
-    /// The time of the last command.
-    pub(crate) time: Duration,
-    /// Missing in states that earlier releases wrote.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) fields: Option<FieldUsage>,
-}
-
 /// Runs user code, and turns a panic into an error with the panic's message.
-pub(crate) fn catch<T>(run: impl FnOnce() -> T) -> Result<T, String> {
+pub(super) fn catch<T>(run: impl FnOnce() -> T) -> Result<T, String> {
     catch_unwind(AssertUnwindSafe(run)).map_err(|panic| {
         let message = panic.downcast_ref::<String>().map(String::as_str);
         message.or(panic.downcast_ref::<&str>().copied()).unwrap_or("no message").to_owned()
@@ -53,7 +40,7 @@ pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
 }
 
 /// Like [`decode`], as if the input did not contain the fields for which `hides` returns true.
-pub(crate) fn decode_hiding<T: DeserializeOwned>(
+pub(super) fn decode_hiding<T: DeserializeOwned>(
     bytes: &[u8],
     hides: &dyn Fn(Field<'_>) -> bool,
 ) -> Result<T, String> {
@@ -74,8 +61,10 @@ pub(crate) fn encode_checked<T: Serialize + DeserializeOwned>(value: &T) -> Resu
 
 #[cfg(test)]
 mod tests {
-    use super::{Field, FieldUsage, Head, Sent, decode, encode, encode_checked};
+    use super::{Field, Sent, decode, encode, encode_checked};
     use crate::store::At;
+    use crate::store::machine::fields::FieldUsage;
+    use crate::store::machine::replay::Head;
     use devts::__private::to_cbor;
     use devts::Codec;
     use serde::{Deserialize, Serialize};

@@ -1,28 +1,28 @@
-//! A state of the user's own, beside the map: all nodes apply the same commands to it, in the order of the log.
+//! The user's state machine: every node applies the same commands to it, in the order of the Raft log.
 //!
-//! A command is a write to a key of its own, with the term in which it counts. Each node applies it to the running state, and adds it to the
-//! [`Encoded`](super::storage::encoded::Encoded) one in its map. So the log, the files and the messages are those of every store.
+//! A command is a write to a reserved key, tagged with the term in which it is valid. Each node applies it to the
+//! running state, and appends it to the encoded state in its map. So a store with a state machine uses the same
+//! log, files and messages as one without.
 
 pub(crate) mod callers;
 pub(crate) mod check;
 pub(crate) mod clock;
-pub(crate) mod compaction;
+mod compaction;
 pub(crate) mod digest;
+pub(crate) mod erased;
 pub(crate) mod fields;
-pub(crate) mod filter;
+mod filter;
 pub(crate) mod format;
 pub(crate) mod replay;
 pub(crate) mod running;
 
 use crate::hash::hash_words;
-use crate::store::api::node::Store;
-use check::Check;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::time::Duration;
 
-/// A state of your own that a majority of the nodes agrees on, and the commands that change it. Use it with [`Store::machine`].
+/// A state of your own that a majority of the nodes agrees on, and the commands that change it. Use it with [`Store::machine`](crate::store::Store::machine).
 ///
 /// ```
 /// use devts_nodes::store::{At, Machine, Store, StoreHandle};
@@ -152,61 +152,5 @@ impl Machine for () {
 
     fn apply(&mut self, command: Never, _at: &mut At) {
         match command {}
-    }
-}
-
-/// The kind of the nodes of a store without a machine.
-const STORE: &str = "raft-store";
-const NAME_MAX: usize = 200;
-
-/// `raft-store/` and the name of a machine.
-const fn with_name(name: &str) -> [u8; STORE.len() + 1 + NAME_MAX] {
-    assert!(name.len() <= NAME_MAX, "the `NAME` of a `Machine` has at most 200 bytes");
-    let mut kind = [b'/'; STORE.len() + 1 + NAME_MAX];
-    let (store, rest) = kind.split_at_mut(STORE.len());
-    store.copy_from_slice(STORE.as_bytes());
-    rest.split_at_mut(1).1.split_at_mut(name.len()).0.copy_from_slice(name.as_bytes());
-    kind
-}
-
-impl<M: Machine> Store<M> {
-    const WITH_NAME: [u8; STORE.len() + 1 + NAME_MAX] = with_name(M::NAME);
-    /// The kind of its nodes. So others can tell that it is a store: see [`Store::is_kind`].
-    pub(crate) const KIND: &'static str = {
-        let all: &'static [u8] = &Self::WITH_NAME;
-        let (kind, _) = all.split_at(STORE.len() + 1 + M::NAME.len());
-        match std::str::from_utf8(kind) {
-            Ok(kind) if !M::NAME.is_empty() => kind,
-            _ => STORE,
-        }
-    };
-
-    /// Lets a test verify all that this node does. See [`Check`].
-    #[must_use]
-    pub fn check(mut self, check: &Check<M>) -> Store<M> {
-        self.machine.check = Some(check.clone());
-        self
-    }
-}
-
-impl Store {
-    /// The same with a state of your own beside the map. All nodes of the store need it.
-    #[must_use]
-    pub fn machine<M: Machine>(self) -> Store<M> {
-        const { assert!(!M::NAME.is_empty(), "the `NAME` of a `Machine` must not be empty") };
-        const { assert!(M::MAX_BYTES <= 2 << 30, "the `MAX_BYTES` of a `Machine` are at most 2 GiB") };
-        Store::new(self.directory, self.disk)
-    }
-
-    /// The kind of a store without a machine. Programs that call it name no type.
-    #[doc(hidden)]
-    pub fn kind() -> &'static str {
-        STORE
-    }
-
-    /// Whether the members of this kind belong to a store, with a machine or without one.
-    #[doc(hidden)]
-    pub fn is_kind(kind: &str) -> bool {
-        kind.strip_prefix(STORE).is_some_and(|name| name.is_empty() || name.starts_with('/'))
     }
 }

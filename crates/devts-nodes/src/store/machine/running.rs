@@ -1,76 +1,128 @@
-//! The machine of a node: it applies what is committed, and shows the results to callers and observers.
+//! The running state machine of a node: it applies committed commands, and notifies callers and observers.
 
-use super::Machine;
 use super::callers::Callers;
-use super::check::Check;
-use super::clock::Clocks;
-use super::compaction::Compaction;
-use super::format::guard;
-use super::replay::{Done, Loaded};
+use super::check::Verifier;
+use super::compaction::{Compaction, NextCompaction};
+use super::digest::Sample;
+use super::erased::{AnyMachine, AnyReply, MachineType};
+use super::format::{catch, guard};
+use super::replay::{Compacted, Done, Loaded, compact};
 use crate::hash::hash_bytes;
+use crate::store::error::StoreError;
 use crate::store::raft::replica::Applied;
-use crate::store::server::apply::discard;
-use crate::store::storage::encoded::Encoded;
+use crate::store::storage::discard::discard;
+use crate::store::storage::encoded::{Base, Encoded};
 use crate::store::storage::map::{Outcome, Part, Write};
 use crate::store::storage::record::Position;
-use devts::__private::{form, warn};
+use devts::__private::warn;
 use devts::Cluster;
 use std::fmt;
-use std::sync::Mutex;
+use std::sync::Arc;
 use std::time::Duration;
 
-/// Is called with each new state, and returns false once nobody follows it.
-pub(crate) type Observer<M> = Box<dyn FnMut(&M) -> bool + Send>;
+/// Called with each new state. Returns false once its feed has been dropped.
+pub(crate) type Observer = Box<dyn FnMut(&dyn AnyMachine) -> bool + Send>;
 
-/// See the module.
-pub(crate) struct Hosted<M: Machine> {
-    pub(crate) running: Loaded<M>,
+/// The state that serves reads, with its pending commands, observers and compactions.
+pub(crate) struct RunningMachine {
+    machine_type: MachineType,
+    running: Loaded,
     /// Whether this node has seen two different states after the same command.
-    pub(crate) has_diverged: bool,
-    pub(crate) clocks: Clocks,
-    /// How often another state has replaced it.
-    pub(crate) restores: u64,
-    pub(crate) compaction: Compaction,
-    /// Whether a compaction runs, maybe of a state that was replaced since.
-    pub(crate) compacts: bool,
-    /// Hashes of the forms of commands and states.
-    pub(crate) forms: [u64; 2],
-    pub(crate) callers: Callers<M::Reply>,
-    /// The mutex only keeps `Store` `Sync`.
-    observers: Vec<Mutex<Observer<M>>>,
-    /// Users of this node have seen the state with the entries up to this index.
-    pub(crate) shown: u64,
-    pub(crate) check: Option<Check<M>>,
+    has_diverged: bool,
+    /// How often the state has been replaced. A compaction of an earlier state is discarded.
+    restores: u64,
+    compaction: Compaction,
+    /// Whether a compaction is running, possibly of a state that has been replaced since.
+    is_compacting: bool,
+    /// The schema fingerprints of the commands and of the state.
+    fingerprints: [u64; 2],
+    callers: Callers<Box<dyn AnyReply>>,
+    observers: Vec<Observer>,
+    /// The highest log index that local readers and observers have seen.
+    shown: u64,
+    check: Option<Arc<dyn Verifier>>,
 }
 
-impl<M: Machine> Default for Hosted<M> {
-    fn default() -> Hosted<M> {
-        let forms = if M::NAME.is_empty() { Default::default() } else { [form::<M::Command>(), form::<M>()] };
-        Hosted {
-            running: Loaded::default(),
+/// A compaction that is running on another thread.
+pub(crate) struct RunningCompaction {
+    index: u64,
+    takes_sample: bool,
+    started: Duration,
+    restores: u64,
+}
+
+impl fmt::Debug for RunningMachine {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.machine_type.name)
+    }
+}
+
+impl RunningMachine {
+    pub(crate) fn new(machine_type: MachineType) -> RunningMachine {
+        RunningMachine {
+            machine_type,
+            running: Loaded::initial(machine_type),
             has_diverged: false,
-            clocks: Clocks::default(),
             restores: 0,
-            compaction: Compaction::default(),
-            compacts: false,
-            forms: forms.map(|text| hash_bytes(text.as_bytes())),
+            compaction: Compaction::new(machine_type.max_bytes),
+            is_compacting: false,
+            fingerprints: (machine_type.schemas)().map(|schema| hash_bytes(schema.as_bytes())),
             callers: Callers::default(),
             observers: Vec::new(),
             shown: 0,
             check: None,
         }
     }
-}
 
-impl<M: Machine> fmt::Debug for Hosted<M> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(M::NAME)
+    pub(crate) fn state(&self) -> &dyn AnyMachine {
+        &*self.running.state
     }
-}
 
-impl<M: Machine> Hosted<M> {
-    pub(crate) fn state(&self) -> &M {
-        &self.running.state
+    /// Runs a closure that only reads the state. It cannot have changed anything, so a panic fails only its call.
+    pub(crate) fn read<T>(&self, read: impl FnOnce(&dyn AnyMachine) -> T) -> Result<T, StoreError> {
+        catch(|| read(self.state())).map_err(|message| StoreError::Panicked { message })
+    }
+
+    /// The timestamp of the last command.
+    pub(crate) fn time(&self) -> Duration {
+        self.running.time
+    }
+
+    pub(crate) fn fingerprints(&self) -> [u64; 2] {
+        self.fingerprints
+    }
+
+    pub(crate) fn compaction(&self) -> &Compaction {
+        &self.compaction
+    }
+
+    pub(crate) fn callers(&mut self) -> &mut Callers<Box<dyn AnyReply>> {
+        &mut self.callers
+    }
+
+    pub(crate) fn verifier(&self) -> Option<&Arc<dyn Verifier>> {
+        self.check.as_ref()
+    }
+
+    pub(crate) fn set_verifier(&mut self, verifier: Arc<dyn Verifier>) {
+        self.check = Some(verifier);
+    }
+
+    pub(crate) fn has_diverged(&self) -> bool {
+        self.has_diverged
+    }
+
+    pub(crate) fn mark_diverged(&mut self) {
+        self.has_diverged = true;
+    }
+
+    pub(crate) fn shown(&self) -> u64 {
+        self.shown
+    }
+
+    /// The disk was replaced, so log indexes may start again.
+    pub(crate) fn reset_shown(&mut self) {
+        self.shown = 0;
     }
 
     /// Handles the entry that the replica has applied, if it is a command. Fails if this program cannot.
@@ -89,7 +141,7 @@ impl<M: Machine> Hosted<M> {
         let before = self.running.time;
         let Done { id, command, at, reply } = self.running.apply(*index, value)?;
         if let Some(check) = &self.check {
-            check.applied((id, &at), &command, self.state(), &reply);
+            check.applied(id, &at, &command, self.state(), &*reply);
         }
         self.callers.end(id, Ok(reply));
         self.compaction.applied(before, &self.running, encoded, self.has_diverged, || node.now());
@@ -97,9 +149,10 @@ impl<M: Machine> Hosted<M> {
     }
 
     /// Replaces the running state, from a snapshot or from the disk.
-    pub(crate) fn restore(&mut self, loaded: Loaded<M>, node: &Cluster) {
+    pub(crate) fn restore(&mut self, loaded: Loaded, node: &Cluster) {
         self.callers.skipped_entries();
-        (self.restores, self.compaction) = (self.restores + 1, Compaction::default());
+        self.restores += 1;
+        self.compaction = Compaction::new(self.machine_type.max_bytes);
         discard(node, std::mem::replace(&mut self.running, loaded));
     }
 
@@ -117,16 +170,80 @@ impl<M: Machine> Hosted<M> {
     }
 
     /// Adds an observer, and forgets those that nobody follows.
-    pub(crate) fn follow(&mut self, observer: Observer<M>, node: &Cluster) {
+    pub(crate) fn follow(&mut self, observer: Observer, node: &Cluster) {
         self.tell(node);
-        self.observers.push(Mutex::new(observer));
+        self.observers.push(observer);
+    }
+
+    /// Starts a compaction if one is due and none is running. The caller runs the closure on another thread.
+    pub(crate) fn start_compaction(
+        &mut self,
+        encoded: &Encoded,
+        now: Duration,
+    ) -> Option<(RunningCompaction, impl FnOnce() -> Result<Compacted, String> + Send + use<>)> {
+        if self.is_compacting {
+            return None;
+        }
+        let NextCompaction { index, served, takes_sample } =
+            self.compaction.next(&self.running, encoded, now)?;
+        self.is_compacting = true;
+        let machine_type = self.machine_type;
+        let encoded = encoded.clone();
+        let work = move || compact(machine_type, &encoded, index, served);
+        Some((RunningCompaction { index, takes_sample, started: now, restores: self.restores }, work))
+    }
+
+    /// Records the result of a compaction. Returns the new base of the encoded state, if there is one.
+    pub(crate) fn finish_compaction(
+        &mut self,
+        running: RunningCompaction,
+        result: Result<Compacted, String>,
+        node: &Cluster,
+    ) -> Option<Base> {
+        self.is_compacting = false;
+        if self.restores != running.restores {
+            discard(node, result);
+            return None;
+        }
+        let Compacted { base, digest, replayed } = match result {
+            Ok(compacted) => compacted,
+            Err(why) => {
+                self.compaction.failed(running.index, running.started, node.now());
+                let name = self.machine_type.name;
+                let text = format!("cannot store the state of `{name}`, so it takes no commands: {why}");
+                warn(node, module_path!(), "state", text);
+                return None;
+            }
+        };
+        let sample = running.takes_sample.then_some(Sample { digest, is_served: replayed.is_some() });
+        self.compaction.succeeded(running.index, sample);
+        if replayed.is_some_and(|replayed| replayed.content != digest.content) {
+            self.has_diverged = true;
+            let text = format!(
+                "the stored state of `{}` and the commands up to {} give another state than the one that runs, so a restart would change it. `apply` must \
+                 follow from the state and the command alone, and each field that it needs must be serialized",
+                self.machine_type.name, base.index
+            );
+            warn(node, module_path!(), "replay", &text);
+            self.check.iter().for_each(|check| check.fail(&text));
+        }
+        if base.state.len() > self.machine_type.max_bytes {
+            let text = format!(
+                "the state of `{}` has {} bytes, and its `MAX_BYTES` are {}: it takes only commands that make room",
+                self.machine_type.name,
+                base.state.len(),
+                self.machine_type.max_bytes
+            );
+            warn(node, module_path!(), "full", text);
+        }
+        Some(base)
     }
 
     fn tell(&mut self, node: &Cluster) {
         self.observers.retain_mut(|sees| {
-            let sees = sees.get_mut().expect("it is never locked");
-            guard(|| Ok(sees(&self.running.state))).unwrap_or_else(|why| {
-                let text = format!("an observer of `{}` gets no further values: {why}", M::NAME);
+            guard(|| Ok(sees(&*self.running.state))).unwrap_or_else(|why| {
+                let text =
+                    format!("an observer of `{}` gets no further values: {why}", self.machine_type.name);
                 warn(node, module_path!(), "observer", text);
                 false
             })

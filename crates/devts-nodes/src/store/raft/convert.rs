@@ -4,15 +4,15 @@ use crate::store::storage::record::{DiskId, Entry, Position, Voters};
 use noraft::{ClusterConfig, LogEntries, LogEntry, LogIndex, LogPosition, Term};
 use std::collections::BTreeSet;
 
-pub(crate) fn to_core(at: Position) -> LogPosition {
+pub(super) fn to_core(at: Position) -> LogPosition {
     LogPosition::new(Term::new(at.term), LogIndex::new(at.index))
 }
 
-pub(crate) fn from_core(at: LogPosition) -> Position {
+pub(super) fn from_core(at: LogPosition) -> Position {
     Position { term: at.term.get(), index: at.index.get() }
 }
 
-pub(crate) fn to_config(voters: &Voters) -> ClusterConfig {
+pub(super) fn to_config(voters: &Voters) -> ClusterConfig {
     let ids = |of: &BTreeSet<DiskId>| of.iter().copied().map(noraft::NodeId::new).collect();
     let mut config = ClusterConfig::new();
     config.voters = ids(&voters.voters);
@@ -21,12 +21,12 @@ pub(crate) fn to_config(voters: &Voters) -> ClusterConfig {
     config
 }
 
-pub(crate) fn from_config(config: &ClusterConfig) -> Voters {
+pub(super) fn from_config(config: &ClusterConfig) -> Voters {
     let ids = |of: &BTreeSet<noraft::NodeId>| of.iter().map(|id| id.get()).collect();
     Voters { voters: ids(&config.voters), next: ids(&config.new_voters), others: ids(&config.non_voters) }
 }
 
-pub(crate) fn to_entries(after: Position, entries: &[Entry]) -> LogEntries {
+pub(super) fn to_entries(after: Position, entries: &[Entry]) -> LogEntries {
     let entry = |entry: &Entry| match entry {
         Entry::Term(term) => LogEntry::Term(Term::new(*term)),
         Entry::Voters(voters) => LogEntry::ClusterConfig(to_config(voters)),

@@ -1,10 +1,8 @@
-//! A slow disk: what the node does while a write takes long, and what the log says.
+//! Measures the latency of the disk, so that a slow disk does not cause elections and a hung one does.
 
-use crate::store::api::node::Store;
-use crate::store::machine::Machine;
-use crate::store::server::election::HEARTBEAT;
+use super::timer::HEARTBEAT;
 use devts::__private::warn;
-use devts::Context;
+use devts::Cluster;
 use std::time::Duration;
 
 /// A leader whose write takes longer, and four times as long as the one before, loses its office: its disk may hang.
@@ -19,7 +17,7 @@ const PAUSED: Duration = Duration::from_millis(250);
 
 /// How long the disk takes.
 #[derive(Debug, Default)]
-pub(crate) struct Pace {
+pub(crate) struct DiskLatency {
     began: Duration,
     /// For the last write.
     took: Duration,
@@ -29,7 +27,7 @@ pub(crate) struct Pace {
     observed: Duration,
 }
 
-impl Pace {
+impl DiskLatency {
     pub(crate) fn begin(&mut self, now: Duration) {
         self.began = now;
         self.observed = now;
@@ -55,36 +53,25 @@ impl Pace {
         now >= self.began + HANGS.max(4 * self.took)
     }
 
+    /// A write has ended.
+    pub(crate) fn end(&mut self, node: &Cluster) {
+        self.observe(node.now());
+        let took = self.observed - self.began;
+        self.took = took.min(LONGEST);
+        if took > SLOW {
+            let text = format!(
+                "the disk of its store is slow: a write took {took:.1?}. Leases with a duration of less than ten times that can end"
+            );
+            warn(node, module_path!(), "slow disk", text);
+        }
+    }
+
     /// Whether a heartbeat is due during a write.
-    fn is_due(&mut self, now: Duration) -> bool {
+    pub(crate) fn is_heartbeat_due(&mut self, now: Duration) -> bool {
         let is_due = now >= self.next && !self.may_hang(now);
         if is_due {
             self.next = now + HEARTBEAT;
         }
         is_due
-    }
-}
-
-impl<M: Machine> Store<M> {
-    /// Heartbeats and their answers do not wait for a slow disk. Else the followers would elect one leader after the other.
-    pub(crate) fn pulse(&mut self, cx: &mut Context<Store<M>>) {
-        if !self.journal.is_writing() || !self.pace.is_due(cx.now()) {
-            return;
-        }
-        let packets = self.replica.as_mut().map(|replica| replica.pulse()).unwrap_or_default();
-        packets.into_iter().for_each(|(to, packet)| self.send(to, packet, cx));
-    }
-
-    /// A write has ended.
-    pub(crate) fn has_written(&mut self, cx: &mut Context<Store<M>>) {
-        self.pace.observe(cx.now());
-        let took = self.pace.observed - self.pace.began;
-        self.pace.took = took.min(LONGEST);
-        if took > SLOW {
-            let text = format!(
-                "the disk of its store is slow: a write took {took:.1?}. Leases with a duration of less than ten times that can end"
-            );
-            warn(cx, module_path!(), "slow disk", text);
-        }
     }
 }

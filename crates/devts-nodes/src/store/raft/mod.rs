@@ -1,9 +1,12 @@
 //! The Raft protocol without I/O: the replica, its messages, and what a node tracks about its peers.
 
-pub(crate) mod convert;
+mod convert;
 pub(crate) mod latency;
+pub(crate) mod members;
 pub(crate) mod message;
 #[cfg(test)]
 mod random;
 pub(crate) mod replica;
+pub(crate) mod timer;
+pub(crate) mod transfers;
 pub(crate) mod voters;

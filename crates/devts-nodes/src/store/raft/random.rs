@@ -193,7 +193,7 @@ impl World {
         let machine = self.machines.get_mut(&id).expect("it exists");
         let Some(replica) = &mut machine.replica else { return };
         if machine.writing.is_some() && kind < 18 {
-            self.network.extend(replica.pulse());
+            self.network.extend(replica.heartbeat_during_write());
         }
         match kind {
             0..18 if replica.is_leader() || random % 60 == 0 => replica.time_is_up(),

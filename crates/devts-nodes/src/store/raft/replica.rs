@@ -101,7 +101,7 @@ pub(crate) struct Replica {
 impl Replica {
     /// The first replica of a disk, with an empty map.
     #[cfg(test)]
-    pub(crate) fn new_store(me: DiskId, founders: BTreeSet<DiskId>) -> Replica {
+    pub(super) fn new_store(me: DiskId, founders: BTreeSet<DiskId>) -> Replica {
         Replica::begin(me, founders, Saved::default())
     }
 
@@ -148,6 +148,10 @@ impl Replica {
     }
 
     // ---- what it knows -----------------------------------------------------------------------------------------
+
+    pub(crate) fn me(&self) -> DiskId {
+        self.me
+    }
 
     pub(crate) fn founders(&self) -> &BTreeSet<DiskId> {
         &self.founders
@@ -365,7 +369,7 @@ impl Replica {
     }
 
     /// A follower has the entries up to this index, as far as this leader knows.
-    pub(crate) fn matched(&self, disk: DiskId) -> u64 {
+    pub(super) fn matched(&self, disk: DiskId) -> u64 {
         self.raft.follower_match_index(noraft::NodeId::new(disk)).map_or(0, LogIndex::get)
     }
 

@@ -1,11 +1,10 @@
-//! Which disks vote, and which votes are missing.
+//! Membership changes: the leader decides which disks vote and which only replicate.
 
-use crate::store::api::node::Store;
-use crate::store::machine::Machine;
-use crate::store::server::membership::short;
+use super::members::{Members, short};
+use super::replica::Replica;
 use crate::store::storage::record::{DiskId, Voters};
 use devts::__private::log_line;
-use devts::Context;
+use devts::Cluster;
 use log::Level;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -24,67 +23,57 @@ pub(crate) struct Votes {
     committed: Option<u64>,
 }
 
-impl<M: Machine> Store<M> {
-    /// Which votes are missing, if the store decides nothing without them.
-    pub(crate) fn missing_votes(&self) -> Option<String> {
-        let voters = self.replica.as_ref()?.voters();
-        let is_missing = |disk: &&DiskId| **disk != self.me && self.members.node(**disk).is_none();
-        let missing: Vec<String> = voters
-            .voters
-            .union(&voters.next)
-            .filter(is_missing)
-            .map(|disk| self.members.name(*disk))
-            .collect();
-        (!self.sees_majority()).then(|| {
-            format!(
-                "the store decides nothing, since more than half of its {} votes are needed, and these are missing: {}. Start these nodes again, \
-                 with their directories",
-                voters.voters.len(),
-                missing.join(", ")
-            )
-        })
-    }
+/// What the quorum needs in order to survive the stops that have been announced.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Shortage {
+    /// The voter to replace next.
+    pub(crate) voter: DiskId,
+    /// Whether the need has lasted long enough to act on it.
+    pub(crate) is_settled: bool,
+}
 
+impl Votes {
     /// Lets new disks follow, and changes one vote at a time. An even number of voters tolerates no more failures than one voter less. So a ready
     /// disk gets a vote then, even above `expect`.
-    pub(crate) fn change_voters(&mut self, cx: &Context<Store<M>>) {
-        let now = cx.now();
-        let there = self.present();
-        let shortage = self.shortage(now).filter(|shortage| shortage.is_settled);
-        let members = &mut self.members;
-        let Some(replica) = self.replica.as_mut().filter(|replica| replica.is_leader()) else {
-            members.votes = Votes::default();
-            return;
-        };
+    pub(crate) fn rebalance(
+        &mut self,
+        replica: &mut Replica,
+        members: &Members,
+        there: &BTreeSet<DiskId>,
+        shortage: Option<Shortage>,
+        node: &Cluster,
+    ) {
+        let now = node.now();
+        let me = replica.me();
         let Voters { voters, others, .. } = replica.voters();
-        let committed = members.votes.committed.replace(replica.committed());
-        members.votes.away.retain(|disk, _| !there.contains(disk));
+        let committed = self.committed.replace(replica.committed());
+        self.away.retain(|disk, _| !there.contains(disk));
         for disk in voters.union(&others).filter(|disk| !there.contains(disk)) {
-            members.votes.away.entry(*disk).or_insert(now);
+            self.away.entry(*disk).or_insert(now);
         }
-        let before = members.votes.voters.get_or_insert_with(|| voters.clone());
+        let before = self.voters.get_or_insert_with(|| voters.clone());
         if !replica.is_ready() || !replica.is_steady() {
             return;
         }
         let before = std::mem::replace(before, voters.clone());
-        for node in voters.difference(&before).filter_map(|disk| members.node(*disk)) {
-            let text = format!("has given the disk of node {} a vote", short(node));
-            log_line(cx, Level::Info, module_path!(), text);
+        for peer in voters.difference(&before).filter_map(|disk| members.node(*disk)) {
+            let text = format!("has given the disk of node {} a vote", short(peer));
+            log_line(node, Level::Info, module_path!(), text);
         }
-        let is_lost = |disk: &DiskId| members.votes.away.get(disk).is_some_and(|since| now >= *since + LOST);
+        let is_lost = |disk: &DiskId| self.away.get(disk).is_some_and(|since| now >= *since + LOST);
         // The first disks of the store, then the older ones: if the store gets smaller, the nodes that were added last leave it.
         let rank = |disk: &DiskId| (!replica.founders().contains(disk), *disk);
-        let last = voters.iter().copied().filter(|disk| *disk != self.me).max_by_key(rank);
+        let last = voters.iter().copied().filter(|disk| *disk != me).max_by_key(rank);
         let has_all = |disk: &DiskId| committed.is_some_and(|index| replica.matched(*disk) >= index);
         let stays = |disk: &DiskId| there.contains(disk) && members.stopping_since(*disk).is_none();
         let ready = others.iter().copied().filter(|disk| stays(disk) && has_all(disk)).min_by_key(rank);
-        let (is_large, is_even) = (voters.len() > cx.expected(), voters.len().is_multiple_of(2));
-        let leaving = last.filter(|disk| is_large && members.left.contains(disk));
+        let (is_large, is_even) = (voters.len() > node.expected(), voters.len().is_multiple_of(2));
+        let leaving = last.filter(|disk| is_large && members.has_left(*disk));
         let (from, to) = match (leaving.or(voters.iter().copied().find(is_lost)), ready) {
             (_, Some(ready)) if shortage.is_some() => (shortage.map(|shortage| shortage.voter), Some(ready)),
             (Some(lost), _) if is_large => (Some(lost), None),
             (Some(lost), Some(ready)) => (Some(lost), Some(ready)),
-            (None, Some(ready)) if voters.len() < cx.expected() || is_even => (None, Some(ready)),
+            (None, Some(ready)) if voters.len() < node.expected() || is_even => (None, Some(ready)),
             (None, Some(ready)) if last.is_some_and(|last| rank(&ready) < rank(&last)) => (last, Some(ready)),
             _ => (None, None),
         };

@@ -1,19 +1,16 @@
 //! `RemoteStore`: the map of a store, for nodes of other kinds. They ask any node of the store, which asks the leader.
 
-use crate::kv::remote::{self, PAGE, RETRY, RemoteChanges};
-use crate::store::api::node::{Change, Store};
-use crate::store::client::StoreHandle;
-use crate::store::error::StoreError;
+pub(crate) mod backup;
+pub(crate) mod handlers;
+
+use crate::kv::remote::{RETRY, RemoteChanges};
 use crate::store::error_code;
-use crate::store::machine::Machine;
 use crate::store::status::AskStatus;
-use crate::store::storage::backup::AskBackup;
 use crate::store::storage::map::Versioned;
+use backup::AskBackup;
 use bytes::Bytes;
-use devts::{ChannelError, Cluster, Context, Deferred, Error, Event, NodeId, RequestError};
-use futures_util::future::{Either, select};
-use serde::{Deserialize, Serialize};
-use std::pin::pin;
+use devts::{ChannelError, Cluster, NodeId, RequestError};
+use handlers::{Follow, Forget, Page, Read, WriteFor};
 use std::time::Duration;
 
 /// The time in which the store has to answer.
@@ -21,156 +18,7 @@ const TIME: Duration = Duration::from_secs(10);
 /// The time for the way of the question and the answer. Without an answer nobody knows whether a write has happened.
 const WAY: Duration = Duration::from_secs(2);
 
-/// Asks for entries. Fields go by their names, so that other releases can ask, too.
-#[derive(Debug, Serialize, Deserialize, Event)]
-#[event("raft-store.read", codec = "cbor", reply = Page)]
-pub(crate) struct Read {
-    /// A key, or the start of keys.
-    key: String,
-    is_prefix: bool,
-    /// The last key of the page before.
-    after: Option<String>,
-    /// The time for the answer, in milliseconds.
-    time: u64,
-}
-
-/// A part of the entries, sorted by key.
-#[derive(Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Page {
-    entries: Vec<(String, Versioned)>,
-    more: bool,
-}
-
-/// Sets a key, or deletes it. The reply is the new version, or `None` if the key has another version than this.
-#[derive(Debug, Serialize, Deserialize, Event)]
-#[event("raft-store.write", codec = "cbor", reply = Option<u64>)]
-pub(crate) struct WriteFor {
-    key: String,
-    value: Option<Bytes>,
-    if_version: Option<u64>,
-    /// The time for the answer, in milliseconds.
-    time: u64,
-}
-
-/// Lets the store forget a lease. The reply is false if a node has it.
-#[derive(Debug, Serialize, Deserialize, Event)]
-#[event("raft-store.forget", codec = "cbor", reply = bool)]
-pub(crate) struct Forget {
-    name: String,
-    /// The time for the answer, in milliseconds. Earlier releases have none.
-    #[serde(default = "minute")]
-    time: u64,
-    /// Whether only the numbers are forgotten, also if a node has the lease. Earlier releases forget the lease, unless a node has it.
-    #[serde(default)]
-    numbers: bool,
-}
-
-fn minute() -> u64 {
-    60_000
-}
-
-/// Opens a channel for all later changes of these keys.
-#[derive(Debug, Serialize, Deserialize, Event)]
-#[event("raft-store.follow", codec = "cbor")]
-pub(crate) struct Follow {
-    prefix: String,
-}
-
-impl Read {
-    pub(crate) fn answer<M: Machine>(self, cx: &mut Context<Store<M>>) -> Deferred<Page> {
-        let (reply, later) = cx.defer();
-        let store = StoreHandle::from(cx.handle()).within(Duration::from_millis(self.time));
-        cx.spawn(async move {
-            match self.page(&store).await {
-                Ok(page) => reply.send(page),
-                Err(error) => reply.fail(error_code::encode(&error)),
-            }
-        });
-        later
-    }
-
-    async fn page<M: Machine>(self, store: &StoreHandle<M>) -> Result<Page, StoreError> {
-        if !self.is_prefix {
-            let found = store.get(&self.key).await?;
-            return Ok(Page {
-                entries: found.map(|value| (self.key, value)).into_iter().collect(),
-                more: false,
-            });
-        }
-        let (mut page, mut bytes) = (Page::default(), 0);
-        for (key, value) in store.scan(&self.key).await? {
-            if self.after.as_ref().is_some_and(|after| key <= *after) {
-                continue;
-            }
-            if bytes >= PAGE {
-                page.more = true;
-                break;
-            }
-            bytes += key.len() + value.value.len() + 16;
-            page.entries.push((key, value));
-        }
-        Ok(page)
-    }
-}
-
-impl WriteFor {
-    pub(crate) fn answer<M: Machine>(self, cx: &mut Context<Store<M>>) -> Deferred<Option<u64>> {
-        let (reply, later) = cx.defer();
-        let store = StoreHandle::from(cx.handle()).within(Duration::from_millis(self.time));
-        let put = match self.value {
-            Some(value) => store.put(self.key, value),
-            None => store.delete(self.key),
-        };
-        let put = if let Some(version) = self.if_version { put.if_version(version) } else { put };
-        cx.spawn(async move {
-            match put.await {
-                Ok(version) => reply.send(Some(version)),
-                Err(StoreError::Changed { .. }) => reply.send(None),
-                Err(error) => reply.fail(error_code::encode(&error)),
-            }
-        });
-        later
-    }
-}
-
-impl Forget {
-    pub(crate) fn answer<M: Machine>(self, cx: &mut Context<Store<M>>) -> Deferred<bool> {
-        let (reply, later) = cx.defer();
-        let lease = StoreHandle::from(cx.handle()).lease(&self.name);
-        let end = cx.sleep(Duration::from_millis(self.time));
-        cx.spawn(async move {
-            let forget = async {
-                match self.numbers {
-                    true => lease.renumber().await.map(|()| true),
-                    false => lease.forget().await,
-                }
-            };
-            match select(pin!(forget), pin!(end)).await {
-                Either::Left((Ok(forgotten), _)) => reply.send(forgotten),
-                Either::Left((Err(error), _)) => reply.fail(error_code::encode(&error)),
-                Either::Right(_) => reply.fail(Error::msg(
-                    "the last owner of the lease may still have it: allow a quarter more time than the duration of the lease",
-                )),
-            }
-        });
-        later
-    }
-}
-
-impl Follow {
-    pub(crate) fn answer<M: Machine>(
-        self,
-        store: &mut Store<M>,
-        cx: &mut Context<Store<M>>,
-    ) -> devts::Result {
-        let (changes, channel) = (store.watchers.add(self.prefix), cx.accept()?);
-        let shown = |Change { key, value }| crate::Change { key, value: value.map(|value| value.value) };
-        cx.spawn(remote::follow(changes, channel, shown));
-        Ok(())
-    }
-}
-
-/// Access to the map of a [`Store`] from a node of another kind, such as a guest.
+/// Access to the map of a [`Store`](crate::store::Store) from a node of another kind, such as a guest.
 ///
 /// ```
 /// use devts_nodes::store::{RemoteStore, Store};
@@ -192,7 +40,7 @@ impl Follow {
 ///
 /// # Errors
 ///
-/// All methods fail as [`Cluster::request`] does. `Remote` has the text of a [`StoreError`], followed by an
+/// All methods fail as [`Cluster::request`] does. `Remote` has the text of a [`StoreError`](crate::store::StoreError), followed by an
 /// error code from which [`RemoteStore::may_have_happened`] determines whether a write can be retried.
 #[derive(Clone, Debug)]
 pub struct RemoteStore {
@@ -293,7 +141,7 @@ impl RemoteStore {
         }
     }
 
-    /// Streams the later changes of keys that begin with `prefix`, as [`StoreHandle::watch`] does.
+    /// Streams the later changes of keys that begin with `prefix`, as [`StoreHandle::watch`](crate::store::StoreHandle::watch) does.
     ///
     /// It waits until the node has the watcher, so no change after this call is missed. `PeerGone` means that the node has stopped or failed: watch another
     /// one.

@@ -1,13 +1,11 @@
 //! One attempt to run a scheduled job, from its start until its outcome is recorded.
 
-use crate::store::api::schedule::RECORDING;
 use crate::store::error::StoreError;
-use crate::store::lease::renew::Lease;
+use crate::store::lease::renew::HeldLease;
 use crate::store::lease_state::jobs::{Group, Job};
 use crate::store::lease_state::ledger::{Ledger, log_attempt};
 use crate::store::lease_state::ownership::Running;
 use crate::store::lease_state::runs::{CurrentRun, RunOutcome, secs};
-use crate::store::machine::Machine;
 use devts::StopGuard;
 use futures_channel::oneshot;
 use futures_util::FutureExt;
@@ -17,6 +15,10 @@ use std::future::pending;
 use std::panic::AssertUnwindSafe;
 use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
+
+/// How long a stopping node waits, beyond the grace period, for an outcome to be committed.
+pub(super) const RECORDING: Duration = Duration::from_secs(2);
 
 /// What an attempt holds until its outcome is recorded.
 struct Permit {
@@ -26,24 +28,24 @@ struct Permit {
 }
 
 /// An attempt that is committed to the ledger. Dropping it records an interruption.
-pub(crate) struct Attempt<M: Machine> {
-    lease: Lease<M>,
+pub(crate) struct Attempt {
+    lease: HeldLease,
     run: CurrentRun,
     /// `None` once the attempt has ended.
     open: Option<(Ledger, Permit)>,
 }
 
-impl<M: Machine> Attempt<M> {
+impl Attempt {
     /// Commits the start of an attempt, so that other nodes notice if it never ends.
     ///
     /// Fails with `Stopped` if the node has been asked to stop.
     pub(crate) async fn start(
-        lease: &Lease<M>,
-        group: &Group<M>,
-        job: &Job<M>,
+        lease: &HeldLease,
+        group: &Group,
+        job: &Job,
         mut ledger: Ledger,
         run: CurrentRun,
-    ) -> Result<Attempt<M>, StoreError> {
+    ) -> Result<Attempt, StoreError> {
         let guard = lease.node().delay_stop(job.options.grace + RECORDING);
         let permit = Permit {
             _delays_stop: guard.ok_or(StoreError::Stopped)?,
@@ -52,19 +54,19 @@ impl<M: Machine> Attempt<M> {
         };
         ledger.settled = secs(run.due);
         ledger.runs.current = Some(run.clone());
-        ledger.save(lease.builder()).await?;
+        ledger.save(lease.client()).await?;
         Ok(Attempt { lease: lease.clone(), run, open: Some((ledger, permit)) })
     }
 
     /// Runs the job, and returns its outcome with the ledger in which that outcome is committed.
-    pub(crate) async fn run(mut self, job: &Job<M>) -> Result<(RunOutcome, Ledger), StoreError> {
+    pub(crate) async fn run(mut self, job: &Job) -> Result<(RunOutcome, Ledger), StoreError> {
         let (outcome, cause) = self.race(job).await?;
         let ledger = self.end(outcome, &cause).await.map_err(|_| StoreError::Stopped)??;
         Ok((outcome, ledger))
     }
 
     /// Runs the job against its timeout, the grace period of a stop, and the cancellation of its task.
-    async fn race(&self, job: &Job<M>) -> Result<(RunOutcome, String), StoreError> {
+    async fn race(&self, job: &Job) -> Result<(RunOutcome, String), StoreError> {
         let node = self.lease.node();
         let due = job.times.due(secs(self.run.due)).expect("the time was derived from a valid date");
         let work = async {
@@ -72,7 +74,7 @@ impl<M: Machine> Attempt<M> {
             if !self.lease.once(due.secs()).await? && self.run.attempt == 1 {
                 return Ok((RunOutcome::Skipped, "another caller of `Lease::once` took its number".into()));
             }
-            let work = AssertUnwindSafe(async { job.start(self.lease.clone(), due).await });
+            let work = AssertUnwindSafe(async { job.start(self.lease.ownership(), due).await });
             Ok(match work.catch_unwind().await {
                 Ok(Ok(())) => (RunOutcome::Completed, String::new()),
                 Ok(Err(error)) => {
@@ -105,21 +107,21 @@ impl<M: Machine> Attempt<M> {
     fn end(&mut self, outcome: RunOutcome, cause: &str) -> oneshot::Receiver<Result<Ledger, StoreError>> {
         let (sender, receiver) = oneshot::channel();
         let Some((mut ledger, permit)) = self.open.take() else { return receiver };
-        let builder = self.lease.builder().clone();
+        let client = self.lease.client().clone();
         let due = self.run.due;
-        log_attempt(self.lease.node(), builder.name(), &self.run, outcome, cause);
+        log_attempt(self.lease.node(), client.name(), &self.run, outcome, cause);
         ledger.runs.end_attempt(outcome, cause);
         self.lease.node().spawn(async move {
-            let saved = ledger.save(&builder).await;
+            let saved = ledger.save(&client).await;
             if let Err(error) = &saved
                 && outcome != RunOutcome::Interrupted
             {
-                let name = builder.name();
+                let name = client.name();
                 let text = format!(
                     "cannot record the run of {name:?} due at {due} as {outcome}, so it may count as \
                      interrupted: {error}"
                 );
-                builder.warn("record", text);
+                client.warn("record", text);
             }
             drop(permit);
             _ = sender.send(saved.map(|()| ledger));
@@ -128,7 +130,7 @@ impl<M: Machine> Attempt<M> {
     }
 }
 
-impl<M: Machine> Drop for Attempt<M> {
+impl Drop for Attempt {
     fn drop(&mut self) {
         drop(self.end(RunOutcome::Interrupted, self.lease.why_dropped()));
     }

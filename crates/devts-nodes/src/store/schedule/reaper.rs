@@ -3,14 +3,14 @@
 //! Normally the next owner of the lease records the interruption. But the dead node may have been the only one
 //! with the schedule, and its run would then appear to be in progress forever.
 
-use crate::store::api::node::Store;
-use crate::store::client::{StoreHandle, TIMEOUT};
+use crate::store::client::{Client, TIMEOUT};
+use crate::store::lease::LeaseClient;
 use crate::store::lease_state::grant::Grant;
 use crate::store::lease_state::ledger::{self, ABANDONED, Ledger, log_attempt};
 use crate::store::lease_state::runs::RunOutcome;
-use crate::store::machine::Machine;
+use crate::store::server::Server;
+use crate::store::server::context::Cx;
 use crate::store::storage::map::{Only, Write};
-use devts::Context;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -24,43 +24,47 @@ pub(crate) struct Reaper {
     watched: BTreeMap<String, ((u64, Option<u64>), Duration)>,
 }
 
-/// Runs periodically on each node.
-pub(crate) fn reap<M: Machine>(store: &mut Store<M>, cx: &mut Context<Store<M>>) {
-    let previous = std::mem::take(&mut store.jobs.reaper.watched);
-    // While there is no quorum the owner cannot renew, so only time spent as a working leader counts.
-    let Some(map) = store.map_at(0).filter(|_| store.leads_majority(cx.now(), MARGIN)) else { return };
-    let mut watched = BTreeMap::new();
-    for (name, ledger) in ledger::all(map) {
-        let stored = map.get(&ledger::grant_key(name));
-        if stored.is_some() && ledger.runs.running().is_none() {
-            continue;
+impl Reaper {
+    /// Runs periodically on each node.
+    pub(crate) fn run(&mut self, server: &Server, cx: &Cx) {
+        let previous = std::mem::take(&mut self.watched);
+        // While there is no quorum the owner cannot renew, so only time spent as a working leader counts.
+        let Some(map) = server.map_at(0).filter(|_| server.leads_majority(cx.now(), MARGIN)) else { return };
+        let mut watched = BTreeMap::new();
+        for (name, ledger) in ledger::all(map) {
+            let stored = map.get(&ledger::grant_key(name));
+            if stored.is_some() && ledger.runs.running().is_none() {
+                continue;
+            }
+            let owner = stored.and_then(|stored| {
+                let grant = Grant::read(stored).ok().filter(|grant| !grant.is_free())?;
+                let fence = if grant.fence == 0 { stored.version } else { grant.fence };
+                (fence == ledger.fence).then_some((stored.version, grant.expiry()))
+            });
+            let versions = (ledger.version, owner.map(|(version, _)| version));
+            let since =
+                previous.get(name).filter(|(seen, _)| *seen == versions).map_or(cx.now(), |(_, at)| *at);
+            if cx.now() - since < owner.map_or(Duration::ZERO, |(_, expiry)| expiry) + MARGIN {
+                watched.insert(name.to_owned(), (versions, since));
+            } else if ledger.runs.running().is_some() {
+                cx.spawn(interrupt(Client::new(cx.handle()), name.to_owned(), ledger));
+            } else {
+                // A node of the previous version has forgotten the lease, and does not know about ledgers.
+                let store = Client::new(cx.handle());
+                let write =
+                    Write { key: ledger::key(name), value: None, only: Only::Version(ledger.version) };
+                cx.spawn(async move { _ = store.write(write, TIMEOUT).await });
+            }
         }
-        let owner = stored.and_then(|stored| {
-            let grant = Grant::read(stored).ok().filter(|grant| !grant.is_free())?;
-            let fence = if grant.fence == 0 { stored.version } else { grant.fence };
-            (fence == ledger.fence).then_some((stored.version, grant.expiry()))
-        });
-        let versions = (ledger.version, owner.map(|(version, _)| version));
-        let since = previous.get(name).filter(|(seen, _)| *seen == versions).map_or(cx.now(), |(_, at)| *at);
-        if cx.now() - since < owner.map_or(Duration::ZERO, |(_, expiry)| expiry) + MARGIN {
-            watched.insert(name.to_owned(), (versions, since));
-        } else if ledger.runs.running().is_some() {
-            cx.spawn(interrupt(cx.handle().into(), name.to_owned(), ledger));
-        } else {
-            // A node of the previous version has forgotten the lease, and does not know about ledgers.
-            let store = StoreHandle::from(cx.handle());
-            let write = Write { key: ledger::key(name), value: None, only: Only::Version(ledger.version) };
-            cx.spawn(async move { _ = store.write(write, TIMEOUT).await });
-        }
+        self.watched = watched;
     }
-    store.jobs.reaper.watched = watched;
 }
 
 /// If the write fails, the run is still open, and a later round tries again.
-async fn interrupt<M: Machine>(store: StoreHandle<M>, name: String, mut ledger: Ledger) {
+async fn interrupt(store: Client, name: String, mut ledger: Ledger) {
     let Some(run) = ledger.runs.current.clone() else { return };
     ledger.runs.end_attempt(RunOutcome::Interrupted, ABANDONED);
-    if ledger.save(&store.lease(&name)).await.is_ok() {
+    if ledger.save(&LeaseClient::new(store.clone(), &name)).await.is_ok() {
         log_attempt(store.node(), &name, &run, RunOutcome::Interrupted, ABANDONED);
     }
 }

@@ -2,12 +2,11 @@
 
 use super::attempt::Attempt;
 use crate::store::error::StoreError;
-use crate::store::lease::renew::Lease;
+use crate::store::lease::renew::HeldLease;
 use crate::store::lease_state::grant::Plan;
 use crate::store::lease_state::jobs::{Group, Job};
 use crate::store::lease_state::ledger::{ABANDONED, Ledger, log_attempt};
 use crate::store::lease_state::runs::{CurrentRun, RunOutcome, RunRecord, secs, stamp};
-use crate::store::machine::Machine;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -26,7 +25,7 @@ const MISSED: &str = "no node could start it in time, or an earlier run was stil
 const UNRECORDED: &str = "a node with a previous version of devts started it, and did not complete it";
 
 /// Runs the group's jobs until the node stops, or until an attempt does not complete.
-pub(crate) async fn run<M: Machine>(lease: Lease<M>, group: Arc<Group<M>>) -> devts::Result {
+pub(crate) async fn run(lease: HeldLease, group: Arc<Group>) -> devts::Result {
     let now = lease.node().wall().as_secs();
     let mut runner = Runner { lease, group, ledger: Ledger::default(), cursor: now, idle_since: now };
     match runner.run().await {
@@ -40,9 +39,9 @@ pub(crate) async fn run<M: Machine>(lease: Lease<M>, group: Arc<Group<M>>) -> de
 }
 
 /// All times are in seconds since the Unix epoch.
-struct Runner<M: Machine> {
-    lease: Lease<M>,
-    group: Arc<Group<M>>,
+struct Runner {
+    lease: HeldLease,
+    group: Arc<Group>,
     ledger: Ledger,
     /// The times up to this one have been considered. It follows the wall clock when that is set back.
     cursor: u64,
@@ -50,11 +49,11 @@ struct Runner<M: Machine> {
     idle_since: u64,
 }
 
-impl<M: Machine> Runner<M> {
+impl Runner {
     /// Returns `Ok` after an attempt that did not complete. Only an attempt delays a stop of the node.
     async fn run(&mut self) -> Result<(), StoreError> {
-        let builder = self.lease.builder().clone();
-        builder.unless_stopping(self.take_over()).await.ok_or(StoreError::Stopped)??;
+        let client = self.lease.client().clone();
+        client.unless_stopping(self.take_over()).await.ok_or(StoreError::Stopped)??;
         loop {
             let next = async {
                 match self.next_retry().await? {
@@ -62,7 +61,7 @@ impl<M: Machine> Runner<M> {
                     None => self.next_due().await,
                 }
             };
-            let (job, due, attempt) = builder.unless_stopping(next).await.ok_or(StoreError::Stopped)??;
+            let (job, due, attempt) = client.unless_stopping(next).await.ok_or(StoreError::Stopped)??;
             let run = CurrentRun {
                 due: stamp(due),
                 attempt,
@@ -85,7 +84,7 @@ impl<M: Machine> Runner<M> {
     }
 
     async fn save(&mut self) -> Result<(), StoreError> {
-        self.ledger.save(self.lease.builder()).await
+        self.ledger.save(self.lease.client()).await
     }
 
     /// Ends the current attempt on behalf of a previous owner.
@@ -93,7 +92,7 @@ impl<M: Machine> Runner<M> {
         let Some(run) = self.ledger.runs.current.clone() else { return Ok(()) };
         self.ledger.runs.end_attempt(outcome, cause);
         self.save().await?;
-        log_attempt(self.lease.node(), self.lease.builder().name(), &run, outcome, cause);
+        log_attempt(self.lease.node(), self.lease.client().name(), &run, outcome, cause);
         Ok(())
     }
 
@@ -108,7 +107,7 @@ impl<M: Machine> Runner<M> {
     /// Fences out the previous owner, and accounts for what it has left behind.
     async fn take_over(&mut self) -> Result<(), StoreError> {
         let plan = self.lease.plan();
-        self.ledger = Ledger::load(self.lease.builder()).await?;
+        self.ledger = Ledger::load(self.lease.client()).await?;
         self.ledger.fence = self.lease.fence();
         self.ledger.schedules = descriptions(&self.group.jobs());
         match self.ledger.runs.running().map(|run| secs(run.due)) {
@@ -150,7 +149,7 @@ impl<M: Machine> Runner<M> {
     }
 
     /// If a run awaits a retry, waits for the backoff. Returns the job, the due time and the attempt's number.
-    async fn next_retry(&mut self) -> Result<Option<(Arc<Job<M>>, u64, u32)>, StoreError> {
+    async fn next_retry(&mut self) -> Result<Option<(Arc<Job>, u64, u32)>, StoreError> {
         let Some(run) = &self.ledger.runs.current else { return Ok(None) };
         let due = secs(run.due);
         let attempts = run.attempt;
@@ -167,7 +166,7 @@ impl<M: Machine> Runner<M> {
     }
 
     /// Waits for the next due time that is to run, and records those that are skipped before it.
-    async fn next_due(&mut self) -> Result<(Arc<Job<M>>, u64, u32), StoreError> {
+    async fn next_due(&mut self) -> Result<(Arc<Job>, u64, u32), StoreError> {
         loop {
             let jobs = self.group.jobs();
             if self.ledger.schedules != descriptions(&jobs) {
@@ -220,7 +219,7 @@ impl<M: Machine> Runner<M> {
     }
 
     /// Advances the cursor to `end`, and records all due times on the way as one skipped range.
-    async fn skip_until(&mut self, jobs: &[Arc<Job<M>>], end: u64) -> Result<(), StoreError> {
+    async fn skip_until(&mut self, jobs: &[Arc<Job>], end: u64) -> Result<(), StoreError> {
         let after = |secs| {
             let next = jobs.iter().filter_map(|job| job.times.after(secs)).map(|due| due.secs()).min();
             next.filter(|next| *next <= end)
@@ -249,29 +248,29 @@ impl<M: Machine> Runner<M> {
         self.ledger.runs.add(record.clone());
         self.save().await?;
         let RunRecord { due, last_due, count, cause, .. } = record;
-        let name = self.lease.builder().name();
+        let name = self.lease.client().name();
         let text = match count {
             1 => format!("the run of {name:?} due at {due} was skipped: {cause}"),
             _ => format!("{count} runs of {name:?} due from {due} to {last_due} were skipped: {cause}"),
         };
         // Rate-limited, because a job that is slower than its interval skips a time after each run.
-        self.lease.builder().warn("missed", text);
+        self.lease.client().warn("missed", text);
         Ok(())
     }
 
-    fn warn_of_overlap(&self, jobs: &[Arc<Job<M>>], due: u64) {
+    fn warn_of_overlap(&self, jobs: &[Arc<Job>], due: u64) {
         if jobs.iter().filter(|job| job.times.contains(due)).count() > 1 {
-            let name = self.lease.builder().name();
+            let name = self.lease.client().name();
             let text = format!(
                 "several schedules of the lease {name:?} are due at {}, and only one of them runs. If they are \
                  different jobs, give each its own lease",
                 stamp(due)
             );
-            self.lease.builder().warn("overlap", text);
+            self.lease.client().warn("overlap", text);
         }
     }
 }
 
-fn descriptions<M: Machine>(jobs: &[Arc<Job<M>>]) -> Vec<String> {
+fn descriptions(jobs: &[Arc<Job>]) -> Vec<String> {
     jobs.iter().map(|job| job.times.description.clone()).collect()
 }

@@ -1,13 +1,11 @@
 //! What a node does for a schedule while another node owns the lease.
 
-use crate::store::api::node::Store;
-use crate::store::client::StoreHandle;
-use crate::store::lease::acquire::LeaseBuilder;
-use crate::store::lease::renew::PAUSE;
+use crate::store::client::Client;
+use crate::store::lease::{LeaseClient, PAUSE};
 use crate::store::lease_state::grant::Grant;
 use crate::store::lease_state::jobs::Job;
 use crate::store::lease_state::ledger::{self, Ledger};
-use crate::store::machine::Machine;
+use crate::store::server::Server;
 use crate::store::storage::map::Map;
 use devts::{Cluster, Event, NodeId, RequestError};
 use futures_util::FutureExt;
@@ -32,9 +30,9 @@ pub(crate) struct Activity {
 }
 
 impl Activity {
-    pub(crate) fn of<M: Machine>(store: &Store<M>, node: &Cluster) -> Activity {
+    pub(crate) fn of(server: &mut Server, node: &Cluster) -> Activity {
         let is_stopping = node.stop_requested().now_or_never().is_some();
-        Activity { is_running: store.jobs.is_running(), is_stopping }
+        Activity { is_running: server.jobs().is_running(), is_stopping }
     }
 }
 
@@ -43,10 +41,12 @@ impl Activity {
 /// When all instances are stopped at once, the owner would otherwise lose quorum, and with it the lease and the
 /// ability to record an outcome. A node reports that it is stopping before it queries its peers, so two nodes
 /// cannot both leave on the assumption that the other one stays.
-pub(crate) async fn support_runs<M: Machine>(store: &StoreHandle<M>) {
+pub(super) async fn support_runs(store: &Client) {
     let node = store.node();
-    let has_run = |store: &mut Store<M>, _: &mut _| {
-        store.map_at(0).is_some_and(|map| ledger::all(map).any(|(_, ledger)| ledger.runs.running().is_some()))
+    let has_run = |server: &mut Server, _: &mut _| {
+        server
+            .map_at(0)
+            .is_some_and(|map| ledger::all(map).any(|(_, ledger)| ledger.runs.running().is_some()))
     };
     if node.with(has_run).await.unwrap_or(false) {
         while is_vote_needed(store).await {
@@ -55,9 +55,9 @@ pub(crate) async fn support_runs<M: Machine>(store: &StoreHandle<M>) {
     }
 }
 
-async fn is_vote_needed<M: Machine>(store: &StoreHandle<M>) -> bool {
+async fn is_vote_needed(store: &Client) -> bool {
     let node = store.node();
-    let Ok(peers) = node.with(|store, _| store.members.nodes().collect::<Vec<_>>()).await else {
+    let Ok(peers) = node.with(|server, _| server.members().nodes().collect::<Vec<_>>()).await else {
         return false;
     };
     let ask = async |peer: NodeId| match node.request(peer, AskActivity {}).timeout(TIMEOUT).await {
@@ -72,19 +72,13 @@ async fn is_vote_needed<M: Machine>(store: &StoreHandle<M>) -> bool {
     }
     let staying = answers.iter().filter(|(_, activity)| activity.is_running || !activity.is_stopping);
     let staying: BTreeSet<NodeId> = staying.map(|(peer, _)| *peer).collect();
-    let is_needed = move |store: &mut Store<M>, _: &mut _| {
-        let stays = |disk| store.members.node(disk).is_some_and(|peer| staying.contains(&peer));
-        let replica = store.replica.as_ref();
-        replica
-            .is_some_and(|replica| replica.voters().voters.contains(&store.me) && !replica.is_majority(stays))
-    };
-    node.with(is_needed).await.unwrap_or(false)
+    node.with(move |server, _| server.is_vote_needed(&staying)).await.unwrap_or(false)
 }
 
 /// Warns at each due time at which the owner of the lease does not have this schedule. Never returns.
 ///
 /// Such a difference cannot be an error, because it is normal while a deployment changes an expression.
-pub(crate) async fn watch_owner<M: Machine>(lease: &LeaseBuilder<M>, job: &Job<M>) {
+pub(super) async fn watch_owner(lease: &LeaseClient, job: &Job) {
     let node = lease.store.node();
     while let Some(due) = job.times.after(node.wall().as_secs()) {
         node.sleep(due.wall().saturating_sub(node.wall()).min(POLL)).await;
@@ -96,7 +90,7 @@ pub(crate) async fn watch_owner<M: Machine>(lease: &LeaseBuilder<M>, job: &Job<M
         let find = {
             let name = name.to_owned();
             let schedule = schedule.clone();
-            move |store: &mut Store<M>, _: &mut _| other_work(store.map_at(0)?, &name, &schedule)
+            move |server: &mut Server, _: &mut _| other_work(server.map_at(0)?, &name, &schedule)
         };
         if let Ok(Some(work)) = node.with(find).await {
             let text = format!(

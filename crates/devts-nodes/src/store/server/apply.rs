@@ -1,12 +1,11 @@
-//! What follows once the disk of a node has what its replica wants stored: messages, applied entries, and answers.
+//! What follows once the replica's records are durable: its messages are sent, and committed entries are applied.
 
-use crate::store::api::node::Store;
-use crate::store::machine::Machine;
+use super::Server;
+use super::context::{Cx, TooLarge};
 use crate::store::raft::message::Packet;
 use crate::store::raft::replica::Output;
 use crate::store::storage::record::DiskId;
-use devts::__private::{log_line, on_disk, warn};
-use devts::{Cluster, Context, SendError};
+use devts::__private::{log_line, warn};
 use log::Level;
 use std::ops::ControlFlow;
 
@@ -15,14 +14,9 @@ const TURN_BYTES: usize = 8 << 20;
 /// A shorter entry counts as so many bytes there.
 const LEAST_ENTRY: usize = 4 << 10;
 
-/// Drops a value beside the turns. For a long state that takes seconds.
-pub(crate) fn discard(node: &Cluster, value: impl Send + 'static) {
-    node.spawn(on_disk(node, move || drop(value)));
-}
-
-impl<M: Machine> Store<M> {
+impl Server {
     /// `Break`: this turn has done enough, and a later one goes on.
-    pub(crate) fn perform(&mut self, output: Output, cx: &mut Context<Store<M>>) -> ControlFlow<()> {
+    pub(super) fn handle_output(&mut self, output: Output, cx: &mut Cx) -> ControlFlow<()> {
         for (to, packet) in output.packets {
             self.send(to, packet, cx);
         }
@@ -37,14 +31,14 @@ impl<M: Machine> Store<M> {
         self.apply(output.commit, cx);
         output.snapshots.into_iter().for_each(|to| self.send_snapshot(to, cx));
         if self.replica.as_ref().is_some_and(|replica| replica.applied() < output.commit) {
-            cx.then(async {}, |store, cx, ()| store.advance(cx));
+            cx.then(async {}, |server, cx, ()| server.advance(cx));
             return ControlFlow::Break(());
         }
         ControlFlow::Continue(())
     }
 
     /// Applies the next entries up to this index, as many as a turn can.
-    fn apply(&mut self, commit: u64, cx: &mut Context<Store<M>>) {
+    fn apply(&mut self, commit: u64, cx: &mut Cx) {
         let Some(replica) = &mut self.replica else { return };
         let (mut bytes, last_command) = (0, replica.map().machine.last());
         while bytes < TURN_BYTES
@@ -61,26 +55,19 @@ impl<M: Machine> Store<M> {
             replica.announce(); // the nodes of the callers compute the replies
         }
         self.machine.show(replica.applied(), cx);
-        self.answer_reaching();
+        self.readers.applied(replica.applied());
     }
 
     /// The next messages replace one that is lost.
-    pub(crate) fn send(&self, to: DiskId, packet: Packet, cx: &mut Context<Store<M>>) {
+    pub(crate) fn send(&self, to: DiskId, packet: Packet, cx: &mut Cx) {
         if let Some(node) = self.members.node(to)
-            && let Err(SendError::TooLarge { len, max, .. }) = cx.send(node, packet)
+            && let Err(TooLarge { len, max }) = cx.send_packet(node, packet)
         {
             let text = format!(
                 "{} lacks entries, and gets no others: the map has {len} bytes, and a message at most {max}",
                 self.members.name(to)
             );
             warn(cx, module_path!(), "large state", text);
-        }
-    }
-
-    pub(crate) fn answer_reaching(&mut self) {
-        let applied = self.applied();
-        for (_, reply) in self.reaching.extract_if(.., |(index, _)| *index <= applied) {
-            reply.send(());
         }
     }
 }

@@ -1,11 +1,11 @@
 //! Nodes notice that their maps differ. Old copies of several disks can do that: the same place in the log then has two entries.
 
-use super::disk::JournalState;
-use super::membership::short;
-use crate::store::api::node::Store;
-use crate::store::machine::Machine;
+use super::Server;
+use super::context::Cx;
+use crate::store::raft::members::short;
 use crate::store::raft::replica::Conflict;
-use devts::{Context, Event, NodeId};
+use crate::store::storage::journal::JournalState;
+use devts::{Event, NodeId};
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -22,9 +22,14 @@ pub(crate) struct AskDigest {
     pub(crate) until: u64,
 }
 
-impl<M: Machine> Store<M> {
+impl Server {
+    /// The digest of the map at the last index up to `until`, and that index.
+    pub(crate) fn digest(&self, until: u64) -> Option<(u64, u64)> {
+        self.replica.as_ref()?.digest(until)
+    }
+
     /// Asks the others for their maps. The node whose map fewer nodes have stops, and of two nodes the one that does not lead.
-    pub(crate) fn compare_maps(&mut self, cx: &mut Context<Store<M>>) {
+    pub(crate) fn compare_maps(&mut self, cx: &mut Cx) {
         let Some(replica) = &self.replica else { return };
         let (until, node) = (replica.applied(), cx.handle());
         let others =
@@ -35,8 +40,8 @@ impl<M: Machine> Store<M> {
                 async |to| Some((to, node.request(to, AskDigest { until }).timeout(PATIENCE).await.ok()??));
             join_all(others.into_iter().map(ask)).await
         };
-        cx.then(answers, |store, cx, answers| {
-            let Some(replica) = &store.replica else { return };
+        cx.then(answers, |server, cx, answers| {
+            let Some(replica) = &server.replica else { return };
             let own = |index| replica.digest(index).filter(|(at, _)| *at == index);
             let known = answers.into_iter().flatten().filter(|(_, (index, _))| own(*index).is_some());
             let (same, differ): (Vec<_>, Vec<_>) =
@@ -44,7 +49,7 @@ impl<M: Machine> Store<M> {
             if let Some((other, _)) = differ.first()
                 && differ.len() + usize::from(!replica.is_leader()) > same.len() + 1
             {
-                store.give_up(
+                server.give_up(
                     &format!("the map of node {} differs from that of this node", short(*other)),
                     cx,
                 );
@@ -53,7 +58,7 @@ impl<M: Machine> Store<M> {
     }
 
     /// The leader lacks what this node knows as committed.
-    pub(crate) fn contradict(&mut self, Conflict { with, index }: Conflict, cx: &Context<Store<M>>) {
+    pub(super) fn contradict(&mut self, Conflict { with, index }: Conflict, cx: &Cx) {
         let other = self.members.name(with);
         let text = format!(
             "the write {index} on the disk of this node is acknowledged, and the disk of {other}, which leads, has another one there"
@@ -62,14 +67,14 @@ impl<M: Machine> Store<M> {
     }
 
     /// Nobody here can tell which of two disks has the data that is needed.
-    fn give_up(&mut self, why: &str, cx: &Context<Store<M>>) {
+    fn give_up(&mut self, why: &str, cx: &Cx) {
         let text = "So disks were replaced by old copies, or have lost data. This node stops, so that nobody gets two different answers. To go on with \
              what the other nodes have, start it with an empty directory";
         self.halt(format!("{why}. {text}"), cx);
     }
 
     /// Stops the node with an error. It neither stores nor answers anything from now on.
-    pub(crate) fn halt(&mut self, why: String, cx: &Context<Store<M>>) {
+    pub(super) fn halt(&mut self, why: String, cx: &Cx) {
         (self.replica, self.journal) = (None, JournalState::Closed);
         cx.stop_with_error(why);
     }

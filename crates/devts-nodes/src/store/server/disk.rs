@@ -1,24 +1,28 @@
 //! The disk of a store: opens its journal, writes what the replica wants stored, and tries again after errors.
 
-use super::apply::discard;
-use super::membership::Members;
-use crate::store::api::node::Store;
-use crate::store::machine::Machine;
+use super::Server;
+use super::context::Cx;
+use crate::store::machine::erased::MachineType;
 use crate::store::machine::replay::Loaded;
+use crate::store::raft::members::Members;
 use crate::store::raft::replica::{Output, Replica};
+use crate::store::raft::voters::Votes;
 use crate::store::storage::backup;
+use crate::store::storage::discard::discard;
+use crate::store::storage::journal::{Begun, JournalState, write};
 use crate::store::storage::record::{Saved, Stored, read};
 use crate::store::waiters::writers::Writers;
 use bytes::Bytes;
 use devts::__private::{log_line, on_disk, warn, when_unused};
-use devts::data::{Checkpoint, DataError, Identity, Journal, Owner};
+use devts::data::{DataError, Identity, Journal, Owner};
 use devts::rt::{Disk, is_full};
-use devts::{Cluster, Context, JoinError};
+use devts::{Cluster, JoinError};
+use futures_util::future::BoxFuture;
 use log::Level;
 use std::future::Future;
 use std::io;
 use std::ops::ControlFlow;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 /// The pause before the disk is tried again after an error.
@@ -26,64 +30,45 @@ const DISK_RETRY: Duration = Duration::from_secs(1);
 /// A longer log is replaced by the map: on the disk once it is also longer than that.
 const MAX_LOG: usize = 4 << 20;
 
-/// What the journal of a store does.
-#[derive(Debug)]
-pub(crate) enum JournalState {
-    /// The node has not begun, or its disk fails.
-    Closed,
-    Idle(SharedJournal),
-    /// Further writes wait for this one.
-    Writing(SharedJournal),
-    /// A write waits for room on the disk.
-    Full(SharedJournal),
-}
-
-type SharedJournal = Arc<Mutex<Journal>>;
-
-impl JournalState {
-    /// The journal, if it is open.
-    pub(crate) fn get(&self) -> Option<&SharedJournal> {
-        match self {
-            JournalState::Closed => None,
-            JournalState::Idle(journal) | JournalState::Writing(journal) | JournalState::Full(journal) => {
-                Some(journal)
-            }
-        }
-    }
-
-    pub(crate) fn is_writing(&self) -> bool {
-        matches!(self, JournalState::Writing(_))
-    }
-
-    pub(crate) fn is_full(&self) -> bool {
-        matches!(self, JournalState::Full(_))
-    }
-}
-
 /// The journal, and what the disk held, or why this program cannot continue with that.
-type Opened<M> = (Journal, Result<Held<M>, String>);
+type Opened = (Journal, Result<Held, String>);
 
 /// The content of a disk, with the state of its machine.
-pub(crate) enum Held<M> {
+enum Held {
     Nothing,
     /// It belongs to no store, and has what a new one begins with.
-    Backup(Box<Saved>, Loaded<M>),
-    Replica(Box<Replica>, Loaded<M>),
+    Backup(Box<Saved>, Loaded),
+    Replica(Box<Replica>, Loaded),
 }
 
-impl<M: Machine> Store<M> {
+impl Server {
+    /// Opens the disk, and resumes from its contents.
+    pub(crate) fn start<'a>(&'a mut self, cx: &'a mut Cx) -> BoxFuture<'a, devts::Result> {
+        Box::pin(async move {
+            if cx.expected() == 0 {
+                return Err(devts::Error::msg(
+                    "a `Store` needs the number of its nodes: add `.expect(3)` to `join`",
+                ));
+            }
+            let opened = self.open_disk(cx).await;
+            self.opened(opened.map_err(|error| self.explain(error))?, cx).map_err(devts::Error::msg)?;
+            self.restart_timer(cx);
+            Ok(())
+        })
+    }
+
     /// Opens the journal, once no other process has it.
-    pub(crate) fn open_disk(
-        &self,
-        cx: &mut Context<Store<M>>,
-    ) -> impl Future<Output = Result<Opened<M>, DataError>> + use<M> {
+    fn open_disk(&self, cx: &mut Cx) -> impl Future<Output = Result<Opened, DataError>> + use<> {
         let (disk, new) = (self.disk.clone(), identity(cx));
         let now = cx.wall();
-        when_unused(Cluster::clone(cx), self.directory.clone(), move || open::<M>(disk.clone(), new, now))
+        let machine_type = self.machine_type;
+        when_unused(Cluster::clone(cx), self.directory.clone(), move || {
+            open(machine_type, disk.clone(), new, now)
+        })
     }
 
     /// The remedy differs from that of other nodes: an old copy of the directory would give votes twice.
-    pub(crate) fn explain(&self, source: DataError) -> devts::Error {
+    fn explain(&self, source: DataError) -> devts::Error {
         let directory = self.directory.clone();
         let what = match &source {
             DataError::Damaged { file, .. } if file == backup::FILE => {
@@ -102,16 +87,13 @@ impl<M: Machine> Store<M> {
     }
 
     /// Continues with what the journal held.
-    pub(crate) fn opened(
-        &mut self,
-        (journal, held): Opened<M>,
-        cx: &Context<Store<M>>,
-    ) -> Result<(), String> {
+    fn opened(&mut self, (journal, held): Opened, cx: &Cx) -> Result<(), String> {
         self.log_contents(&journal, &held, cx);
         if std::mem::replace(&mut self.me, journal.identity().disk) != journal.identity().disk {
             self.members = Members::default(); // they know this node with another disk
+            self.votes = Votes::default();
             self.watchers.begin_anew();
-            self.machine.shown = 0;
+            self.machine.reset_shown();
         }
         self.journal = JournalState::Idle(Arc::new(Mutex::new(journal)));
         (self.is_founded, self.backup) = (false, None);
@@ -127,7 +109,7 @@ impl<M: Machine> Store<M> {
     }
 
     /// Logs what the directory holds. A wrong path or an unmounted volume looks like a new directory.
-    fn log_contents(&self, journal: &Journal, held: &Result<Held<M>, String>, cx: &Context<Store<M>>) {
+    fn log_contents(&self, journal: &Journal, held: &Result<Held, String>, cx: &Cx) {
         let contents = match held {
             Ok(Held::Nothing) => {
                 journal.warn_of_leftovers(&self.directory);
@@ -151,13 +133,13 @@ impl<M: Machine> Store<M> {
     }
 
     /// Follows the log with this replica, and with the state that its map has.
-    pub(crate) fn begin(&mut self, replica: Replica, loaded: Loaded<M>, cx: &Context<Store<M>>) {
+    pub(crate) fn begin(&mut self, replica: Replica, loaded: Loaded, cx: &Cx) {
         self.machine.restore(loaded, cx);
         self.replica = Some(replica);
     }
 
     /// Forgets what the disk may lack, as a restart does, and tries to open it again.
-    fn failed(&mut self, error: &io::Error, cx: &mut Context<Store<M>>) {
+    fn failed(&mut self, error: &io::Error, cx: &mut Cx) {
         let text = format!("the disk of its store failed, trying again: {error}");
         log_line(cx, Level::Error, module_path!(), text);
         if let Some(replica) = self.replica.take() {
@@ -170,18 +152,18 @@ impl<M: Machine> Store<M> {
         self.reopen(cx);
     }
 
-    fn reopen(&mut self, cx: &mut Context<Store<M>>) {
+    fn reopen(&mut self, cx: &mut Cx) {
         let (pause, open) = (cx.sleep(DISK_RETRY), self.open_disk(cx));
         let opened = async move {
             pause.await;
             open.await
         };
-        cx.then(opened, |store, cx, opened| match opened {
-            Ok(opened) => _ = store.opened(opened, cx).map_err(|why| store.halt(why, cx)),
+        cx.then(opened, |server, cx, opened| match opened {
+            Ok(opened) => _ = server.opened(opened, cx).map_err(|why| server.halt(why, cx)),
             Err(error) => {
                 let text = format!("cannot open its store again, still trying: {error}");
                 warn(cx, module_path!(), "open", text);
-                store.reopen(cx);
+                server.reopen(cx);
             }
         });
     }
@@ -190,11 +172,11 @@ impl<M: Machine> Store<M> {
     ///
     /// Replication batches the writes of many callers, and under load each completed batch starts the next one.
     /// If it inherited the span of the current turn, that caller's trace would never complete.
-    pub(crate) fn advance(&mut self, cx: &mut Context<Store<M>>) {
+    pub(crate) fn advance(&mut self, cx: &mut Cx) {
         devts::untraced(|| self.advance_replica(cx));
     }
 
-    fn advance_replica(&mut self, cx: &mut Context<Store<M>>) {
+    fn advance_replica(&mut self, cx: &mut Cx) {
         self.send_commands(cx);
         while let (JournalState::Idle(journal), Some(replica)) = (&self.journal, &mut self.replica) {
             if !replica.has_output() {
@@ -203,35 +185,36 @@ impl<M: Machine> Store<M> {
             let mut output = replica.take_output();
             let state = (!self.writes_checkpoint && replica.is_long(MAX_LOG)).then(|| replica.checkpoint());
             // A snapshot leaves the commands of a follower's callers in doubt, so with a machine the log is kept for longer.
-            replica.shorten(MAX_LOG, M::MAX_BYTES / 4, |disk| self.members.node(disk).is_some());
-            if !M::NAME.is_empty() {
+            replica
+                .shorten(MAX_LOG, self.machine_type.max_bytes / 4, |disk| self.members.node(disk).is_some());
+            if !self.machine_type.is_none() {
                 replica.drop_first_entry();
             }
             if !output.has_records() && state.is_none() {
-                match self.perform(output, cx) {
+                match self.handle_output(output, cx) {
                     ControlFlow::Continue(()) => continue,
                     ControlFlow::Break(()) => break,
                 }
             }
             let journal = journal.clone();
             self.journal = JournalState::Writing(journal.clone());
-            self.pace.begin(cx.now());
+            self.latency.begin(cx.now());
             let records = output.take_records();
             let written = on_disk(cx, move || write(&journal, &records(), state));
-            cx.then(written, |store, cx, written| store.written(written, output, cx));
+            cx.then(written, |server, cx, written| server.written(written, output, cx));
         }
         if self.replica.as_mut().is_some_and(Replica::take_restart) {
             self.restart_timer(cx);
         }
         self.begin_compaction(cx);
-        self.answer_readers(cx.now());
+        self.readers.answer(self.replica.as_ref(), cx.now());
     }
 
     /// Writes a checkpoint beside the records: a slow disk would keep a leader from its heartbeats.
-    fn write_checkpoint(&mut self, (checkpoint, state): Begun, cx: &mut Context<Store<M>>) {
+    fn write_checkpoint(&mut self, (checkpoint, state): Begun, cx: &mut Cx) {
         self.writes_checkpoint = true;
-        cx.then(on_disk(cx, move || checkpoint.store_encoded(&state)), |store, cx, stored| {
-            store.writes_checkpoint = false;
+        cx.then(on_disk(cx, move || checkpoint.store_encoded(&state)), |server, cx, stored| {
+            server.writes_checkpoint = false;
             if let Err(error) = stored {
                 let text = format!("cannot store a checkpoint, so the log of its store grows: {error}");
                 warn(cx, module_path!(), "checkpoint", text);
@@ -239,7 +222,7 @@ impl<M: Machine> Store<M> {
         });
     }
 
-    fn written(&mut self, written: io::Result<Option<Begun>>, output: Output, cx: &mut Context<Store<M>>) {
+    fn written(&mut self, written: io::Result<Option<Begun>>, output: Output, cx: &mut Cx) {
         let Some(journal) = self.journal.get().cloned() else { return };
         match written {
             Ok(checkpoint) => {
@@ -247,13 +230,13 @@ impl<M: Machine> Store<M> {
                     self.write_checkpoint(checkpoint, cx);
                 }
                 if self.journal.is_writing() {
-                    self.has_written(cx); // else it has waited for room
+                    self.latency.end(cx); // else it has waited for room
                 }
                 self.journal = JournalState::Idle(journal);
                 if !std::mem::replace(&mut self.is_founded, true) {
                     self.announce(cx);
                 }
-                if self.perform(output, cx).is_continue() {
+                if self.handle_output(output, cx).is_continue() {
                     self.advance(cx);
                 }
             }
@@ -270,7 +253,7 @@ impl<M: Machine> Store<M> {
                     pause.await;
                     again.await
                 };
-                cx.then(written, |store, cx, written| store.written(written, output, cx));
+                cx.then(written, |server, cx, written| server.written(written, output, cx));
             }
             Err(error) => self.failed(&error, cx),
         }
@@ -280,13 +263,18 @@ impl<M: Machine> Store<M> {
 // ---- these calls wait for the disk ---------------------------------------------------------------------------
 
 /// Younger disks have greater ids.
-fn identity<M: Machine>(cx: &mut Context<Store<M>>) -> Identity {
+fn identity(cx: &mut Cx) -> Identity {
     Identity { node: cx.id(), disk: cx.wall().as_secs() << 32 | cx.random() >> 32 }
 }
 
 /// The data belongs to a store, whatever the name of its cluster and the id of its node are.
-fn open<M: Machine>(disk: Arc<dyn Disk>, new: Identity, now: Duration) -> Result<Opened<M>, DataError> {
-    let owner = Owner { cluster: String::new(), kind: Store::<M>::KIND.into(), node: None };
+fn open(
+    machine_type: MachineType,
+    disk: Arc<dyn Disk>,
+    new: Identity,
+    now: Duration,
+) -> Result<Opened, DataError> {
+    let owner = Owner { cluster: String::new(), kind: machine_type.kind.into(), node: None };
     let (new, backup) = backup::find(&*disk, new);
     let (mut journal, (stored, logged, backup)) = Journal::open_with(disk, &owner, new, |found| {
         let stored = read(&found)?;
@@ -294,11 +282,11 @@ fn open<M: Machine>(disk: Arc<dyn Disk>, new: Identity, now: Duration) -> Result
         Ok((stored, found.commits.iter().map(Bytes::len).sum(), backup))
     })?;
     let held = match (stored, backup) {
-        (Some(mut stored), _) => load::<M>(&mut journal, &mut stored).map(|loaded| {
+        (Some(mut stored), _) => load(machine_type, &mut journal, &mut stored).map(|loaded| {
             Held::Replica(Box::new(Replica::restart(journal.identity().disk, stored, logged)), loaded)
         }),
         (None, Some(mut saved)) => {
-            Loaded::of(&mut saved.map.machine).map(|loaded| Held::Backup(saved.into(), loaded))
+            Loaded::of(machine_type, &mut saved.map.machine).map(|loaded| Held::Backup(saved.into(), loaded))
         }
         (None, None) => Ok(Held::Nothing),
     };
@@ -306,37 +294,17 @@ fn open<M: Machine>(disk: Arc<dyn Disk>, new: Identity, now: Duration) -> Result
 }
 
 /// Loads the machine of a disk. If an earlier release has not stored the initial state, this does.
-fn load<M: Machine>(journal: &mut Journal, stored: &mut Stored) -> Result<Loaded<M>, String> {
+fn load(machine_type: MachineType, journal: &mut Journal, stored: &mut Stored) -> Result<Loaded, String> {
     let had_base = stored.saved.map.machine.has_base();
-    let loaded = Loaded::of(&mut stored.saved.map.machine)?;
+    let loaded = Loaded::of(machine_type, &mut stored.saved.map.machine)?;
     if stored.saved.map.machine.has_base() && !had_base {
         journal.push(&stored.to_records());
         // On a full disk the records stay buffered, and the next commit retries them.
         if let Err(error) = journal.commit()
             && !is_full(&error)
         {
-            return Err(format!("cannot store the initial state of `{}`: {error}", M::NAME));
+            return Err(format!("cannot store the initial state of `{}`: {error}", machine_type.name));
         }
     }
     Ok(loaded)
-}
-
-/// A checkpoint that can be stored while the journal continues, and its state.
-type Begun = (Checkpoint, Saved);
-
-/// Writes the records, and begins a checkpoint if there is a state that contains them.
-pub(crate) fn write(
-    journal: &Mutex<Journal>,
-    records: &[u8],
-    state: Option<Saved>,
-) -> io::Result<Option<Begun>> {
-    let mut journal = journal.lock().unwrap_or_else(PoisonError::into_inner);
-    journal.push(records);
-    journal.commit()?;
-    let Some(state) = state else { return Ok(None) };
-    match journal.checkpoint() {
-        Ok(checkpoint) => Ok(Some((checkpoint, state))),
-        Err(error) if is_full(&error) => Ok(None), // the records stay, and a later one replaces them
-        Err(error) => Err(error),
-    }
 }

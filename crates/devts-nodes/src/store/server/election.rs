@@ -1,38 +1,34 @@
 //! When a node asks for votes. The node with the furthest log does, if it is there: the others may have lost data, or are old copies.
 
-use crate::store::api::node::Store;
-use crate::store::machine::Machine;
+use super::Server;
+use super::context::Cx;
 use crate::store::raft::message::{AskFurther, AskLeads};
 use crate::store::raft::replica::Replica;
+use crate::store::raft::timer::{ELECTION, HEARTBEAT};
 use crate::store::storage::record::{DiskId, Position};
 use devts::__private::warn;
-use devts::{Context, NodeId};
+use devts::NodeId;
 use futures_util::future::{join, join_all};
 use std::time::Duration;
 
-/// The leader's pause between two heartbeats.
-pub(crate) const HEARTBEAT: Duration = Duration::from_millis(200);
-/// A follower that has not heard of a leader for this time, and up to twice as long, asks for votes.
-pub(crate) const ELECTION: Duration = Duration::from_secs(1);
 /// A leader that a majority has confirmed within this time answers so to a follower that does not hear it. That one waits as long for answers.
 pub(crate) const CONFIRMED: Duration = Duration::from_millis(500);
 /// After the leader has left the view, the voters ask one after the other, with this pause. At the same time none would get a majority.
 const SUCCESSION: Duration = Duration::from_millis(200);
-/// So often in a row a node leaves the election to one with a further log. That one may have a reason not to lead.
-const MAX_YIELDED: u32 = 3;
 
-impl<M: Machine> Store<M> {
-    pub(crate) fn restart_timer(&mut self, cx: &mut Context<Store<M>>) {
+impl Server {
+    pub(super) fn restart_timer(&mut self, cx: &mut Cx) {
         let is_leader = self.replica.as_ref().is_some_and(Replica::is_leader);
         let more = Duration::from_micros(cx.random() % ELECTION.as_micros() as u64);
-        self.deadline = cx.now() + if is_leader { HEARTBEAT } else { ELECTION + more + self.pace.of_votes() };
+        let timeout = if is_leader { HEARTBEAT } else { ELECTION + more + self.latency.of_votes() };
+        self.timer.set(cx.now() + timeout);
     }
 
     /// A member has gone. If it led, an election follows soon.
-    pub(crate) fn lose(&mut self, node: NodeId, cx: &Context<Store<M>>) {
+    pub(super) fn lose(&mut self, node: NodeId, cx: &Cx) {
         if self.leader(cx.id()) == Some(node) {
             let pause = SUCCESSION * self.voters_before_me(node);
-            self.deadline = self.deadline.min(cx.now() + pause);
+            self.timer.set(self.timer.deadline().min(cx.now() + pause));
         }
         self.members.forget(node);
     }
@@ -46,7 +42,7 @@ impl<M: Machine> Store<M> {
 
     /// A leader sends heartbeats. Another node asks for votes, unless its leader answers that it still leads: a pause of this node or a large message
     /// may have delayed the heartbeats.
-    pub(crate) fn time_is_up(&mut self, cx: &mut Context<Store<M>>) {
+    pub(crate) fn time_is_up(&mut self, cx: &mut Cx) {
         let (leader, sees_majority) = (self.leader(cx.id()), self.sees_majority());
         let Some(replica) = self.replica.as_mut().filter(|_| !self.journal.is_full()) else { return };
         if replica.is_leader() {
@@ -65,7 +61,7 @@ impl<M: Machine> Store<M> {
             );
             return warn(cx, module_path!(), "founder", text);
         }
-        let (node, deadline, last) = (cx.handle(), self.deadline, replica.last());
+        let (node, deadline, last) = (cx.handle(), self.timer.deadline(), replica.last());
         let voters: Vec<NodeId> =
             replica.voters().voters.into_iter().filter_map(|disk| self.members.node(disk)).collect();
         let asked = async move {
@@ -77,20 +73,29 @@ impl<M: Machine> Store<M> {
             let (leads, further) = join(leads, join_all(further)).await;
             (leads, further.contains(&Ok(true)))
         };
-        cx.then(asked, move |store, cx, (leads, is_behind)| {
-            let is_silent = store.deadline == deadline; // else there was a heartbeat, or the leader has left
-            let Some(replica) = store.replica.as_mut().filter(|_| is_silent && !leads) else { return };
-            store.yielded = if is_behind { (store.yielded + 1) % (MAX_YIELDED + 1) } else { 0 };
-            if store.yielded == 0 {
+        cx.then(asked, move |server, cx, (leads, is_behind)| {
+            let is_silent = server.timer.deadline() == deadline; // else there was a heartbeat, or the leader has left
+            let Some(replica) = server.replica.as_mut().filter(|_| is_silent && !leads) else { return };
+            if server.timer.should_campaign(is_behind) {
                 replica.time_is_up();
-                store.advance(cx);
+                server.advance(cx);
             }
         });
     }
 
+    /// Heartbeats and their answers do not wait for a slow disk. Else the followers would elect one leader after the other.
+    pub(crate) fn heartbeat_during_write(&mut self, cx: &mut Cx) {
+        if !self.journal.is_writing() || !self.latency.is_heartbeat_due(cx.now()) {
+            return;
+        }
+        let packets =
+            self.replica.as_mut().map(|replica| replica.heartbeat_during_write()).unwrap_or_default();
+        packets.into_iter().for_each(|(to, packet)| self.send(to, packet, cx));
+    }
+
     /// Whether this node should lead rather than one whose log ends there.
     pub(crate) fn should_lead(&self, last: Position, now: Duration) -> bool {
-        let may_hang = self.journal.is_writing() && self.pace.may_hang(now);
+        let may_hang = self.journal.is_writing() && self.latency.may_hang(now);
         let can_lead = |replica: &&Replica| {
             !self.journal.is_full()
                 && !may_hang

@@ -1,10 +1,198 @@
-//! The server.
+//! The Raft server of a store: it connects the replica to the disk, the network and the callers.
+//!
+//! [`Server`] is the state of the node, and is only accessed in turns. Its parts come from the layers below and
+//! own their state. The files here coordinate the parts, one activity per file.
 
-pub(crate) mod apply;
+mod apply;
 pub(crate) mod consistency;
-pub(crate) mod disk;
+pub(crate) mod context;
+mod disk;
 pub(crate) mod election;
+mod input;
 pub(crate) mod machine;
-pub(crate) mod membership;
+mod membership;
+mod requests;
 pub(crate) mod shutdown;
 pub(crate) mod snapshot;
+mod status;
+
+use crate::store::lease_state::jobs::Jobs;
+use crate::store::lease_state::ownership::Ownership;
+use crate::store::machine::clock::Clocks;
+use crate::store::machine::erased::MachineType;
+use crate::store::machine::replay::Loaded;
+use crate::store::machine::running::RunningMachine;
+use crate::store::raft::latency::DiskLatency;
+use crate::store::raft::members::Members;
+use crate::store::raft::replica::Replica;
+use crate::store::raft::timer::ElectionTimer;
+use crate::store::raft::transfers::Transfers;
+use crate::store::raft::voters::Votes;
+use crate::store::storage::backup::OpenBackup;
+use crate::store::storage::journal::JournalState;
+use crate::store::storage::map::{Map, Versioned};
+use crate::store::storage::record::{DiskId, Saved};
+use crate::store::waiters::readers::Readers;
+use crate::store::waiters::watchers::{Change, Watchers};
+use crate::store::waiters::writers::Writers;
+use devts::rt::Disk;
+use devts::{Feed, NodeId};
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How many calls of users may wait for another node. A peer accepts 256 requests from this node, and the rest
+/// is reserved for lease renewals and elections.
+const MAX_CALLS: usize = 192;
+
+#[derive(Debug)]
+pub(crate) struct Server {
+    machine_type: MachineType,
+    /// For error messages. Empty on a simulated disk.
+    directory: PathBuf,
+    disk: Arc<dyn Disk>,
+    journal: JournalState,
+    latency: DiskLatency,
+    me: DiskId,
+    /// `None` until the disk belongs to a store.
+    replica: Option<Replica>,
+    /// The restored backup from which the store starts, if this node founds it.
+    backup: Option<(Saved, Loaded)>,
+    /// A backup that another node is reading.
+    open_backup: Option<OpenBackup>,
+    /// Whether the disk has persisted which store it belongs to.
+    is_founded: bool,
+    /// Whether a checkpoint is being written. Appends to the write-ahead log continue meanwhile.
+    writes_checkpoint: bool,
+    members: Members,
+    votes: Votes,
+    clocks: Clocks,
+    timer: ElectionTimer,
+    transfers: Transfers,
+    writers: Writers,
+    /// Each call of a user that waits for another node holds a clone.
+    calls: Arc<()>,
+    readers: Readers,
+    watchers: Watchers,
+    /// The leases that this node holds or is acquiring.
+    ownerships: Vec<Arc<Ownership>>,
+    jobs: Jobs,
+    machine: RunningMachine,
+}
+
+impl Server {
+    pub(crate) fn new(directory: PathBuf, disk: Arc<dyn Disk>, machine_type: MachineType) -> Server {
+        Server {
+            machine_type,
+            directory,
+            disk,
+            journal: JournalState::Closed,
+            latency: DiskLatency::default(),
+            me: 0,
+            replica: None,
+            backup: None,
+            open_backup: None,
+            is_founded: false,
+            writes_checkpoint: false,
+            members: Members::default(),
+            votes: Votes::default(),
+            clocks: Clocks::default(),
+            timer: ElectionTimer::default(),
+            transfers: Transfers::default(),
+            writers: Writers::default(),
+            calls: Arc::default(),
+            readers: Readers::default(),
+            watchers: Watchers::default(),
+            ownerships: Vec::new(),
+            jobs: Jobs::default(),
+            machine: RunningMachine::new(machine_type),
+        }
+    }
+
+    /// The directory and the disk of a server that has not started.
+    pub(crate) fn into_storage(self) -> (PathBuf, Arc<dyn Disk>) {
+        (self.directory, self.disk)
+    }
+
+    /// The entries up to this index are in the map of this node. 0 if it has none.
+    pub(crate) fn applied(&self) -> u64 {
+        self.replica.as_ref().map_or(0, Replica::applied)
+    }
+
+    /// The map, if it contains the entry with this index.
+    pub(crate) fn map_at(&self, index: u64) -> Option<&Map> {
+        let replica = self.replica.as_ref()?;
+        (replica.applied() >= index).then(|| replica.map())
+    }
+
+    /// The node that leads, as far as this one knows.
+    pub(crate) fn leader(&self, me: NodeId) -> Option<NodeId> {
+        let leader = self.replica.as_ref()?.leader()?;
+        if leader == self.me { Some(me) } else { self.members.node(leader) }
+    }
+
+    /// Whether this node leads, and a majority has confirmed that within this time.
+    pub(crate) fn leads_majority(&self, now: Duration, within: Duration) -> bool {
+        let Some(replica) = self.replica.as_ref().filter(|replica| replica.is_leader()) else { return false };
+        let is_alone = !self.journal.is_full() && replica.is_majority(|disk| disk == self.me);
+        is_alone || now < self.readers.confirmed_at() + within
+    }
+
+    /// What the call of a user keeps while it waits for another node. `None`: too many wait already.
+    pub(crate) fn permit(&self) -> Option<Arc<()>> {
+        (Arc::strong_count(&self.calls) <= MAX_CALLS).then(|| self.calls.clone())
+    }
+
+    /// Whether this node is a voter, and the peers in `staying` are no quorum without it.
+    pub(crate) fn is_vote_needed(&self, staying: &BTreeSet<NodeId>) -> bool {
+        let stays = |disk| self.members.node(disk).is_some_and(|peer| staying.contains(&peer));
+        self.replica
+            .as_ref()
+            .is_some_and(|replica| replica.voters().voters.contains(&self.me) && !replica.is_majority(stays))
+    }
+
+    pub(crate) fn is_disk_full(&self) -> bool {
+        self.journal.is_full()
+    }
+
+    /// Streams the later changes of all keys that start with `prefix`.
+    pub(crate) fn watch(&mut self, prefix: String) -> Feed<Change> {
+        self.watchers.add(prefix)
+    }
+
+    /// The value of a key, unless the map is older than what watchers have seen, as it is after a disk error.
+    pub(crate) fn watched_value(&self, key: &str) -> Option<Versioned> {
+        self.map_at(self.watchers.told()).and_then(|map| map.get(key)).cloned()
+    }
+
+    /// Registers a lease, so that a graceful shutdown releases it.
+    pub(crate) fn register_lease(&mut self, ownership: Arc<Ownership>) {
+        self.ownerships.retain(|other| Arc::strong_count(other) > 1);
+        self.ownerships.push(ownership);
+    }
+
+    pub(crate) fn machine_type(&self) -> MachineType {
+        self.machine_type
+    }
+
+    pub(crate) fn members(&self) -> &Members {
+        &self.members
+    }
+
+    pub(crate) fn writers(&mut self) -> &mut Writers {
+        &mut self.writers
+    }
+
+    pub(crate) fn jobs(&mut self) -> &mut Jobs {
+        &mut self.jobs
+    }
+
+    pub(crate) fn machine(&mut self) -> &mut RunningMachine {
+        &mut self.machine
+    }
+
+    pub(crate) fn open_backup(&mut self) -> &mut Option<OpenBackup> {
+        &mut self.open_backup
+    }
+}

@@ -2,35 +2,23 @@
 //!
 //! The map alone fits into a message. With the state of a machine it goes through a channel, in pieces, and the follower goes on until it has decoded all.
 
-use super::apply::discard;
-use super::membership::short;
-use crate::store::api::node::Store;
-use crate::store::machine::Machine;
+use super::Server;
+use super::context::Cx;
 use crate::store::machine::replay::Loaded;
+use crate::store::raft::members::short;
 use crate::store::raft::message::{Body, Packet};
+use crate::store::storage::discard::discard;
 use crate::store::storage::encoded::Encoded;
-use crate::store::storage::map::Versioned;
+use crate::store::storage::map::{Map, Versioned};
 use crate::store::storage::record::DiskId;
 use bytes::Bytes;
 use devts::__private::{log_line, on_disk, size};
-use devts::{Channel, ChannelError, Cluster, Context, Event, NodeId};
+use devts::{Channel, ChannelError, Cluster, Event, NodeId};
 use log::Level;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::time::Duration;
 
-/// A follower gets no other snapshot for this time after the last one.
-const RETRY: Duration = Duration::from_secs(3);
 const PIECE: usize = 64 << 10;
-
-/// The snapshots that a node sends and gets.
-#[derive(Debug, Default)]
-pub(crate) struct Snapshots {
-    /// When each follower can get the next one.
-    next: BTreeMap<DiskId, Duration>,
-    /// Whether one arrives now.
-    arrives: bool,
-}
 
 /// Opens a channel for the state of a machine. The values of its parts follow, in pieces. The follower drops its end once it has taken them.
 #[derive(Debug, Serialize, Deserialize, Event)]
@@ -55,56 +43,79 @@ fn length(state: &Encoded) -> String {
     size(state.state_len() + state.commands_len())
 }
 
-impl<M: Machine> Store<M> {
+impl Server {
     /// Sends a follower the map, unless it is getting one.
-    pub(crate) fn send_snapshot(&mut self, to: DiskId, cx: &mut Context<Store<M>>) {
-        let is_due = self.snapshots.next.get(&to).is_none_or(|next| cx.now() >= *next);
+    pub(super) fn send_snapshot(&mut self, to: DiskId, cx: &mut Cx) {
+        let is_due = self.transfers.may_send(to, cx.now());
         let Some((replica, node)) = self.replica.as_ref().zip(self.members.node(to)).filter(|_| is_due)
         else {
             return;
         };
         let Some(packet) = replica.snapshot() else { return };
-        if M::NAME.is_empty() {
-            self.snapshots.next.insert(to, cx.now() + RETRY);
+        if self.machine_type.is_none() {
+            self.transfers.finish_sending(to, cx.now());
             return self.send(to, packet, cx);
         }
         let len = length(&replica.map().machine);
-        let text = format!("sends node {} the state of `{}`, {len}", short(node), M::NAME);
+        let text = format!("sends node {} the state of `{}`, {len}", short(node), self.machine_type.name);
         log_line(cx, Level::Info, module_path!(), text);
-        self.snapshots.next.insert(to, Duration::MAX);
-        cx.then(send(Cluster::clone(cx), node, packet), move |store, cx, _| {
-            store.snapshots.next.insert(to, cx.now() + RETRY); // a follower that still lacks entries says so
+        self.transfers.start_sending(to);
+        cx.then(send(Cluster::clone(cx), node, packet), move |server, cx, _| {
+            server.transfers.finish_sending(to, cx.now()); // a follower that still lacks entries says so
         });
     }
 
     /// Takes a snapshot with the state of a machine, unless another one arrives or the disk has no room.
-    pub(crate) fn accept(&mut self, offer: Offer, cx: &mut Context<Store<M>>) -> devts::Result {
-        let (channel, node) = (cx.accept::<Bytes, ()>()?, Cluster::clone(cx));
+    pub(crate) fn receive_snapshot(&mut self, offer: Offer, channel: Channel<(), Bytes>, cx: &mut Cx) {
+        let node = Cluster::clone(cx);
+        let machine_type = self.machine_type;
         let is_own = self.replica.as_ref().is_some_and(|replica| replica.store_id() == offer.packet.store_id);
-        if !is_own || self.journal.is_full() || std::mem::replace(&mut self.snapshots.arrives, true) {
-            return Ok(());
+        if !is_own || self.journal.is_full() || !self.transfers.start_receiving() {
+            return;
         }
         let arrived = async move {
             let Offer { mut packet, parts } = offer;
             let mut encoded = receive(&channel, parts).await?;
             let text = format!("has got the state from node {}, {}", short(channel.peer()), length(&encoded));
             log_line(&node, Level::Info, module_path!(), text);
-            let (loaded, encoded) = on_disk(&node, move || (Loaded::of(&mut encoded), encoded)).await;
+            let (loaded, encoded) =
+                on_disk(&node, move || (Loaded::of(machine_type, &mut encoded), encoded)).await;
             *machine(&mut packet)? = encoded;
             Some((packet, loaded, channel))
         };
-        cx.then(arrived, |store, cx, arrived| {
-            store.snapshots.arrives = false;
+        cx.then(arrived, |server, cx, arrived| {
+            server.transfers.finish_receiving();
             match arrived {
                 Some((mut packet, Ok(loaded), _channel)) => {
                     let (encoded, mut loaded) = (machine(&mut packet).cloned(), Some(loaded));
-                    store.receive(packet, &mut loaded, cx);
+                    server.receive(packet, &mut loaded, cx);
                     discard(cx, (encoded, loaded)); // the node may not have taken them
                 }
-                Some((_, Err(why), _)) => store.halt(why, cx),
+                Some((_, Err(why), _)) => server.halt(why, cx),
                 None => {}
             }
         });
+    }
+
+    /// Completes the installation of a snapshot, after the replica has replaced `old` with the snapshot's map.
+    ///
+    /// Takes the state machine out of `loaded`. That is empty only for a store without a state machine, whose
+    /// snapshots arrive as plain messages.
+    pub(super) fn install_snapshot(
+        &mut self,
+        old: Map,
+        loaded: &mut Option<Loaded>,
+        cx: &Cx,
+    ) -> Result<(), String> {
+        let replica = self.replica.as_ref().expect("the replica has just received the snapshot");
+        self.watchers.replaced(&old, replica.map(), replica.applied());
+        self.writers.forget(replica.applied_at());
+        let loaded = match loaded.take() {
+            Some(loaded) => loaded,
+            None => Loaded::of(self.machine_type, &mut replica.map().machine.clone())?,
+        };
+        self.machine.restore(loaded, cx);
+        discard(cx, old);
         Ok(())
     }
 }

@@ -5,16 +5,11 @@
 use super::map::Map;
 use super::record::{Position, Saved, encode};
 use crate::hash::hash_bytes;
-use crate::store::api::node::Store;
-use crate::store::client::StoreHandle;
-use crate::store::error::StoreError;
-use crate::store::machine::Machine;
-use crate::store::server::apply::discard;
 use bytes::Bytes;
-use devts::__private::{log_line, on_disk};
+use devts::__private::log_line;
+use devts::Cluster;
 use devts::data::{DataError, Identity};
 use devts::rt::Disk;
-use devts::{Context, Deferred, Error, Event};
 use log::Level;
 use serde::{Deserialize, Serialize};
 use std::io::{self, ErrorKind};
@@ -33,16 +28,6 @@ const PIECE: usize = 4 << 20;
 /// A node keeps a longer file for this time after a piece.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// Asks a node for a piece of a backup. Fields go by their names, so that other releases can ask, too.
-#[derive(Debug, Serialize, Deserialize, Event)]
-#[event("raft-store.backup", codec = "cbor", reply = Piece)]
-pub(crate) struct AskBackup {
-    /// The time for the answer, in milliseconds.
-    pub(crate) time: u64,
-    /// The id of the file, and the offset in it. `None`: the first piece of a new one.
-    pub(crate) from: Option<(u64, usize)>,
-}
-
 /// A piece of a backup.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Piece {
@@ -56,11 +41,23 @@ pub(crate) struct Piece {
 pub(crate) struct OpenBackup {
     id: u64,
     file: Bytes,
-    pub(crate) until: Duration,
+    until: Duration,
 }
 
 impl OpenBackup {
-    fn piece(&mut self, offset: usize, now: Duration) -> Piece {
+    pub(crate) fn new(id: u64, file: Bytes) -> OpenBackup {
+        OpenBackup { id, file, until: Duration::ZERO }
+    }
+
+    pub(crate) fn id(&self) -> u64 {
+        self.id
+    }
+
+    pub(crate) fn has_expired(&self, now: Duration) -> bool {
+        now >= self.until
+    }
+
+    pub(crate) fn piece(&mut self, offset: usize, now: Duration) -> Piece {
         let end = self.file.len().min(offset.saturating_add(PIECE));
         let next = (end < self.file.len()).then_some((self.id, end));
         self.until = if next.is_some() { now + PATIENCE } else { now };
@@ -68,47 +65,8 @@ impl OpenBackup {
     }
 }
 
-impl AskBackup {
-    pub(crate) fn answer<M: Machine>(
-        self,
-        store: &mut Store<M>,
-        cx: &mut Context<Store<M>>,
-    ) -> Deferred<Piece> {
-        let (reply, later) = cx.defer();
-        let Some((id, offset)) = self.from else {
-            let store = StoreHandle::from(cx.handle()).within(Duration::from_millis(self.time));
-            cx.then(make(store), |store, cx, made| match made {
-                Ok(file) => reply.send(first_piece(store, file, cx)),
-                Err(error) => reply.fail(error),
-            });
-            return later;
-        };
-        match store.open_backup.as_mut().filter(|open| open.id == id) {
-            Some(open) => reply.send(open.piece(offset, cx.now())),
-            None => reply.fail(Error::msg("the node has begun another backup, or has restarted: try again")),
-        }
-        later
-    }
-}
-
-/// A backup with all that was acknowledged before.
-async fn make<M: Machine>(store: StoreHandle<M>) -> Result<Bytes, StoreError> {
-    let (index, map) = store.map_for_backup().await?;
-    Ok(on_disk(store.node(), move || write(index, &map)).await.into())
-}
-
-/// The first piece of a file. The node keeps that if others follow.
-fn first_piece<M: Machine>(store: &mut Store<M>, file: Bytes, cx: &mut Context<Store<M>>) -> Piece {
-    let mut open = OpenBackup { id: cx.random(), file, until: Duration::ZERO };
-    let first = open.piece(0, cx.now());
-    if first.next.is_some() {
-        discard(cx, store.open_backup.replace(open));
-    }
-    first
-}
-
 /// The content of a backup.
-fn write(index: u64, map: &Map) -> Vec<u8> {
+pub(crate) fn write(index: u64, map: &Map) -> Vec<u8> {
     let mut file = encode(&(HEAD, [0_u8; 8], index, map));
     let (hash, body) = file[HEAD.len()..].split_at_mut(8);
     hash.copy_from_slice(&hash_bytes(body).to_le_bytes());
@@ -166,7 +124,7 @@ fn first_index(last_in_backup: u64, now: Duration) -> u64 {
 }
 
 /// Warns if the first index of a restored store could not be taken from the clock.
-pub(crate) fn check_clock<M: Machine>(restored: &Saved, cx: &Context<Store<M>>) {
+pub(crate) fn check_clock(restored: &Saved, cx: &Cluster) {
     if restored.applied > micros(cx.wall()) {
         let text = "restoring a backup, but this host's clock is behind, or a clock was ahead during an earlier \
                     restore: fencing tokens may be lower than those of another restore of the same data";

@@ -1,13 +1,21 @@
 //! The watchers of a store's map. They get each change once, also after an error of the disk, or learn that some are missing.
 
 use crate::feed::Listeners;
-use crate::store::api::node::Change;
 use crate::store::raft::replica::Applied;
 use crate::store::storage::map::{Map, Outcome, Part, Versioned};
 use devts::Feed;
 
 /// The bytes of changes that wait for a watcher.
 const FEED_BYTES: usize = 1 << 20;
+
+/// A change of a key's value.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Change {
+    /// The key.
+    pub key: String,
+    /// The new value, or `None` if the key was deleted.
+    pub value: Option<Versioned>,
+}
 
 /// See the module.
 #[derive(Debug)]

@@ -8,7 +8,7 @@ use crate::store::storage::record::DiskId;
 impl Replica {
     /// A heartbeat of the leader, or the answer to one. The first names only what this replica has applied: that is in the log of each later leader.
     /// The answer names all that the disk has. With less the leader would take the rest for lost. While the disk is to replace its end, there is none.
-    pub(crate) fn pulse(&mut self) -> Vec<(DiskId, Packet)> {
+    pub(crate) fn heartbeat_during_write(&mut self) -> Vec<(DiskId, Packet)> {
         let (term, last) = (self.term(), self.on_disk);
         let (to, body): (Vec<DiskId>, _) = if self.is_leader() {
             let at = self.applied_at();

@@ -137,12 +137,12 @@ fn a_slow_disk_has_lost_nothing_and_a_shorter_log_has() {
     leader.propose(Write { key: "a".into(), value: Some("1".into()), only: Only::Always }).expect("it leads");
     deliver(&mut leader, &mut follower);
     let _being_stored = follower.take_output();
-    for (_, packet) in follower.pulse() {
+    for (_, packet) in follower.heartbeat_during_write() {
         leader.receive(packet).unwrap();
     }
     let (round, _) = leader.begin_round();
     deliver(&mut leader, &mut follower);
-    let answers = follower.pulse();
+    let answers = follower.heartbeat_during_write();
     assert_eq!(answers.len(), 1);
     for (_, packet) in answers {
         leader.receive(packet).unwrap();

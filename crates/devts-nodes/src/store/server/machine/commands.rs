@@ -1,16 +1,19 @@
 //! The way of commands: the node of their callers sends them in batches, and the leader adds them to its log.
 
-use crate::store::api::node::Store;
-use crate::store::client::TIMEOUT;
 use crate::store::error::StoreError;
-use crate::store::machine::Machine;
 use crate::store::machine::callers::Batch;
 use crate::store::raft::message::Refused;
 use crate::store::raft::replica::Replica;
+use crate::store::server::Server;
+use crate::store::server::context::Cx;
 use crate::store::storage::map::{MACHINE, Only, Write};
 use bytes::Bytes;
-use devts::{Context, Event, NodeId, RequestError};
+use devts::{Event, NodeId, RequestError};
 use serde::{Deserialize, Serialize};
+use std::time::Duration;
+
+/// How long a batch waits for the leader's response.
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The values of entries, for the leader of this term.
 #[derive(Debug, Serialize, Deserialize, Event)]
@@ -37,7 +40,7 @@ impl Taken {
     }
 }
 
-impl<M: Machine> Store<M> {
+impl Server {
     /// Handles the commands of another node.
     ///
     /// The sender computes the replies by applying the commands itself, which it cannot do if they reach it inside
@@ -67,9 +70,9 @@ impl<M: Machine> Store<M> {
     }
 
     /// Sends the commands that wait, unless others are on their way.
-    pub(crate) fn send_commands(&mut self, cx: &mut Context<Store<M>>) {
+    pub(crate) fn send_commands(&mut self, cx: &mut Cx) {
         while let Some((leader, term)) = self.leader(cx.id()).zip(self.replica.as_ref().map(Replica::term))
-            && let Some((batch, values)) = self.machine.callers.next(term)
+            && let Some((batch, values)) = self.machine.callers().next(term)
         {
             let commands = Commands { term, values };
             if leader == cx.id() {
@@ -80,9 +83,9 @@ impl<M: Machine> Store<M> {
             let node = cx.handle();
             cx.then(
                 async move { node.request(leader, commands).timeout(TIMEOUT).await },
-                |store, cx, taken| {
-                    store.answered(batch, taken);
-                    store.advance(cx);
+                |server, cx, taken| {
+                    server.answered(batch, taken);
+                    server.advance(cx);
                 },
             );
         }
@@ -93,8 +96,8 @@ impl<M: Machine> Store<M> {
             Ok(taken) => taken,
             Err(RequestError::Busy { .. } | RequestError::Full { .. }) => Taken::none(Refused::Busy),
             Err(error) if !error.may_have_run() => Taken::none(Refused::NotLeader),
-            Err(_) => return self.machine.callers.lost(batch),
+            Err(_) => return self.machine.callers().lost(batch),
         };
-        self.machine.callers.answered(batch, count, refused.map(StoreError::of), last);
+        self.machine.callers().answered(batch, count, refused.map(StoreError::of), last);
     }
 }

@@ -1,6 +1,8 @@
 //! How the server drives the state machine: it admits and proposes commands, compacts the stored state, and
 //! compares that state with its peers.
 
+pub(crate) mod admission;
 pub(crate) mod commands;
-pub(crate) mod divergence;
+mod compaction;
+mod divergence;
 pub(crate) mod polling;

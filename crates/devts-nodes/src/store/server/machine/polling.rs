@@ -1,14 +1,13 @@
 //! Each node polls the others for their command schema, their clock and a sample of their state.
 
-use crate::store::api::node::Store;
-use crate::store::machine::Machine;
 use crate::store::machine::clock::Reading;
 use crate::store::machine::digest::{Digest, Sample};
-use crate::store::machine::format::decode;
+use crate::store::server::Server;
+use crate::store::server::context::Cx;
 use crate::store::storage::record::DiskId;
 use bytes::Bytes;
 use devts::__private::warn;
-use devts::{Context, Event, Life, Member, NodeId};
+use devts::{Event, Life, Member};
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -63,15 +62,15 @@ pub(crate) struct Knows {
 }
 
 impl Knows {
-    pub(crate) fn answer<M: Machine>(&self) -> bool {
-        decode::<M::Command>(&self.command).is_ok()
+    pub(crate) fn answer(&self, server: &Server) -> bool {
+        (server.machine_type.knows)(&self.command)
     }
 }
 
 impl AskProgram {
-    pub(crate) fn answer<M: Machine>(&self, store: &Store<M>, wall: Duration) -> Program {
-        let [commands, form] = store.machine.forms;
-        let sample = store.machine.compaction.sample(self.index);
+    pub(crate) fn answer(&self, server: &Server, wall: Duration) -> Program {
+        let [commands, form] = server.machine.fingerprints();
+        let sample = server.machine.compaction().sample(self.index);
         Program {
             commands,
             form,
@@ -82,20 +81,15 @@ impl AskProgram {
     }
 }
 
-impl<M: Machine> Store<M> {
-    /// The nodes that may not know each command of this program. One that is still starting is not asked, as one that is not there.
-    pub(crate) fn strangers(&self) -> Vec<NodeId> {
-        self.members.nodes().filter(|node| !self.members.alike.contains(node)).collect()
-    }
-
+impl Server {
     /// Polls the other nodes of the store.
-    pub(crate) fn compare_programs(&mut self, cx: &mut Context<Store<M>>) {
-        let Some(replica) = self.replica.as_ref().filter(|_| !M::NAME.is_empty()) else { return };
+    pub(crate) fn poll_peers(&mut self, cx: &mut Cx) {
+        let Some(replica) = self.replica.as_ref().filter(|_| !self.machine_type.is_none()) else { return };
         let node = cx.handle();
-        let index = self.machine.compaction.last_sampled().unwrap_or_default();
+        let index = self.machine.compaction().last_sampled().unwrap_or_default();
         let disks = self.members.of_store(replica.founders());
         let voters = replica.voters();
-        self.machine.clocks.retain(|disk| disks.contains(&disk) || voters.voters.contains(&disk));
+        self.clocks.retain(|disk| disks.contains(&disk) || voters.voters.contains(&disk));
         let life = |disk| cx.view().member(self.members.node(disk)?).map(Member::life);
         let others: Vec<(DiskId, Life)> =
             disks.into_iter().filter_map(|disk| Some((disk, life(disk)?))).collect();
@@ -106,26 +100,21 @@ impl<M: Machine> Store<M> {
             };
             join_all(others.into_iter().map(ask)).await
         };
-        cx.then(responses, move |store, cx, responses| {
-            store.on_programs(index, responses.into_iter().flatten(), cx);
+        cx.then(responses, move |server, cx, responses| {
+            server.on_responses(index, responses.into_iter().flatten(), cx);
         });
     }
 
-    fn on_programs(
-        &mut self,
-        index: u64,
-        responses: impl Iterator<Item = Response>,
-        cx: &mut Context<Store<M>>,
-    ) {
+    fn on_responses(&mut self, index: u64, responses: impl Iterator<Item = Response>, cx: &mut Cx) {
         let local = AskProgram { index }.answer(self, cx.wall());
         let mut samples = Vec::new();
         for Response { disk, life, program, received } in responses {
             // The node may have restarted with another binary since it responded.
             let is_running = cx.view().member(life.node).is_some_and(|member| member.life() == life);
             if is_running && program.commands == local.commands {
-                self.members.alike.insert(life.node);
+                self.members.mark_verified(life.node);
             }
-            self.machine.clocks.record(disk, program.wall.map(|wall| Reading { wall, received }));
+            self.clocks.record(disk, program.wall.map(|wall| Reading { wall, received }));
             if program.form == local.form {
                 samples.extend(program.sample().map(|sample| (disk, sample)));
             }
@@ -137,9 +126,9 @@ impl<M: Machine> Store<M> {
         }
     }
 
-    fn check_clock(&self, cx: &Context<Store<M>>) {
+    fn check_clock(&self, cx: &Cx) {
         let wall = cx.wall();
-        let median = self.machine.clocks.median(wall, cx.now());
+        let median = self.clocks.median(wall, cx.now());
         let offset = wall.abs_diff(median);
         if offset > CLOCK_TOLERANCE {
             let direction = if wall > median { "ahead of" } else { "behind" };
@@ -150,12 +139,12 @@ impl<M: Machine> Store<M> {
             warn(cx, module_path!(), "clock offset", text);
         }
         // This takes a store of one node, a majority of wrong clocks, or a caller of an earlier release.
-        let ahead = self.machine.running.time.saturating_sub(median.max(wall));
+        let ahead = self.machine.time().saturating_sub(median.max(wall));
         if ahead > CLOCK_TOLERANCE {
             let text = format!(
                 "a command of `{}` has a time that is {ahead:.0?} in the future, and `At::time` stands still until \
                  then. Check the time synchronisation of the store's machines",
-                M::NAME
+                self.machine_type.name
             );
             warn(cx, module_path!(), "frozen time", text);
         }

@@ -5,11 +5,12 @@
 //! spares. The leader decides for all nodes, so any number of them can stop at once. A rolling restart always
 //! leaves a quorum, and so moves no vote.
 
-use crate::store::api::node::Store;
-use crate::store::machine::Machine;
+use crate::store::raft::voters::Shortage;
+use crate::store::server::Server;
+use crate::store::server::context::{Cx, Handle};
 use crate::store::storage::record::{DiskId, Voters};
 use devts::__private::log_line;
-use devts::{Context, Event, NodeHandle, NodeId, RequestError, StopGuard};
+use devts::{Event, NodeId, RequestError, StopGuard};
 use futures_util::future::join_all;
 use log::Level;
 use serde::{Deserialize, Serialize};
@@ -38,25 +39,16 @@ pub(crate) struct Release {
     may_leave: bool,
 }
 
-/// What the quorum needs in order to survive the stops that have been announced.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Shortage {
-    /// The voter to replace next.
-    pub(crate) voter: DiskId,
-    /// Whether the need has lasted long enough to act on it.
-    pub(crate) is_settled: bool,
-}
-
-impl<M: Machine> Store<M> {
+impl Server {
     /// Starts the task that runs the handover once a stop is requested.
-    pub(crate) fn prepare_handover(cx: &Context<Store<M>>) {
+    pub(crate) fn prepare_handover(cx: &Cx) {
         // The guard outlasts the task's own timeout, so that the task gets to log the reason.
         if let Some(guard) = cx.delay_stop(TIMEOUT + 2 * REQUEST_TIMEOUT) {
             cx.spawn(hand_over(cx.handle(), guard));
         }
     }
 
-    pub(crate) fn on_stopping(&mut self, cx: &Context<Store<M>>) -> Release {
+    pub(crate) fn on_stopping(&mut self, cx: &Cx) -> Release {
         let disk = if cx.from() == cx.id() { Some(self.me) } else { self.members.disk(cx.from()) };
         let Some(disk) = disk else { return Release::default() };
         self.members.set_stopping(cx.from(), disk, cx.now());
@@ -101,7 +93,7 @@ impl<M: Machine> Store<M> {
     }
 }
 
-async fn hand_over<M: Machine>(node: NodeHandle<Store<M>>, guard: StopGuard) {
+async fn hand_over(node: Handle, guard: StopGuard) {
     node.stop_requested().await;
     let deadline = node.now() + TIMEOUT;
     while !announce(&node).await {
@@ -124,10 +116,8 @@ async fn hand_over<M: Machine>(node: NodeHandle<Store<M>>, guard: StopGuard) {
 }
 
 /// Announces the stop. Returns whether the node may leave.
-async fn announce<M: Machine>(node: &NodeHandle<Store<M>>) -> bool {
-    let find = |store: &mut Store<M>, cx: &mut Context<Store<M>>| {
-        (store.handover_audience(cx.id()), store.leader(cx.id()))
-    };
+async fn announce(node: &Handle) -> bool {
+    let find = |server: &mut Server, cx: &mut Cx| (server.handover_audience(cx.id()), server.leader(cx.id()));
     let Ok((audience, leader)) = node.with(find).await else { return true };
     let ask = async |to: &NodeId| match node.request(*to, Stopping {}).timeout(REQUEST_TIMEOUT).await {
         Ok(release) => release.may_leave,

@@ -1,14 +1,12 @@
 //! A clean stop gives the leases back, so that other nodes take them at once.
 
-use crate::store::api::node::Store;
-use crate::store::client::{StoreHandle, TIMEOUT};
-use crate::store::machine::Machine;
 use crate::store::raft::message::Ask;
 use crate::store::raft::replica::Replica;
-use crate::store::server::disk::write;
-use crate::store::storage::map::{Only, Write};
+use crate::store::server::Server;
+use crate::store::server::context::{Cx, Outgoing};
+use crate::store::storage::journal::write;
 use devts::__private::on_disk;
-use devts::Context;
+use futures_util::future::BoxFuture;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,30 +14,26 @@ use std::time::Duration;
 const PATIENCE: Duration = Duration::from_secs(1);
 const PAUSE: Duration = Duration::from_millis(5);
 
-impl<M: Machine> Store<M> {
-    /// A node has stopped while no node led, and has given its lease back here. It can no longer tell the next leader.
-    pub(crate) fn pass_on(&self, release: Write, cx: &mut Context<Store<M>>) {
-        if matches!(release.only, Only::Begins(_)) {
-            let store = StoreHandle::from(cx.handle());
-            cx.spawn(async move { _ = store.write(release, TIMEOUT).await });
-        }
+impl Server {
+    /// Ends the work of all leases, then gives them back.
+    pub(crate) fn release_leases<'a>(&'a mut self, cx: &'a mut Cx) -> BoxFuture<'a, ()> {
+        Box::pin(self.stop_and_release(cx))
     }
 
-    /// Ends the work of all leases, then gives them back.
-    pub(crate) async fn hand_over(&mut self, cx: &mut Context<Store<M>>) {
-        let holdings = std::mem::take(&mut self.holdings);
-        holdings.iter().for_each(|holding| holding.stop());
+    async fn stop_and_release(&mut self, cx: &mut Cx) {
+        let ownerships = std::mem::take(&mut self.ownerships);
+        ownerships.iter().for_each(|ownership| ownership.stop());
         let end = cx.now() + PATIENCE;
-        while cx.now() < end && !holdings.iter().all(|holding| holding.has_ended()) {
+        while cx.now() < end && !ownerships.iter().all(|ownership| ownership.has_ended()) {
             cx.sleep(PAUSE).await;
         }
         // Work that blocks its thread keeps its lease until that ends by itself.
-        let ended = holdings.iter().filter(|holding| holding.has_ended());
-        let releases = ended.filter_map(|holding| {
-            if let Some(found) = self.map_at(0).and_then(|map| map.get(&holding.key)) {
-                holding.sees(found);
+        let ended = ownerships.iter().filter(|ownership| ownership.has_ended());
+        let releases = ended.filter_map(|ownership| {
+            if let Some(found) = self.map_at(0).and_then(|map| map.get(&ownership.key)) {
+                ownership.sees(found);
             }
-            holding.release().map(|(release, _)| release)
+            ownership.release().map(|(release, _)| release)
         });
         let releases: Vec<_> = releases.collect();
         if releases.is_empty() {
@@ -50,7 +44,7 @@ impl<M: Machine> Store<M> {
             // Without one the others tell the next leader.
             let to = leader.map_or_else(|| self.members.nodes().collect(), |leader| vec![leader]);
             for (to, release) in to.iter().flat_map(|to| releases.iter().map(move |release| (*to, release))) {
-                _ = cx.send(to, Ask::Write(release.clone()));
+                cx.send(to, Outgoing::Ask(Ask::Write(release.clone())));
             }
             return;
         }
@@ -71,7 +65,7 @@ impl<M: Machine> Store<M> {
         if on_disk(cx, move || write(&journal, &records(), None)).await.is_ok() {
             for (to, packet) in replica.farewell() {
                 if let Some(node) = self.members.node(to) {
-                    _ = cx.send(node, packet);
+                    _ = cx.send_packet(node, packet);
                 }
             }
         }

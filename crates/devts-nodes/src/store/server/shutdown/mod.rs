@@ -1,4 +1,4 @@
 //! Graceful shutdown: a stopping node first hands over its vote, then releases its leases.
 
 pub(crate) mod handover;
-pub(crate) mod leases;
+mod leases;

@@ -1,0 +1,91 @@
+//! Operator actions on a lease: removing it from the store, and resetting the numbers of `once`.
+
+use super::LeaseClient;
+use crate::store::client::TIMEOUT;
+use crate::store::error::StoreError;
+use crate::store::lease_state::grant::Grant;
+use crate::store::lease_state::ledger;
+use crate::store::server::Server;
+use crate::store::storage::map::{Only, Write};
+use crate::store::waiters::watchers::Change;
+use devts::Fed;
+use futures_util::future::{BoxFuture, select};
+use std::pin::pin;
+
+impl LeaseClient {
+    /// Deletes the grant and the ledger. Returns false if a node holds the lease.
+    pub(crate) fn forget(&self) -> BoxFuture<'_, Result<bool, StoreError>> {
+        Box::pin(self.forget_grant_and_ledger())
+    }
+
+    /// Clears the last number of `once`, even while a node holds the lease.
+    pub(crate) fn renumber(&self) -> BoxFuture<'_, Result<(), StoreError>> {
+        Box::pin(self.clear_number())
+    }
+
+    async fn forget_grant_and_ledger(&self) -> Result<bool, StoreError> {
+        if !self.forget_grant().await? {
+            return Ok(false);
+        }
+        let key = self.key.clone();
+        let name = self.name().to_owned();
+        let find = move |server: &mut Server| {
+            let map = server.map_at(0)?;
+            let is_taken_again = map.get(&key).is_some();
+            ledger::delete(map, &name).filter(|_| !is_taken_again)
+        };
+        let Some(write) = self.store.see(find).await? else { return Ok(true) };
+        match self.store.write(write, TIMEOUT).await {
+            Ok(_) | Err(StoreError::Changed { .. }) => Ok(true),
+            Err(error) => Err(error),
+        }
+    }
+
+    async fn forget_grant(&self) -> Result<bool, StoreError> {
+        let store = &self.store;
+        loop {
+            let key = self.key.clone();
+            let find = move |server: &mut Server| {
+                let found = server.map_at(0).and_then(|map| map.get(&key)).cloned();
+                (found, server.watch(key.clone()))
+            };
+            let (Some(found), mut changes) = store.see(find).await? else { return Ok(true) };
+            let grant = Grant::read(&found)?;
+            if !grant.is_free() {
+                // An owner that still works writes the lease again.
+                let is_other = |change: Option<Fed<Change>>| match change {
+                    Some(Fed::Item(change)) => change.key != self.key,
+                    missed => missed.is_some(),
+                };
+                let changed = async { while is_other(changes.next().await) {} };
+                select(pin!(changed), pin!(store.node().sleep(grant.expiry()))).await;
+            }
+            let write = Write { key: self.key.clone(), value: None, only: Only::Version(found.version) };
+            match store.write(write, TIMEOUT).await {
+                Ok(_) | Err(StoreError::Changed { now: None }) => return Ok(true),
+                Err(StoreError::Changed { now: Some(now) }) if !Grant::read(&now)?.is_free() => {
+                    return Ok(false);
+                }
+                Err(StoreError::Changed { .. }) => {}
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    async fn clear_number(&self) -> Result<(), StoreError> {
+        let key = self.key.clone();
+        let mut found = self.store.see(move |server| server.map_at(0)?.get(&key).cloned()).await?;
+        while let Some(now) = found {
+            let grant = Grant::read(&now)?;
+            // The holder sees that somebody has written its lease, and goes on with that.
+            let fence = if grant.fence == 0 { now.version } else { grant.fence };
+            let new = Grant { fence, once: None, ..grant };
+            match self.store.write(new.write(self.key.clone(), Only::Version(now.version)), TIMEOUT).await {
+                Ok(_) => return Ok(()),
+                Err(StoreError::Changed { now }) => found = now,
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(())
+    }
+}

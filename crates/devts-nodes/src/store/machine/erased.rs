@@ -1,0 +1,115 @@
+//! The state machine without its type. All other code reaches the user's `Machine` through this file.
+
+use super::filter::Field;
+use super::format::{decode, decode_hiding, encode};
+use super::{At, Machine};
+use bytes::Bytes;
+use devts::__private::form;
+use std::any::Any;
+use std::fmt;
+use std::marker::PhantomData;
+
+/// The reply to a command. Only the caller knows its type.
+pub(crate) trait AnyReply: Any + fmt::Debug + Send {}
+
+impl<T: Any + fmt::Debug + Send> AnyReply for T {}
+
+/// An instance of a state machine.
+pub(crate) trait AnyMachine: Any + Send {
+    /// Decodes a command and applies it.
+    fn apply_encoded(&mut self, command: &[u8], at: &mut At) -> Result<Box<dyn AnyReply>, String>;
+
+    fn encode(&self) -> Result<Bytes, String>;
+}
+
+impl<M: Machine> AnyMachine for M {
+    fn apply_encoded(&mut self, command: &[u8], at: &mut At) -> Result<Box<dyn AnyReply>, String> {
+        Ok(Box::new(self.apply(decode(command)?, at)))
+    }
+
+    fn encode(&self) -> Result<Bytes, String> {
+        encode(self)
+    }
+}
+
+/// Recovers the type of a node's state.
+pub(crate) fn downcast_state<M: Machine>(state: &dyn AnyMachine) -> &M {
+    let state: &dyn Any = state;
+    state.downcast_ref().expect("the node runs a machine of this type")
+}
+
+/// Decodes a state, ignoring the fields for which the closure returns true.
+type DecodeState = fn(&[u8], &dyn Fn(Field<'_>) -> bool) -> Result<Box<dyn AnyMachine>, String>;
+
+/// The constants and constructors of a [`Machine`].
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct MachineType {
+    /// Empty for a store without a state machine.
+    pub(crate) name: &'static str,
+    /// The kind of the store's nodes.
+    pub(crate) kind: &'static str,
+    pub(crate) max_bytes: usize,
+    pub(crate) default: fn() -> Box<dyn AnyMachine>,
+    pub(crate) decode: DecodeState,
+    /// Whether this binary can decode a command.
+    pub(crate) knows: fn(&[u8]) -> bool,
+    /// The schemas of the commands and of the state.
+    pub(crate) schemas: fn() -> [String; 2],
+}
+
+impl MachineType {
+    pub(crate) fn of<M: Machine>() -> MachineType {
+        MachineType {
+            name: M::NAME,
+            kind: Kind::<M>::NAME,
+            max_bytes: M::MAX_BYTES,
+            default: || Box::new(M::default()),
+            decode: |bytes, hides| Ok(Box::new(decode_hiding::<M>(bytes, hides)?)),
+            knows: |command| decode::<M::Command>(command).is_ok(),
+            schemas: || match M::NAME {
+                "" => Default::default(),
+                _ => [form::<M::Command>(), form::<M>()],
+            },
+        }
+    }
+
+    /// Whether this is `()`, which stands for a store without a state machine.
+    pub(crate) fn is_none(self) -> bool {
+        self.name.is_empty()
+    }
+}
+
+/// The kind of the nodes of a store without a machine.
+pub(crate) const STORE: &str = "raft-store";
+
+const NAME_MAX: usize = 200;
+
+/// `raft-store/` and the name of a machine.
+const fn with_name(name: &str) -> [u8; STORE.len() + 1 + NAME_MAX] {
+    assert!(name.len() <= NAME_MAX, "the `NAME` of a `Machine` has at most 200 bytes");
+    let mut kind = [b'/'; STORE.len() + 1 + NAME_MAX];
+    let (store, rest) = kind.split_at_mut(STORE.len());
+    store.copy_from_slice(STORE.as_bytes());
+    rest.split_at_mut(1).1.split_at_mut(name.len()).0.copy_from_slice(name.as_bytes());
+    kind
+}
+
+/// Builds the node kind of a store at compile time.
+pub(crate) struct Kind<M>(PhantomData<M>);
+
+impl<M: Machine> Kind<M> {
+    const BYTES: [u8; STORE.len() + 1 + NAME_MAX] = with_name(M::NAME);
+    pub(crate) const NAME: &'static str = {
+        let all: &'static [u8] = &Self::BYTES;
+        let (kind, _) = all.split_at(STORE.len() + 1 + M::NAME.len());
+        match std::str::from_utf8(kind) {
+            Ok(kind) if !M::NAME.is_empty() => kind,
+            _ => STORE,
+        }
+    };
+}
+
+/// Whether nodes of this kind belong to a store, with or without a state machine.
+pub(crate) fn is_store_kind(kind: &str) -> bool {
+    kind.strip_prefix(STORE).is_some_and(|name| name.is_empty() || name.starts_with('/'))
+}

@@ -1,0 +1,207 @@
+//! The peers of a node: which disk and which store each of them has.
+
+use super::message::Hello;
+use crate::store::storage::record::{DiskId, Voters};
+use devts::__private::log_line;
+use devts::remote::{Name, Names};
+use devts::{Cluster, Member, NodeId};
+use log::Level;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// The pause between two looks at the members.
+const PAUSE: Duration = Duration::from_millis(250);
+
+/// The time between two log lines about what is missing.
+const REPORT: Duration = Duration::from_secs(5);
+
+/// The other nodes of this kind, as they have introduced themselves.
+#[derive(Debug, Default)]
+pub(crate) struct Members {
+    known: BTreeMap<NodeId, Hello>,
+    /// The last node of each disk that this one has met.
+    last: BTreeMap<DiskId, Member>,
+    /// The peers that have the same command schema as this node.
+    verified: BTreeSet<NodeId>,
+    /// The disks whose nodes have stopped as they were asked to.
+    left: BTreeSet<DiskId>,
+    /// The nodes that have announced their stop, with their disks and the time of the first announcement.
+    stopping: BTreeMap<NodeId, (DiskId, Duration)>,
+    /// Whether a node has joined the store or restarted since the last tick.
+    has_newcomer: bool,
+    /// When the next review of the membership is due.
+    next: Duration,
+    /// When quorum was lost, or when we last logged that.
+    waits_since: Option<Duration>,
+    /// Whether the log has warned of that. Later lines about it are no warnings.
+    has_warned: bool,
+
+    /// Whether another store in the cluster has decided more than that of this node.
+    is_behind: bool,
+}
+
+impl Members {
+    /// The member that has this disk.
+    pub(crate) fn node(&self, disk: DiskId) -> Option<NodeId> {
+        self.known.iter().find(|(_, hello)| hello.disk == disk).map(|(node, _)| *node)
+    }
+
+    /// The disk of this member.
+    pub(crate) fn disk(&self, node: NodeId) -> Option<DiskId> {
+        self.known.get(&node).map(|hello| hello.disk)
+    }
+
+    pub(crate) fn set_stopping(&mut self, node: NodeId, disk: DiskId, now: Duration) {
+        self.stopping.entry(node).or_insert((disk, now));
+    }
+
+    /// When the running node with this disk announced its stop, if it has.
+    pub(crate) fn stopping_since(&self, disk: DiskId) -> Option<Duration> {
+        self.stopping.values().find(|(stopping, _)| *stopping == disk).map(|(_, since)| *since)
+    }
+
+    /// The disks that belong to no store, including `me`.
+    pub(crate) fn blank(&self, me: DiskId) -> BTreeSet<DiskId> {
+        let others = self.known.values().filter(|hello| hello.founders.is_empty());
+        others.map(|hello| hello.disk).chain([me]).collect()
+    }
+
+    /// Whether every peer has reported exactly these blank disks.
+    pub(crate) fn all_report(&self, blank: &BTreeSet<DiskId>) -> bool {
+        self.known.values().all(|hello| hello.blank == *blank)
+    }
+
+    /// Whether a peer has this disk and belongs to this store. A blank disk counts too: it has yet to join, and may
+    /// be one of the first voters.
+    pub(crate) fn may_vote(&self, disk: DiskId, founders: &BTreeSet<DiskId>) -> bool {
+        self.known
+            .values()
+            .any(|hello| hello.disk == disk && (hello.founders.is_empty() || hello.founders == *founders))
+    }
+
+    /// Whether a peer is known to belong to this store, and so needs no further `Hello`.
+    pub(crate) fn has_joined(&self, node: NodeId, founders: &BTreeSet<DiskId>) -> bool {
+        self.known.get(&node).is_some_and(|hello| !hello.founders.is_empty() && hello.founders == *founders)
+    }
+
+    /// Records a peer's introduction. `member` is the peer's entry in the view.
+    pub(crate) fn record(&mut self, node: NodeId, member: Option<&Member>, hello: Hello) {
+        if let Some(member) = member {
+            self.last.insert(hello.disk, member.clone());
+        }
+        self.left.remove(&hello.disk);
+        self.has_newcomer |= self.known.get(&node).is_none_or(|before| before.founders != hello.founders);
+        // A disk that is in a new process is no longer in the old one.
+        self.known.retain(|_, other| other.disk != hello.disk);
+        let blank = hello.blank.clone();
+        if self.known.insert(node, hello).is_none_or(|before| before.blank != blank) {
+            self.next = Duration::ZERO; // bootstrap waits until all nodes know each other
+        }
+    }
+
+    /// Whether a peer has joined the store or restarted since the last call.
+    pub(crate) fn take_newcomer(&mut self) -> bool {
+        std::mem::take(&mut self.has_newcomer)
+    }
+
+    /// Whether the periodic review of the membership is due. If so, schedules the next one.
+    pub(crate) fn start_review(&mut self, now: Duration) -> bool {
+        let is_due = now >= self.next;
+        if is_due {
+            self.next = now + PAUSE;
+        }
+        is_due
+    }
+
+    pub(crate) fn retain_nodes(&mut self, nodes: &[NodeId]) {
+        self.known.retain(|node, _| nodes.contains(node));
+    }
+
+    /// Forgets the disks that are no longer part of the Raft configuration.
+    pub(crate) fn retain_disks(&mut self, config: &Voters) {
+        let Voters { voters, next, others } = config;
+        let is_of_store = |disk: &DiskId| [voters, next, others].iter().any(|disks| disks.contains(disk));
+        self.last.retain(|disk, _| is_of_store(disk));
+        self.left.retain(is_of_store);
+    }
+
+    pub(super) fn has_left(&self, disk: DiskId) -> bool {
+        self.left.contains(&disk)
+    }
+
+    /// Records that a peer has the same command schema as this node.
+    pub(crate) fn mark_verified(&mut self, node: NodeId) {
+        self.verified.insert(node);
+    }
+
+    /// The peers that may not know every command of this binary. A node that has not introduced itself yet is
+    /// treated as absent.
+    pub(crate) fn unverified(&self) -> Vec<NodeId> {
+        self.nodes().filter(|node| !self.verified.contains(node)).collect()
+    }
+
+    pub(crate) fn is_behind(&self) -> bool {
+        self.is_behind
+    }
+
+    /// Checks whether a peer belongs to another store with a longer log. Returns the peer when it is first detected.
+    pub(crate) fn compare_stores(&mut self, applied: u64, founders: &BTreeSet<DiskId>) -> Option<NodeId> {
+        let is_further = |hello: &Hello| {
+            hello.founders != *founders && (Some(applied), founders) < (hello.decides, &hello.founders)
+        };
+        let other = self.known.iter().find(|(_, hello)| is_further(hello)).map(|(node, _)| *node);
+        let was_behind = std::mem::replace(&mut self.is_behind, other.is_some());
+        other.filter(|_| !was_behind)
+    }
+
+    /// Periodically logs why the store has no quorum. `None` means that it has one.
+    pub(crate) fn report(&mut self, missing: Option<String>, node: &Cluster) {
+        let Some(missing) = missing else {
+            self.waits_since = None;
+            self.has_warned = false;
+            return;
+        };
+        let now = node.now();
+        if now >= *self.waits_since.get_or_insert(now) + REPORT {
+            self.waits_since = Some(now);
+            let has_warned = std::mem::replace(&mut self.has_warned, true);
+            log_line(node, if has_warned { Level::Info } else { Level::Warn }, module_path!(), missing);
+        }
+    }
+
+    /// The name of a disk in log lines.
+    pub(crate) fn name(&self, disk: DiskId) -> String {
+        match self.last.get(&disk) {
+            Some(node) => format!("node {} at {}", short(node.id), node.address),
+            None => format!("the node with the disk {disk:016x}"),
+        }
+    }
+
+    /// The members that have introduced themselves.
+    pub(crate) fn nodes(&self) -> impl Iterator<Item = NodeId> {
+        self.known.keys().copied()
+    }
+
+    /// The disks of the other members that belong to this store.
+    pub(crate) fn of_store(&self, founders: &BTreeSet<DiskId>) -> BTreeSet<DiskId> {
+        self.known.values().filter(|hello| hello.founders == *founders).map(|hello| hello.disk).collect()
+    }
+
+    /// The node has stopped as it was asked to.
+    pub(crate) fn leaves(&mut self, node: NodeId) {
+        self.left.extend(self.last.iter().filter(|(_, last)| last.id == node).map(|(disk, _)| *disk));
+    }
+
+    /// The member has gone, or is another process, which has to introduce itself.
+    pub(crate) fn forget(&mut self, node: NodeId) {
+        self.known.remove(&node);
+        self.verified.remove(&node);
+        self.stopping.remove(&node);
+        self.next = Duration::ZERO;
+    }
+}
+
+/// A node as the log has it.
+pub(crate) fn short(node: NodeId) -> Name {
+    Names::among([]).of(node)
+}

@@ -1,0 +1,181 @@
+//! The requests that other nodes send to a store, and how its nodes answer them.
+
+use crate::kv::remote::{self, Followed, PAGE};
+use crate::store::client::{Client, TIMEOUT};
+use crate::store::error::StoreError;
+use crate::store::error_code;
+use crate::store::lease::LeaseClient;
+use crate::store::raft::message::{Answer, Place, Propose};
+use crate::store::server::Server;
+use crate::store::server::context::{Cx, Outgoing};
+use crate::store::storage::map::{Only, Versioned, Write};
+use crate::store::storage::record::Position;
+use crate::store::waiters::watchers::Change;
+use bytes::Bytes;
+use devts::{Channel, Error, Event, Reply};
+use futures_util::future::{Either, select};
+use serde::{Deserialize, Serialize};
+use std::pin::pin;
+use std::time::Duration;
+
+/// Asks for entries. Fields go by their names, so that other releases can ask, too.
+#[derive(Debug, Serialize, Deserialize, Event)]
+#[event("raft-store.read", codec = "cbor", reply = Page)]
+pub(crate) struct Read {
+    /// A key, or the start of keys.
+    pub(super) key: String,
+    pub(super) is_prefix: bool,
+    /// The last key of the page before.
+    pub(super) after: Option<String>,
+    /// The time for the answer, in milliseconds.
+    pub(super) time: u64,
+}
+
+/// A part of the entries, sorted by key.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Page {
+    pub(super) entries: Vec<(String, Versioned)>,
+    pub(super) more: bool,
+}
+
+/// Sets a key, or deletes it. The reply is the new version, or `None` if the key has another version than this.
+#[derive(Debug, Serialize, Deserialize, Event)]
+#[event("raft-store.write", codec = "cbor", reply = Option<u64>)]
+pub(crate) struct WriteFor {
+    pub(super) key: String,
+    pub(super) value: Option<Bytes>,
+    pub(super) if_version: Option<u64>,
+    /// The time for the answer, in milliseconds.
+    pub(super) time: u64,
+}
+
+/// Lets the store forget a lease. The reply is false if a node has it.
+#[derive(Debug, Serialize, Deserialize, Event)]
+#[event("raft-store.forget", codec = "cbor", reply = bool)]
+pub(crate) struct Forget {
+    pub(super) name: String,
+    /// The time for the answer, in milliseconds. Earlier releases have none.
+    #[serde(default = "minute")]
+    pub(super) time: u64,
+    /// Whether only the numbers are forgotten, also if a node has the lease. Earlier releases forget the lease, unless a node has it.
+    #[serde(default)]
+    pub(super) numbers: bool,
+}
+
+fn minute() -> u64 {
+    60_000
+}
+
+/// Opens a channel for all later changes of these keys.
+#[derive(Debug, Serialize, Deserialize, Event)]
+#[event("raft-store.follow", codec = "cbor")]
+pub(crate) struct Follow {
+    pub(super) prefix: String,
+}
+
+impl Read {
+    pub(crate) fn answer(self, reply: Reply<Page>, cx: &mut Cx) {
+        let store = Client::new(cx.handle()).within(Duration::from_millis(self.time));
+        cx.spawn(async move {
+            match self.page(&store).await {
+                Ok(page) => reply.send(page),
+                Err(error) => reply.fail(error_code::encode(&error)),
+            }
+        });
+    }
+
+    async fn page(self, store: &Client) -> Result<Page, StoreError> {
+        if !self.is_prefix {
+            let found = store.get(&self.key).await?;
+            return Ok(Page {
+                entries: found.map(|value| (self.key, value)).into_iter().collect(),
+                more: false,
+            });
+        }
+        let (mut page, mut bytes) = (Page::default(), 0);
+        for (key, value) in store.scan(&self.key).await? {
+            if self.after.as_ref().is_some_and(|after| key <= *after) {
+                continue;
+            }
+            if bytes >= PAGE {
+                page.more = true;
+                break;
+            }
+            bytes += key.len() + value.value.len() + 16;
+            page.entries.push((key, value));
+        }
+        Ok(page)
+    }
+}
+
+impl WriteFor {
+    pub(crate) fn answer(self, reply: Reply<Option<u64>>, cx: &mut Cx) {
+        let store = Client::new(cx.handle()).within(Duration::from_millis(self.time));
+        let only = self.if_version.map_or(Only::Always, Only::Version);
+        let put = store.put(Write { key: self.key, value: self.value, only });
+        cx.spawn(async move {
+            match put.await {
+                Ok(version) => reply.send(Some(version)),
+                Err(StoreError::Changed { .. }) => reply.send(None),
+                Err(error) => reply.fail(error_code::encode(&error)),
+            }
+        });
+    }
+}
+
+impl Forget {
+    pub(crate) fn answer(self, reply: Reply<bool>, cx: &mut Cx) {
+        let lease = LeaseClient::new(Client::new(cx.handle()), &self.name);
+        let end = cx.sleep(Duration::from_millis(self.time));
+        cx.spawn(async move {
+            let forget = async {
+                match self.numbers {
+                    true => lease.renumber().await.map(|()| true),
+                    false => lease.forget().await,
+                }
+            };
+            match select(pin!(forget), pin!(end)).await {
+                Either::Left((Ok(forgotten), _)) => reply.send(forgotten),
+                Either::Left((Err(error), _)) => reply.fail(error_code::encode(&error)),
+                Either::Right(_) => reply.fail(Error::msg(
+                    "the last owner of the lease may still have it: allow a quarter more time than the duration of the lease",
+                )),
+            }
+        });
+    }
+}
+
+impl Follow {
+    pub(crate) fn answer(self, server: &mut Server, channel: Channel<Followed, ()>, cx: &Cx) {
+        let changes = server.watch(self.prefix);
+        let shown =
+            |Change { key, value }| crate::kv::map::Change { key, value: value.map(|value| value.value) };
+        cx.spawn(remote::follow(changes, channel, shown));
+    }
+}
+
+/// Handles a write that a node of this store has sent to its leader. Returns the position of the write in the log.
+pub(crate) fn write(
+    server: &mut Server,
+    write: Write,
+    reply: Reply<Answer>,
+    cx: &mut Cx,
+) -> Option<Position> {
+    if reply.is_awaited() || server.refusal(Some(&write)).is_none() {
+        return server.write(write, reply, cx);
+    }
+    // A node that stops while there is no leader sends its lease releases to all peers. It cannot retry them, so
+    // this node does that on its behalf.
+    if matches!(write.only, Only::Begins(_)) {
+        let client = Client::new(cx.handle());
+        cx.spawn(async move { _ = client.write(write, TIMEOUT).await });
+    }
+    None
+}
+
+/// Like [`write()`], and also reports the position of the write to the sender.
+pub(crate) fn propose(server: &mut Server, propose: Propose, reply: Reply<Answer>, cx: &mut Cx) {
+    if let Some(at) = write(server, propose.write, reply, cx) {
+        cx.send(cx.from(), Outgoing::Place(Place { id: propose.id, at }));
+    }
+}

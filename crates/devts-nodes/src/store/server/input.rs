@@ -1,0 +1,51 @@
+//! The inputs that drive Raft: timer ticks, and messages from peers.
+
+use super::Server;
+use super::context::Cx;
+use crate::store::machine::replay::Loaded;
+use crate::store::raft::message::Packet;
+use crate::store::raft::replica::Replica;
+use crate::store::storage::discard::discard;
+
+impl Server {
+    pub(crate) fn tick(&mut self, cx: &mut Cx) {
+        self.latency.observe(cx.now());
+        if cx.now() >= self.timer.deadline() {
+            self.restart_timer(cx);
+            self.time_is_up(cx);
+        }
+        if self.journal.get().is_some() {
+            self.review_membership(cx);
+        }
+        if self.members.take_newcomer() {
+            self.poll_peers(cx); // commands wait for the responses
+        }
+        self.machine.tick(self.replica.as_ref().map(Replica::applied_at).unwrap_or_default(), cx.now());
+        self.advance(cx);
+        self.heartbeat_during_write(cx);
+        if let Some(open) = self.open_backup.take_if(|open| open.has_expired(cx.now())) {
+            discard(cx, open);
+        }
+    }
+
+    /// Handles a message of the Raft protocol. `loaded` is the state in a snapshot, if that is decoded already: it is taken with the snapshot.
+    pub(crate) fn receive(&mut self, packet: Packet, loaded: &mut Option<Loaded>, cx: &mut Cx) {
+        let Some(replica) = self.replica.as_mut().filter(|replica| replica.store_id() == packet.store_id)
+        else {
+            return;
+        };
+        if self.journal.is_full() && replica.can_wait(&packet) {
+            return; // here they would pile up
+        }
+        match replica.receive(packet) {
+            Ok(None) => {}
+            Ok(Some(old)) => {
+                if let Err(why) = self.install_snapshot(old, loaded, cx) {
+                    return self.halt(why, cx);
+                }
+            }
+            Err(conflict) => return self.contradict(conflict, cx),
+        }
+        self.advance(cx);
+    }
+}

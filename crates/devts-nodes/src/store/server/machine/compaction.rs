@@ -1,0 +1,23 @@
+//! Runs compactions on another thread, and installs their results in the replica.
+
+use crate::store::server::Server;
+use crate::store::server::context::Cx;
+use crate::store::storage::discard::discard;
+use devts::__private::on_disk;
+
+impl Server {
+    /// Starts a compaction if one is due and none is running.
+    pub(crate) fn begin_compaction(&mut self, cx: &mut Cx) {
+        let Some(replica) = &self.replica else { return };
+        let Some((running, work)) = self.machine.start_compaction(&replica.map().machine, cx.now()) else {
+            return;
+        };
+        cx.then(on_disk(cx, work), move |server, cx, result| {
+            if let Some(base) = server.machine.finish_compaction(running, result, cx)
+                && let Some(replica) = &mut server.replica
+            {
+                discard(cx, replica.replace_base(base));
+            }
+        });
+    }
+}

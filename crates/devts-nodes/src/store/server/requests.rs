@@ -1,0 +1,59 @@
+//! Reads and writes at the leader.
+
+use super::Server;
+use super::context::Cx;
+use crate::store::raft::message::{Answer, Refused};
+use crate::store::storage::map::{Part, Write};
+use crate::store::storage::record::Position;
+use devts::Reply;
+
+impl Server {
+    /// Why this node cannot read, or write this.
+    pub(crate) fn refusal(&self, write: Option<&Write>) -> Option<Refused> {
+        let Some(replica) = self.replica.as_ref().filter(|replica| replica.is_ready()) else {
+            return Some(Refused::NotLeader);
+        };
+        match write {
+            _ if !self.goes_on() => Some(Refused::NotLeader),
+            None => None,
+            Some(_) if self.journal.is_full() => Some(Refused::StorageFull),
+            Some(write) => self.writers.refusal(write, replica.map()),
+        }
+    }
+
+    /// Adds a write that is not refused to the log, and returns its place. The reply gets its outcome.
+    pub(crate) fn add(&mut self, write: Write, reply: Option<Reply<Answer>>) -> Position {
+        let (part, len) = (Part::of(&write.key), write.len());
+        let at =
+            self.replica.as_mut().and_then(|replica| replica.propose(write)).expect("other nodes refuse");
+        self.writers.add(at, (part, len), reply);
+        at
+    }
+
+    /// Proposes a write, and returns its position in the log unless it is refused. `reply` gets the outcome.
+    pub(crate) fn write(&mut self, write: Write, reply: Reply<Answer>, cx: &mut Cx) -> Option<Position> {
+        if let Some(refused) = self.refusal(Some(&write)) {
+            reply.send(Answer::Refused(refused));
+            return None;
+        }
+        let at = self.add(write, Some(reply));
+        self.advance(cx);
+        Some(at)
+    }
+
+    /// Answers with a read index, once a quorum has confirmed that this node still leads.
+    pub(crate) fn begin_read(&mut self, reply: Reply<Answer>, cx: &mut Cx) {
+        let refused = self.refusal(None);
+        let Some(replica) = self.replica.as_mut().filter(|_| refused.is_none()) else {
+            return reply.send(Answer::Refused(refused.unwrap_or(Refused::NotLeader)));
+        };
+        self.readers.add(replica, reply);
+        self.advance(cx);
+    }
+
+    /// Answers once this node has applied the entry at `index`.
+    pub(crate) fn wait_until_applied(&mut self, index: u64, reply: Reply<()>) {
+        self.readers.wait_for(index, reply);
+        self.readers.applied(self.applied());
+    }
+}

@@ -1,0 +1,92 @@
+//! What the server reports about itself: its status, and its gauges.
+
+use super::Server;
+use super::context::Cx;
+use crate::clock::Stamp;
+use crate::store::lease_state::grant::Grant;
+use crate::store::lease_state::ledger;
+use crate::store::lease_state::runs::Runs;
+use crate::store::raft::replica::Replica;
+use crate::store::raft::timer::ELECTION;
+use crate::store::status::{LeaseInfo, Status};
+use crate::store::storage::map::LEASES;
+use devts::NodeId;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// Each with its name, its description and its value.
+type Gauge<T> = (&'static str, &'static str, fn(&T) -> u64);
+
+/// Sums over the replicated outcomes, so every node reports the runs of a node that has died.
+const RUN_GAUGES: [Gauge<Runs>; 4] = [
+    ("devts_store_runs_completed", "due times of all schedules that completed", |runs| runs.completed),
+    ("devts_store_runs_failed", "due times of all schedules that failed", |runs| runs.failed),
+    ("devts_store_runs_interrupted", "due times of all schedules that were interrupted", |runs| {
+        runs.interrupted
+    }),
+    ("devts_store_runs_skipped", "due times of all schedules that were skipped", |runs| runs.skipped),
+];
+
+const GAUGES: [Gauge<Status>; 6] = [
+    ("devts_store_leads", "1 while this node leads a majority of its store", |status| status.leads.into()),
+    ("devts_store_voters", "votes in the store, as this node knows it", |status| status.voters),
+    ("devts_store_term", "number of the last election in the store", |status| status.term),
+    ("devts_store_applied", "number of the last write that this node has", |status| status.applied),
+    ("devts_store_writes_waiting", "writes that wait for a majority at this node", |status| status.waiting),
+    ("devts_store_leases", "leases with which this node works", |status| status.holds),
+];
+
+impl Server {
+    pub(crate) fn status(&self, now: Duration) -> Status {
+        let found = self.map_at(0).into_iter().flat_map(|map| map.scan(LEASES));
+        let stamp = |millis| Stamp::at(Duration::from_millis(millis));
+        let run = |secs| (secs > 0).then(|| Stamp::at(Duration::from_secs(secs)));
+        let leases = found.filter_map(|(key, value)| {
+            let grant = Grant::read(value).ok()?;
+            Some(LeaseInfo {
+                name: key.strip_prefix(LEASES)?.to_owned(),
+                node: NodeId::new(grant.node).filter(|_| !grant.is_free()),
+                fence: if grant.fence == 0 { value.version } else { grant.fence },
+                last: grant.once.map(|(last, _)| last),
+                since: stamp(grant.since),
+                until: stamp(grant.renewed + grant.duration),
+                duration: Duration::from_millis(grant.duration),
+                next_run: run(grant.plan.next),
+                last_run: run(grant.plan.last),
+                runs: None,
+            })
+        });
+        Status { leases: leases.collect(), ..self.status_without_leases(now) }
+    }
+
+    fn status_without_leases(&self, now: Duration) -> Status {
+        let voters = self.replica.as_ref().map(Replica::voters).unwrap_or_default();
+        let is_ready = self.replica.as_ref().is_some_and(Replica::is_ready) && self.goes_on();
+        Status {
+            // Within this time no other node asks for votes.
+            leads: is_ready && self.leads_majority(now, ELECTION),
+            votes: voters.voters.contains(&self.me),
+            voters: voters.voters.len() as u64,
+            term: self.replica.as_ref().map_or(0, Replica::term),
+            applied: self.applied(),
+            waiting: self.writers.len() as u64,
+            holds: self.ownerships.iter().filter(|ownership| !ownership.has_ended()).count() as u64,
+            leases: Vec::new(),
+        }
+    }
+
+    /// The outcomes of all schedules as this node knows them, by the name of their lease.
+    pub(crate) fn runs(&self) -> BTreeMap<String, Runs> {
+        let ledgers = self.map_at(0).into_iter().flat_map(ledger::all);
+        ledgers.map(|(name, ledger)| (name.to_owned(), ledger.runs)).collect()
+    }
+
+    pub(crate) fn publish_gauges(&mut self, cx: &mut Cx) {
+        let status = self.status_without_leases(cx.now());
+        GAUGES.iter().for_each(|(name, text, value)| cx.set_gauge(name, text, value(&status)));
+        let runs = self.runs();
+        for (name, text, value) in RUN_GAUGES {
+            cx.set_gauge(name, text, runs.values().map(value).sum());
+        }
+    }
+}
