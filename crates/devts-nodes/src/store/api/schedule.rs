@@ -117,7 +117,10 @@ impl<M: Machine> Schedule<M> {
     {
         let lease = self.lease.clone();
         let work = move |ownership, due| -> BoxFuture<'static, devts::Result> {
-            Box::pin(work.clone()(Lease::new(HeldLease::resume(&lease, ownership)), due))
+            let work = work.clone();
+            let lease = Lease::new(HeldLease::resume(&lease, ownership));
+            // The call is inside the future, so that user code does not run under the job's lock.
+            Box::pin(async move { work(lease, due).await })
         };
         schedule::spawn(self.lease, self.times, self.options, Box::new(work))
     }

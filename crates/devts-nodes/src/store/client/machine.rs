@@ -77,7 +77,7 @@ impl Client {
             let look = |server: &mut Server, _: &mut _| {
                 (server.permit(), server.sees_majority(), server.members().unverified())
             };
-            let (permit, has_majority, strangers) = self.node().with(look).await?;
+            let (permit, has_majority, unverified) = self.node().with(look).await?;
             let Some(_permit) = permit else {
                 if self.node().now() >= end {
                     return Err(StoreError::Busy);
@@ -86,9 +86,9 @@ impl Client {
                 continue;
             };
             let ask = |node| self.node().request(node, Knows { command: command.clone() }).timeout(PATIENCE);
-            let answers = join_all(strangers.iter().copied().map(ask)).await;
+            let answers = join_all(unverified.iter().copied().map(ask)).await;
             let mut silent = Vec::new();
-            for (node, knows) in strangers.into_iter().zip(answers) {
+            for (node, knows) in unverified.into_iter().zip(answers) {
                 match knows {
                     Ok(true) => {}
                     Ok(false) => return Err(StoreError::NotYet { node }),

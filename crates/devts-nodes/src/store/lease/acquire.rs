@@ -179,7 +179,7 @@ impl LeaseClient {
         Ok(self.store.node().with(move |server, _| server.watched_value(&key)).await?)
     }
 
-    /// Enters the contest. Returns the lease as this node will hold it, what the store has of it now, and the changes from there.
+    /// Registers this node as a candidate. Returns its ownership, the stored grant, and a feed of later changes.
     async fn enter(
         &self,
     ) -> std::result::Result<(Arc<Ownership>, Option<Versioned>, Feed<Change>), StoreError> {

@@ -1,5 +1,6 @@
-//! Compaction: a later state takes the place of the stored one and its commands. It also tells how long the state is, and gives the digest that nodes
-//! compare.
+//! Decides when to compact: when to fold the stored commands into a new stored state.
+//!
+//! A compaction also measures the size of the state, and produces the digest that nodes compare.
 
 use super::digest::Sample;
 use super::replay::Loaded;

@@ -1,4 +1,5 @@
-//! Nodes notice that their maps differ. Old copies of several disks can do that: the same place in the log then has two entries.
+//! Detects replicas whose maps differ. Restoring old copies of several disks can cause that, because one log
+//! position then holds two different entries.
 
 use super::Server;
 use super::context::Cx;

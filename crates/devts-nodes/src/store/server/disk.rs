@@ -1,4 +1,5 @@
-//! The disk of a store: opens its journal, writes what the replica wants stored, and tries again after errors.
+//! Persistence: opens the write-ahead log, appends the replica's records as group commits, and recovers from
+//! disk errors.
 
 use super::Server;
 use super::context::Cx;

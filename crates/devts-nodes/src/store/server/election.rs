@@ -1,4 +1,5 @@
-//! When a node asks for votes. The node with the furthest log does, if it is there: the others may have lost data, or are old copies.
+//! Leader election. A node defers to a reachable peer with a more recent log, because its own disk may have
+//! lost data or be an old copy.
 
 use super::Server;
 use super::context::Cx;

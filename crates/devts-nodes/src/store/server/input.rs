@@ -28,14 +28,15 @@ impl Server {
         }
     }
 
-    /// Handles a message of the Raft protocol. `loaded` is the state in a snapshot, if that is decoded already: it is taken with the snapshot.
+    /// Handles a Raft message. If it is a snapshot, `loaded` has its decoded state machine, which is taken only
+    /// if the snapshot is installed.
     pub(crate) fn receive(&mut self, packet: Packet, loaded: &mut Option<Loaded>, cx: &mut Cx) {
         let Some(replica) = self.replica.as_mut().filter(|replica| replica.store_id() == packet.store_id)
         else {
             return;
         };
         if self.journal.is_full() && replica.can_wait(&packet) {
-            return; // here they would pile up
+            return; // the entries would pile up in memory
         }
         match replica.receive(packet) {
             Ok(None) => {}

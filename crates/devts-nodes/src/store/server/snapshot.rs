@@ -1,6 +1,7 @@
-//! Snapshots: a follower that lacks entries which the leader no longer has gets the map.
+//! Sends and installs snapshots, for a follower that needs entries which the leader has discarded.
 //!
-//! The map alone fits into a message. With the state of a machine it goes through a channel, in pieces, and the follower goes on until it has decoded all.
+//! The map alone fits into one message. The state of a state machine is streamed through a channel, and the
+//! follower keeps running until it has decoded all of it.
 
 use super::Server;
 use super::context::Cx;

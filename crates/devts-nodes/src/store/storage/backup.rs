@@ -1,6 +1,6 @@
-//! Backups: a file with the map of a store, and a new store that begins with it.
+//! The backup file: its format, and how a new store is restored from it.
 //!
-//! A copy of a directory would have the votes of its disk. This file has none.
+//! Unlike a copy of a data directory, the file contains no Raft votes, so restoring it cannot cast a vote twice.
 
 use super::map::Map;
 use super::record::{Position, Saved, encode};

@@ -1,4 +1,4 @@
-//! Messages that need not wait for the disk.
+//! Heartbeats and their responses, which need not wait for a write to the disk.
 
 use super::Replica;
 use crate::store::raft::convert::to_core;

@@ -1,4 +1,4 @@
-//! A clean stop gives the leases back, so that other nodes take them at once.
+//! A graceful shutdown releases the node's leases, so that other nodes need not wait for them to expire.
 
 use crate::store::raft::message::Ask;
 use crate::store::raft::replica::Replica;
