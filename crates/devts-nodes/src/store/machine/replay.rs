@@ -26,6 +26,13 @@ pub(crate) struct Head {
     pub(crate) fields: Option<FieldUsage>,
 }
 
+impl Head {
+    /// The encoded state: the one inside this head if there is one, else the one that is stored beside it.
+    fn state_or<'a>(&'a self, beside: &'a Bytes) -> &'a Bytes {
+        if self.state.is_empty() { beside } else { &self.state }
+    }
+}
+
 /// A decoded state machine.
 pub(crate) struct Loaded {
     machine_type: MachineType,
@@ -57,8 +64,8 @@ impl Loaded {
 
     /// Replays all commands. Fails if this binary cannot read the state or apply a command.
     ///
-    /// If `encoded` has no initial state, it gets `M::default()`, and the caller must persist that. From then on the
-    /// state no longer depends on the `Default` of the running binary.
+    /// The state must not depend on the defaults of the running binary. So if `encoded` has no initial state, or
+    /// its base is missing fields of the state, the base is replaced, and the caller must persist it.
     pub(crate) fn of(machine_type: MachineType, encoded: &mut Encoded) -> Result<Loaded, String> {
         if machine_type.is_none() {
             return match *encoded == Encoded::default() {
@@ -67,43 +74,66 @@ impl Loaded {
             };
         }
         if !encoded.has_base() {
-            let (base, _) = guard(|| {
-                to_base(
-                    machine_type,
-                    (machine_type.default)().encode()?,
-                    Duration::ZERO,
-                    0,
-                    FieldSet::default(),
-                )
-            })
-            .map_err(|why| format!("cannot store the initial state of `{}`: {why}", machine_type.name))?;
+            let initial = || (machine_type.default)().encode();
+            let (base, _) =
+                guard(|| to_base(machine_type, initial()?, Duration::ZERO, 0, FieldSet::default())).map_err(
+                    |why| format!("cannot store the initial state of `{}`: {why}", machine_type.name),
+                )?;
             encoded.replace_base(base);
         }
-        Ok(Loaded::until(machine_type, encoded, u64::MAX)?.0)
+        let (mut loaded, in_use) = Loaded::read(machine_type, encoded.base())?;
+        if let Some(base) = loaded.base_with_new_fields(encoded.base(), in_use) {
+            encoded.replace_base(base);
+        }
+        loaded.replay(encoded, u64::MAX)?;
+        Ok(loaded)
     }
 
-    /// The state after the commands up to this index, and the fields that the base is known to use.
-    fn until(machine_type: MachineType, encoded: &Encoded, until: u64) -> Result<(Loaded, FieldSet), String> {
-        let (mut loaded, in_use) = Loaded::read(machine_type, encoded.base()).map_err(|why| {
+    /// A replacement for the base from which `self` was read, if reading it has filled in any field.
+    ///
+    /// If the state cannot be stored, this returns `None`, and the next compaction reports the reason.
+    fn base_with_new_fields(&self, base: &Base, in_use: FieldSet) -> Option<Base> {
+        let written = self.state.encode().ok()?;
+        // The common case is an unchanged type, which must not cost further passes over a large state.
+        if written.len() == base.state.len() {
+            return None;
+        }
+        let head: Head = Codec::Cbor.decode(&base.head).ok()?;
+        let (_, stored) = decode_with_fields(self.machine_type, head.state_or(&base.state), true).ok()?;
+        let (_, current) = decode_with_fields(self.machine_type, &written, false).ok()?;
+        if current.iter().all(|field| stored.contains(field)) {
+            return None;
+        }
+        to_base(self.machine_type, written, self.time, base.index, in_use).ok().map(|(base, _)| base)
+    }
+
+    /// Applies the commands after the base, up to this index.
+    fn replay(&mut self, encoded: &Encoded, until: u64) -> Result<(), String> {
+        for (index, value) in encoded.commands().take_while(|(index, _)| *index <= until) {
+            self.apply(index, value)?;
+        }
+        Ok(())
+    }
+
+    /// The state in a base, and the fields that it is known to use.
+    fn read(machine_type: MachineType, base: &Base) -> Result<(Loaded, FieldSet), String> {
+        Loaded::decode(machine_type, base).map_err(|why| {
             format!(
                 "cannot read the stored state of `{}`: {why}. Run a binary whose state type can hold this data",
                 machine_type.name
             )
-        })?;
-        for (index, value) in encoded.commands().take_while(|(index, _)| *index <= until) {
-            loaded.apply(index, value)?;
-        }
-        Ok((loaded, in_use))
+        })
     }
 
-    fn read(machine_type: MachineType, base: &Base) -> Result<(Loaded, FieldSet), String> {
+    fn decode(machine_type: MachineType, base: &Base) -> Result<(Loaded, FieldSet), String> {
         let head: Head = Codec::Cbor.decode(&base.head).map_err(|error| error.to_string())?;
-        let bytes = if head.state.is_empty() { &base.state } else { &head.state };
-        let (state, in_use) = match head.fields {
+        let bytes = head.state_or(&base.state);
+        let (state, in_use) = match &head.fields {
             Some(FieldUsage { defaults, in_use }) => {
-                ((machine_type.decode)(bytes, &|field| !field.is_known && defaults.contains(field))?, in_use)
+                let is_droppable = |field: Field<'_>| !field.is_known && defaults.contains(field);
+                ((machine_type.decode)(bytes, &is_droppable)?, in_use.clone())
             }
-            None => decode_with_fields(machine_type, bytes)?,
+            None => decode_with_fields(machine_type, bytes, false)?,
         };
         Ok((Loaded { machine_type, state, time: head.time }, in_use))
     }
@@ -143,7 +173,9 @@ pub(super) fn compact(
     index: u64,
     served: Option<Bytes>,
 ) -> Result<Compacted, String> {
-    let (Loaded { state, time, .. }, in_use) = Loaded::until(machine_type, encoded, index)?;
+    let (mut loaded, in_use) = Loaded::read(machine_type, encoded.base())?;
+    loaded.replay(encoded, index)?;
+    let Loaded { state, time, .. } = loaded;
     let written = into_bytes(state)?;
     let replayed = served.is_some().then(|| Digest::of(&written));
     let (base, digest) = to_base(machine_type, served.unwrap_or(written), time, index, in_use)?;
@@ -161,7 +193,7 @@ pub(crate) fn to_base(
     in_use: FieldSet,
 ) -> Result<(Base, Digest), String> {
     let digest = Digest::of(&written);
-    let (copy, present) = decode_with_fields(machine_type, &written)?;
+    let (copy, present) = decode_with_fields(machine_type, &written, false)?;
     drop(written);
     let state = into_bytes(copy)?;
     if Digest::of(&state).content != digest.content {
@@ -176,11 +208,12 @@ pub(crate) fn to_base(
 fn decode_with_fields(
     machine_type: MachineType,
     bytes: &[u8],
+    drops_unknown: bool,
 ) -> Result<(Box<dyn AnyMachine>, FieldSet), String> {
     let present = RefCell::new(FieldSet::default());
     let collect = |field: Field<'_>| {
         present.borrow_mut().insert(field);
-        false
+        drops_unknown && !field.is_known
     };
     let state = (machine_type.decode)(bytes, &collect)?;
     Ok((state, present.into_inner()))

@@ -63,7 +63,7 @@ impl Server {
         if !self.replica.as_ref().is_some_and(|replica| replica.is_majority(has_clock)) {
             return Ok(Admission::Later(StoreError::NoMajority));
         }
-        let time = clocks.median(cx.wall(), cx.now());
+        let time = clocks.median(cx.wall(), cx.now(), self.machine.time());
         let id = cx.random();
         let check = self.machine.verifier().cloned();
         check.iter().for_each(|check| check.begins(id));

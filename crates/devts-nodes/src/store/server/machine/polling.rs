@@ -1,6 +1,6 @@
 //! Each node polls the others for their command schema, their clock and a sample of their state.
 
-use crate::store::machine::clock::Reading;
+use crate::store::machine::clock::{self, Reading};
 use crate::store::machine::digest::{Digest, Sample};
 use crate::store::server::Server;
 use crate::store::server::context::Cx;
@@ -14,8 +14,6 @@ use std::time::Duration;
 
 /// How long a node waits for the responses.
 const TIMEOUT: Duration = Duration::from_secs(1);
-/// A node logs a warning if its wall clock is further than this from the median.
-const CLOCK_TOLERANCE: Duration = Duration::from_secs(10);
 
 /// Asks a node about its machine. Fields go by their names, so that other releases can ask, too.
 #[derive(Debug, Serialize, Deserialize, Event)]
@@ -128,9 +126,9 @@ impl Server {
 
     fn check_clock(&self, cx: &Cx) {
         let wall = cx.wall();
-        let median = self.clocks.median(wall, cx.now());
+        let median = self.clocks.median(wall, cx.now(), self.machine.time());
         let offset = wall.abs_diff(median);
-        if offset > CLOCK_TOLERANCE {
+        if offset > clock::TOLERANCE {
             let direction = if wall > median { "ahead of" } else { "behind" };
             let text = format!(
                 "the wall clock of this node is {offset:.0?} {direction} the median of its store's nodes. \
@@ -140,7 +138,7 @@ impl Server {
         }
         // This takes a store of one node, a majority of wrong clocks, or a caller of an earlier release.
         let ahead = self.machine.time().saturating_sub(median.max(wall));
-        if ahead > CLOCK_TOLERANCE {
+        if ahead > clock::TOLERANCE {
             let text = format!(
                 "a command of `{}` has a time that is {ahead:.0?} in the future, and `At::time` stands still until \
                  then. Check the time synchronisation of the store's machines",
