@@ -14,16 +14,16 @@ const CAUSE: usize = 200;
 
 // The types in this file are stored with postcard and sent as a reply, so their fields cannot change.
 
-/// What happened at a due time of a [`Schedule`](crate::store::api::schedule::Schedule).
+/// What happened at a due time of a [`Schedule`](crate::store::Schedule).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum RunOutcome {
     /// The job returned `Ok`.
     Completed,
-    /// The job returned an error, panicked, or exceeded its [timeout](crate::store::api::schedule::Schedule::timeout).
+    /// The job returned an error, panicked, or exceeded its [timeout](crate::store::Schedule::timeout).
     Failed,
     /// The job was cancelled, or its node crashed or lost the lease. It may have done any part of its work.
     Interrupted,
-    /// The job did not start. See [`Missed`](crate::store::api::schedule::Missed).
+    /// The job did not start. See [`Missed`](crate::store::Missed).
     Skipped,
 }
 
@@ -66,7 +66,7 @@ pub struct CurrentRun {
     pub due: Stamp,
     /// The number of the latest attempt, starting at 1.
     pub attempt: u32,
-    /// The number of [retries](crate::store::api::schedule::Schedule::retries) that may follow the first attempt.
+    /// The number of [retries](crate::store::Schedule::retries) that may follow the first attempt.
     pub retries: u32,
     /// The node of the latest attempt, if it is known.
     pub node: Option<NodeId>,
