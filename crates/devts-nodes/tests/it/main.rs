@@ -10,6 +10,7 @@ mod everywhere;
 mod expiry;
 #[path = "../../src/store/from_seeds.rs"]
 mod from_seeds;
+mod layers;
 mod lines;
 mod on_disk;
 mod raft_core;

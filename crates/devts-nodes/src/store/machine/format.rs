@@ -1,6 +1,5 @@
 //! Commands and states as disks and other nodes have them: in CBOR, with the names of their fields.
 
-use super::fields::FieldUsage;
 use super::filter::{Field, Filtered};
 use bytes::Bytes;
 use devts::__private::{from_cbor_seed, to_cbor, to_cbor_unchecked};
@@ -12,7 +11,7 @@ use std::time::Duration;
 
 /// The value of a command's entry, in CBOR. Later fields need `#[serde(default)]`, and earlier releases skip them. They stop at a later variant.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Sent {
+pub(crate) enum Sent {
     Command {
         /// A random number of the call.
         id: u64,
@@ -20,25 +19,6 @@ pub(super) enum Sent {
         /// In CBOR.
         command: Bytes,
     },
-}
-
-/// The head of a stored state. Later fields need `#[serde(default)]`, and earlier releases skip them.
-#[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Head {
-    /// Only read: the state, unless it has an entry of its own.
-    pub(super) state: Bytes,
-    /// The time of the last command.
-    pub(super) time: Duration,
-    /// Missing in states that earlier releases wrote.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) fields: Option<FieldUsage>,
-}
-
-impl Head {
-    /// The encoded state: the one inside this head if there is one, else the one that is stored beside it.
-    pub(super) fn state_or<'a>(&'a self, beside: &'a Bytes) -> &'a Bytes {
-        if self.state.is_empty() { beside } else { &self.state }
-    }
 }
 
 /// Runs user code, and turns a panic into an error with the panic's message.
@@ -50,12 +30,12 @@ pub(super) fn catch<T>(run: impl FnOnce() -> T) -> Result<T, String> {
 }
 
 /// Runs fallible user code. A panic is an error too, even with `OnPanic::Continue`, because its effects are unknown.
-pub(super) fn guard<T>(run: impl FnOnce() -> Result<T, String>) -> Result<T, String> {
+pub(crate) fn guard<T>(run: impl FnOnce() -> Result<T, String>) -> Result<T, String> {
     catch(run).unwrap_or_else(|message| Err(format!("user code panicked: {message}")))
 }
 
 /// Decodes a user's value. Fails on an unknown field, because dropping it would make this node diverge.
-pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
+pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
     decode_hiding(bytes, &|_| false)
 }
 
@@ -68,12 +48,12 @@ pub(super) fn decode_hiding<T: DeserializeOwned>(
 }
 
 /// Encodes a value, without a check of what others will read.
-pub(super) fn encode<T: Serialize + DeserializeOwned>(value: &T) -> Result<Bytes, String> {
+pub(crate) fn encode<T: Serialize + DeserializeOwned>(value: &T) -> Result<Bytes, String> {
     guard(|| to_cbor_unchecked(value)).map(Bytes::from)
 }
 
 /// Encodes a value of the user, and fails unless other nodes will read it as it is.
-pub(super) fn encode_checked<T: Serialize + DeserializeOwned>(value: &T) -> Result<Bytes, String> {
+pub(crate) fn encode_checked<T: Serialize + DeserializeOwned>(value: &T) -> Result<Bytes, String> {
     let bytes = guard(|| to_cbor(value).map_err(|error| error.to_string()))?;
     decode::<T>(&bytes)?;
     Ok(bytes.into())
@@ -81,8 +61,10 @@ pub(super) fn encode_checked<T: Serialize + DeserializeOwned>(value: &T) -> Resu
 
 #[cfg(test)]
 mod tests {
-    use super::{Field, FieldUsage, Head, Sent, decode, encode, encode_checked};
+    use super::{Field, Sent, decode, encode, encode_checked};
     use crate::store::At;
+    use crate::store::machine::fields::FieldUsage;
+    use crate::store::machine::replay::Head;
     use devts::__private::to_cbor;
     use devts::Codec;
     use serde::{Deserialize, Serialize};

@@ -1,59 +1,87 @@
 //! Makes a state from an earlier one and the commands after it. That takes long for a long state, so it happens beside the turns.
 
+use super::At;
 use super::digest::Digest;
+use super::erased::{AnyMachine, AnyReply, MachineType};
 use super::fields::{FieldSet, FieldUsage};
 use super::filter::Field;
-use super::format::{Head, Sent, decode, decode_hiding, encode, guard};
-use super::{At, Machine};
-use crate::store::encoded::{Base, Encoded, long};
+use super::format::{Sent, encode, guard};
+use crate::store::storage::encoded::{Base, Encoded, long};
 use bytes::Bytes;
 use devts::Codec;
+use serde::{Deserialize, Serialize};
 use std::cell::RefCell;
 use std::fmt;
 use std::time::Duration;
 
-/// A machine after some commands.
-#[derive(Default)]
-pub(in crate::store) struct Loaded<M> {
-    pub(super) state: M,
+/// The head of a stored state. Later fields need `#[serde(default)]`, and earlier releases skip them.
+#[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Head {
+    /// Only read: the state, unless it has an entry of its own.
+    pub(crate) state: Bytes,
     /// The time of the last command.
-    pub(super) time: Duration,
+    pub(crate) time: Duration,
+    /// Missing in states that earlier releases wrote.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) fields: Option<FieldUsage>,
 }
 
-impl<M> fmt::Debug for Loaded<M> {
+impl Head {
+    /// The encoded state: the one inside this head if there is one, else the one that is stored beside it.
+    fn state_or<'a>(&'a self, beside: &'a Bytes) -> &'a Bytes {
+        if self.state.is_empty() { beside } else { &self.state }
+    }
+}
+
+/// A decoded state machine.
+pub(crate) struct Loaded {
+    machine_type: MachineType,
+    pub(crate) state: Box<dyn AnyMachine>,
+    /// The time of the last command.
+    pub(crate) time: Duration,
+}
+
+impl fmt::Debug for Loaded {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Loaded").field("time", &self.time).finish_non_exhaustive()
     }
 }
 
 /// A command that was applied.
-pub(super) struct Done<R> {
+pub(crate) struct Done {
     /// The id of its call.
-    pub(super) id: u64,
-    pub(super) command: Bytes,
-    pub(super) at: At,
-    pub(super) reply: R,
+    pub(crate) id: u64,
+    pub(crate) command: Bytes,
+    pub(crate) at: At,
+    pub(crate) reply: Box<dyn AnyReply>,
 }
 
-impl<M: Machine> Loaded<M> {
+impl Loaded {
+    /// The default state, before any command.
+    pub(crate) fn initial(machine_type: MachineType) -> Loaded {
+        Loaded { machine_type, state: (machine_type.default)(), time: Duration::ZERO }
+    }
+
     /// Replays all commands. Fails if this binary cannot read the state or apply a command.
     ///
     /// The state must not depend on the defaults of the running binary. So if `encoded` has no initial state, or
-    /// its base is missing fields of `M`, the base is replaced, and the caller must persist it.
-    pub(in crate::store) fn of(encoded: &mut Encoded) -> Result<Loaded<M>, String> {
-        if M::NAME.is_empty() {
+    /// its base is missing fields of the state, the base is replaced, and the caller must persist it.
+    pub(crate) fn of(machine_type: MachineType, encoded: &mut Encoded) -> Result<Loaded, String> {
+        if machine_type.is_none() {
             return match *encoded == Encoded::default() {
-                true => Ok(Loaded::default()),
+                true => Ok(Loaded::initial(machine_type)),
                 false => Err("the data is that of a `Store` with a machine: add `.machine::<..>()`".into()),
             };
         }
         if !encoded.has_base() {
+            let initial = || (machine_type.default)().encode();
             let (base, _) =
-                guard(|| to_base::<M>(encode(&M::default())?, Duration::ZERO, 0, FieldSet::default()))
-                    .map_err(|why| format!("cannot store the initial state of `{}`: {why}", M::NAME))?;
+                guard(|| to_base(machine_type, initial()?, Duration::ZERO, 0, FieldSet::default())).map_err(
+                    |why| format!("cannot store the initial state of `{}`: {why}", machine_type.name),
+                )?;
             encoded.replace_base(base);
         }
-        let (mut loaded, in_use) = Loaded::read(encoded.base())?;
+        let (mut loaded, in_use) = Loaded::read(machine_type, encoded.base())?;
         if let Some(base) = loaded.base_with_new_fields(encoded.base(), in_use) {
             encoded.replace_base(base);
         }
@@ -65,18 +93,18 @@ impl<M: Machine> Loaded<M> {
     ///
     /// If the state cannot be stored, this returns `None`, and the next compaction reports the reason.
     fn base_with_new_fields(&self, base: &Base, in_use: FieldSet) -> Option<Base> {
-        let written = encode(&self.state).ok()?;
+        let written = self.state.encode().ok()?;
         // The common case is an unchanged type, which must not cost further passes over a large state.
         if written.len() == base.state.len() {
             return None;
         }
         let head: Head = Codec::Cbor.decode(&base.head).ok()?;
-        let (_, stored) = decode_with_fields::<M>(head.state_or(&base.state), true).ok()?;
-        let (_, current) = decode_with_fields::<M>(&written, false).ok()?;
+        let (_, stored) = decode_with_fields(self.machine_type, head.state_or(&base.state), true).ok()?;
+        let (_, current) = decode_with_fields(self.machine_type, &written, false).ok()?;
         if current.iter().all(|field| stored.contains(field)) {
             return None;
         }
-        to_base::<M>(written, self.time, base.index, in_use).ok().map(|(base, _)| base)
+        to_base(self.machine_type, written, self.time, base.index, in_use).ok().map(|(base, _)| base)
     }
 
     /// Applies the commands after the base, up to this index.
@@ -88,110 +116,119 @@ impl<M: Machine> Loaded<M> {
     }
 
     /// The state in a base, and the fields that it is known to use.
-    fn read(base: &Base) -> Result<(Loaded<M>, FieldSet), String> {
-        Loaded::decode(base).map_err(|why| {
+    fn read(machine_type: MachineType, base: &Base) -> Result<(Loaded, FieldSet), String> {
+        Loaded::decode(machine_type, base).map_err(|why| {
             format!(
                 "cannot read the stored state of `{}`: {why}. Run a binary whose state type can hold this data",
-                M::NAME
+                machine_type.name
             )
         })
     }
 
-    fn decode(base: &Base) -> Result<(Loaded<M>, FieldSet), String> {
+    fn decode(machine_type: MachineType, base: &Base) -> Result<(Loaded, FieldSet), String> {
         let head: Head = Codec::Cbor.decode(&base.head).map_err(|error| error.to_string())?;
         let bytes = head.state_or(&base.state);
         let (state, in_use) = match &head.fields {
             Some(FieldUsage { defaults, in_use }) => {
-                (decode_hiding(bytes, &|field| !field.is_known && defaults.contains(field))?, in_use.clone())
+                let is_droppable = |field: Field<'_>| !field.is_known && defaults.contains(field);
+                ((machine_type.decode)(bytes, &is_droppable)?, in_use.clone())
             }
-            None => decode_with_fields(bytes, false)?,
+            None => decode_with_fields(machine_type, bytes, false)?,
         };
-        Ok((Loaded { state, time: head.time }, in_use))
+        Ok((Loaded { machine_type, state, time: head.time }, in_use))
     }
 
     /// Applies the value of the entry with this index.
-    pub(super) fn apply(&mut self, index: u64, value: &[u8]) -> Result<Done<M::Reply>, String> {
+    pub(crate) fn apply(&mut self, index: u64, value: &[u8]) -> Result<Done, String> {
         let applied = guard(|| {
             let Sent::Command { id, time, command } =
                 Codec::Cbor.decode(value).map_err(|_| "it is of a later release of devts")?;
             self.time = self.time.max(time);
             let at = At { index, time: self.time, random: id };
-            let reply = self.state.apply(decode(&command)?, &mut at.clone());
+            let reply = self.state.apply_encoded(&command, &mut at.clone())?;
             Ok(Done { id, command, at, reply })
         });
         applied.map_err(|why| {
             format!(
                 "cannot apply command {index} of `{}`: {why}. The store resumes at this command once the node runs a \
-                 binary that can apply it",
-                M::NAME
+                 binary that can apply it", self.machine_type.name
             )
         })
     }
 }
 
 /// The result of [`compact`].
-pub(super) struct Compacted {
-    pub(super) base: Base,
-    pub(super) digest: Digest,
+pub(crate) struct Compacted {
+    pub(crate) base: Base,
+    pub(crate) digest: Digest,
     /// The digest of the replayed state, if the base was made of the served state instead.
-    pub(super) replayed: Option<Digest>,
+    pub(crate) replayed: Option<Digest>,
 }
 
 /// Folds the commands up to this index into a new base. If `served` is given, it is the encoding of the running
 /// state at that index, and takes precedence over the replay.
-pub(super) fn compact<M: Machine>(
+pub(super) fn compact(
+    machine_type: MachineType,
     encoded: &Encoded,
     index: u64,
     served: Option<Bytes>,
 ) -> Result<Compacted, String> {
-    let (mut loaded, in_use) = Loaded::<M>::read(encoded.base())?;
+    let (mut loaded, in_use) = Loaded::read(machine_type, encoded.base())?;
     loaded.replay(encoded, index)?;
-    let Loaded { state, time } = loaded;
+    let Loaded { state, time, .. } = loaded;
     let written = into_bytes(state)?;
     let replayed = served.is_some().then(|| Digest::of(&written));
-    let (base, digest) = to_base::<M>(served.unwrap_or(written), time, index, in_use)?;
+    let (base, digest) = to_base(machine_type, served.unwrap_or(written), time, index, in_use)?;
     Ok(Compacted { base, digest, replayed })
 }
 
 /// Makes a base of an encoded state, after checking that the state survives a round trip.
 ///
 /// Each value is dropped before the next one is made, to keep the peak memory low.
-pub(super) fn to_base<M: Machine>(
+pub(crate) fn to_base(
+    machine_type: MachineType,
     written: Bytes,
     time: Duration,
     index: u64,
     in_use: FieldSet,
 ) -> Result<(Base, Digest), String> {
     let digest = Digest::of(&written);
-    let (copy, present) = decode_with_fields::<M>(&written, false)?;
+    let (copy, present) = decode_with_fields(machine_type, &written, false)?;
     drop(written);
     let state = into_bytes(copy)?;
     if Digest::of(&state).content != digest.content {
         return Err("it is read back as another value".into());
     }
-    let fields = FieldUsage::of::<M>(&state, digest, &present, in_use);
+    let fields = FieldUsage::of(machine_type, &state, digest, &present, in_use);
     let head = encode(&Head { state: Bytes::new(), time, fields: Some(fields) })?;
     Ok((Base { head, state, index }, digest))
 }
 
 /// Decodes a state, and collects the fields that occur in it.
-fn decode_with_fields<M: Machine>(bytes: &[u8], drops_unknown: bool) -> Result<(M, FieldSet), String> {
+fn decode_with_fields(
+    machine_type: MachineType,
+    bytes: &[u8],
+    drops_unknown: bool,
+) -> Result<(Box<dyn AnyMachine>, FieldSet), String> {
     let present = RefCell::new(FieldSet::default());
     let collect = |field: Field<'_>| {
         present.borrow_mut().insert(field);
         drops_unknown && !field.is_known
     };
-    let state = decode_hiding(bytes, &collect)?;
+    let state = (machine_type.decode)(bytes, &collect)?;
     Ok((state, present.into_inner()))
 }
 
-fn into_bytes<M: Machine>(state: M) -> Result<Bytes, String> {
-    encode(&state).map(long)
+/// Encodes a state and frees it.
+fn into_bytes(state: Box<dyn AnyMachine>) -> Result<Bytes, String> {
+    state.encode().map(long)
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{At, Base, Encoded, Loaded, Machine, Sent, compact, encode};
+    use super::{At, Base, Encoded, Loaded, MachineType, Sent, compact, encode};
+    use crate::store::Machine;
+    use crate::store::machine::erased::downcast_state;
     use serde::{Deserialize, Serialize};
     use std::time::Duration;
 
@@ -235,18 +272,20 @@ mod tests {
 
     #[test]
     fn a_state_is_the_same_after_each_compaction() {
+        let stock = MachineType::of::<Stock>();
+        let tea = |loaded: &Loaded| downcast_state::<Stock>(&*loaded.state).tea;
         let mut encoded = stored(&[10, 100, 1000]);
         for index in 1..=3 {
-            let Loaded { state, time } = Loaded::<Stock>::of(&mut encoded).unwrap();
-            assert_eq!((state.tea, time.as_secs()), (1112, 300));
-            encoded.replace_base(compact::<Stock>(&encoded, index, None).unwrap().base);
+            let loaded = Loaded::of(stock, &mut encoded).unwrap();
+            assert_eq!((tea(&loaded), loaded.time.as_secs()), (1112, 300));
+            encoded.replace_base(compact(stock, &encoded, index, None).unwrap().base);
         }
-        assert_eq!((Loaded::<Stock>::of(&mut encoded).unwrap().state.tea, encoded.commands_len()), (1112, 0));
+        assert_eq!((tea(&Loaded::of(stock, &mut encoded).unwrap()), encoded.commands_len()), (1112, 0));
     }
 
     #[test]
     fn a_state_that_would_be_misread_replaces_no_commands() {
-        let refused = compact::<Stock>(&stored(&[0]), 1, None).err();
+        let refused = compact(MachineType::of::<Stock>(), &stored(&[0]), 1, None).err();
         assert_eq!(refused.as_deref(), Some("it is read back as another value"));
     }
 }

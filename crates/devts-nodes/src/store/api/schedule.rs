@@ -1,0 +1,127 @@
+//! `Schedule`: configures a job that runs at the times of a cron expression.
+
+use super::lease::Lease;
+use crate::store::cron::times::{Due, ScheduleError, Times};
+use crate::store::lease::LeaseClient;
+use crate::store::lease::renew::HeldLease;
+use crate::store::lease_state::jobs::{Missed, Options};
+use crate::store::machine::Machine;
+use crate::store::schedule;
+use devts::Task;
+use futures_util::future::BoxFuture;
+use std::future::Future;
+use std::marker::PhantomData;
+use std::time::Duration;
+
+/// Longer settings are reduced to this, so that arithmetic on them cannot overflow.
+const LONGEST: Duration = Duration::from_secs(365 * 24 * 3600);
+
+/// A job that runs at the times of a cron expression. Created by [`LeaseBuilder::schedule`](crate::store::LeaseBuilder::schedule).
+///
+/// ```
+/// # use devts_nodes::store::{Store, StoreHandle};
+/// # use std::time::Duration;
+/// # async fn write_invoices(day: String) -> devts::Result { Ok(()) }
+/// # fn main() -> devts::Result { devts::block_on(async {
+/// # let directory = std::env::temp_dir().join(format!("devts-retries-{}", std::process::id()));
+/// # let node = devts::join((), Store::open(&directory)?).expect(1).await?;
+/// # let store = StoreHandle::from(node.clone());
+/// store
+///     .lease("invoices")
+///     .schedule("0 3 * * *", "Europe/Berlin")?
+///     .grace_period(Duration::from_secs(60))
+///     .timeout(Duration::from_secs(600))
+///     .retries(3)
+///     .retry_delay(Duration::from_secs(30))
+///     .spawn(async |_lease, due| write_invoices(format!("{due:.10}")).await);
+/// # node.stop().await?;
+/// # std::fs::remove_dir_all(directory)?;
+/// # Ok(()) }) }
+/// ```
+#[derive(Clone, Debug)]
+#[must_use = "a schedule does nothing until `spawn`"]
+pub struct Schedule<M: Machine = ()> {
+    lease: LeaseClient,
+    times: Times,
+    options: Options,
+    machine: PhantomData<fn() -> M>,
+}
+
+impl<M: Machine> Schedule<M> {
+    pub(super) fn new(
+        lease: LeaseClient,
+        expression: &str,
+        zone: &str,
+    ) -> Result<Schedule<M>, ScheduleError> {
+        let options = Options {
+            missed: Missed::default(),
+            // With the time to record and the node's `stop_timeout`, this fits Kubernetes' default of 30 s.
+            grace: Duration::from_secs(20),
+            timeout: None,
+            retries: 0,
+            retry_delay: Duration::from_secs(5),
+        };
+        Ok(Schedule { lease, times: Times::new(expression, zone)?, options, machine: PhantomData })
+    }
+
+    /// Sets what happens to times that came due while the job could not run. Default: the newest of them runs.
+    pub fn missed(mut self, missed: Missed) -> Schedule<M> {
+        self.options.missed = missed;
+        self
+    }
+
+    /// Sets how long a graceful stop of the node waits for a run in progress. Default: 20 s.
+    ///
+    /// After that the run is dropped and recorded as [interrupted](crate::store::RunOutcome::Interrupted). The supervisor of
+    /// the process must allow this much time before SIGKILL, plus the time that the node needs to stop.
+    pub fn grace_period(mut self, grace: Duration) -> Schedule<M> {
+        self.options.grace = grace.min(LONGEST);
+        self
+    }
+
+    /// Limits the duration of each attempt. Default: no limit.
+    ///
+    /// An attempt that exceeds the limit is dropped at its next `.await`, and has [failed](crate::store::RunOutcome::Failed).
+    pub fn timeout(mut self, limit: Duration) -> Schedule<M> {
+        self.options.timeout = Some(limit.min(LONGEST));
+        self
+    }
+
+    /// Retries a failed or interrupted run up to `retries` times, with the same [`Due`]. Default: 0.
+    ///
+    /// The job must be idempotent: an interrupted attempt may have done part or all of its work. A retry runs
+    /// on whichever node owns the lease by then. Later due times wait for it, subject to [`Missed`].
+    pub fn retries(mut self, retries: u32) -> Schedule<M> {
+        self.options.retries = retries;
+        self
+    }
+
+    /// Sets the delay before the first retry. It doubles for each further retry, at most six times. Default: 5 s.
+    pub fn retry_delay(mut self, delay: Duration) -> Schedule<M> {
+        self.options.retry_delay = delay.min(LONGEST);
+        self
+    }
+
+    /// Competes for the lease, and runs `work` at each due time while this node owns it.
+    ///
+    /// Runs never overlap, and without [`retries`](Schedule::retries) each due time starts at most once in the
+    /// cluster. Its [outcome](crate::store::RunOutcome) is recorded in the store, and logged unless the run completed. As with
+    /// [`LeaseBuilder::spawn`](crate::store::LeaseBuilder::spawn), a run is dropped at its next `.await` if the lease is lost.
+    ///
+    /// Several schedules on one lease form a single job that runs at the times of all of them. If two are due
+    /// in the same second, only one runs, and a warning is logged.
+    pub fn spawn<F, W>(self, work: F) -> Task
+    where
+        F: FnOnce(Lease<M>, Due) -> W + Clone + Send + 'static,
+        W: Future<Output = devts::Result> + Send + 'static,
+    {
+        let lease = self.lease.clone();
+        let work = move |ownership, due| -> BoxFuture<'static, devts::Result> {
+            let work = work.clone();
+            let lease = Lease::new(HeldLease::resume(&lease, ownership));
+            // The call is inside the future, so that user code does not run under the job's lock.
+            Box::pin(async move { work(lease, due).await })
+        };
+        schedule::spawn(self.lease, self.times, self.options, Box::new(work))
+    }
+}

@@ -1,0 +1,202 @@
+//! Commands and reads of the state machine.
+
+use super::{Client, RETRY};
+use crate::feed::Listeners;
+use crate::limits::VALUE_MAX;
+use crate::store::error::StoreError;
+use crate::store::machine::erased::{AnyMachine, AnyReply};
+use crate::store::machine::fields::FieldSet;
+use crate::store::machine::replay::to_base;
+use crate::store::server::Server;
+use crate::store::server::machine::admission::{Admission, Call};
+use crate::store::server::machine::polling::Knows;
+use crate::store::storage::map::Map;
+use bytes::Bytes;
+use devts::__private::{on_disk, warn};
+use devts::Feed;
+use futures_util::future::{BoxFuture, join_all};
+use std::time::Duration;
+
+/// So many values of an observer that reads slowly are kept.
+const OBSERVED: usize = 16;
+/// For so long a caller waits for an answer of nodes that may not know its command, before it asks again.
+const PATIENCE: Duration = Duration::from_millis(500);
+
+impl Client {
+    /// Submits a command of the machine `name`, and waits until this node has applied it.
+    pub(crate) fn apply(
+        &self,
+        name: &str,
+        encoded: Result<Bytes, String>,
+        makes_room: bool,
+    ) -> BoxFuture<'_, Result<Box<dyn AnyReply>, StoreError>> {
+        let end = self.node().now() + self.time;
+        let command = self.check_command(name, encoded);
+        Box::pin(
+            async move { self.submit(Call { command: command?, makes_room, is_known: false, end }).await },
+        )
+    }
+
+    fn check_command(&self, name: &str, encoded: Result<Bytes, String>) -> Result<Bytes, StoreError> {
+        match encoded {
+            Ok(command) if command.len() <= VALUE_MAX => Ok(command),
+            Ok(_) => Err(StoreError::Invalid { text: "a command has at most 1 MiB" }),
+            Err(error) => {
+                let text = format!("cannot encode a command of `{name}`: {error}");
+                warn(self.node(), module_path!(), "command", text);
+                Err(StoreError::Invalid { text: "the command cannot be encoded: the log has the reason" })
+            }
+        }
+    }
+
+    /// Retries until the server admits the command, then waits for its reply.
+    async fn submit(&self, mut call: Call) -> Result<Box<dyn AnyReply>, StoreError> {
+        // A command that is sent later would hardly get its answer in time.
+        let last = call.end - self.time / 4;
+        loop {
+            let again = call.clone();
+            match self.node().with(move |server, cx| server.begin_call(again, cx)).await?? {
+                Admission::Taken { id, ending, check } => {
+                    let reply = ending.await.unwrap_or(Err(StoreError::Stopped));
+                    check.iter().for_each(|check| check.ended(id, reply.as_ref().err()));
+                    return reply;
+                }
+                Admission::Later(error) if self.node().now() >= last => return Err(error),
+                Admission::Later(_) => self.node().sleep(RETRY).await,
+                Admission::Unsure => {
+                    self.until_known(&call.command, last).await?;
+                    call.is_known = true;
+                }
+            }
+        }
+    }
+
+    /// Waits until a majority is there, and all members know the command. A node that meets an unknown one in the log stops.
+    async fn until_known(&self, command: &Bytes, end: Duration) -> Result<(), StoreError> {
+        loop {
+            let look = |server: &mut Server, _: &mut _| {
+                (server.permit(), server.sees_majority(), server.members().unverified())
+            };
+            let (permit, has_majority, unverified) = self.node().with(look).await?;
+            let Some(_permit) = permit else {
+                if self.node().now() >= end {
+                    return Err(StoreError::Busy);
+                }
+                self.node().sleep(RETRY).await;
+                continue;
+            };
+            let ask = |node| self.node().request(node, Knows { command: command.clone() }).timeout(PATIENCE);
+            let answers = join_all(unverified.iter().copied().map(ask)).await;
+            let mut silent = Vec::new();
+            for (node, knows) in unverified.into_iter().zip(answers) {
+                match knows {
+                    Ok(true) => {}
+                    Ok(false) => return Err(StoreError::NotYet { node }),
+                    Err(_) => silent.push(node),
+                }
+            }
+            if has_majority && silent.is_empty() {
+                return Ok(());
+            }
+            if self.node().now() >= end {
+                return Err(self.node().with(move |server, _| server.blame_silence(&silent)).await?);
+            }
+            self.node().sleep(RETRY).await;
+        }
+    }
+
+    /// A linearizable read of the state.
+    pub(crate) async fn read<T, F>(&self, read: F) -> Result<T, StoreError>
+    where
+        T: Send + 'static,
+        F: FnOnce(&dyn AnyMachine) -> T + Send + 'static,
+    {
+        let known =
+            self.node().with(|server, _| server.machine().verifier().map(|check| check.known())).await?;
+        let read = move |server: &mut Server| {
+            let applied = server.applied();
+            if let (Some(check), Some(known)) = (server.machine().verifier(), known) {
+                check.read(known, applied);
+            }
+            server.machine().read(read)
+        };
+        self.see(read).await?
+    }
+
+    /// Reads the local state, which may be stale.
+    pub(crate) async fn read_local<T, F>(&self, read: F) -> Result<T, StoreError>
+    where
+        T: Send + 'static,
+        F: FnOnce(&dyn AnyMachine) -> T + Send + 'static,
+    {
+        self.see_here(|server| server.machine().read(read)).await?
+    }
+
+    /// Streams the distinct values of a projection of the local state.
+    pub(crate) async fn observe<T, F>(&self, see: F) -> Result<Feed<T>, StoreError>
+    where
+        T: Clone + PartialEq + Send + 'static,
+        F: Fn(&dyn AnyMachine) -> T + Send + 'static,
+    {
+        let node = self.node().clone();
+        let observe = move |server: &mut Server| {
+            let mut told = Listeners::new(OBSERVED);
+            let feed = told.listen(String::new());
+            let mut last = server.machine().read(|state| {
+                let first = see(state);
+                told.tell("", &first, 1);
+                first
+            })?;
+            let observer = move |state: &dyn AnyMachine| {
+                let new = see(state);
+                if new != last {
+                    last = new;
+                    told.tell("", &last, 1);
+                }
+                told.count() > 0
+            };
+            server.machine().follow(Box::new(observer), &node);
+            Ok(feed)
+        };
+        self.see_here(observe).await?
+    }
+
+    /// The map for a backup, with every acknowledged write, and the index of its last entry.
+    ///
+    /// The map normally holds an earlier state and the commands after it. Once states have diverged, replaying
+    /// those could produce yet another state, so the served state is encoded instead. That blocks the node for as
+    /// long as it takes, which is why it is not done always.
+    pub(crate) async fn map_for_backup(&self) -> Result<(u64, Map), StoreError> {
+        let copy = |server: &mut Server| {
+            let machine_type = server.machine_type();
+            let machine = server.machine();
+            let served =
+                machine.has_diverged().then(|| (machine_type, machine.state().encode(), machine.time()));
+            Some((server.applied(), server.map_at(0)?.clone(), served))
+        };
+        let (applied, mut map, served) = self.see(copy).await?.ok_or(StoreError::NoMajority)?;
+        let Some((machine_type, state, time)) = served else { return Ok((applied, map)) };
+        let index = map.machine.last();
+        let base =
+            on_disk(self.node(), move || to_base(machine_type, state?, time, index, FieldSet::default()))
+                .await;
+        let (base, _) = base.map_err(|why| {
+            let text = format!("cannot back up the state of `{}`: {why}", machine_type.name);
+            warn(self.node(), module_path!(), "backup", text);
+            StoreError::Invalid { text: "the state cannot be stored: the log has the reason" }
+        })?;
+        map.machine.replace_base(base);
+        Ok((applied, map))
+    }
+
+    /// Reads on this node, once its state is no earlier one than it has shown before. After an error of the disk it is, for a while.
+    async fn see_here<T, F>(&self, see: F) -> Result<T, StoreError>
+    where
+        T: Send + 'static,
+        F: FnOnce(&mut Server) -> T + Send + 'static,
+    {
+        let end = self.node().now() + self.time;
+        let shown = self.node().with(|server, _| server.machine().shown()).await?;
+        self.see_at(shown.max(1), end, see).await
+    }
+}

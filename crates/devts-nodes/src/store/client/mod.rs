@@ -1,0 +1,259 @@
+//! The client side of a store: it finds the leader, and retries a call for as long as that is safe.
+//!
+//! The methods that the public API calls return boxed futures. The body of an `async fn` would be compiled again in
+//! every crate that awaits it.
+
+mod machine;
+
+use crate::limits::{KEY_MAX, VALUE_MAX};
+use crate::store::error::StoreError;
+use crate::store::raft::message::{Answer, Ask, Propose, Reach, Refused};
+use crate::store::server::Server;
+use crate::store::server::context::{Cx, Handle};
+use crate::store::storage::map::{Outcome, Part, Versioned, Write};
+use crate::store::waiters::watchers::Change;
+use bytes::Bytes;
+use devts::{Fed, Feed, NodeId, RequestError};
+use futures_util::future::{BoxFuture, Either, select};
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The time until a call gives up, unless another one is set.
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
+/// The pause before a refused call is tried again.
+pub(crate) const RETRY: Duration = Duration::from_millis(50);
+/// The time after which a reader looks at the map again.
+const REACH: Duration = Duration::from_secs(1);
+
+/// The id of a write that another node gets, and the answer as this node sees it.
+type Sent = (u64, Feed<Answer>);
+
+type Entries = Vec<(String, Versioned)>;
+
+/// The way of a call to the leader.
+struct Route {
+    leader: NodeId,
+    /// For a write through another node.
+    sent: Option<Sent>,
+    /// While a call of a user waits for another node, it counts there.
+    permit: Option<Arc<()>>,
+}
+
+impl Route {
+    /// For a read, or a write to this part of the map. Leases do not wait for calls of users.
+    fn to(leader: NodeId, written: Option<Part>, server: &mut Server, cx: &mut Cx) -> Result<Route, Refused> {
+        if leader == cx.id() {
+            return Ok(Route { leader, sent: None, permit: None });
+        }
+        let permit = match written {
+            Some(Part::Leases) => None,
+            _ => Some(server.permit().ok_or(Refused::Busy)?),
+        };
+        let id = cx.random();
+        let sent = written.map(|_| (id, server.writers().sent(id)));
+        Ok(Route { leader, sent, permit })
+    }
+}
+
+/// The client of a store, for use from any task on one of its nodes.
+#[derive(Clone, Debug)]
+pub(crate) struct Client {
+    node: Handle,
+    /// The timeout of a call.
+    time: Duration,
+}
+
+impl Client {
+    pub(crate) fn new(node: Handle) -> Client {
+        Client { node, time: TIMEOUT }
+    }
+
+    pub(crate) fn node(&self) -> &Handle {
+        &self.node
+    }
+
+    /// Sets the time until a call gives up.
+    pub(crate) fn within(mut self, time: Duration) -> Client {
+        self.time = time;
+        self
+    }
+
+    /// Validates a write of the user, commits it, and returns its version.
+    pub(crate) fn put(self, write: Write) -> BoxFuture<'static, Result<u64, StoreError>> {
+        Box::pin(async move {
+            validate(&write)?;
+            self.write(write, self.time).await
+        })
+    }
+
+    pub(crate) fn get(&self, key: &str) -> BoxFuture<'_, Result<Option<Versioned>, StoreError>> {
+        let key = key.to_owned();
+        Box::pin(self.see(move |server| server.map_at(0).and_then(|map| map.get(&key)).cloned()))
+    }
+
+    pub(crate) fn scan(&self, prefix: &str) -> BoxFuture<'_, Result<Entries, StoreError>> {
+        let prefix = prefix.to_owned();
+        Box::pin(self.see(move |server| entries(server, &prefix)))
+    }
+
+    pub(crate) fn watch(&self, prefix: &str) -> BoxFuture<'_, Result<(Entries, Feed<Change>), StoreError>> {
+        let prefix = prefix.to_owned();
+        Box::pin(self.see(move |server| (entries(server, &prefix), server.watch(prefix))))
+    }
+
+    /// Asks the leader for the index that a linearizable read must wait for.
+    fn read_index(&self, end: Duration) -> BoxFuture<'_, Result<u64, StoreError>> {
+        Box::pin(async move {
+            match self.ask(Ask::Read, end).await? {
+                Answer::Read(index) => Ok(index),
+                _ => Err(StoreError::NoMajority),
+            }
+        })
+    }
+
+    /// Reads on this node, once its map has all that was acknowledged before the call.
+    pub(crate) async fn see<T, F>(&self, read: F) -> Result<T, StoreError>
+    where
+        T: Send + 'static,
+        F: FnOnce(&mut Server) -> T + Send + 'static,
+    {
+        let end = self.node.now() + self.time;
+        let index = self.read_index(end).await?;
+        self.see_at(index, end, read).await
+    }
+
+    /// Reads on this node, once it has the entries up to this index.
+    pub(crate) async fn see_at<T, F>(&self, index: u64, end: Duration, mut read: F) -> Result<T, StoreError>
+    where
+        T: Send + 'static,
+        F: FnOnce(&mut Server) -> T + Send + 'static,
+    {
+        loop {
+            let at = move |server: &mut Server, _: &mut Cx| match server.map_at(index) {
+                Some(_) => Ok(read(server)),
+                None => Err(read),
+            };
+            read = match self.node.with(at).await? {
+                Ok(found) => return Ok(found),
+                Err(read) => read,
+            };
+            if self.node.now() >= end {
+                let is_full = self.node.with(|server, _| server.is_disk_full()).await?;
+                return Err(if is_full { StoreError::StorageFull } else { StoreError::NoMajority });
+            }
+            // The answer may be lost while the disk fails.
+            match self.node.request(self.node.id(), Reach(index)).timeout(REACH).await {
+                Ok(()) => {}
+                Err(RequestError::Stopped) => return Err(StoreError::Stopped),
+                Err(_) => self.node.sleep(RETRY).await,
+            }
+        }
+    }
+
+    /// Writes within this time, and returns the version.
+    pub(crate) async fn write(&self, write: Write, time: Duration) -> Result<u64, StoreError> {
+        match self.ask(Ask::Write(write), self.node.now() + time).await? {
+            Answer::Wrote(Outcome::Done(version)) => Ok(version),
+            Answer::Wrote(Outcome::Changed(now)) => Err(StoreError::Changed { now }),
+            Answer::Read(_) | Answer::Refused(_) => Err(StoreError::Unknown),
+        }
+    }
+
+    /// Asks the leader. Tries again while it is certain that nothing has happened.
+    pub(crate) async fn ask(&self, ask: Ask, end: Duration) -> Result<Answer, StoreError> {
+        let mut refused = StoreError::NoMajority;
+        let written = match &ask {
+            Ask::Write(write) => Some(Part::of(&write.key)),
+            Ask::Read => None,
+        };
+        loop {
+            let find = move |server: &mut Server, cx: &mut Cx| {
+                server.leader(cx.id()).map(|leader| Route::to(leader, written, server, cx))
+            };
+            let found = self.node.with(find).await?;
+            let left = end.saturating_sub(self.node.now());
+            if left.is_zero() {
+                return Err(refused); // a request without time would fail, and hide the reason
+            }
+            if let Some(route) = found {
+                let answer = match route {
+                    Ok(route) => self.ask_leader(route, &ask, left).await?,
+                    Err(refused) => Answer::Refused(refused),
+                };
+                match answer {
+                    Answer::Refused(Refused::Full) => return Err(StoreError::Full),
+                    Answer::Refused(why) => refused = StoreError::of(why),
+                    answer => return Ok(answer),
+                }
+            }
+            self.node.sleep(RETRY).await;
+        }
+    }
+
+    /// Writes through another node, which may fail before it answers. Then this node sees in its own log what has become of the write.
+    async fn propose(
+        &self,
+        leader: NodeId,
+        write: &Write,
+        (id, mut outcome): Sent,
+        left: Duration,
+    ) -> Result<Answer, RequestError> {
+        let end = self.node.now() + left;
+        let answer = self.node.request(leader, Propose { write: write.clone(), id }).timeout(left);
+        let mut outcome = pin!(outcome.next());
+        let error = match select(outcome.as_mut(), answer).await {
+            Either::Left((Some(Fed::Item(answer)), _)) => return Ok(answer),
+            Either::Left((_, answer)) => return answer.await,
+            Either::Right((Err(error), _)) if error.may_have_run() => error,
+            Either::Right((answer, _)) => return answer,
+        };
+        _ = self.node.with(move |server, _| server.writers().lost(id)).await;
+        match select(outcome, pin!(self.node.sleep(end.saturating_sub(self.node.now())))).await {
+            Either::Left((Some(Fed::Item(answer)), _)) => Ok(answer),
+            _ => Err(error),
+        }
+    }
+
+    async fn ask_leader(&self, route: Route, ask: &Ask, left: Duration) -> Result<Answer, StoreError> {
+        let Route { leader, sent, permit: _permit } = route;
+        let mut answer = match (ask, sent) {
+            (Ask::Write(write), Some(sent)) => self.propose(leader, write, sent, left).await,
+            _ => self.node.request(leader, ask.clone()).timeout(left).await,
+        };
+        if let Err(RequestError::NoHandler { .. }) = answer {
+            answer = self.node.request(leader, ask.clone()).timeout(left).await; // an earlier release leads
+        }
+        match answer {
+            Ok(answer) => Ok(answer),
+            Err(RequestError::Stopped) => Err(StoreError::Stopped),
+            Err(RequestError::Busy { .. } | RequestError::Full { .. }) => Ok(Answer::Refused(Refused::Busy)),
+            // A read can be repeated always.
+            Err(error) if !error.may_have_run() || matches!(ask, Ask::Read) => {
+                Ok(Answer::Refused(Refused::NotLeader))
+            }
+            Err(_) => Err(StoreError::Unknown),
+        }
+    }
+}
+
+/// All but the leases.
+fn entries(server: &Server, prefix: &str) -> Entries {
+    let entries = server
+        .map_at(0)
+        .into_iter()
+        .flat_map(|map| map.scan(prefix))
+        .filter(|(key, _)| Part::of(key) == Part::Users);
+    entries.map(|(key, value)| (key.clone(), value.clone())).collect()
+}
+
+fn validate(write: &Write) -> Result<(), StoreError> {
+    let value = write.value.as_ref().map_or(0, Bytes::len);
+    let text = match &write.key {
+        key if key.starts_with('\0') => "a key cannot begin with the character 0",
+        key if key.len() > KEY_MAX => "a key has at most 1 KiB",
+        _ if value > VALUE_MAX => "a value has at most 1 MiB",
+        _ => return Ok(()),
+    };
+    Err(StoreError::Invalid { text })
+}

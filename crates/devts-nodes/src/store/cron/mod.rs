@@ -1,0 +1,4 @@
+//! Cron expressions and their due times.
+
+mod dialect;
+pub(crate) mod times;

@@ -1,0 +1,207 @@
+//! Acquiring a lease: a node waits until the lease is free or has expired, takes it, and runs the work.
+
+use super::renew::{Claim, Ended, HeldLease};
+use super::{LeaseClient, PAUSE};
+use crate::store::client::TIMEOUT;
+use crate::store::error::StoreError;
+use crate::store::lease_state::grant::{Grant, Plan};
+use crate::store::lease_state::ownership::{Moment, Ownership};
+use crate::store::server::Server;
+use crate::store::server::context::Cx;
+use crate::store::storage::map::{Only, Versioned};
+use crate::store::waiters::watchers::Change;
+use devts::__private::log_line;
+use devts::{Fed, Feed, Result, Task};
+use futures_util::future::{BoxFuture, Either, select};
+use log::Level;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The pause after the work has failed. It doubles up to the longest while the work lasts less.
+const AFTER_FAILURE: Duration = Duration::from_secs(1);
+const LONGEST_PAUSE: Duration = Duration::from_secs(60);
+/// How often continuous work checks whether a schedule holds its lease.
+const CONFLICT: Duration = Duration::from_secs(15);
+
+/// Starts the work of a lease. It is called each time this node acquires the lease.
+pub(crate) type LeaseWork = Box<dyn FnMut(HeldLease) -> BoxFuture<'static, Result> + Send>;
+
+impl LeaseClient {
+    /// Starts the task that competes for the lease, and runs continuous work while this node holds it.
+    pub(crate) fn spawn(self, mut work: LeaseWork) -> Task {
+        let node = self.store.node().clone();
+        let task = async move {
+            let work: LeaseWork = Box::new(move |lease| {
+                lease.set_plan(Plan::default()); // a previous version of the application may have had a schedule
+                work(lease)
+            });
+            select(pin!(self.compete(work)), pin!(self.watch_for_schedule())).await;
+        };
+        // The task renews its lease for as long as the node runs, so it must not join the caller's trace.
+        devts::untraced(|| node.spawn(task))
+    }
+
+    /// Runs the work whenever this node has the lease, until the work returns `Ok` or the node is asked to stop.
+    pub(crate) async fn compete(&self, mut work: LeaseWork) {
+        let node = self.store.node();
+        let name = self.name();
+        let mut pause = AFTER_FAILURE;
+        while let Some(claim) = self.unless_stopping(self.take()).await {
+            let began = node.now();
+            match claim {
+                Err(StoreError::Stopped) => return,
+                Err(error) => self.warn("take", format_args!("no lease {name:?}: {error}")),
+                Ok(claim) => {
+                    log_line(node, Level::Info, module_path!(), format_args!("has the lease {name:?}"));
+                    match claim.run(&mut work).await {
+                        Ended::Returned(Ok(())) | Ended::Stopped => return,
+                        Ended::Returned(Err(error)) => {
+                            self.warn("work", format_args!("the work of lease {name:?} failed: {error}"));
+                        }
+                        Ended::GivenUp => {
+                            let text = format!("has given up the lease {name:?}");
+                            log_line(node, Level::Info, module_path!(), text);
+                        }
+                        Ended::Lost => {
+                            self.warn("lost", format_args!("lost the lease {name:?}"));
+                            continue;
+                        }
+                    }
+                }
+            }
+            if node.now() - began > pause {
+                pause = AFTER_FAILURE;
+            }
+            self.unless_stopping(node.sleep(pause)).await;
+            pause = (2 * pause).min(LONGEST_PAUSE);
+        }
+    }
+
+    /// Warns while a schedule holds the lease, because continuous work then never runs. Never returns.
+    async fn watch_for_schedule(&self) {
+        let node = self.store.node();
+        let mut previous = None;
+        loop {
+            node.sleep(CONFLICT).await;
+            let key = self.key.clone();
+            let found = node.with(move |server, _| server.watched_value(&key)).await.ok().flatten();
+            let grant = found.and_then(|found| Grant::read(&found).ok());
+            let owner =
+                grant.filter(|grant| !grant.is_free() && grant.plan.next > 0).map(|grant| grant.holder);
+            // A new owner carries the plan of its predecessor until its first renewal.
+            if owner.is_some() && owner == previous {
+                let name = self.name();
+                let text = format!(
+                    "the work of lease {name:?} does not run, because the lease is held for a schedule. Unless a \
+                     deployment is changing the job, give each job its own lease"
+                );
+                self.warn("starved", text);
+            }
+            previous = owner;
+        }
+    }
+
+    /// Waits until this node has the lease. Fails once the node has stopped.
+    async fn take(&self) -> std::result::Result<Claim, StoreError> {
+        let store = &self.store;
+        let (ownership, mut found, mut changes) = self.enter().await?;
+        let mut claim = Claim { lease: HeldLease::new(self.clone(), ownership.clone()), running: None };
+        let mut seen = Moment::of(store.node());
+        // When the first attempt with an unknown result was sent. Its grant may become known much later.
+        let mut unknown: Option<Moment> = None;
+        let mut failures = 0;
+        loop {
+            let grant = found.as_ref().map(Grant::read).transpose()?;
+            let free = match &grant {
+                Some(grant) if grant.holder == ownership.holder => {
+                    let version = version(found.as_ref());
+                    claim.running = Some(ownership.hold(grant.clone(), version, unknown.unwrap_or(seen)));
+                    return Ok(claim);
+                }
+                Some(grant) if !grant.is_free() => seen.now + grant.expiry(),
+                _ => seen.now,
+            };
+            let now = Moment::of(store.node());
+            if now.now < free {
+                let change = pin!(changes.next());
+                if let Either::Left((change, _)) =
+                    select(change, pin!(store.node().sleep(free - now.now))).await
+                {
+                    let now = match change {
+                        None => return Err(StoreError::Stopped),
+                        Some(Fed::Item(change)) if change.key == self.key => change.value,
+                        Some(Fed::Item(_)) => continue,
+                        Some(Fed::Lagged(_)) => self.read_again().await?,
+                    };
+                    if version(now.as_ref()) != version(found.as_ref()) {
+                        (found, seen) = (now, Moment::of(store.node()));
+                    }
+                }
+                continue;
+            }
+            let grant = self.grant(ownership.holder, grant.unwrap_or_default());
+            let version = version(found.as_ref());
+            ownership.attempt(grant.clone());
+            let write = grant.write(self.key.clone(), Only::Version(version));
+            match store.write(write, self.duration.min(TIMEOUT)).await {
+                Ok(version) => {
+                    claim.running = Some(ownership.hold(grant, version, now));
+                    return Ok(claim);
+                }
+                Err(StoreError::Changed { now }) => {
+                    (found, seen) = (now, Moment::of(store.node()));
+                    ownership.has_none();
+                    failures = 0;
+                }
+                Err(error @ (StoreError::Stopped | StoreError::InTurn)) => return Err(error),
+                Err(error) => {
+                    if error == StoreError::Unknown {
+                        unknown.get_or_insert(now);
+                    }
+                    failures += 1;
+                    if failures == 2 {
+                        let name = self.name();
+                        self.warn(
+                            "contest",
+                            format_args!("cannot take the lease {name:?}, still trying: {error}"),
+                        );
+                    }
+                    store.node().sleep(PAUSE).await;
+                }
+            }
+        }
+    }
+
+    /// What the store has of the lease, after this node has missed changes.
+    async fn read_again(&self) -> std::result::Result<Option<Versioned>, StoreError> {
+        let key = self.key.clone();
+        Ok(self.store.node().with(move |server, _| server.watched_value(&key)).await?)
+    }
+
+    /// Registers this node as a candidate. Returns its ownership, the stored grant, and a feed of later changes.
+    async fn enter(
+        &self,
+    ) -> std::result::Result<(Arc<Ownership>, Option<Versioned>, Feed<Change>), StoreError> {
+        let key = self.key.clone();
+        let duration = self.duration;
+        let enter = move |server: &mut Server, cx: &mut Cx| {
+            let found = server.watched_value(&key);
+            let ownership = Arc::new(Ownership::new(key.clone(), duration, cx.random()));
+            server.register_lease(ownership.clone());
+            (ownership, found, server.watch(key))
+        };
+        Ok(self.store.node().with(enter).await?)
+    }
+
+    /// A new grant, with what stays of the one before. Its fence is its version.
+    fn grant(&self, holder: [u8; 8], Grant { once, plan, .. }: Grant) -> Grant {
+        let (node, duration) = (self.store.node().id().get(), self.duration.as_millis() as u64);
+        let since = self.store.node().wall().as_millis() as u64;
+        Grant { holder, node, fence: 0, duration, once, since, renewed: since, plan }
+    }
+}
+
+fn version(found: Option<&Versioned>) -> u64 {
+    found.map_or(0, |found| found.version)
+}

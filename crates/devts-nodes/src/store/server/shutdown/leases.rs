@@ -1,0 +1,73 @@
+//! A graceful shutdown releases the node's leases, so that other nodes need not wait for them to expire.
+
+use crate::store::raft::message::Ask;
+use crate::store::raft::replica::Replica;
+use crate::store::server::Server;
+use crate::store::server::context::{Cx, Outgoing};
+use crate::store::storage::journal::write;
+use devts::__private::on_disk;
+use futures_util::future::BoxFuture;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The work of a lease, and what is being written, get this time.
+const PATIENCE: Duration = Duration::from_secs(1);
+const PAUSE: Duration = Duration::from_millis(5);
+
+impl Server {
+    /// Ends the work of all leases, then gives them back.
+    pub(crate) fn release_leases<'a>(&'a mut self, cx: &'a mut Cx) -> BoxFuture<'a, ()> {
+        Box::pin(self.stop_and_release(cx))
+    }
+
+    async fn stop_and_release(&mut self, cx: &mut Cx) {
+        let ownerships = std::mem::take(&mut self.ownerships);
+        ownerships.iter().for_each(|ownership| ownership.stop());
+        let end = cx.now() + PATIENCE;
+        while cx.now() < end && !ownerships.iter().all(|ownership| ownership.has_ended()) {
+            cx.sleep(PAUSE).await;
+        }
+        // Work that blocks its thread keeps its lease until that ends by itself.
+        let ended = ownerships.iter().filter(|ownership| ownership.has_ended());
+        let releases = ended.filter_map(|ownership| {
+            if let Some(found) = self.map_at(0).and_then(|map| map.get(&ownership.key)) {
+                ownership.sees(found);
+            }
+            ownership.release().map(|(release, _)| release)
+        });
+        let releases: Vec<_> = releases.collect();
+        if releases.is_empty() {
+            return;
+        }
+        if !self.replica.as_ref().is_some_and(Replica::is_leader) {
+            let leader = self.leader(cx.id());
+            // Without one the others tell the next leader.
+            let to = leader.map_or_else(|| self.members.nodes().collect(), |leader| vec![leader]);
+            for (to, release) in to.iter().flat_map(|to| releases.iter().map(move |release| (*to, release))) {
+                cx.send(to, Outgoing::Ask(Ask::Write(release.clone())));
+            }
+            return;
+        }
+        let (Some(replica), Some(journal)) = (&mut self.replica, self.journal.get()) else { return };
+        for release in releases {
+            replica.propose(release);
+        }
+        // No turn follows that could send what the disk has. So this leader stores all that it has, and sends each follower what it lacks: the
+        // next leader then has it too.
+        let is_writing = || Arc::strong_count(journal) > 1;
+        while is_writing() && cx.now() < end {
+            cx.sleep(PAUSE).await;
+        }
+        if is_writing() {
+            return;
+        }
+        let (journal, records) = (journal.clone(), replica.take_output().take_records());
+        if on_disk(cx, move || write(&journal, &records(), None)).await.is_ok() {
+            for (to, packet) in replica.farewell() {
+                if let Some(node) = self.members.node(to) {
+                    _ = cx.send_packet(node, packet);
+                }
+            }
+        }
+    }
+}
