@@ -53,7 +53,7 @@ fn address(text: &str) -> Result<String, String> {
     if text.to_seeds().is_empty() {
         return Err("not an address: it is empty".into());
     }
-    devts::__private::check_seeds(text).map_err(|why| format!("not an address: {why}"))?;
+    devts::toolkit::validate_seeds(text).map_err(|why| format!("not an address: {why}"))?;
     Ok(text.to_owned())
 }
 

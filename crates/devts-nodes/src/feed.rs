@@ -1,6 +1,6 @@
 //! The listeners of a node: a [`Feed`] for each, with the names that it follows.
 
-use devts::__private::{FeedQueue, feed};
+use devts::toolkit::{FeedQueue, feed_from_queue};
 use devts::{Cluster, Feed};
 use std::sync::{Arc, OnceLock, Weak};
 
@@ -35,7 +35,7 @@ impl<T: Clone + Send + 'static> Listeners<T> {
         self.listeners.retain(|(_, queue)| queue.strong_count() > 0);
         let queue = Arc::new(FeedQueue::new(self.bound));
         self.listeners.push((prefix, Arc::downgrade(&queue)));
-        feed(queue, self.cluster.clone())
+        feed_from_queue(queue, self.cluster.clone())
     }
 
     /// Queues the item for all listeners of this name.

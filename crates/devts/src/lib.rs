@@ -201,7 +201,7 @@ pub use devts_smol::Smol;
 #[cfg(feature = "tokio")]
 pub use devts_tokio::Tokio;
 
-/// For generated code, `devts-nodes` and the command `devts`. Not part of the public interface.
+/// For generated code. Not part of the public interface.
 #[doc(hidden)]
 pub mod __private {
     pub use crate::api::returned::{Fallible, Other, Returned};
@@ -215,20 +215,5 @@ pub mod __private {
             at += 1;
         }
         at == one.len() && at == other.len()
-    }
-
-    // Aliases of the toolkit.
-    pub use crate::toolkit::{
-        FeedQueue, feed_from_queue as feed, format_size as size, format_utc as date, log_line,
-        open_when_unlocked as when_unused, schema_of as form, unblock_disk as on_disk,
-        validate_seeds as check_seeds, warn_throttled as warn,
-    };
-    #[cfg(feature = "cbor")]
-    pub use crate::toolkit::{from_cbor_seed, to_cbor};
-
-    /// [`crate::toolkit::to_cbor_unchecked`], with the error as text.
-    #[cfg(feature = "cbor")]
-    pub fn to_cbor_unchecked<T: Serialize + DeserializeOwned>(value: &T) -> Result<Vec<u8>, String> {
-        crate::toolkit::to_cbor_unchecked(value).map_err(|error| error.to_string())
     }
 }

@@ -14,7 +14,7 @@ use super::ttl::expiry::Expiry;
 use crate::clock::Stamp;
 use crate::limits::{KEY_MAX, Limits, WriteError};
 use bytes::Bytes;
-use devts::__private::log_line;
+use devts::toolkit::log_line;
 use devts::{Context, Deferred, EmitError, Event, Feed, Node, NodeId, Reply, TurnError};
 use log::Level;
 use serde::{Deserialize, Serialize};

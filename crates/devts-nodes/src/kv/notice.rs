@@ -104,7 +104,7 @@ impl Reports {
 
     fn notice(&self, kind: &str, notice: &Notice, bytes: usize) {
         if let Some(cluster) = &self.cluster {
-            devts::__private::warn(cluster, "devts::kv", kind, notice);
+            devts::toolkit::warn_throttled(cluster, "devts::kv", kind, notice);
         }
         self.notices.tell("", notice, bytes);
     }

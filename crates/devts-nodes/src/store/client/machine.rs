@@ -12,8 +12,8 @@ use crate::store::server::machine::admission::{Admission, Call};
 use crate::store::server::machine::polling::Knows;
 use crate::store::storage::map::Map;
 use bytes::Bytes;
-use devts::__private::{on_disk, warn};
 use devts::Feed;
+use devts::toolkit::{unblock_disk, warn_throttled};
 use futures_util::future::{BoxFuture, join_all};
 use std::time::Duration;
 
@@ -43,7 +43,7 @@ impl Client {
             Ok(_) => Err(StoreError::Invalid { text: "a command has at most 1 MiB" }),
             Err(error) => {
                 let text = format!("cannot encode a command of `{name}`: {error}");
-                warn(self.node(), module_path!(), "command", text);
+                warn_throttled(self.node(), module_path!(), "command", text);
                 Err(StoreError::Invalid { text: "the command cannot be encoded: the log has the reason" })
             }
         }
@@ -177,12 +177,13 @@ impl Client {
         let (applied, mut map, served) = self.see(copy).await?.ok_or(StoreError::NoMajority)?;
         let Some((machine_type, state, time)) = served else { return Ok((applied, map)) };
         let index = map.machine.last();
-        let base =
-            on_disk(self.node(), move || to_base(machine_type, state?, time, index, FieldSet::default()))
-                .await;
+        let base = unblock_disk(self.node(), move || {
+            to_base(machine_type, state?, time, index, FieldSet::default())
+        })
+        .await;
         let (base, _) = base.map_err(|why| {
             let text = format!("cannot back up the state of `{}`: {why}", machine_type.name);
-            warn(self.node(), module_path!(), "backup", text);
+            warn_throttled(self.node(), module_path!(), "backup", text);
             StoreError::Invalid { text: "the state cannot be stored: the log has the reason" }
         })?;
         map.machine.replace_base(base);

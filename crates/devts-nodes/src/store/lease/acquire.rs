@@ -10,7 +10,7 @@ use crate::store::server::Server;
 use crate::store::server::context::Cx;
 use crate::store::storage::map::{Only, Versioned};
 use crate::store::waiters::watchers::Change;
-use devts::__private::log_line;
+use devts::toolkit::log_line;
 use devts::{Fed, Feed, Result, Task};
 use futures_util::future::{BoxFuture, Either, select};
 use log::Level;

@@ -10,7 +10,7 @@ pub(crate) mod renew;
 
 use crate::store::client::{Client, TIMEOUT};
 use crate::store::storage::map::LEASES;
-use devts::__private::warn;
+use devts::toolkit::warn_throttled;
 use futures_util::future::{Either, select};
 use std::fmt::Display;
 use std::pin::pin;
@@ -55,7 +55,7 @@ impl LeaseClient {
     /// Logs a problem, and later ones of its kind once an hour.
     pub(crate) fn warn(&self, kind: &str, text: impl Display) {
         let kind = format!("{kind} {}", self.key);
-        warn(self.store.node(), module_path!(), &kind, text);
+        warn_throttled(self.store.node(), module_path!(), &kind, text);
     }
 
     /// Awaits the future, or returns `None` as soon as the node is asked to stop.

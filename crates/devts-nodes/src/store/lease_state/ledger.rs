@@ -10,8 +10,8 @@ use super::runs::{CurrentRun, RunOutcome, Runs};
 use crate::store::error::StoreError;
 use crate::store::storage::map::{LEASES, Map, Only, Versioned, Write};
 use bytes::Bytes;
-use devts::__private::log_line;
 use devts::Cluster;
+use devts::toolkit::log_line;
 use log::Level;
 use serde::{Deserialize, Serialize};
 

@@ -4,7 +4,7 @@ use super::filter::Field;
 use super::format::{decode, decode_hiding, encode};
 use super::{At, Machine};
 use bytes::Bytes;
-use devts::__private::form;
+use devts::toolkit::schema_of;
 use std::any::Any;
 use std::fmt;
 use std::marker::PhantomData;
@@ -68,7 +68,7 @@ impl MachineType {
             knows: |command| decode::<M::Command>(command).is_ok(),
             schemas: || match M::NAME {
                 "" => Default::default(),
-                _ => [form::<M::Command>(), form::<M>()],
+                _ => [schema_of::<M::Command>(), schema_of::<M>()],
             },
         }
     }

@@ -2,7 +2,7 @@
 
 use super::filter::{Field, Filtered};
 use bytes::Bytes;
-use devts::__private::{from_cbor_seed, to_cbor, to_cbor_unchecked};
+use devts::toolkit::{from_cbor_seed, to_cbor, to_cbor_unchecked};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::marker::PhantomData;
@@ -49,7 +49,7 @@ pub(super) fn decode_hiding<T: DeserializeOwned>(
 
 /// Encodes a value, without a check of what others will read.
 pub(crate) fn encode<T: Serialize + DeserializeOwned>(value: &T) -> Result<Bytes, String> {
-    guard(|| to_cbor_unchecked(value)).map(Bytes::from)
+    guard(|| to_cbor_unchecked(value).map_err(|error| error.to_string())).map(Bytes::from)
 }
 
 /// Encodes a value of the user, and fails unless other nodes will read it as it is.
@@ -65,8 +65,8 @@ mod tests {
     use crate::store::At;
     use crate::store::machine::fields::FieldUsage;
     use crate::store::machine::replay::Head;
-    use devts::__private::to_cbor;
     use devts::Codec;
+    use devts::toolkit::to_cbor;
     use serde::{Deserialize, Serialize};
     use std::collections::BTreeMap;
     use std::time::Duration;

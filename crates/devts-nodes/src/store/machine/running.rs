@@ -14,8 +14,8 @@ use crate::store::storage::discard::discard;
 use crate::store::storage::encoded::{Base, Encoded};
 use crate::store::storage::map::{Outcome, Part, Write};
 use crate::store::storage::record::Position;
-use devts::__private::warn;
 use devts::Cluster;
+use devts::toolkit::warn_throttled;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -211,7 +211,7 @@ impl RunningMachine {
                 self.compaction.failed(running.index, running.started, node.now());
                 let name = self.machine_type.name;
                 let text = format!("cannot store the state of `{name}`, so it takes no commands: {why}");
-                warn(node, module_path!(), "state", text);
+                warn_throttled(node, module_path!(), "state", text);
                 return None;
             }
         };
@@ -224,7 +224,7 @@ impl RunningMachine {
                  follow from the state and the command alone, and each field that it needs must be serialized",
                 self.machine_type.name, base.index
             );
-            warn(node, module_path!(), "replay", &text);
+            warn_throttled(node, module_path!(), "replay", &text);
             self.check.iter().for_each(|check| check.fail(&text));
         }
         if base.state.len() > self.machine_type.max_bytes {
@@ -234,7 +234,7 @@ impl RunningMachine {
                 base.state.len(),
                 self.machine_type.max_bytes
             );
-            warn(node, module_path!(), "full", text);
+            warn_throttled(node, module_path!(), "full", text);
         }
         Some(base)
     }
@@ -244,7 +244,7 @@ impl RunningMachine {
             guard(|| Ok(sees(&*self.running.state))).unwrap_or_else(|why| {
                 let text =
                     format!("an observer of `{}` gets no further values: {why}", self.machine_type.name);
-                warn(node, module_path!(), "observer", text);
+                warn_throttled(node, module_path!(), "observer", text);
                 false
             })
         });

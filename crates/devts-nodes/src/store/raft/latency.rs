@@ -1,8 +1,8 @@
 //! Measures the latency of the disk, so that a slow disk does not cause elections and a hung one does.
 
 use super::timer::HEARTBEAT;
-use devts::__private::warn;
 use devts::Cluster;
+use devts::toolkit::warn_throttled;
 use std::time::Duration;
 
 /// A leader whose write takes longer, and four times as long as the one before, loses its office: its disk may hang.
@@ -62,7 +62,7 @@ impl DiskLatency {
             let text = format!(
                 "the disk of its store is slow: a write took {took:.1?}. Leases with a duration of less than ten times that can end"
             );
-            warn(node, module_path!(), "slow disk", text);
+            warn_throttled(node, module_path!(), "slow disk", text);
         }
     }
 

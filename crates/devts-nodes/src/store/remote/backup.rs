@@ -7,7 +7,7 @@ use crate::store::server::context::Cx;
 use crate::store::storage::backup::{OpenBackup, Piece, write};
 use crate::store::storage::discard::discard;
 use bytes::Bytes;
-use devts::__private::on_disk;
+use devts::toolkit::unblock_disk;
 use devts::{Error, Event, Reply};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -42,7 +42,7 @@ impl AskBackup {
 /// A backup with all that was acknowledged before.
 async fn make(store: Client) -> Result<Bytes, StoreError> {
     let (index, map) = store.map_for_backup().await?;
-    Ok(on_disk(store.node(), move || write(index, &map)).await.into())
+    Ok(unblock_disk(store.node(), move || write(index, &map)).await.into())
 }
 
 /// The first piece of a file. The node keeps that if others follow.

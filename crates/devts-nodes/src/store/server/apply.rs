@@ -5,7 +5,7 @@ use super::context::{Cx, TooLarge};
 use crate::store::raft::message::Packet;
 use crate::store::raft::replica::Output;
 use crate::store::storage::record::DiskId;
-use devts::__private::{log_line, warn};
+use devts::toolkit::{log_line, warn_throttled};
 use log::Level;
 use std::ops::ControlFlow;
 
@@ -67,7 +67,7 @@ impl Server {
                 "{} lacks entries, and gets no others: the map has {len} bytes, and a message at most {max}",
                 self.members.name(to)
             );
-            warn(cx, module_path!(), "large state", text);
+            warn_throttled(cx, module_path!(), "large state", text);
         }
     }
 }

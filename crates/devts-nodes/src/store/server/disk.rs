@@ -14,9 +14,9 @@ use crate::store::storage::journal::{Begun, JournalState, write};
 use crate::store::storage::record::{Saved, Stored, read};
 use crate::store::waiters::writers::Writers;
 use bytes::Bytes;
-use devts::__private::{log_line, on_disk, warn, when_unused};
 use devts::data::{DataError, Identity, Journal, Owner};
 use devts::rt::{Disk, is_full};
+use devts::toolkit::{log_line, open_when_unlocked, unblock_disk, warn_throttled};
 use devts::{Cluster, JoinError};
 use futures_util::future::BoxFuture;
 use log::Level;
@@ -63,7 +63,7 @@ impl Server {
         let (disk, new) = (self.disk.clone(), identity(cx));
         let now = cx.wall();
         let machine_type = self.machine_type;
-        when_unused(Cluster::clone(cx), self.directory.clone(), move || {
+        open_when_unlocked(Cluster::clone(cx), self.directory.clone(), move || {
             open(machine_type, disk.clone(), new, now)
         })
     }
@@ -163,7 +163,7 @@ impl Server {
             Ok(opened) => _ = server.opened(opened, cx).map_err(|why| server.halt(why, cx)),
             Err(error) => {
                 let text = format!("cannot open its store again, still trying: {error}");
-                warn(cx, module_path!(), "open", text);
+                warn_throttled(cx, module_path!(), "open", text);
                 server.reopen(cx);
             }
         });
@@ -201,7 +201,7 @@ impl Server {
             self.journal = JournalState::Writing(journal.clone());
             self.latency.begin(cx.now());
             let records = output.take_records();
-            let written = on_disk(cx, move || write(&journal, &records(), state));
+            let written = unblock_disk(cx, move || write(&journal, &records(), state));
             cx.then(written, |server, cx, written| server.written(written, output, cx));
         }
         if self.replica.as_mut().is_some_and(Replica::take_restart) {
@@ -214,11 +214,11 @@ impl Server {
     /// Writes a checkpoint beside the records: a slow disk would keep a leader from its heartbeats.
     fn write_checkpoint(&mut self, (checkpoint, state): Begun, cx: &mut Cx) {
         self.writes_checkpoint = true;
-        cx.then(on_disk(cx, move || checkpoint.store_encoded(&state)), |server, cx, stored| {
+        cx.then(unblock_disk(cx, move || checkpoint.store_encoded(&state)), |server, cx, stored| {
             server.writes_checkpoint = false;
             if let Err(error) = stored {
                 let text = format!("cannot store a checkpoint, so the log of its store grows: {error}");
-                warn(cx, module_path!(), "checkpoint", text);
+                warn_throttled(cx, module_path!(), "checkpoint", text);
             }
         });
     }
@@ -249,7 +249,8 @@ impl Server {
                     self.writers = Writers::default();
                 }
                 self.journal = JournalState::Full(journal.clone());
-                let (pause, again) = (cx.sleep(DISK_RETRY), on_disk(cx, move || write(&journal, &[], None)));
+                let (pause, again) =
+                    (cx.sleep(DISK_RETRY), unblock_disk(cx, move || write(&journal, &[], None)));
                 let written = async move {
                     pause.await;
                     again.await

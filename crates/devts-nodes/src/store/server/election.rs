@@ -7,8 +7,8 @@ use crate::store::raft::message::{AskFurther, AskLeads};
 use crate::store::raft::replica::Replica;
 use crate::store::raft::timer::{ELECTION, HEARTBEAT};
 use crate::store::storage::record::{DiskId, Position};
-use devts::__private::warn;
 use devts::NodeId;
+use devts::toolkit::warn_throttled;
 use futures_util::future::{join, join_all};
 use std::time::Duration;
 
@@ -60,7 +60,7 @@ impl Server {
                 "the store waits for {founder}, which has founded it and has its initial state. If its directory is lost, start all nodes again with \
                  new ones"
             );
-            return warn(cx, module_path!(), "founder", text);
+            return warn_throttled(cx, module_path!(), "founder", text);
         }
         let (node, deadline, last) = (cx.handle(), self.timer.deadline(), replica.last());
         let voters: Vec<NodeId> =

@@ -8,7 +8,7 @@ use crate::store::raft::message::Hello;
 use crate::store::raft::replica::Replica;
 use crate::store::raft::voters::Votes;
 use crate::store::storage::record::{DiskId, Saved};
-use devts::__private::log_line;
+use devts::toolkit::log_line;
 use devts::{Member, NodeId, PeerEvent};
 use log::Level;
 use std::collections::BTreeSet;

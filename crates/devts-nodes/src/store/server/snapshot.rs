@@ -13,7 +13,7 @@ use crate::store::storage::encoded::Encoded;
 use crate::store::storage::map::{Map, Versioned};
 use crate::store::storage::record::DiskId;
 use bytes::Bytes;
-use devts::__private::{log_line, on_disk, size};
+use devts::toolkit::{format_size, log_line, unblock_disk};
 use devts::{Channel, ChannelError, Cluster, Event, NodeId};
 use log::Level;
 use serde::{Deserialize, Serialize};
@@ -41,7 +41,7 @@ fn machine(packet: &mut Packet) -> Option<&mut Encoded> {
 
 /// The length of a state with its commands, for the log.
 fn length(state: &Encoded) -> String {
-    size(state.state_len() + state.commands_len())
+    format_size(state.state_len() + state.commands_len())
 }
 
 impl Server {
@@ -80,7 +80,7 @@ impl Server {
             let text = format!("has got the state from node {}, {}", short(channel.peer()), length(&encoded));
             log_line(&node, Level::Info, module_path!(), text);
             let (loaded, encoded) =
-                on_disk(&node, move || (Loaded::of(machine_type, &mut encoded), encoded)).await;
+                unblock_disk(&node, move || (Loaded::of(machine_type, &mut encoded), encoded)).await;
             *machine(&mut packet)? = encoded;
             Some((packet, loaded, channel))
         };

@@ -3,7 +3,7 @@
 use crate::store::server::Server;
 use crate::store::server::context::Cx;
 use crate::store::storage::discard::discard;
-use devts::__private::on_disk;
+use devts::toolkit::unblock_disk;
 
 impl Server {
     /// Starts a compaction if one is due and none is running.
@@ -12,7 +12,7 @@ impl Server {
         let Some((running, work)) = self.machine.start_compaction(&replica.map().machine, cx.now()) else {
             return;
         };
-        cx.then(on_disk(cx, work), move |server, cx, result| {
+        cx.then(unblock_disk(cx, work), move |server, cx, result| {
             if let Some(base) = server.machine.finish_compaction(running, result, cx)
                 && let Some(replica) = &mut server.replica
             {

@@ -8,7 +8,7 @@ use crate::store::machine::digest::{Digest, Sample};
 use crate::store::server::Server;
 use crate::store::server::context::Cx;
 use crate::store::storage::record::DiskId;
-use devts::__private::warn;
+use devts::toolkit::warn_throttled;
 
 impl Server {
     /// Compares the samples that the nodes took after the same command. `samples` includes that of this node.
@@ -28,7 +28,7 @@ impl Server {
                  `BTreeSet`. Otherwise `apply` depends on the order of a `HashMap`, and replies can differ",
                 self.machine_type.name
             );
-            warn(cx, module_path!(), "order", text);
+            warn_throttled(cx, module_path!(), "order", text);
         }
         if samples.iter().all(|(_, other)| is_same(other.digest)) {
             return;
@@ -57,6 +57,6 @@ impl Server {
                  on the one whose state is right. Then fix the program and start a new store from that file"
             }
         };
-        warn(cx, module_path!(), "divergence", format_args!("{problem}. {advice}"));
+        warn_throttled(cx, module_path!(), "divergence", format_args!("{problem}. {advice}"));
     }
 }

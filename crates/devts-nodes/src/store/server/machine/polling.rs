@@ -6,7 +6,7 @@ use crate::store::server::Server;
 use crate::store::server::context::Cx;
 use crate::store::storage::record::DiskId;
 use bytes::Bytes;
-use devts::__private::warn;
+use devts::toolkit::warn_throttled;
 use devts::{Event, Life, Member};
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
@@ -134,7 +134,7 @@ impl Server {
                 "the wall clock of this node is {offset:.0?} {direction} the median of its store's nodes. \
                  Commands get the median as their time; check the time synchronisation of these machines"
             );
-            warn(cx, module_path!(), "clock offset", text);
+            warn_throttled(cx, module_path!(), "clock offset", text);
         }
         // This takes a store of one node, a majority of wrong clocks, or a caller of an earlier release.
         let ahead = self.machine.time().saturating_sub(median.max(wall));
@@ -144,7 +144,7 @@ impl Server {
                  then. Check the time synchronisation of the store's machines",
                 self.machine_type.name
             );
-            warn(cx, module_path!(), "frozen time", text);
+            warn_throttled(cx, module_path!(), "frozen time", text);
         }
     }
 }

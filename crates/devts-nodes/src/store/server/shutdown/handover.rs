@@ -9,7 +9,7 @@ use crate::store::raft::voters::Shortage;
 use crate::store::server::Server;
 use crate::store::server::context::{Cx, Handle};
 use crate::store::storage::record::{DiskId, Voters};
-use devts::__private::log_line;
+use devts::toolkit::log_line;
 use devts::{Event, NodeId, RequestError, StopGuard};
 use futures_util::future::join_all;
 use log::Level;

@@ -5,7 +5,7 @@ use crate::store::raft::replica::Replica;
 use crate::store::server::Server;
 use crate::store::server::context::{Cx, Outgoing};
 use crate::store::storage::journal::write;
-use devts::__private::on_disk;
+use devts::toolkit::unblock_disk;
 use futures_util::future::BoxFuture;
 use std::sync::Arc;
 use std::time::Duration;
@@ -62,7 +62,7 @@ impl Server {
             return;
         }
         let (journal, records) = (journal.clone(), replica.take_output().take_records());
-        if on_disk(cx, move || write(&journal, &records(), None)).await.is_ok() {
+        if unblock_disk(cx, move || write(&journal, &records(), None)).await.is_ok() {
             for (to, packet) in replica.farewell() {
                 if let Some(node) = self.members.node(to) {
                     _ = cx.send_packet(node, packet);
