@@ -160,6 +160,26 @@ fn run_completes_when_all_nodes_stop_at_once() {
 }
 
 #[test]
+fn run_completes_when_all_nodes_stop_before_its_start_is_committed() {
+    simulate(3, |run| async move {
+        let attempts = Attempts::default();
+        for node in 0..3 {
+            spawn(&run, node, schedule(&run, node, NIGHTLY), 1, &attempts);
+            run.cluster().machine(node).expect("it exists").disk().set_speed(Some(4096 * 20)); // 50 ms per fsync
+        }
+        at(&run, 20).await;
+        run.sleep(SECOND / 50).await;
+        join_all((0..3).map(|node| stop(&run, node))).await.into_iter().collect::<Result>()?;
+        assert_eq!(due_times(&attempts), [20]);
+        run.sleep(SECOND).await;
+        (0..3).for_each(|node| run.start(node));
+        at(&run, 60).await;
+        assert_eq!(totals(&runs(&run).await), [1, 0, 0, 0]);
+        Ok(())
+    });
+}
+
+#[test]
 fn standby_delays_its_stop_only_if_the_run_needs_its_vote() {
     simulate(3, |run| async move {
         let (_, owner) = nightly(&run, 15, |schedule| schedule).await;

@@ -42,16 +42,9 @@ impl Activity {
 /// ability to record an outcome. A node reports that it is stopping before it queries its peers, so two nodes
 /// cannot both leave on the assumption that the other one stays.
 pub(super) async fn support_runs(store: &Client) {
-    let node = store.node();
-    let has_run = |server: &mut Server, _: &mut _| {
-        server
-            .map_at(0)
-            .is_some_and(|map| ledger::all(map).any(|(_, ledger)| ledger.runs.running().is_some()))
-    };
-    if node.with(has_run).await.unwrap_or(false) {
-        while is_vote_needed(store).await {
-            node.sleep(PAUSE).await;
-        }
+    // The local map cannot tell whether a run is in progress: its start may not be committed yet.
+    while is_vote_needed(store).await {
+        store.node().sleep(PAUSE).await;
     }
 }
 
