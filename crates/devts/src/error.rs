@@ -26,8 +26,17 @@ impl Error {
         Error(text.to_string().into())
     }
 
-    pub(crate) fn from_boxed(error: Box<dyn StdError + Send + Sync>) -> Error {
-        Error(error)
+    /// Wraps an error that `?` cannot convert, such as a boxed error or that of `anyhow`. Its causes are kept.
+    ///
+    /// ```
+    /// fn parse(text: &str) -> Result<i64, Box<dyn std::error::Error + Send + Sync>> {
+    ///     Ok(text.parse()?)
+    /// }
+    /// let result: devts::Result<i64> = parse("x").map_err(devts::Error::from_boxed);
+    /// assert!(result.is_err());
+    /// ```
+    pub fn from_boxed(error: impl Into<Box<dyn StdError + Send + Sync>>) -> Error {
+        Error(error.into())
     }
 
     /// The original error, if it has this type.

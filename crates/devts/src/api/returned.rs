@@ -40,7 +40,7 @@ impl<R, T, E: Into<Boxed>> Fallible for Returned<R, Result<T, E>> {
     type Value = Result<T, Error>;
 
     fn value(self) -> Result<T, Error> {
-        self.0.expect("it is taken once").map_err(|error| Error::from_boxed(error.into()))
+        self.0.expect("it is taken once").map_err(Error::from_boxed)
     }
 }
 

@@ -65,7 +65,7 @@ where
     let error = output_unless_stopped(future.into_future(), &nodes)
         .await
         .and_then(|output| output.err())
-        .map(|error| Error::from_boxed(error.into()));
+        .map(Error::from_boxed);
     let stopped = stop_all(&nodes).await;
     error.map_or(stopped, Err)
 }
