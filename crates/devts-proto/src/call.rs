@@ -1,94 +1,95 @@
-//! Calls and how they end, as sessions receive them and the engine passes them on.
+//! Types for point-to-point calls and their outcomes, shared by sessions and the engine.
 
 use crate::id::{ChannelId, RequestId};
 use crate::time::Instant;
 use alloc::string::String;
 use bytes::Bytes;
 
-/// A call of a peer, with the index of its event in the peer's type table and the encoded event. Calls arrive in the order in which the peer made
-/// them.
+/// A call from a peer. Calls arrive in the order in which the peer made them.
+///
+/// `ty` is the event's index in the peer's type table, and `body` is the encoded event.
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 #[expect(missing_docs, reason = "the text of a variant names its fields")]
 pub enum Call {
-    /// An event for this node alone.
+    /// A one-way event addressed to this node.
     Send { ty: u16, body: Bytes },
     /// An event that needs a reply before `deadline`.
     Request {
-        /// The number that the reply must name.
+        /// The id to pass when replying.
         request: RequestId,
         ty: u16,
         body: Bytes,
-        /// When the peer stops waiting, as far as this end can know.
+        /// An estimate of when the peer stops waiting.
         deadline: Instant,
     },
-    /// A channel, opened with an event.
+    /// Opens a channel, with an initial event.
     Open {
-        /// The number of the channel at this end.
+        /// The local id of the channel.
         channel: ChannelId,
         ty: u16,
         body: Bytes,
     },
 }
 
-/// How the receiver answered a request. The numbers are those on the wire.
+/// The status of a reply. The discriminants are used on the wire.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
     /// The body is the reply.
     Ok = 0,
-    /// The node has no handler for this event.
+    /// The receiver has no handler for this event.
     NoHandler = 1,
-    /// Too many requests wait or run there.
+    /// The receiver has too many requests queued or running.
     Busy = 2,
-    /// The handler failed. The body is the text of its error.
+    /// The handler failed, and the body is its error message.
     Remote = 3,
 }
 
-/// Why a request has no reply.
+/// Why a request failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum RequestError {
-    /// Its deadline passed. The peer may have run it.
+    /// The deadline passed. The peer may have executed the request.
     Timeout,
-    /// Its deadline passed before it could be sent. The peer will not run it.
+    /// The deadline passed before the request could be sent. The peer will not execute it.
     Unreachable,
     /// The peer failed or left.
     PeerDown,
-    /// The peer's process was replaced by a new life.
+    /// The peer restarted.
     PeerRestarted,
-    /// The peer's node has no handler for this event.
+    /// The peer has no handler for this event.
     NoHandler,
-    /// The peer has as many requests as it takes.
+    /// The peer has reached its limit of concurrent requests.
     Busy,
-    /// Waiting would never end, because turns wait for each other in a cycle.
+    /// The request is part of a cycle of turns that wait for each other.
     Deadlock,
     /// The handler failed with this error.
     Remote(String),
 }
 
-/// Why an accepted call will not arrive.
+/// Why an accepted call could not be delivered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Undeliverable {
-    /// The peer failed, left or broke the protocol, or it removed this node from its view.
+    /// The peer failed, left, violated the protocol, or removed this node from its view.
     PeerDown,
-    /// The peer's process was replaced by a new life.
+    /// The peer restarted.
     PeerRestarted,
 }
 
-/// Why a command was refused. Nothing has changed.
+/// Why a command was rejected. A rejected command has no effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum CallError {
     /// No member has this id.
     NotMember,
-    /// A limit is reached. `Room` tells when to try again.
+    /// A buffer is full. Retry after the corresponding `Room` output.
     Full,
     /// The message is longer than `max`.
     TooLarge {
-        /// Its length in bytes, headers not counted.
+        /// The message's length in bytes, excluding headers.
         len: usize,
-        /// The limit.
+        /// The maximum length in bytes.
         max: usize,
     },
     /// The channel is closed.
@@ -97,7 +98,7 @@ pub enum CallError {
     Deadlock,
 }
 
-/// Why a channel ended.
+/// Why a channel was closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ChannelEnd {
@@ -105,22 +106,23 @@ pub enum ChannelEnd {
     Closed,
     /// The other end has no handler for the opening event.
     NoHandler,
-    /// The other end dropped the channel, failed, left or was replaced.
+    /// The other end dropped the channel, failed, left or restarted.
     PeerGone,
-    /// The other end refused the channel: this node has too many open ones there, or it is stopping.
+    /// The other end refused the channel, because it is stopping or this node has too many channels open to
+    /// it.
     Busy,
 }
 
-/// Why a donor gave no state. The numbers are those on the wire.
+/// Why a donor did not provide a snapshot. The discriminants are used on the wire.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum StateRefusal {
-    /// The donor lacks events that the joiner has, and will not get them soon.
+    /// The donor is missing events that the requester has, and will not receive them soon.
     NotCovering = 0,
-    /// The donor has no whole state itself, did not answer in time, or is stopping.
+    /// The donor's own state is incomplete, it did not respond in time, or it is stopping.
     NotReady = 1,
     /// The donor failed or left.
     PeerDown = 2,
-    /// The donor's program has no `snapshot`.
+    /// The donor's node does not implement `snapshot`.
     NoState = 3,
 }

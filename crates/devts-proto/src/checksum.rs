@@ -1,7 +1,9 @@
-//! CRC-32C (Castagnoli, RFC 3720 appendix B.4) in portable code, which protects each plaintext frame. [`crate::Config::checksum`] takes a
-//! faster one.
+//! A portable implementation of CRC-32C (Castagnoli, RFC 3720 appendix B.4), the checksum of plaintext
+//! frames.
+//!
+//! A faster implementation can be set in [`crate::Config::checksum`].
 
-/// Continues the checksum `crc` over `bytes`. The first call starts with 0.
+/// A function that extends the checksum `crc` with `bytes`. The initial value is 0.
 pub type Checksum = fn(crc: u32, bytes: &[u8]) -> u32;
 
 const POLYNOMIAL: u32 = 0x82F6_3B78;
@@ -22,7 +24,7 @@ const TABLE: [u32; 256] = {
     table
 };
 
-/// The portable CRC-32C, a byte at a time.
+/// Computes CRC-32C with a lookup table, one byte at a time.
 pub fn crc32c(crc: u32, bytes: &[u8]) -> u32 {
     !bytes.iter().fold(!crc, |crc, byte| (crc >> 8) ^ TABLE[usize::from(crc as u8 ^ byte)])
 }
@@ -34,7 +36,8 @@ mod tests {
 
     #[test]
     fn agrees_with_the_standard_and_with_the_fast_one() {
-        assert_eq!(crc32c(0, b"123456789"), 0xE306_9283); // RFC 3720 B.4's check value
+        // The check value from RFC 3720, appendix B.4.
+        assert_eq!(crc32c(0, b"123456789"), 0xE306_9283);
         let bytes: Vec<u8> = (0..1000u32).map(|n| (n * 7) as u8).collect();
         assert_eq!(crc32c(crc32c(0, &bytes[..333]), &bytes[333..]), ::crc32c::crc32c(&bytes));
     }

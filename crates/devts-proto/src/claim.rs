@@ -1,59 +1,64 @@
-//! What nodes report about members, and the headers of events: plain data that the wire carries.
+//! Plain data types carried on the wire: membership claims, observer reports and event headers.
 
 use crate::id::Life;
 use alloc::string::String;
 use bytes::Bytes;
 use core::net::SocketAddr;
 
-/// The kind of a *guest*: a member that looks at the cluster and takes no part in it. It observes nobody, forwards no events, admits no joiner
-/// and has no state to give. Other members observe it and send it events.
+/// The node kind of a *guest*, a member that only inspects the cluster.
+///
+/// A guest does not observe members, forward events, admit joiners or donate snapshots. Other members observe
+/// it and send it events.
 pub const GUEST: &str = "devts.guest";
 
-/// A statement about one life. Of several claims about a node, the one with the greatest (boot, incarnation, revision) wins. Of equal ones, the
-/// one with `left` wins.
+/// A gossiped membership record of one process.
+///
+/// Among claims about the same node, the greatest `(boot, incarnation, revision)` wins. On a tie, a claim
+/// with `left` set wins.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Claim {
-    /// The life that it is about.
+    /// The process that the claim describes.
     pub life: Life,
-    /// Raised only by that node itself, to refute that it has failed.
+    /// The incarnation number, as in SWIM. Only the process itself raises it, to refute an accusation.
     pub incarnation: u32,
-    /// Raised only by that node itself, when its address, info or readiness changes.
+    /// Raised by the process itself whenever its address, info or readiness changes.
     pub revision: u32,
     /// The node has left or is leaving.
     pub left: bool,
-    /// The node has a whole state, and can be a donor for others of its kind.
+    /// The node's state is complete, so it can be a donor for nodes of its kind.
     pub ready: bool,
-    /// Where it listens.
+    /// The advertised address.
     pub address: SocketAddr,
-    /// Its node kind, at most 255 bytes.
+    /// The node kind, at most 255 bytes.
     pub kind: String,
-    /// The node's info, at most 4 KiB.
+    /// Application-defined member info, at most 4 KiB.
     pub info: Bytes,
 }
 
 impl Claim {
-    /// Whether it is about a [`GUEST`].
+    /// Returns whether the claim describes a [`GUEST`].
     pub fn is_guest(&self) -> bool {
         self.kind == GUEST
     }
 }
 
-/// What an observer receives from a member over its own link.
+/// An observer's assessment of its direct link to a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
 pub enum Sight {
-    /// Frames arrive.
+    /// Frames are arriving.
     Ok = 0,
-    /// There was a link, and it is silent or closed.
+    /// There was a link, but it is now silent or closed.
     Lost = 1,
-    /// There never was a link to this life.
+    /// The observer has not reached the process since it started or last refuted.
     Undialable = 2,
-    /// The observer has removed the member from its view. It reports this to nodes that still list the member.
+    /// The observer has removed the member from its view. This is reported to nodes that still list the
+    /// member.
     Out = 3,
 }
 
 impl Sight {
-    /// The value with this number on the wire.
+    /// Converts a wire value to a `Sight`.
     pub fn from_number(number: u8) -> Option<Sight> {
         [Sight::Ok, Sight::Lost, Sight::Undialable, Sight::Out]
             .into_iter()
@@ -61,45 +66,46 @@ impl Sight {
     }
 }
 
-/// An observer's report about a member. Of several reports with the same observer and subject, the one with the greatest number counts.
+/// An observer's report about a member. For each observer and subject, only the report with the highest
+/// number counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Report {
-    /// The observer.
+    /// The reporting process.
     pub observer: Life,
-    /// Raised by the observer with each report, so that an old one is recognised.
+    /// A per-observer sequence number, used to discard outdated reports.
     pub number: u64,
-    /// The member that it is about.
+    /// The member that the report is about.
     pub subject: Life,
-    /// The subject's incarnation when the observer wrote this. A higher incarnation refutes an accusation.
+    /// The subject's incarnation number at the time of the report. A higher one refutes an accusation.
     pub incarnation: u32,
-    /// The observation.
+    /// What the observer saw.
     pub sight: Sight,
 }
 
 impl Report {
-    /// Whether the observer wrote this one after the other.
+    /// Returns whether this report is newer than `other`, which must be from the same node.
     pub fn is_later_than(&self, other: &Report) -> bool {
         (self.observer.boot, self.number) > (other.observer.boot, other.number)
     }
 }
 
-/// How one event type goes over the wire: an entry in the type table of its origin. The index in the table stands for the type in events.
+/// An entry in an origin's type table. Events refer to their type by its index in that table.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TypeEntry {
     /// The wire name, `[a-z0-9_.-]{1,64}`.
     pub name: String,
-    /// The version of the definition.
+    /// The schema version.
     pub version: u16,
-    /// A hash of field names and types.
+    /// The schema fingerprint: a hash of the field names and types.
     pub shape: u64,
     /// How bodies are encoded: 0 is postcard, 1 is CBOR.
     pub codec: u8,
 }
 
-/// The last event received without a hole, for each origin.
+/// A version vector: the highest contiguous sequence number of each origin.
 pub type Vector = alloc::collections::BTreeMap<Life, u64>;
 
-/// Length of an event's header in runs and histories: `{length of body: u32, type: u16}`, little endian. The body follows.
+/// Length of an event header: the body length as `u32`, then the type index as `u16`, both little-endian.
 pub const EVENT_HEADER: usize = 6;
 
 /// Appends an event's header.
@@ -108,7 +114,8 @@ pub fn put_event_header(out: &mut alloc::vec::Vec<u8>, len: u32, ty: u16) {
     out.extend_from_slice(&ty.to_le_bytes());
 }
 
-/// Length of the body and type, from the header at the start of `bytes`. `None` if the event is incomplete.
+/// Parses the event header at the start of `bytes` into the body length and type index. Returns `None` if the
+/// event is incomplete.
 pub fn event_at(bytes: &[u8]) -> Option<(usize, u16)> {
     let header = bytes.get(..EVENT_HEADER)?;
     let len = u32::from_le_bytes([header[0], header[1], header[2], header[3]]) as usize;
@@ -116,8 +123,9 @@ pub fn event_at(bytes: &[u8]) -> Option<(usize, u16)> {
     if bytes.len() - EVENT_HEADER < len { None } else { Some((len, ty)) }
 }
 
-/// Where a run starts in a batch of this node's events, and how many events it holds. A run has at most [`crate::config::MAX_RUN`] bytes,
-/// unless it is a single longer event.
+/// Delimits one run of consecutive events within an emitted batch.
+///
+/// A run is at most [`crate::config::MAX_RUN`] bytes long, unless it consists of a single larger event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RunMark {
     /// Offset of the run's first byte in the batch.

@@ -1,95 +1,125 @@
-//! All limits and periods of the engine, with their defaults and the reasons for them.
+//! The engine's limits and timeouts, with their defaults.
 
 use crate::checksum::{self, Checksum};
 use alloc::string::String;
 use core::fmt;
 use core::time::Duration;
 
-/// The longest message of any node, in bytes without headers. [`Config::max_message`] can be lower.
+/// The maximum message size of any node, in bytes, excluding headers. [`Config::max_message`] can be lower.
 pub const MAX_MESSAGE: usize = 16 << 20;
-/// The longest run of events, in bytes. An event with a body of 64 KiB fits whole, with its header and the overhead of its encoding. With
-/// one byte less, such events would be split and joined again, which costs half as much again (measured).
+/// The maximum size of a run of events, in bytes.
+///
+/// An event with a 64 KiB payload fits together with its header and encoding overhead. Fragmenting and
+/// reassembling such events was measured to cost 50 % more.
 pub const MAX_RUN: usize = 64 * 1024 + 64;
-/// The greatest length of a frame: a run and its header.
+/// The maximum frame size: a run plus its frame header.
 pub const MAX_FRAME: usize = MAX_RUN + 64;
-/// The longest shape of a value that has no type entry.
+/// The maximum length of the schema of a value that has no type table entry.
 pub const MAX_SHAPE: usize = 32 * 1024;
-/// The longest shape of an info, which every member stores.
+/// The maximum length of an info schema, which every member stores.
 pub const MAX_INFO_SHAPE: usize = 1024;
-/// The most bytes of a peer up to the end of its `Hello`.
+/// The maximum number of bytes that a peer may send up to the end of its `Hello`.
 pub const MAX_GREETING: usize = 4 * 1024;
-/// The longest name of an event, a kind or an address, in bytes.
+/// The maximum length of an event name, a node kind or an address, in bytes.
 pub const MAX_NAME: usize = 255;
-/// The longest `info` of a member, in bytes. With a name and an address a claim stays below 5 KiB.
+/// The maximum size of a member's `info`, in bytes. This keeps a claim below 5 KiB.
 pub const MAX_INFO: usize = 4 * 1024;
-/// The most membership claims in one frame.
+/// The maximum number of membership claims per frame.
 pub const MAX_CLAIMS: usize = 64;
-/// The most reports in one frame, which then stays below 3 KiB.
+/// The maximum number of reports per frame, which keeps the frame below 3 KiB.
 pub const MAX_REPORTS: usize = 64;
 
-/// The limits and periods of the engine.
+/// The limits and timeouts of the engine.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Config {
-    /// The name of the cluster, at most 255 bytes; none by default. A node refuses peers of clusters with another name or with none.
+    /// The cluster name, at most 255 bytes. Empty by default. Peers whose name differs are refused.
     pub cluster: String,
-    /// How many nodes of this node's kind the cluster normally has; 0 if unknown, which is the default. A node that expects others founds a
-    /// cluster only with more than half of them. At most `max_members`. All nodes of the kind need the same number.
+    /// The expected number of nodes of this node's kind, or 0 (the default) if unknown.
+    ///
+    /// If set, a cluster is founded only by a majority of that number. It must not exceed `max_members`, and
+    /// must be the same on all nodes of the kind.
     pub expect: usize,
-    /// The most members of a cluster, this node included: 2 to 2 000. Default 2 000. Further joiners are refused with `ClusterFull`.
+    /// The maximum cluster size, including this node: 2 to 2 000, default 2 000. Further joiners are refused
+    /// with `ClusterFull`.
     pub max_members: usize,
-    /// Up to this number of members every node is linked to every other, and sends its events to each itself: 2 to 64. Default 64. Larger
-    /// clusters use a broadcast tree. All members should have the same number.
+    /// The largest cluster that uses a full mesh: 2 to 64, default 64.
+    ///
+    /// In a full mesh, every node connects to every other node and sends its events directly. Larger clusters
+    /// use a broadcast tree. All members should use the same value.
     pub full_mesh: usize,
-    /// How often an idle link carries a frame between an observer and its subject: 10 ms to 1 min. Default 500 ms; wan 1 s. Other links,
-    /// which exist above nine members, carry one an eighth as often.
+    /// The heartbeat interval between an observer and its subject: 10 ms to 1 min, default 500 ms (WAN: 1 s).
+    ///
+    /// Other links, which exist in clusters of more than nine members, use eight times this interval.
     pub heartbeat: Duration,
-    /// After this silence a second link is dialled beside the silent one: longer than `heartbeat`. Default 1 s, two lost heartbeats; wan 2
-    /// s.
+    /// How long a link may be silent before a second one is dialled in parallel.
+    ///
+    /// Must be longer than `heartbeat`. The default is 1 s, or two missed heartbeats (WAN: 2 s).
     pub redial_after: Duration,
-    /// After this silence an observer reports a member lost: longer than `redial_after`. Default 2 s, since TCP with 5 % packet loss pauses
-    /// for up to 1.5 s (measured); wan 5 s.
+    /// How long a member may be silent before its observers report it as lost.
+    ///
+    /// Must be longer than `redial_after`. The default is 2 s (WAN: 5 s), since TCP was measured to stall for
+    /// up to 1.5 s at 5 % packet loss.
     pub silent_after: Duration,
-    /// How long other members have to contradict a report that a member is lost. A report that they receive from it counts three times as
-    /// long. A member from which nobody receives is removed after twice this time. At least `heartbeat`. Default 1 s, two heartbeats; wan 3
-    /// s.
+    /// The grace period in which other members can contradict a report that a member is lost.
+    ///
+    /// Such a contradiction is valid for three grace periods, and an accused member without one is removed
+    /// after at most two. Must be at least `heartbeat`. The default is 1 s (WAN: 3 s).
     pub grace: Duration,
-    /// The longest time from accept or connect to the end of the handshake. Default 5 s.
+    /// The handshake timeout, measured from accept or connect. Default 5 s.
     pub handshake: Duration,
-    /// The first and the longest pause between dials of a seed address or of a failed member. The pause doubles after each failure, with
-    /// some jitter. Default 250 ms to 60 s; for seed addresses at most 5 s while this node is alone; local 100 ms to 5 s.
+    /// The initial and maximum backoff between dials of a seed address or a failed member.
+    ///
+    /// The backoff doubles after each failure and has jitter. The default is 250 ms to 60 s (local: 100 ms to
+    /// 5 s). While this node is alone, seeds are dialled at least every 5 s.
     pub redial: (Duration, Duration),
-    /// Flap damping, above nine members: a member that fails a second time within 10 min, and not together with many others, must stay
-    /// reachable for this time before it is readmitted. Each further failure doubles the time, up to ten times. Zero readmits at once.
-    /// Default 60 s, so that a link that comes and goes every 20 s does not change all views each time.
+    /// How long a flapping member must stay reachable before it is readmitted. Zero disables flap damping.
+    ///
+    /// This applies in clusters of more than nine members, to a member that fails twice within 10 min other
+    /// than in a mass failure. Each further failure doubles the time, up to a factor of ten. The default is
+    /// 60 s, so that a link that flaps every 20 s does not keep changing all views.
     pub steady_after: Duration,
-    /// How long a failed member is remembered and dialled, and events are kept for it. Default 24 h.
+    /// How long a failed member is remembered and redialled, and events are retained for it. Default 24 h.
     pub forget_after: Duration,
-    /// Bytes of event history, of all origins together. Default 16 MiB. All members that emit share it, and each may be ahead of its
-    /// slowest receiver by half of its share: 128 KiB if 64 emit at once. Only events count. If many come
-    /// at once, they stay in the buffer in which they were emitted or received, which can take up to five times as much memory.
+    /// The size of the event history in bytes, shared by all origins. Default 16 MiB.
+    ///
+    /// Each emitter may be ahead of its slowest receiver by half of its share, which is 128 KiB if 64 members
+    /// emit. Only event bytes are counted. Large batches stay in the buffer in which they were emitted or
+    /// received, so actual memory use can be up to five times as high.
     pub history: usize,
-    /// Bytes of events that one peer may send before this node's handlers have consumed them, and the same again of calls. Default 4 MiB.
+    /// How many bytes of events one peer may send before this node's handlers have consumed them. The same
+    /// limit applies separately to calls. Default 4 MiB.
     pub receive_window: usize,
-    /// The same for all peers together. If their windows do not fit, each peer gets an equal share, at least 128 KiB. A peer keeps what it
-    /// was granted while there were fewer. One message longer than the window is admitted whole from each peer. At least twice
-    /// `receive_window`. Default 256 MiB.
+    /// The limit on the receive windows of all peers together. At least twice `receive_window`, default 256
+    /// MiB.
+    ///
+    /// If the full windows do not fit, each peer gets an equal share of at least 128 KiB. Credit that was
+    /// already granted is not revoked. Each peer may always complete one message that exceeds its window.
     pub receive_budget: usize,
-    /// Bytes of calls (`send`, `request`, channels) that are kept for one peer until it acknowledges them. Default 4 MiB.
+    /// How many bytes of calls (sends, requests and channels) are buffered per peer until acknowledged.
+    /// Default 4 MiB.
     pub session: usize,
-    /// The longest message that this node sends, in bytes without headers. It accepts longer ones, since nodes may have different
-    /// settings. Default and maximum 16 MiB.
+    /// The maximum size of a message that this node sends, in bytes, excluding headers. The default and
+    /// maximum is 16 MiB.
+    ///
+    /// Larger incoming messages are still accepted, since nodes may be configured differently.
     pub max_message: usize,
-    /// Requests of one peer that may wait or run at this node. Further ones are answered with `Busy`. Default 256.
+    /// How many requests of one peer may be queued or running at this node. Further requests get `Busy`.
+    /// Default 256.
     pub requests: usize,
-    /// Bytes of one channel that may be on their way in each direction. Default 256 KiB. A longer message goes alone.
+    /// How many bytes may be in flight on one channel in each direction. A larger message is sent on its own.
+    /// Default 256 KiB.
     pub channel_window: usize,
-    /// How long a member may block an emitter, or slow it down to less than half of what other members take, before it is excluded. It then gets
-    /// a gap or a new state unless it catches up. Default 5 s.
+    /// How long a member may block an emitter, or throttle it to less than half the speed of other receivers,
+    /// before it is excluded from backpressure.
+    ///
+    /// Unless an excluded member catches up, it sees a gap or restores a snapshot. Default 5 s.
     pub slow_after: Duration,
-    /// CRC-32C of plaintext frames. The default is portable; a driver can set a faster one.
+    /// The CRC-32C implementation for plaintext frames. The default is portable, and a driver can set a
+    /// faster one.
     pub checksum: Checksum,
-    /// All links are encrypted, which protects their frames: events and calls between nodes that both say so have no checksum. Default false.
+    /// Whether all links are encrypted. If both ends set this, events and calls are sent without a checksum.
+    /// Default `false`.
     pub encrypted: bool,
 }
 
@@ -99,12 +129,12 @@ impl Default for Config {
     }
 }
 
-/// A field of [`Config`] that is out of range.
+/// An error for a [`Config`] field that is out of range.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConfigError {
-    /// The field.
+    /// The name of the field.
     pub field: &'static str,
-    /// What it must be.
+    /// A description of the valid range.
     pub must: &'static str,
 }
 
@@ -117,8 +147,10 @@ impl fmt::Display for ConfigError {
 impl core::error::Error for ConfigError {}
 
 impl Config {
-    /// For nodes in one network: the default. A silent node is reported lost after 2 s, and removed when most observers have lost it, or 2
-    /// s later if nobody receives from it.
+    /// Returns the default profile, for nodes in one local network.
+    ///
+    /// A silent node is reported as lost after 2 s. It is removed once most of its observers agree, or 2 s
+    /// later if no member hears from it.
     pub fn lan() -> Config {
         Config {
             cluster: String::new(),
@@ -146,14 +178,17 @@ impl Config {
         }
     }
 
-    /// For nodes on one machine: failed members are dialled at least every 5 s. Silence lasts as long as between machines, since a busy
-    /// machine can keep a process from running for more than a second.
+    /// Returns the profile for nodes on one machine, which redials failed members at least every 5 s.
+    ///
+    /// The failure timeouts are those of [`Config::lan`], since a busy machine can starve a process for more
+    /// than a second.
     pub fn local() -> Config {
         Config { redial: (Duration::from_millis(100), Duration::from_secs(5)), ..Config::lan() }
     }
 
-    /// For nodes far apart, whose links lose packets or stall for seconds: a silent node is reported lost after 5 s, and others have 3 s to
-    /// contradict.
+    /// Returns the profile for distant nodes, whose links lose packets or stall for seconds.
+    ///
+    /// A silent node is reported as lost after 5 s, and the grace period is 3 s.
     pub fn wan() -> Config {
         Config {
             heartbeat: Duration::from_secs(1),
@@ -164,11 +199,11 @@ impl Config {
         }
     }
 
-    /// Checks every field against its range and against the others.
+    /// Checks the range of every field and the constraints between fields.
     ///
     /// # Errors
     ///
-    /// The first field that is outside its range.
+    /// Returns the first field that is out of range.
     pub fn validate(&self) -> Result<(), ConfigError> {
         let rules = self.periods().into_iter().chain(self.sizes());
         match rules.into_iter().find(|(holds, ..)| !holds) {
@@ -177,7 +212,7 @@ impl Config {
         }
     }
 
-    /// The limits are low enough that sums of periods cannot overflow.
+    /// Checks the durations. Their upper limits are low enough that sums of them cannot overflow.
     fn periods(&self) -> [Rule; 9] {
         let (ms, hour) = (Duration::from_millis(1), Duration::from_secs(3600));
         let (shortest, longest) = self.redial;
@@ -225,7 +260,7 @@ impl Config {
     }
 }
 
-/// Whether the rule holds, the field, and what the field must be.
+/// Whether a constraint holds, the name of the field, and a description of its valid range.
 type Rule = (bool, &'static str, &'static str);
 
 #[cfg(test)]
@@ -235,7 +270,7 @@ mod tests {
 
     type Change = fn(&mut Config);
 
-    /// Each takes one field out of its range.
+    /// Each entry sets one field to an invalid value.
     const WRONG: [(&str, Change); 28] = [
         ("cluster", |config| config.cluster = "x".repeat(256)),
         ("max_members", |config| config.max_members = 1),

@@ -1,21 +1,23 @@
-//! Ids of nodes, lives, links, requests and channels.
+//! Identifiers of nodes, processes, links, requests and channels.
 
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt;
 
-/// The id of a node: 64 bits, never zero; random unless the user sets one. Shown as sixteen hexadecimal digits. It does not depend on the
-/// address. With serde it is this text in readable formats such as JSON, and a `u64` in others.
+/// A non-zero 64-bit node id, which is random unless the user sets one and does not depend on the address.
+///
+/// It is displayed as 16 hexadecimal digits. Serde uses that string in human-readable formats such as JSON,
+/// and a `u64` in binary formats.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct NodeId(u64);
 
 impl NodeId {
-    /// The id with this number; `None` for zero, which stands for "no node" on the wire.
+    /// Creates an id. Returns `None` for zero, which means "no node" on the wire.
     pub const fn new(number: u64) -> Option<NodeId> {
         if number == 0 { None } else { Some(NodeId(number)) }
     }
 
-    /// The number, never zero.
+    /// Returns the id as a non-zero number.
     pub const fn get(self) -> u64 {
         self.0
     }
@@ -33,10 +35,12 @@ impl fmt::Debug for NodeId {
     }
 }
 
-/// The beginning of the URI names in certificates that bind them to a node id. The id follows as [`NodeId`] shows it.
+/// The prefix of the certificate URI names that bind a certificate to a node id. The id follows as 16
+/// hexadecimal digits.
 pub const NODE_URN: &str = "urn:devts:node:";
 
-/// The node ids to which a certificate with these names is bound; `None` for each that is malformed. An unbound certificate has none.
+/// Returns the node ids that a certificate with these names is bound to, with `None` for each malformed id.
+/// The result is empty for an unbound certificate.
 pub fn bound_ids(names: &[String]) -> Vec<Option<NodeId>> {
     let id = |name: &String| {
         let (prefix, digits) = name.split_at_checked(NODE_URN.len())?;
@@ -47,14 +51,18 @@ pub fn bound_ids(names: &[String]) -> Vec<Option<NodeId>> {
     names.iter().filter_map(id).collect()
 }
 
-/// One process of a node: its id and boot number. A process that starts later has a greater boot number. A life is the *origin* of the
-/// events that it emits.
+/// Identifies one process of a node, from its start to its exit.
+///
+/// A restarted node keeps its id and gets a higher boot number. Each process is a separate *origin* of
+/// events, with its own sequence numbers.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Life {
-    /// The node.
+    /// The node id.
     pub node: NodeId,
-    /// Wall time at the start of the process, in ms times 1 000, plus three random digits: containers of one image can start in the same
-    /// ms with the same node id. If the seeds report the same or a higher number for this node, one more than that.
+    /// The boot number: the start time in milliseconds times 1 000, plus three random digits.
+    ///
+    /// The random digits separate containers that start in the same millisecond with the same node id. If the
+    /// seeds know the same or a higher number for this node, the process uses that number plus one.
     pub boot: u64,
 }
 
@@ -70,16 +78,18 @@ impl fmt::Debug for Life {
     }
 }
 
-/// A link to a peer. The engine chooses the number when it asks for a dial or accepts a connection.
+/// Identifies a link. The engine assigns it when it requests a dial or accepts a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LinkId(pub u64);
 
-/// A request of this node. The numbers ascend, and are unique for one peer within one session.
+/// Identifies a request of this node. Ids increase, and are unique per peer within a session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RequestId(pub u64);
 
-/// A two-way channel between two nodes. Channels opened by this node have even numbers here and odd ones at the peer, so both can open
-/// channels without agreeing on numbers.
+/// Identifies a bidirectional channel between two nodes.
+///
+/// The id is even at the node that opened the channel and odd at its peer, so both can open channels without
+/// coordination.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ChannelId(pub u64);
 

@@ -1,9 +1,10 @@
-//! The sans-IO engine of devts: membership, delivery of events, and calls between nodes.
+//! The sans-IO protocol engine of devts: membership, event delivery, and calls between nodes.
 //!
-//! The crate has no clock, socket, thread, executor, serde type or handler. Its driver passes in inputs and commands together with the
-//! time, and performs what [`engine::Engine::poll_output`] returns. It is `no_std` with `alloc`, so the compiler enforces this.
+//! This crate does not use clocks, sockets, threads, executors or user types. It is `no_std` with `alloc`, so
+//! the compiler enforces that. A driver passes in inputs and commands along with the current time, and
+//! performs the actions that [`engine::Engine::poll_output`] returns.
 //!
-//! This loop drives the engines of two nodes. The stream between them is a pair of calls:
+//! The following loop drives two engines, passing bytes directly from one to the other:
 //!
 //! ```
 //! use devts_proto::engine::Me;
@@ -19,9 +20,9 @@
 //!     Engine::new(now, Config::default(), me, id.into())
 //! };
 //! let mut nodes = [engine(1), engine(2)];
-//! nodes[0].join(now, 0, false); // without seed addresses it founds a cluster
-//! nodes[1].join(now, 1, true); // it dials its one seed address
-//! let mut ends = [LinkId(0); 2]; // how each node names the link between them
+//! nodes[0].join(now, 0, false); // no seed addresses: founds a cluster
+//! nodes[1].join(now, 1, true); // one seed address: dials it
+//! let mut ends = [LinkId(0); 2]; // each node's id for the link between them
 //!
 //! while nodes.iter().any(|engine| engine.view().count() < 2) {
 //!     for (this, peer) in [(0, 1), (1, 0)] {
@@ -37,15 +38,17 @@
 //!                 nodes[peer].handle_received(now, ends[peer], frames.copy_rest(0).into());
 //!             }
 //!             Output::Wait(until) if until <= now => nodes[this].handle_timeout(now),
-//!             Output::Wait(_) => now = now + Duration::from_millis(1), // a real driver sleeps, or waits for bytes
-//!             output => println!("node {}: {output:?}", this + 1), // events, calls and members, for the user
+//!             // A real driver sleeps until the deadline or until bytes arrive.
+//!             Output::Wait(_) => now = now + Duration::from_millis(1),
+//!             // Events, calls and membership changes are for the application.
+//!             output => println!("node {}: {output:?}", this + 1),
 //!         }
 //!     }
 //! }
 //! ```
 //!
-//! Only [`engine`] uses [`wire`], [`member`], [`overlay`], [`history`] and [`session`]. These never import one another; data that two of
-//! them share is in leaf modules.
+//! [`engine`] builds on [`wire`], [`member`], [`overlay`], [`history`] and [`session`]. Those modules never
+//! import one another, and the types that they share are in leaf modules.
 
 #![cfg_attr(not(test), no_std)]
 

@@ -1,12 +1,14 @@
-//! Shortest paths around broken links.
+//! Finds shortest paths between members, for routing around broken links.
 
 use crate::id::NodeId;
 use crate::rng::Rng;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 
-/// A shortest path from `from` to `to`, both included, of at most `max_len` nodes. `neighbours` selects the nodes of a set to which a node has a
-/// link. `turn` chooses one of several equally short paths.
+/// Returns a shortest path from `from` to `to` of at most `max_len` nodes, including both ends.
+///
+/// `neighbours` returns the nodes in a given set that a node has a link to. `turn` seeds the choice among
+/// equally short paths.
 pub fn shortest_path(
     members: impl IntoIterator<Item = NodeId>,
     neighbours: impl Fn(NodeId, &BTreeSet<NodeId>) -> Vec<NodeId>,
@@ -35,7 +37,7 @@ pub fn shortest_path(
     None
 }
 
-/// A pseudo-random order of the nodes for each turn.
+/// Ranks nodes in a pseudo-random order that depends on `turn`.
 fn tie_break(node: NodeId, turn: u64) -> u64 {
     Rng::new(node.get() ^ turn.wrapping_mul(0xD6E8_FEB8_6659_FD93)).next_u64()
 }
@@ -49,7 +51,8 @@ mod tests {
         NodeId::new(node + 1).unwrap()
     }
 
-    /// The length of a shortest path, from the set of nodes that each further step reaches.
+    /// A reference implementation, which computes the path length by growing the reachable set one hop at a
+    /// time.
     fn shortest_len(count: u64, cut: &BTreeSet<(u64, u64)>, from: u64, to: u64) -> Option<usize> {
         let mut reached = BTreeSet::from([from]);
         for length in 1..=count as usize {

@@ -1,16 +1,17 @@
-//! The engine's only source of random numbers, so that one random seed repeats a whole run.
+//! The engine's only source of randomness, so that one random seed reproduces an entire execution.
 
-/// splitmix64 (Steele, Lea, Flood 2014): small, fast, and good enough for jitter and ids. Not for secrets.
+/// The splitmix64 generator (Steele, Lea, Flood 2014). It is fast and good enough for jitter and ids, but not
+/// cryptographically secure.
 #[derive(Clone, Debug)]
 pub struct Rng(u64);
 
 impl Rng {
-    /// A generator whose whole sequence follows from `seed`.
+    /// Creates a generator whose output is determined by `seed`.
     pub fn new(seed: u64) -> Rng {
         Rng(seed)
     }
 
-    /// The next 64 bits.
+    /// Returns the next 64 random bits.
     pub fn next_u64(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
         let mut z = self.0;
@@ -19,12 +20,12 @@ impl Rng {
         z ^ (z >> 31)
     }
 
-    /// Fills whole words of eight bytes.
+    /// Fills `bytes` with random data in 8-byte words. A shorter remainder is left unchanged.
     pub fn fill(&mut self, bytes: &mut [u8]) {
         bytes.chunks_exact_mut(8).for_each(|word| word.copy_from_slice(&self.next_u64().to_le_bytes()));
     }
 
-    /// A number in `0..bound`; `bound` must not be zero. The bias is below `bound / 2^64`.
+    /// Returns a number in `0..bound`, which must not be empty. The bias is below `bound / 2^64`.
     pub fn below(&mut self, bound: u64) -> u64 {
         debug_assert!(bound > 0, "a choice needs at least one option");
         ((u128::from(self.next_u64()) * u128::from(bound)) >> 64) as u64

@@ -1,18 +1,19 @@
-//! A sorted map for keys that are looked up for every event and change only with the membership. It remembers the place of the last key, since
-//! most lookups repeat that key or take the next one.
+//! A sorted map for keys that are looked up for every event but change only with the membership.
+//!
+//! It caches the index of the last lookup, since most lookups repeat that key or ask for the next one.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::ops::Index;
 use core::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
-/// See the module.
+/// A sorted map backed by vectors, optimised for repeated and sequential lookups.
 #[derive(Debug)]
 pub struct Table<K, V> {
     keys: Vec<K>,
-    /// In the order of the keys. Boxed, since an insertion moves all values after it.
+    /// In key order. Boxed to make insertions cheap, since they shift all later values.
     values: Vec<Box<V>>,
-    /// A hint, which is checked before it is used.
+    /// The index of the last lookup. It is only a hint and is verified before use.
     last: AtomicUsize,
 }
 
@@ -29,7 +30,7 @@ impl<K, V> Default for Table<K, V> {
 }
 
 impl<K: Ord + Copy, V> Table<K, V> {
-    /// The index of the key, or where it would be inserted.
+    /// Returns the index of the key, or the index at which to insert it.
     #[inline]
     fn find(&self, key: &K) -> Result<usize, usize> {
         let last = self.last.load(Relaxed);
@@ -44,19 +45,19 @@ impl<K: Ord + Copy, V> Table<K, V> {
         found
     }
 
-    /// The value of a key.
+    /// Returns a reference to the value of `key`.
     #[inline]
     pub fn get(&self, key: &K) -> Option<&V> {
         self.find(key).ok().map(|at| &*self.values[at])
     }
 
-    /// The value of a key, to change it.
+    /// Returns a mutable reference to the value of `key`.
     #[inline]
     pub fn get_mut(&mut self, key: &K) -> Option<&mut V> {
         self.find(key).ok().map(|at| &mut *self.values[at])
     }
 
-    /// Whether the key exists.
+    /// Returns whether the table contains `key`.
     #[inline]
     pub fn contains_key(&self, key: &K) -> bool {
         self.find(key).is_ok()
@@ -74,7 +75,7 @@ impl<K: Ord + Copy, V> Table<K, V> {
         }
     }
 
-    /// The value of a key, created if the key is missing.
+    /// Returns the value of `key`, inserting the result of `make` if it is missing.
     #[inline]
     pub fn get_or_insert_with(&mut self, key: K, make: impl FnOnce() -> V) -> &mut V {
         let at = self.find(&key).unwrap_or_else(|at| {
@@ -92,7 +93,7 @@ impl<K: Ord + Copy, V> Table<K, V> {
         Some(*self.values.remove(at))
     }
 
-    /// Removes all keys.
+    /// Removes all entries.
     pub fn clear(&mut self) {
         self.keys.clear();
         self.values.clear();
@@ -100,37 +101,37 @@ impl<K: Ord + Copy, V> Table<K, V> {
 }
 
 impl<K, V> Table<K, V> {
-    /// The number of keys.
+    /// Returns the number of entries.
     pub fn len(&self) -> usize {
         self.keys.len()
     }
 
-    /// Whether the table is empty.
+    /// Returns whether the table is empty.
     pub fn is_empty(&self) -> bool {
         self.keys.is_empty()
     }
 
-    /// All keys, ascending.
+    /// Iterates over the keys in ascending order.
     pub fn keys(&self) -> impl Iterator<Item = &K> {
         self.keys.iter()
     }
 
-    /// All values, in the order of their keys.
+    /// Iterates over the values in key order.
     pub fn values(&self) -> impl Iterator<Item = &V> {
         self.values.iter().map(|value| &**value)
     }
 
-    /// All values, to change them.
+    /// Iterates mutably over the values in key order.
     pub fn values_mut(&mut self) -> impl Iterator<Item = &mut V> {
         self.values.iter_mut().map(|value| &mut **value)
     }
 
-    /// All keys with their values.
+    /// Iterates over the entries in key order.
     pub fn iter(&self) -> impl Iterator<Item = (&K, &V)> {
         self.keys().zip(self.values())
     }
 
-    /// All keys with their values, to change these.
+    /// Iterates over the entries in key order, with mutable values.
     pub fn iter_mut(&mut self) -> impl Iterator<Item = (&K, &mut V)> {
         self.keys.iter().zip(self.values.iter_mut().map(|value| &mut **value))
     }

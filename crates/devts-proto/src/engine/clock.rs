@@ -1,5 +1,8 @@
-//! What happens by time alone: handshake timeouts, heartbeats, delayed acknowledgements, silence, dials and request timeouts. Each deadline
-//! follows from the state of its part, and the earliest one is computed again after inputs. So no part has to announce a deadline.
+//! Timers: handshake timeouts, heartbeats, delayed acknowledgements, failure detection, redials and request
+//! timeouts.
+//!
+//! There is no timer queue. Each deadline is derived from the state of its component, and the earliest one is
+//! recomputed after inputs, so no component has to register or cancel a timer.
 
 use super::Stage::{Joining, Left, Member};
 use super::detector::view_sync;
@@ -14,21 +17,21 @@ use alloc::vec::Vec;
 use core::cell::OnceCell;
 use core::time::Duration;
 
-/// If the driver calls this much later than requested, the node was suspended, and the silence was its own.
+/// If the driver calls this much later than requested, the process is assumed to have been suspended.
 const SUSPENDED: Duration = Duration::from_millis(250);
-/// How often this node compares vectors with one neighbour, and forgets what has expired.
+/// Interval of anti-entropy exchanges and garbage collection.
 const HOUSEKEEPING: Duration = Duration::from_secs(10);
-/// While inputs follow each other closely, the earliest deadline is computed this often, and can be missed by as much. It takes microseconds
-/// with 64 members, too long for every input.
+/// Minimum interval between recomputations of the earliest deadline, and thus the most by which a deadline
+/// can be missed. A recomputation takes microseconds with 64 members, which is too slow for every input.
 const PRECISION: Duration = Duration::from_millis(1);
 
-/// When the engine is called next.
+/// Caches the time at which the driver must next call the engine.
 #[derive(Debug)]
 pub(super) struct Clock {
     /// The earliest deadline, and when it was computed.
     due: Instant,
     computed_at: Instant,
-    /// Since then there was an input, a command or an output, which may have brought a deadline forward.
+    /// An input, command or output since `computed_at` may have moved a deadline forward.
     outdated: bool,
     housekeeping_at: Instant,
 }
@@ -45,7 +48,8 @@ impl Clock {
 }
 
 impl Engine {
-    /// The deadline of the last `Wait` has passed. A call at any other time does no harm.
+    /// Runs all timers that are due. Call this when the deadline of the last `Wait` has passed. Spurious
+    /// calls are harmless.
     pub fn handle_timeout(&mut self, now: Instant) {
         self.set_now(now);
         send_due_acks(&mut self.env, &mut self.events);
@@ -57,6 +61,7 @@ impl Engine {
             self.settle();
             heartbeats::send(&mut self.env, &mut self.events);
         }
+        // Heartbeats and acknowledgements are the frequent timers. Skip the rest unless one of them is due.
         if now < self.earliest_deadline() {
             return;
         }
@@ -78,7 +83,7 @@ impl Engine {
         }
         self.events.expire_detached(&mut self.env);
         self.events.check_lag(&mut self.env);
-        // Last, since some may use a link that was just closed.
+        // Tunnels come last, since they may depend on a link that was closed above.
         self.relay.expire_tunnels(&mut self.env);
         self.dial_relayed_due();
         self.settle();
@@ -101,13 +106,13 @@ impl Engine {
         }
     }
 
-    /// Sets the time of an input, a command or an output. It may have brought a deadline forward.
+    /// Advances the time for an input, command or output, and marks the cached deadline as stale.
     pub(super) fn set_now(&mut self, now: Instant) {
         self.clock.outdated = true;
         self.pass_time(now);
     }
 
-    /// Sets the time.
+    /// Advances the time, and detects whether the process was suspended.
     #[inline]
     pub(super) fn pass_time(&mut self, now: Instant) {
         self.env.now = now;
@@ -116,7 +121,7 @@ impl Engine {
         }
     }
 
-    /// The time of a suspension does not count as silence or slowness of others.
+    /// Extends all timeouts by `late`, so that a suspension of this process is not blamed on its peers.
     #[cold]
     fn forgive_suspension(&mut self, late: Duration) {
         let now = self.env.now;
@@ -128,13 +133,15 @@ impl Engine {
         self.relay.forgive_suspended_tunnels(&mut self.env, late);
         self.detector.evidence.forgive_suspension(late);
         self.events.forgive_suspension(&mut self.env, late);
+        // After a long suspension, peers may have closed their links. Give them time to reconnect before
+        // judging them.
         if late >= self.env.config.silent_after {
             self.detector.suspended_until = now + self.env.config.silent_after;
         }
         self.clock.due = now;
     }
 
-    /// Forgets members that departed long ago, and looks for missed events of them.
+    /// Garbage-collects members that departed long ago, and checks for missed events of expired origins.
     fn forget_expired(&mut self) {
         for life in self.env.members.forget(self.env.now, self.env.config.forget_after) {
             self.untrack(life, Undeliverable::PeerDown);
@@ -146,21 +153,22 @@ impl Engine {
         self.events.report_missed(&mut self.env);
     }
 
-    /// When the driver must call the engine.
+    /// Returns when the driver must next call the engine.
     pub(super) fn next_call(&mut self) -> Instant {
         let (now, again) = (self.env.now, self.clock.computed_at + PRECISION);
         if now < again.min(self.clock.due) {
-            // Without a change another look would be in vain, and the driver would call for ever.
+            // Schedule a recomputation only if something changed. Otherwise an idle node would wake up every
+            // millisecond.
             return if self.clock.outdated { again.min(self.clock.due) } else { self.clock.due };
         }
         (self.clock.due, self.clock.computed_at, self.clock.outdated) = (self.next_deadline(), now, false);
         self.clock.due
     }
 
-    /// The earliest deadline of all.
+    /// Computes the earliest of all deadlines.
     fn next_deadline(&mut self) -> Instant {
         let earliest = self.earliest_deadline();
-        // One pass, since a node has up to 63 links.
+        // Use a single pass, since a node has up to 63 links.
         let links = self.env.links.values().map(|link| next_write(&self.env, link));
         links
             .fold(earliest, Instant::min)
@@ -169,14 +177,14 @@ impl Engine {
             .max(self.env.now)
     }
 
-    /// The earliest deadline, except heartbeats, acknowledgements and gossip.
+    /// Computes the earliest deadline, excluding heartbeats, acknowledgements and gossip.
     fn earliest_deadline(&mut self) -> Instant {
         let now = self.env.now;
         if self.env.stage == Left {
             return Instant::NEVER;
         }
         let peers = self.peers_deadline();
-        // The driver limits the time of dials.
+        // Links that are still dialling have no deadline here, because the driver times out dials.
         let links = self.env.links.values().filter_map(|link| stalls_at(&self.env, link));
         let earliest = links
             .min()
@@ -195,10 +203,12 @@ impl Engine {
         earliest.max(now)
     }
 
-    /// The earliest deadline of all peers, or an earlier time.
+    /// Returns a lower bound of the earliest deadline of all peers.
     fn peers_deadline(&mut self) -> Instant {
         let (mut changed, mut due) = self.env.peers.take_changed(self.env.now);
         let (under_way, mut earliest) = (OnceCell::new(), Instant::NEVER);
+        // Healthy peers are folded into the cached deadline. The others stay in `changed` and are recomputed
+        // every time.
         changed.retain(|node| {
             let Some(peer) = self.env.peers.get(node) else { return false };
             let (at, is_kept) = self.peer_deadline(*node, peer, &under_way);
@@ -210,9 +220,10 @@ impl Engine {
         earliest.min(due)
     }
 
-    /// The deadline of a peer, and whether it depends on its record alone, as that of a healthy one does.
+    /// Returns the deadline of a peer, and whether it can be cached because it depends only on the peer's
+    /// record.
     ///
-    /// `under_way` holds the dials in progress once they are needed: seldom, since most peers are healthy.
+    /// `under_way` lazily holds the dials in progress, which are needed only for unhealthy peers.
     fn peer_deadline(&self, node: NodeId, peer: &Peer, under_way: &OnceCell<Vec<NodeId>>) -> (Instant, bool) {
         let env = &self.env;
         let requests = peer.session.next_deadline().unwrap_or(Instant::NEVER);
@@ -241,7 +252,7 @@ fn close_stalled_handshakes(env: &mut Env) {
     }
 }
 
-/// When a link is closed because the peer has not greeted, or because a joiner's sponsor is silent.
+/// Returns when a link times out, either in the handshake or because a joiner's sponsor has gone silent.
 #[inline]
 fn stalls_at(env: &Env, link: &Link) -> Option<Instant> {
     match link.phase {
@@ -251,12 +262,14 @@ fn stalls_at(env: &Env, link: &Link) -> Option<Instant> {
     }
 }
 
-#[cold] // so that `stalls_at` is short enough for the loop over all links
+// Out of line, to keep `stalls_at` small enough to be inlined into the loop over all links.
+#[cold]
 fn sponsor_silent_at(env: &Env, sponsor: NodeId) -> Option<Instant> {
     env.peers.get(&sponsor).map(|peer| peer.any_link.silent_at(env.config.handshake))
 }
 
-/// Until when the other end must have greeted. A process that keeps a node id from a joiner must answer as soon as a member.
+/// Returns the deadline of a link's handshake. A process that holds a joiner's node id gets no more time than
+/// a silent member.
 fn greeted_by(env: &Env, link: &Link) -> Instant {
     let duplicate = matches!(link.purpose, Some(DialPurpose::Duplicate { .. }));
     let time =
@@ -264,13 +277,14 @@ fn greeted_by(env: &Env, link: &Link) -> Instant {
     link.since + time
 }
 
-/// When a link has its next heartbeat, or an acknowledgement on its own.
+/// Returns when a link is due for its next heartbeat or standalone acknowledgement.
 fn next_write(env: &Env, link: &Link) -> Instant {
     let heartbeat = if link.is_active() { link.next_heartbeat(env.config.heartbeat) } else { Instant::NEVER };
     AckKind::ALL.into_iter().map(|what| link.acks.due(what)).fold(heartbeat, Instant::min)
 }
 
-/// Sends the acknowledgements that are due, together with all others of the same kind, so that one timer serves them all.
+/// Sends the acknowledgements that are due. All pending ones of the same kind go with them, so that one timer
+/// serves all links.
 fn send_due_acks(env: &mut Env, events: &mut EventDelivery) {
     for what in AckKind::ALL {
         if env.now < next_ack(env, what) {
@@ -282,7 +296,7 @@ fn send_due_acks(env: &mut Env, events: &mut EventDelivery) {
     }
 }
 
-/// When the next acknowledgement of this kind is sent on its own.
+/// Returns when the next standalone acknowledgement of this kind is due.
 fn next_ack(env: &Env, what: AckKind) -> Instant {
     env.links.values().map(|link| link.acks.due(what)).min().unwrap_or(Instant::NEVER)
 }
@@ -340,7 +354,7 @@ mod tests {
         engine.join(now, 0, false);
         while now < end {
             engine.handle_timeout(now);
-            // A driver asks again before it sleeps.
+            // A driver polls once more before it sleeps.
             let mut waits =
                 core::iter::from_fn(|| Some(engine.poll_output(now))).filter_map(|output| match output {
                     Output::Wait(until) => Some(until),

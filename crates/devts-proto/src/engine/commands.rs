@@ -1,4 +1,5 @@
-//! Commands of the driver: joining and leaving, events, calls and snapshots. Each goes to the part that carries it out.
+//! The commands that the driver issues: joining, leaving, events, calls and snapshots. Each delegates to a
+//! component of the engine.
 
 use super::env::peer::Backoff;
 use super::env::{gossip, infos};
@@ -16,8 +17,11 @@ use bytes::Bytes;
 use core::net::SocketAddr;
 
 impl Engine {
-    /// Starts to dial the seed addresses, which the driver knows by number. If none answers, this node founds a cluster, unless
-    /// `must_join`, and keeps dialling. With [`crate::Config::expect`] it founds one only with a majority, whatever `must_join` is.
+    /// Starts joining by dialling `seeds` seed addresses, which the driver identifies by index.
+    ///
+    /// If none responds, this node founds a new cluster, unless `must_join` is set. It keeps dialling in
+    /// either case. With [`crate::Config::expect`], it founds a cluster only with a majority, regardless of
+    /// `must_join`.
     pub fn join(&mut self, now: Instant, seeds: usize, must_join: bool) {
         self.set_now(now);
         debug_assert!(self.env.stage == Stage::Idle, "a node joins once");
@@ -28,13 +32,14 @@ impl Engine {
         self.join.found_if_alone(&mut self.env);
     }
 
-    /// Announces that this node leaves, and closes all links.
+    /// Announces that this node is leaving, and closes all links.
     pub fn leave(&mut self, now: Instant) {
         self.set_now(now);
         gossip::flush(&mut self.env);
         self.env.stage = Stage::Left;
         let mut links: Vec<LinkId> = self.env.links.keys().copied().collect();
-        links.sort_by_key(|link| !self.env.is_relayed(*link)); // these go over the others
+        // Close tunnels first, while the direct links that carry them are still open.
+        links.sort_by_key(|link| !self.env.is_relayed(*link));
         for link in links {
             if self.env.is_active(link) {
                 self.events.write_acks(&mut self.env, link);
@@ -45,7 +50,7 @@ impl Engine {
         }
     }
 
-    /// Changes this node's info. The caller has checked that it has at most 4 KiB.
+    /// Changes this node's info. The caller must ensure that it is at most 4 KiB.
     pub fn set_info(&mut self, info: Bytes) {
         self.set_now(self.env.now);
         debug_assert!(info.len() <= crate::config::MAX_INFO, "the caller checks the length");
@@ -53,7 +58,7 @@ impl Engine {
         gossip::announce_self(&mut self.env);
     }
 
-    /// Changes the address at which others dial this node. Open links stay.
+    /// Changes the address that this node advertises. Existing links stay open.
     pub fn set_address(&mut self, address: SocketAddr) {
         self.set_now(self.env.now);
         self.join.asks_for_dial_back = true;
@@ -61,7 +66,7 @@ impl Engine {
         gossip::announce_self(&mut self.env);
     }
 
-    /// This node's state is whole, so it can be a donor from now on. Guests never are.
+    /// Marks this node's state as complete, which makes it eligible as a donor. Has no effect on a guest.
     pub fn set_ready(&mut self) {
         self.set_now(self.env.now);
         if self.env.members.me().is_guest() {
@@ -71,24 +76,29 @@ impl Engine {
         gossip::announce_self(&mut self.env);
     }
 
-    /// Declares that this node restores snapshots. So events before its join can be a gap, if a member of its kind has them in its state.
+    /// Declares that this node restores snapshots. Events from before its join can then be reported as a gap,
+    /// if a member of the same kind has them in its state.
     pub fn take_states(&mut self) {
         self.events.takes_states = true;
     }
 
-    /// Whether this node admits joiners, as it does by default. One that is about to stop because it sees no majority should not: it would join
-    /// them again after its restart, and so on.
+    /// Sets whether this node admits joiners, which it does by default.
+    ///
+    /// A node that is about to stop because it is in a minority should refuse them. Otherwise it would rejoin
+    /// the same minority after every restart.
     pub fn admit_joiners(&mut self, admits: bool) {
         self.join.refuses_joiners = !admits;
     }
 
-    /// Appends event types to this node's table, which holds at most 65 535.
+    /// Appends event types to this node's type table, which holds at most 65 535 entries.
     pub fn add_types(&mut self, entries: Vec<TypeEntry>) {
         self.events.types.get_or_insert_with(self.env.own_life(), Vec::new).extend(entries);
     }
 
-    /// Sets how this node encodes a kind of value, for its peers. At most 255 bytes name the kind. A shape that is too long for a frame
-    /// counts as unknown. The kind `info` is this node's current info: set its shape after it.
+    /// Announces to peers the schema of the values named `of`, a name of at most 255 bytes.
+    ///
+    /// A schema that is too long for a frame is sent as unknown. The name `info` refers to this node's
+    /// current info, so call this after [`Engine::set_info`].
     pub fn set_shape(&mut self, of: &str, shape: &str) {
         if of == "info" {
             let me = self.env.members.me();
@@ -107,47 +117,53 @@ impl Engine {
         }
     }
 
-    /// Emits whole runs of encoded events, and returns the sequence number of the last one. Call it only while [`Engine::may_emit`] returns
-    /// `true`; the batch that crosses the limit is still accepted. If the events fill a quarter of their buffer, the history keeps it and
+    /// Emits runs of encoded events, and returns the sequence number of the last event.
+    ///
+    /// Call this only while [`Engine::may_emit`] returns `true`. The batch that crosses the limit is still
+    /// accepted. If a large batch fills at least a quarter of its buffer, the history takes the buffer and
     /// leaves `bytes` empty. Otherwise `bytes` is unchanged.
     pub fn emit(&mut self, now: Instant, marks: &[RunMark], bytes: &mut Vec<u8>) -> u64 {
         self.set_now(now);
         self.events.emit(&mut self.env, marks, bytes)
     }
 
-    /// Whether the send window has room: live members lack less than history / (2 x active origins) of this node's events. After `false`,
-    /// `Room(Events)` follows when it has.
+    /// Returns whether the send window has capacity for more events.
+    ///
+    /// The window allows `history / (2 * active origins)` unacknowledged bytes. After this returns `false`,
+    /// the engine outputs `Room(Events)` once there is capacity again.
     pub fn may_emit(&mut self) -> bool {
         self.events.may_emit(&mut self.env)
     }
 
-    /// Whether everything emitted and called is acknowledged by all members of the view.
+    /// Returns whether the members of the view have acknowledged all of this node's events and calls.
     pub fn is_flushed(&self) -> bool {
         self.events.is_flushed(&self.env)
     }
 
-    /// Asks the other nodes to acknowledge this node's events at once, because a caller waits for that.
+    /// Asks peers to acknowledge this node's events immediately, because a caller is waiting for that.
     pub fn hasten(&mut self) {
         self.events.hasten(&mut self.env);
     }
 
-    /// Turns have consumed bytes that `via` sent: events, and the cost of calls.
+    /// Returns flow control credit to `via` for the event and call bytes that handlers have consumed.
     pub fn consumed(&mut self, via: NodeId, events: usize, calls: usize) {
         credit::consumed(&mut self.env, via, events, calls);
     }
 
-    /// The node has restored a state that contains the events up to `vector`, so they are not delivered again.
+    /// Records that the node has restored a snapshot with the events up to `vector`, so that they are not
+    /// delivered again.
     pub fn restored(&mut self, now: Instant, vector: &Vector) {
         self.set_now(now);
         self.events.restored(&mut self.env, vector);
     }
 
-    /// Sends an event to one member. Once accepted, it arrives once, or `Undeliverable` follows.
+    /// Sends an event to one member. An accepted event is either delivered exactly once or reported as
+    /// `Undeliverable`.
     pub fn send(&mut self, to: NodeId, ty: u16, body: &[u8]) -> Result<(), CallError> {
         rpc::send_with(&mut self.env, to, ty, body, None)
     }
 
-    /// As [`Engine::send`]; `Delivered` with this receipt follows, or `Undeliverable` and no receipt.
+    /// Like [`Engine::send`], but followed by either `Delivered` or `Undeliverable` with this receipt.
     pub fn send_confirmed(
         &mut self,
         to: NodeId,
@@ -158,7 +174,7 @@ impl Engine {
         rpc::send_with(&mut self.env, to, ty, body, Some(receipt))
     }
 
-    /// Sends an event that needs a reply. Once accepted, exactly one `Reply` follows.
+    /// Sends a request. An accepted request produces exactly one `Reply` output.
     pub fn request(
         &mut self,
         now: Instant,
@@ -169,72 +185,76 @@ impl Engine {
         self.rpc.request(&mut self.env, to, args)
     }
 
-    /// Cancels a request: no `Reply` follows.
+    /// Cancels a request, so that no `Reply` is output for it.
     pub fn cancel(&mut self, to: NodeId, request: RequestId) {
         self.rpc.cancel(&mut self.env, to, request);
     }
 
-    /// Replies to a peer's request. Ignored if the session has ended.
+    /// Replies to a peer's request. Does nothing if the session has ended.
     pub fn reply(&mut self, to: Life, request: RequestId, outcome: Outcome, body: &[u8]) {
         rpc::with_session(&mut self.env, to, |session| session.reply(request, outcome, body));
     }
 
-    /// The turn that served this request ended without a reply. The reply no longer depends on turns of this node.
+    /// Records that the handler of a request returned without replying. The reply then no longer depends on a
+    /// turn of this node, which matters for deadlock detection.
     pub fn deferred(&mut self, to: Life, request: RequestId) {
         self.set_now(self.env.now);
         rpc::with_session(&mut self.env, to, |session| session.deferred(request));
     }
 
-    /// Whether a member waits for a reply of this node.
+    /// Returns whether any member is waiting for a reply from this node.
     pub fn has_requests(&self) -> bool {
         self.env.peers.values().any(|peer| peer.session.requests_open() > 0)
     }
 
-    /// Refuses further requests and channels, because this node is stopping. It still takes sends: the answers to accepted requests may depend
-    /// on them.
+    /// Refuses further requests and channels because this node is stopping. Sends are still accepted, since
+    /// the replies to accepted requests may depend on them.
     pub fn refuse_requests(&mut self) {
         self.rpc.refuses_requests = true;
     }
 
-    /// Refuses all further calls, because no turn is left for them. [`Engine::poll_output`] returns all calls accepted before, at the latest by
-    /// its next `Wait`.
+    /// Refuses all further calls because no more handlers will run. [`Engine::poll_output`] returns all
+    /// previously accepted calls before its next `Wait`.
     pub fn refuse_calls(&mut self) {
         self.rpc.refuses_calls = true;
     }
 
-    /// Opens a channel with one event.
+    /// Opens a channel to a member, with an initial event.
     pub fn open(&mut self, to: NodeId, ty: u16, body: &[u8]) -> Result<ChannelId, CallError> {
         let opened = rpc::member_session(&mut self.env, to)?.open(ty, body);
         rpc::call_queued(&mut self.env, to, opened)
     }
 
-    /// Sends on a channel. After `Full`, `Room` follows when it has room.
+    /// Sends a message on a channel. After a `Full` error, `Room` is output once the channel has capacity
+    /// again.
     pub fn channel_send(&mut self, peer: NodeId, channel: ChannelId, body: &[u8]) -> Result<(), CallError> {
         rpc::channel_send(&mut self.env, peer, channel, body)
     }
 
-    /// Ends a channel, as [`Session::channel_close`](crate::session::Session::channel_close) does.
+    /// Closes a channel. See [`Session::channel_close`](crate::session::Session::channel_close).
     pub fn channel_close(&mut self, peer: NodeId, channel: ChannelId, why: ChannelEnd) {
         rpc::channel_close(&mut self.env, peer, channel, why);
     }
 
-    /// The receiver of a channel has consumed a message of `bytes`.
+    /// Returns credit for a channel message of `bytes` bytes that the application has consumed.
     pub fn channel_consumed(&mut self, peer: NodeId, channel: ChannelId, bytes: usize) {
         rpc::channel_consumed(&mut self.env, peer, channel, bytes);
     }
 
-    /// Asks `donor` for its state. Exactly one of `StateGiven` and `StateRefused` with this number follows. Origins that departed long ago
-    /// are left out of the vector, since a newer donor may not know them.
+    /// Requests a snapshot from `donor`. Exactly one `StateGiven` or `StateRefused` with the id `ask`
+    /// follows.
+    ///
+    /// Expired origins are removed from `vector`, since a donor that joined later may not know them.
     pub fn ask_state(&mut self, donor: NodeId, ask: u64, vector: Vector, merge: bool) {
         rpc::ask_state(&mut self.env, &mut self.events, donor, ask, vector, merge);
     }
 
-    /// Gives the state that `to` asked for, with its vector.
+    /// Responds to a snapshot request from `to` with the state and its version vector.
     pub fn give_state(&mut self, to: Life, ask: u64, vector: Vector, state: Bytes) {
         rpc::give_state(&mut self.env, &mut self.events, to, ask, vector, state);
     }
 
-    /// Refuses the state that `to` asked for.
+    /// Refuses a snapshot request from `to`.
     pub fn refuse_state(&mut self, to: Life, ask: u64, why: StateRefusal) {
         rpc::with_session(&mut self.env, to, |session| session.refuse_state(ask, why));
     }

@@ -1,4 +1,4 @@
-//! Dials of members: when each is due, and over which path.
+//! Schedules dials of current and failed members, both directly and through tunnels.
 
 use super::detector::damping::PROBE_INTERVAL;
 use super::env::Env;
@@ -11,11 +11,12 @@ use crate::time::Instant;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-/// So many members that failed are dialled within [`crate::Config::redial`]'s longest pause. If there are more, all wait for longer.
+/// Maximum number of failed members dialled per maximum backoff of [`crate::Config::redial`]. With more
+/// failed members, the backoff grows proportionally.
 pub(super) const DIALLED: u32 = 16;
 
 impl Engine {
-    /// Dials all members and failed members that are due.
+    /// Dials all current and failed members whose backoff has expired.
     pub(super) fn dial_members(&mut self) {
         let now = self.env.now;
         if self.env.stage != Stage::Member {
@@ -39,8 +40,10 @@ impl Engine {
         }
     }
 
-    /// The longest pause between dials of a failed member. Its former observers dial it as often as in a small cluster. The others dial
-    /// less often, so that they do not dial without end while half of a large cluster is away.
+    /// Returns the maximum backoff between dials of a failed member.
+    ///
+    /// Its former observers dial it as often as in a small cluster. Other nodes dial less often, to limit the
+    /// traffic while half of a large cluster is down.
     pub(super) fn max_dial_pause(&self, node: NodeId) -> Duration {
         let most = self.env.config.redial.1;
         let most = match self.detector.required_uptime(&self.env, node).is_zero() {
@@ -54,7 +57,7 @@ impl Engine {
         }
     }
 
-    /// The active link to a member is lost. It is dialled at once, or after a pause if the link was `brief`.
+    /// Redials a member whose active link was lost: immediately, or after a backoff if the link was `brief`.
     pub(super) fn redial_after_loss(&mut self, node: NodeId, brief: bool) {
         let now = self.env.now;
         let (longest, dice) = (self.env.config.redial_after, self.env.rng.below(512));
@@ -67,7 +70,8 @@ impl Engine {
         self.dial_members();
     }
 
-    /// A dial of a member or of a failed one did not succeed.
+    /// Handles a failed dial of a member. Only a refused connection counts as evidence that the process is
+    /// gone.
     pub(super) fn member_dial_failed(&mut self, node: NodeId, why: DialFailure) {
         if self.env.direct_link_to(node).is_some() || why != DialFailure::Refused {
             return;
@@ -78,21 +82,21 @@ impl Engine {
         }
     }
 
-    /// Dials a member through others, if a path may exist.
+    /// Dials a member through a tunnel, if there may be a path to it.
     pub(super) fn dial_relayed(&mut self, node: NodeId) {
         if let Some(path) = self.relay.next_path(&mut self.env, &mut self.detector, node) {
             self.open_tunnel(node, path);
         }
     }
 
-    /// Dials all members that are due through others.
+    /// Opens a tunnel to every member that is due for one.
     pub(super) fn dial_relayed_due(&mut self) {
         for node in self.relay.relayed_dials(&self.env) {
             self.dial_relayed(node);
         }
     }
 
-    /// Opens a tunnel, and sends the hello.
+    /// Opens a tunnel along `path` and sends the `Hello`.
     pub(super) fn open_tunnel(&mut self, node: NodeId, path: Vec<NodeId>) {
         let link = self.env.open_link(Some(DialPurpose::Member(node)), Phase::Dialling);
         link.relayed = true;
@@ -102,14 +106,14 @@ impl Engine {
     }
 }
 
-/// How many members that failed this node looks after, about.
+/// Estimates the number of failed members that this node is responsible for dialling.
 fn looked_after(env: &Env) -> u32 {
     let down = env.members.down().count();
     let mine = if env.is_mesh() { down } else { down * OBSERVERS / env.members.count() };
     mine as u32
 }
 
-/// When a peer is due to be dialled, because it has no link or a silent one.
+/// Returns when a peer should next be dialled because its link is missing, silent or only a tunnel.
 pub(super) fn member_next_dial(env: &Env, node: NodeId, peer: &Peer, under_way: &[NodeId]) -> Instant {
     if env.members.alive(node).is_some() && !env.needs_link(node, peer) {
         return Instant::NEVER;
@@ -127,7 +131,7 @@ pub(super) fn member_next_dial(env: &Env, node: NodeId, peer: &Peer, under_way: 
     peer.redial.at.max(wait)
 }
 
-/// The members to which a link is being opened.
+/// Returns the members to which a direct link is being established.
 pub(super) fn dials_in_progress(env: &Env) -> Vec<NodeId> {
     let coming = env.links.values().filter(|link| !link.is_active() && !link.relayed);
     let to = |link: &Link| match link.purpose {

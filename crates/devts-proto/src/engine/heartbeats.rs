@@ -1,4 +1,4 @@
-//! Heartbeats: when they are sent, and when a peer may send fewer.
+//! Sends heartbeats, and lowers their rate on links that no observer depends on.
 
 use super::env::Env;
 use super::env::link::Link;
@@ -7,15 +7,17 @@ use crate::id::{LinkId, NodeId};
 use crate::time::Instant;
 use alloc::vec::Vec;
 
-/// Sends heartbeats on all links on which one is due soon. It also runs when a heartbeat arrives, so idle members send all heartbeats
-/// together, and each wakes a few times a second instead of once for every link.
+/// Sends a heartbeat on every link on which one is due soon.
+///
+/// This also runs when a heartbeat arrives. Idle members thereby synchronise, and each wakes up a few times
+/// per second instead of once per link.
 pub(super) fn send(env: &mut Env, events: &mut EventDelivery) {
     let now = env.now;
     let early = env.config.heartbeat - env.config.heartbeat / 4;
     let due = |link: &&mut Link| link.is_active() && now >= link.next_heartbeat(early);
     let mut beats = Vec::new();
     for link in env.links.values_mut().filter(due) {
-        // No second heartbeat for a stalled link: the waiting frame is as good a sign of life.
+        // Do not pile up heartbeats on a stalled link. The queued frame is just as good a sign of life.
         if !link.control.is_empty() {
             link.last_sent = now;
             continue;
@@ -32,7 +34,8 @@ pub(super) fn send(env: &mut Env, events: &mut EventDelivery) {
     }
 }
 
-/// Relaxes the heartbeats of a member after a frame from it, if this node does not observe it and nothing is in flight to it.
+/// Switches a link to relaxed heartbeats if this node does not observe the peer and has nothing in flight to
+/// it.
 pub(super) fn relax(env: &mut Env, events: &mut EventDelivery, id: LinkId, node: NodeId) {
     let now = env.now;
     if env.neighbours.observes(node) || env.neighbours_outdated() || events.awaits_events(id) {
@@ -50,7 +53,7 @@ pub(super) fn relax(env: &mut Env, events: &mut EventDelivery, id: LinkId, node:
     }
 }
 
-/// When the next heartbeat is due.
+/// Returns when the next heartbeat is due.
 pub(super) fn next_due(env: &Env) -> Instant {
     let up = env.links.values().filter(|link| link.is_active());
     up.map(|link| link.next_heartbeat(env.config.heartbeat)).min().unwrap_or(Instant::NEVER)

@@ -1,4 +1,6 @@
-//! The life of a link: dialled or accepted, greeted, in use, closed. Each step asks the parts of the engine in the order that matters.
+//! The lifecycle of a link: dial or accept, handshake, activation and close.
+//!
+//! Each step calls the components of the engine in the required order.
 
 use super::Stage::Member;
 use super::detector::view_sync;
@@ -18,22 +20,25 @@ use alloc::vec::Vec;
 use core::net::SocketAddr;
 
 impl Engine {
-    /// A dialled stream is open.
+    /// Notifies the engine that a dialled stream is open.
     pub fn handle_link_up(&mut self, now: Instant, link: LinkId) {
         self.set_now(now);
         self.join.seed_led_somewhere(&self.env, link);
         self.join.send_hello(&mut self.env, link);
     }
 
-    /// A dialled stream leads to this address, which reports about seed addresses then name. A joiner dials a seed address once more after each new one.
-    /// Must precede [`Engine::handle_link_up`].
+    /// Reports the address that a dial connected to. Must be called before [`Engine::handle_link_up`].
+    ///
+    /// The address is used in reports about seeds. A joiner also redials a seed each time it resolves to a
+    /// new address.
     pub fn handle_dialled_address(&mut self, link: LinkId, address: SocketAddr) {
         if let Some(link) = self.env.links.get_mut(&link) {
             link.remote = Some(address);
         }
     }
 
-    /// Accepts a stream, and returns its id. The peer must greet in time.
+    /// Registers an accepted stream and returns its link id. The peer must complete the handshake before the
+    /// timeout.
     pub fn handle_accepted(&mut self, now: Instant, from: SocketAddr) -> LinkId {
         self.set_now(now);
         let link = self.env.open_link(None, Phase::Handshake);
@@ -41,14 +46,15 @@ impl Engine {
         link.id
     }
 
-    /// The peer of a link has proved a certificate with these names. Must precede the first bytes of the peer.
+    /// Reports the names in the peer's verified certificate. Must be called before any bytes from the peer
+    /// are passed in.
     pub fn handle_certificate(&mut self, link: LinkId, names: Vec<String>) {
         if let Some(link) = self.env.links.get_mut(&link) {
             link.names = names;
         }
     }
 
-    /// A dial failed.
+    /// Notifies the engine that a dial failed.
     pub fn handle_dial_failed(&mut self, now: Instant, link: LinkId, why: DialFailure) {
         self.set_now(now);
         let Some(failed) = self.env.links.remove(&link) else { return };
@@ -56,15 +62,17 @@ impl Engine {
         self.settle();
     }
 
-    /// The stream ended or was reset.
+    /// Notifies the engine that a stream was closed or reset.
     pub fn handle_link_down(&mut self, now: Instant, link: LinkId) {
         self.set_now(now);
         self.env.lose(link);
         self.settle();
     }
 
-    /// A dialled link leads to another cluster, which its key shows before the handshake of devts. The driver has closed
-    /// the link. A joiner that no other seed address helps gets `text` in [`Output::Refused`].
+    /// Notifies the engine that the driver closed a dialled link because the peer's key belongs to another
+    /// cluster.
+    ///
+    /// If no other seed works, a joiner reports `text` in [`Output::Refused`].
     pub fn handle_other_cluster(&mut self, now: Instant, id: LinkId, text: &str) {
         self.set_now(now);
         self.env.counters.refused += 1;
@@ -100,7 +108,7 @@ impl Engine {
         }
     }
 
-    /// Lets the consequences of closed links follow.
+    /// Cleans up after all closed links. Cleanup can close further links, which the same loop handles.
     pub(super) fn settle(&mut self) {
         while let Some(Closed { link, last, lost }) = self.env.closed.pop_front() {
             if link.relayed && !lost {
@@ -110,7 +118,7 @@ impl Engine {
         }
     }
 
-    /// A link is closed. `lost` if this end did not close it.
+    /// Cleans up after a closed link. `lost` is true unless this node closed it.
     pub(super) fn link_closed(&mut self, link: Link, lost: bool) {
         let now = self.env.now;
         self.join.arriving.remove(&link.id);
@@ -118,7 +126,8 @@ impl Engine {
         self.events.reassign_repairs(&mut self.env, link.id);
         self.events.replace_parent(&mut self.env, link.id);
         self.events.recount_receivers(&mut self.env);
-        // A sponsor that leaves before its welcome is whole has not answered.
+        // A sponsor that disconnects before completing its welcome leaves the seed undecided. A cluster
+        // exists there, so this node must retry instead of founding one.
         if !link.is_active() || self.env.stage_is_joining() {
             if let Some(DialPurpose::Seed(seed)) = link.purpose
                 && (link.is_active() || (lost && link.peer().is_some()))
@@ -130,12 +139,13 @@ impl Engine {
         let Some(life) = link.peer() else { return };
         let Some(peer) = self.env.peers.get_mut(&life.node).filter(|peer| peer.life == life) else { return };
         peer.note_sent(link.flow.cursors.get(&self.env.members.me().life));
+        // The rest applies only to the peer's active link, not to a duplicate or draining one.
         if peer.link != Some(link.id) {
             return;
         }
         peer.link = None;
         let refuses = peer.refuses;
-        // The next frame must arrive soon, or over another path.
+        // From now on the normal timeout applies, so the peer must reconnect soon by some path.
         peer.set_relaxed(now, false);
         if lost && !link.relayed {
             peer.direct_link.closed();
@@ -149,7 +159,7 @@ impl Engine {
         }
     }
 
-    /// The peer identifies itself.
+    /// Handles the peer's `Hello`.
     pub(super) fn on_hello(&mut self, id: LinkId, hello: Hello) {
         let dialled = self.env.links.get(&id).is_some_and(|link| link.dialled);
         if !self.relay.is_expected_remote(id, hello.life, hello.dial) {
@@ -163,7 +173,7 @@ impl Engine {
         }
     }
 
-    /// Whether the peer is refused, or this link is not needed. Then it is closed.
+    /// Closes the link and returns `true` if the peer must be refused or the link is redundant.
     fn turns_away(&mut self, id: LinkId, hello: &Hello, dialled: bool) -> bool {
         if !dialled && let Some(at) = duplicate_id::sponsor_for_newer(&self.env, hello) {
             handshake::turn_away(&mut self.env, id, Refusal::Elsewhere, Some(at));
@@ -181,7 +191,8 @@ impl Engine {
             None => {}
         }
         if !self.detector.check_return(&self.env, id, hello.life) {
-            self.env.members.set_address_of(hello.life, hello.revision, hello.address); // or it would be looked for where it was
+            // Keep the address current, or probes of the damped member would go to its old address.
+            self.env.members.set_address_of(hello.life, hello.revision, hello.address);
             handshake::refuse(&mut self.env, id, Refusal::Unsteady);
             return true;
         }
@@ -216,7 +227,7 @@ impl Engine {
         false
     }
 
-    /// The peer refuses this node.
+    /// Handles a `Refuse` frame from the peer.
     pub(super) fn on_refuse(
         &mut self,
         id: LinkId,
@@ -243,7 +254,8 @@ impl Engine {
         let purpose = link.purpose;
         let has_joined_meanwhile = link.greeted_as_joiner && self.env.stage == Member;
         match refusal {
-            // The peer protects another process with this id from a joiner. It is greeted again as a member, and then knows the newer one.
+            // The refusal protects another process with this id from joiners, but this node has since joined
+            // elsewhere. The next `Hello` identifies it as a member, and the newer process then wins.
             Refusal::Superseded if has_joined_meanwhile => {}
             Refusal::Superseded if self.join.looks_for_protected(&mut self.env, id, at) => return,
             Refusal::ClusterFull | Refusal::Version | Refusal::Superseded => {
@@ -252,7 +264,7 @@ impl Engine {
                     None => self.env.out.push_back(Output::Refused { refusal, text }),
                 }
                 if self.env.stage_is_joining() {
-                    // A cluster answered, so this node must not found another one.
+                    // A cluster exists, so this node must not found a second one.
                     self.env.stage = Stage::Joining { must_join: true };
                 }
             }
@@ -283,14 +295,15 @@ impl Engine {
         self.env.close(id, CloseReason::Refused(refusal));
     }
 
-    /// Makes this the active link to its peer. Returns `false` if a better one exists and this one was closed.
+    /// Makes this the active link to its peer. If a better link exists, closes this one and returns `false`.
     pub(super) fn activate(&mut self, id: LinkId, life: Life) -> bool {
         let link = &self.env.links[&id];
         let (connection, replaces) = (link.connection.expect("a greeted link has one"), link.replaces);
         let new = (link.relayed, connection);
         let old =
             self.env.link_to(life.node).filter(|old| *old != id).and_then(|old| self.env.links.get(&old));
-        // The peer closed this link before it opened the other one, which is only seen now.
+        // Handshakes can complete out of order. If the existing link names this one as its predecessor, the
+        // peer has already abandoned this one.
         let late = old.is_some_and(|old| [old.replaces, old.accepted_beside].contains(&Some(connection)));
         if let Some((old, other)) = old.and_then(|old| Some((old.id, (old.relayed, old.connection?)))) {
             if late || (replaces != Some(other.1) && !wins_over(new, other)) {
@@ -307,7 +320,8 @@ impl Engine {
     fn begin_use(&mut self, id: LinkId, life: Life, connection: ConnectionId) {
         let link = self.env.links.get_mut(&id).expect("found above");
         link.phase = Phase::Active(life);
-        link.has_payload = true; // tunnels may wait for it
+        // Tunnel frames may already be waiting for this link.
+        link.has_payload = true;
         self.env.counters.links_up += 1;
         let (purpose, relayed) = (link.purpose, link.relayed);
         let peer = self.env.peers.get_mut(&life.node).expect("the caller admitted it");
@@ -316,7 +330,8 @@ impl Engine {
         if !peer.refuses {
             peer.linked(self.env.now, relayed, self.env.config.redial.0);
         }
-        peer.session.unlinked(); // until the peer has resumed it here
+        // No calls may flow until the peer has resumed the session on this link.
+        peer.session.unlinked();
         if let Some(DialPurpose::Seed(seed)) = purpose {
             self.join.seed_reached(&mut self.env, seed, life.node);
         }
@@ -324,7 +339,8 @@ impl Engine {
         dial_back::dial_back_if_asked(&mut self.env, id);
     }
 
-    /// The peer of a link sends its `Resume`, so it admits this node. Until then a member that had refused this node counted as silent.
+    /// Handles the acceptance implied by a peer's `Resume`. A member that had refused this node counted as
+    /// silent until now.
     pub(super) fn admitted_by_peer(&mut self, id: LinkId) {
         let Some((link, life)) = self.env.links.get_mut(&id).and_then(Link::with_peer) else { return };
         let relayed = link.relayed;
@@ -335,9 +351,12 @@ impl Engine {
         }
     }
 
-    /// Both ends of a new link exchange everything that must be known before other frames.
-    /// A sponsor welcomes its joiner, which knows nobody before that and ignores reports.
+    /// Sends the initial state on a new link: schemas, membership, reports, positions and credit.
+    ///
+    /// The order matters. A joiner ignores reports until it has the view and the welcome, and ages must
+    /// precede the positions and claims that they describe.
     pub(super) fn sync_new_link(&mut self, id: LinkId, welcome: Option<Welcome>) {
+        // A joiner syncs its links later, once its welcome is complete.
         if self.env.stage != Member {
             return;
         }
@@ -376,6 +395,8 @@ impl Engine {
             view_sync::send_recent_reports(&mut self.env, &mut self.detector, id, since);
             view_sync::schedule_view_check(&mut self.env, id);
         }
+        // The position in the peer's own events is always sent, even if it is 0, since it starts the peer's
+        // stream.
         let direct = (life, self.events.history.position(life));
         self.env.send_frame(id, &Frame::Have(alloc::vec![direct]));
         let have = self.events.advertised(&self.env).filter(|(origin, _)| *origin != life).collect();

@@ -1,4 +1,4 @@
-//! Changes of the view, and what follows from them in which order.
+//! Applies membership changes, and updates the components of the engine in the required order.
 
 use super::detector::view_sync;
 use super::env::link::{Link, Phase};
@@ -15,7 +15,7 @@ use crate::wire::Frame;
 use alloc::vec::Vec;
 
 impl Engine {
-    /// Claims arrive over a link.
+    /// Handles a `Members` frame.
     pub(super) fn on_members(&mut self, id: LinkId, claims: Vec<Claim>) {
         let Some(link) = self.env.links.get(&id) else { return };
         match link.phase {
@@ -24,12 +24,13 @@ impl Engine {
                 None => self.env.close_misbehaving(id, "it does not speak of itself"),
             },
             Phase::Active(_) if self.env.stage_is_joining() => {
-                // Bounded by the size of a view, for each link.
+                // A joiner buffers claims until its welcome is complete, up to one view per link.
                 let early = &mut self.join.arriving.entry(id).or_default().claims;
                 let room = self.env.config.max_members.saturating_sub(early.len());
                 early.extend(claims.into_iter().take(room));
             }
             Phase::Active(peer) if self.env.is_guest(peer) => {
+                // A guest is trusted only about itself.
                 let own = claims.iter().filter(|claim| claim.life == peer);
                 own.for_each(|claim| self.learn_claim(Some(id), claim, false));
                 view_sync::correct_claims(&mut self.env, &mut self.detector, id, &claims);
@@ -42,14 +43,17 @@ impl Engine {
         }
     }
 
-    /// The peer of a new link sends its claim: it joins the view and gets a `Resume`. A sponsor records its vector as the joiner's baseline
-    /// *before* it announces the joiner.
+    /// Completes a handshake with the peer's claim: adds the peer to the view, activates the link and sends
+    /// `Resume`.
+    ///
+    /// A sponsor captures its version vector as the joiner's baseline *before* it announces the joiner.
     fn admit_peer(&mut self, id: LinkId, claim: Claim) {
         let life = claim.life;
         if self.env.peers.get(&life.node).is_some_and(|peer| peer.life == life)
             && !self.detector.may_return(&self.env, life.node)
         {
-            return handshake::refuse(&mut self.env, id, Refusal::Unsteady); // it has failed since it greeted
+            // The peer failed again between its `Hello` and its claim.
+            return handshake::refuse(&mut self.env, id, Refusal::Unsteady);
         }
         if self.join.rule_refuses(&mut self.env, id, &claim) {
             return;
@@ -57,7 +61,8 @@ impl Engine {
         let Some(link) = self.env.links.get(&id) else { return };
         let welcome = (link.joining && !link.dialled).then(|| self.welcome_for(life));
         self.learn_claim(Some(id), &claim, false);
-        // Before any acknowledgement of an event after the baseline: otherwise its origin could drop the event before it knows of the joiner.
+        // Announce the joiner before acknowledging any event after the baseline. Otherwise that event's
+        // origin could drop it before learning that the joiner needs it.
         gossip::flush(&mut self.env);
         if self.env.members.is_alive(life) {
             neighbours::ensure_tracked(&mut self.env, life.node);
@@ -77,20 +82,23 @@ impl Engine {
         }
     }
 
-    /// What a joiner gets from its sponsor, as of now.
+    /// Builds the welcome for a joiner from this node's current state.
     fn welcome_for(&self, joiner: Life) -> Welcome {
         let mut remembered = self.env.members.departed();
         let before = self.env.members.alive(joiner.node).filter(|claim| claim.life != joiner);
-        remembered.extend(before.cloned()); // it restarts before others notice its end
+        // The node may have restarted before its previous process was detected as failed.
+        remembered.extend(before.cloned());
         Welcome {
-            // Also lives whose events nobody keeps any more: a node that was down for hours does not know that, and announces them.
+            // Include expired origins. A node that was offline for hours does not know that they expired, and
+            // would announce them.
             baseline: self.events.history.vector().into_iter().collect(),
             donors: donors_for(&self.env, joiner.node),
             remembered,
         }
     }
 
-    /// Applies many claims. `eager` if this node has just joined: it then chooses its neighbours once it knows all members.
+    /// Applies a list of claims. `eager` is set right after joining, when neighbours are chosen only once all
+    /// members are known.
     pub(super) fn learn_claims(&mut self, via: LinkId, claims: &[Claim], eager: bool) {
         for claim in claims {
             self.learn_claim(Some(via), claim, eager);
@@ -106,7 +114,8 @@ impl Engine {
             Learnt::Joined => self.member_joined(via, claim, eager),
             Learnt::Replaced(old, state) => {
                 self.life_replaced(&old, state == State::Alive);
-                // The new life is added first, so that events kept for the old one are kept for it until it sends its positions.
+                // Add the new process first, so that events retained for the old one stay retained until the
+                // new one sends its positions.
                 self.member_joined(via, claim, eager);
                 match state {
                     State::Alive => self.events.origin_departed(&mut self.env, old.life),
@@ -120,7 +129,8 @@ impl Engine {
                 if answered {
                     self.detector.evidence.note(now, claim.life.node, What::Refuted(claim.incarnation));
                     if self.detector.evidence.is_accused(claim) {
-                        self.detector.evaluate_by(claim.life.node, now); // it was lost again before its answer came here
+                        // The member was accused again before its refutation arrived here.
+                        self.detector.evaluate_by(claim.life.node, now);
                     }
                 }
                 match answered || !self.env.is_mesh() || !self.is_from_its_subject(via, claim) {
@@ -132,7 +142,8 @@ impl Engine {
                 self.member_left(claim.clone());
                 gossip::add_claim(&mut self.env, via, claim);
             }
-            Learnt::HadLeft => self.untrack(claim.life, Undeliverable::PeerDown), // it is no longer dialled
+            // Stop dialling a member that turns out to have left.
+            Learnt::HadLeft => self.untrack(claim.life, Undeliverable::PeerDown),
             Learnt::Refuted => {
                 if self.detector.may_return_by_gossip(&self.env, claim.life.node) {
                     self.member_returned(claim.life);
@@ -152,7 +163,8 @@ impl Engine {
         via.and_then(|via| self.env.links.get(&via)?.active_peer()) == Some(claim.life)
     }
 
-    /// Passes on the update of a member that has told all others itself, but for those without a link to it.
+    /// Forwards a member's update only to peers that have no link to it. In a full mesh the member has sent
+    /// it to all other peers itself.
     fn tell_those_cut_off(&mut self, claim: &Claim) {
         let is_cut_off = |link: &&Link| {
             let to = link.active_peer().and_then(|life| self.env.members.alive(life.node));
@@ -164,7 +176,7 @@ impl Engine {
         }
     }
 
-    /// Removes a member that failed. It is remembered, since the same life can return.
+    /// Removes a failed member. It is remembered and redialled, since the same process can return.
     pub(super) fn member_failed(&mut self, node: NodeId, verdict: (Rule, Tally)) {
         let now = self.env.now;
         neighbours::ensure_tracked(&mut self.env, node);
@@ -172,7 +184,8 @@ impl Engine {
         self.detector.evidence.removed(now, node, verdict.clone());
         let dice = self.env.rng.below(512);
         let longest = self.max_dial_pause(node);
-        // Not all members dial at once, since the process may be restarting.
+        // Only the responsible nodes redial early, to avoid a thundering herd on a process that is
+        // restarting.
         let first = if self.env.is_responsible_for(node) { self.env.config.redial.0 } else { longest };
         if let Some(peer) = self.env.peers.get_mut(&node) {
             peer.failed_at_incarnation = Some(claim.incarnation);
@@ -192,8 +205,10 @@ impl Engine {
         self.events.origin_departed(&mut self.env, life);
     }
 
-    /// A guest observes nobody, and learns from members that one of them failed. If it hears none of them any more, it removes them all. Those that live
-    /// return with their next link, which above the full mesh would take long.
+    /// Clears a guest's view when it has lost contact with every member.
+    ///
+    /// A guest normally learns of failures from members. This applies only in a full mesh, where live members
+    /// return with their next link. In a large cluster that would take too long.
     pub(super) fn remove_all_if_unheard(&mut self) {
         let env = &self.env;
         if !env.members.me().is_guest() || env.stage != Stage::Member || !env.is_mesh() {
@@ -212,12 +227,14 @@ impl Engine {
         }
     }
 
-    /// Readmits this life if it had failed here. Called for each new link, and when gossip says that it is back.
+    /// Readmits a process if this node had removed it as failed. Called for each new link, and when gossip
+    /// shows a refutation.
     pub(super) fn member_returned(&mut self, life: Life) {
         let now = self.env.now;
         self.detector.forgive_mass_failure(&self.env, life.node);
         if let Some((claim, seen)) = self.env.members.rejoin(life) {
             self.events.departed.remove(&life);
+            // A pending `Ended` must be output before the member's return.
             self.events.report_end(&mut self.env, life);
             resend_types(&mut self.env, life);
             let shortest = self.env.config.redial.0;
@@ -235,7 +252,7 @@ impl Engine {
         }
     }
 
-    /// A member has left.
+    /// Handles a member's graceful departure.
     fn member_left(&mut self, claim: Claim) {
         let life = claim.life;
         self.untrack(life, Undeliverable::PeerDown);
@@ -244,7 +261,7 @@ impl Engine {
         self.events.origin_departed(&mut self.env, life);
     }
 
-    /// A newer life has replaced this one.
+    /// Cleans up after a process that a newer process of the same node has replaced.
     fn life_replaced(&mut self, old: &Claim, was_alive: bool) {
         self.untrack(old.life, Undeliverable::PeerRestarted);
         self.detector.evidence.replaced(self.env.now, old.life.node);
@@ -253,7 +270,7 @@ impl Engine {
         }
     }
 
-    /// The peer leaves.
+    /// Handles a `Leave` frame.
     pub(super) fn on_leave(&mut self, id: LinkId) {
         let Some(life) = self.env.links.get(&id).and_then(Link::active_peer) else { return };
         if let Some(claim) = self.env.members.leave(life.node, self.env.now) {
@@ -264,7 +281,7 @@ impl Engine {
         }
     }
 
-    /// Recomputes the neighbours after a change of the view.
+    /// Recomputes the neighbours after a view change.
     pub(super) fn update_neighbours(&mut self) {
         if !self.env.neighbours_outdated() || self.env.stage != Stage::Member {
             return;
@@ -290,12 +307,13 @@ impl Engine {
         self.events.update_window(&mut self.env);
     }
 
-    /// Reports each changed observation, and removes the members that have failed.
+    /// Reports changed observations and removes the members that have failed.
     pub(super) fn evaluate_members(&mut self) {
         if self.env.stage != Stage::Member || self.env.now < self.detector.suspended_until {
             return;
         }
-        // Each removal makes other nodes observers, which may have to report something.
+        // Iterate to a fixed point: each removal reassigns observers, which may give this node more to
+        // report.
         let mut before = None;
         while before != Some((self.env.members.version(), self.env.neighbours.count())) {
             before = Some((self.env.members.version(), self.env.neighbours.count()));
@@ -306,7 +324,7 @@ impl Engine {
         self.detector.end_batch(&mut self.env);
     }
 
-    /// Evaluates these nodes one after the other, since each removal changes the view for the next.
+    /// Evaluates nodes one at a time, since each removal changes the view for the next evaluation.
     pub(super) fn evaluate(&mut self, nodes: Vec<NodeId>) {
         for node in nodes {
             if let Some(verdict) = self.detector.evaluate_member(&mut self.env, node) {
@@ -317,7 +335,8 @@ impl Engine {
 
     pub(super) fn member_joined(&mut self, via: Option<LinkId>, claim: &Claim, eager: bool) {
         let now = self.env.now;
-        // In a view that has just arrived, links to the previous neighbours mean nothing.
+        // While a whole view is being learned, the neighbour set is stale, so tracking is left to
+        // `update_neighbours`.
         if self.env.is_mesh() && self.env.members.count() <= self.env.config.full_mesh && !eager {
             track(&mut self.env, claim, now + YIELD_DIAL);
         }
@@ -327,7 +346,8 @@ impl Engine {
         gossip::add_claim(&mut self.env, via, claim);
     }
 
-    /// Ends everything that concerns a life that will not return.
+    /// Removes the peer record of a process that will not return, closes its links and fails its pending
+    /// calls.
     pub(super) fn untrack(&mut self, life: Life, why: Undeliverable) {
         if self.env.peers.get(&life.node).is_none_or(|peer| peer.life != life) {
             return;
@@ -345,13 +365,13 @@ impl Engine {
     }
 }
 
-/// The members before a joiner: this node first, then the others.
+/// Returns the possible donors for a joiner: this node first, then the other members.
 pub(super) fn donors_for(env: &Env, joiner: NodeId) -> Vec<NodeId> {
     let others = env.members.others().map(|claim| claim.life.node).filter(|node| *node != joiner);
     core::iter::once(env.own_life().node).chain(others).collect()
 }
 
-/// Sends the types of a returned life again, since some members may have forgotten them.
+/// Arranges to resend a returning process's type table, since some members may have dropped it.
 pub(super) fn resend_types(env: &mut Env, life: Life) {
     env.links.values_mut().for_each(|link| _ = link.flow.types_sent.remove(&life));
 }

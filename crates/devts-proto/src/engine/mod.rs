@@ -1,7 +1,11 @@
-//! The engine of one node: inputs and commands go in, outputs come out. `docs/internals/architecture.md` follows the main paths.
+//! The protocol state machine of one node.
 //!
-//! There are four kinds of methods: inputs (`handle_*`, which cannot fail), commands (which can refuse with a typed error), outputs
-//! ([`Engine::poll_output`], [`Engine::transmit`]) and views.
+//! [`Engine`] has four kinds of methods:
+//!
+//! - Inputs (`handle_*`) report network and timer events, and cannot fail.
+//! - Commands act on behalf of the application, and can fail with a typed error.
+//! - Outputs ([`Engine::poll_output`] and [`Engine::transmit`]) return work for the driver.
+//! - Accessors inspect the current state.
 
 mod clock;
 mod commands;
@@ -45,33 +49,34 @@ use join::identity::Admission;
 use relay::Relay;
 use rpc::Rpc;
 
-/// What a node tells others about itself when it starts.
+/// The identity that a node advertises when it starts.
 #[derive(Clone, Debug)]
 pub struct Me {
-    /// Its id and boot number. While joining, the engine raises the boot number above those that seeds report for this id.
+    /// The node id and boot number. While joining, the engine raises the boot number above any that the seeds
+    /// know for this id.
     pub life: Life,
-    /// The address at which others reach it.
+    /// The address at which other nodes can reach this node.
     pub address: SocketAddr,
-    /// Its node kind, at most 255 bytes.
+    /// The node kind, at most 255 bytes.
     pub kind: String,
-    /// Its info, at most 4 KiB.
+    /// Application-defined member info, at most 4 KiB.
     pub info: Bytes,
 }
 
 /// The stage of this node's membership.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
-    /// Not joining yet.
+    /// `join` has not been called yet.
     Idle,
-    /// In no cluster yet.
+    /// Looking for a cluster.
     Joining { must_join: bool },
-    /// In a cluster, perhaps one of its own.
+    /// A member of a cluster, possibly as its only node.
     Member,
-    /// It has left.
+    /// The node has left the cluster.
     Left,
 }
 
-/// The engine of one node. See the module. Each part below has one owner: the module of that name.
+/// The sans-IO protocol engine of one node. See the [module documentation](self) for an overview.
 #[derive(Debug)]
 pub struct Engine {
     env: Env,
@@ -84,7 +89,7 @@ pub struct Engine {
 }
 
 impl Engine {
-    /// An engine at `now`. All its random choices follow from `seed`.
+    /// Creates an engine. All its random choices are derived from `seed`.
     pub fn new(now: Instant, config: Config, me: Me, seed: u64) -> Engine {
         let claim = Claim {
             life: me.life,
@@ -107,13 +112,16 @@ impl Engine {
         }
     }
 
-    /// Sets the rule on peers: it gets the claim of each one that connects directly, and the names in its certificate. The error is the text for a
-    /// refused peer. It is called while the engine handles an input, so it must be short.
+    /// Sets the admission rule, which receives the claim and the certificate names of each directly
+    /// connecting peer.
+    ///
+    /// An error refuses the peer, and its text is sent as the reason. The rule runs while the engine handles
+    /// an input, so it must return quickly.
     pub fn admit_by(&mut self, rule: impl Fn(&Claim, &[String]) -> Result<(), String> + Send + 'static) {
         self.join.rule = Some(Admission(Box::new(rule)));
     }
 
-    /// The next output. A series ends with [`Output::Wait`].
+    /// Returns the next output. Call this repeatedly until it returns [`Output::Wait`].
     pub fn poll_output(&mut self, now: Instant) -> Output {
         self.pass_time(now);
         if core::mem::take(&mut self.events.window_outdated) {
@@ -125,6 +133,8 @@ impl Engine {
         if now >= self.env.gossip.batch.next_flush() {
             gossip::flush(&mut self.env);
         }
+        // Deadlock probes and stream ends are evaluated only when the queue is empty, so that they follow all
+        // outputs that they depend on.
         while !self.env.out.is_empty()
             || self.rpc.follow_probes(&mut self.env)
             || self.events.report_ends(&mut self.env)
@@ -139,118 +149,121 @@ impl Engine {
         Output::Wait(self.next_call())
     }
 
-    /// Whether there is an output other than [`Output::Wait`].
+    /// Returns whether an output other than [`Output::Wait`] is queued.
     pub fn has_output(&self) -> bool {
         !self.env.out.is_empty()
     }
 
-    /// This node's own claim.
+    /// Returns this node's own claim.
     pub fn me(&self) -> &Claim {
         self.env.members.me()
     }
 
-    /// All members of the view, this node included, ascending by id.
+    /// Returns all members of the view, including this node, sorted by id.
     pub fn view(&self) -> impl Iterator<Item = &Claim> {
         self.env.members.view()
     }
 
-    /// The version of the view. Each change raises it.
+    /// Returns the version of the view, which increases with each change.
     pub fn view_version(&self) -> u64 {
         self.env.members.version()
     }
 
-    /// For each origin, this node included, the last event received without a hole.
+    /// Returns the version vector: the highest contiguous sequence number of each origin, including this
+    /// node.
     pub fn vector(&self) -> Vector {
         self.events.history.vector()
     }
 
-    /// The same for one origin.
+    /// Returns the highest contiguous sequence number received from `origin`.
     pub fn position(&self, origin: Life) -> u64 {
         self.events.history.position(origin)
     }
 
-    /// Whether a life ended so long ago that its events are no longer kept.
+    /// Returns whether a process departed so long ago that its events are no longer retained.
     pub fn is_expired(&self, origin: Life) -> bool {
         self.events.is_expired(&self.env, origin)
     }
 
-    /// Whether a life has been over for so long that members no longer list it, as this node has seen or a donor has just said.
+    /// Returns whether a process departed so long ago that members no longer list it, according to this
+    /// node's records or a donor's.
     pub fn is_forgotten(&self, origin: Life) -> bool {
         let age = self.events.noted_age(&self.env, origin);
         age.is_some_and(|age| age >= self.env.config.forget_after * 2) && !self.env.members.is_alive(origin)
     }
 
-    /// Everything known of another node.
+    /// Returns the record of another current or former member.
     pub fn known_of(&self, node: NodeId) -> Option<&Known> {
         self.env.members.get(node)
     }
 
-    /// All other nodes that are remembered, ascending by id.
+    /// Returns all other current and former members, sorted by id.
     pub fn known(&self) -> impl Iterator<Item = &Known> {
         self.env.members.known()
     }
 
-    /// The last facts about a node, the oldest first.
+    /// Returns a node's diagnostic history, oldest entry first.
     pub fn facts(&self, node: NodeId) -> impl Iterator<Item = &Fact> {
         self.detector.evidence.facts(node)
     }
 
-    /// Why nothing arrives from another node now, if there was a link to it.
+    /// Returns why no frames arrive from another node, if there has been a link to it.
     pub fn loss_of(&self, node: NodeId) -> Option<Loss> {
         self.env.peers.get(&node)?.direct_link.loss(self.env.now)
     }
 
-    /// Whether another node has refused a send of this one, since it stops.
+    /// Returns whether another node has refused a send because it is stopping.
     pub fn is_stopping(&self, node: NodeId) -> bool {
         self.env.peers.get(&node).is_some_and(|peer| peer.is_stopping)
     }
 
-    /// Whether enough observers have lost a node that it must refute.
+    /// Returns whether enough observers have lost a node that it must refute.
     pub fn is_suspected(&self, node: NodeId) -> bool {
         self.detector.evidence.is_suspected(node)
     }
 
-    /// Whether the peer of this link has identified itself.
+    /// Returns whether the peer's `Hello` has been accepted on this link.
     pub fn is_greeted(&self, link: LinkId) -> bool {
         self.env.links.get(&link).is_some_and(|link| link.peer().is_some())
     }
 
-    /// The number of active links.
+    /// Returns the number of active links.
     pub fn links_in_use(&self) -> usize {
         self.env.peers.values().filter(|peer| peer.link.is_some()).count()
     }
 
-    /// Whether there is an active link to a node.
+    /// Returns whether there is an active link to a node.
     pub fn is_linked(&self, node: NodeId) -> bool {
         self.env.link_to(node).is_some()
     }
 
-    /// The counters.
+    /// Returns the engine's counters.
     pub fn counters(&self) -> Counters {
         self.env.counters
     }
 
-    /// The memory of the event history, in bytes.
+    /// Returns the memory used by the event history, in bytes.
     pub fn history_bytes(&self) -> usize {
         self.events.history.bytes()
     }
 
-    /// Whether this node's sponsor is still to report the result of its dial-back. Nodes of older versions never do.
+    /// Returns whether the sponsor's dial-back result is still pending. Sponsors of older versions do not
+    /// dial back.
     pub fn awaits_dial_back(&self) -> bool {
         self.join.awaits_dial_back(&self.env)
     }
 
-    /// The node to which this node's seed addresses lead. Of several, that of the first address that leads to one.
+    /// Returns the node behind the first seed address that led to one.
     pub fn seed_node(&self) -> Option<NodeId> {
         self.join.seeds.iter().find_map(|seed| seed.leads_to)
     }
 
-    /// The address of another process with this node's id, while this one waits for its end.
+    /// Returns the address of another process with this node's id, while this node is waiting for it to exit.
     pub fn id_in_use(&self) -> Option<SocketAddr> {
         self.join.duplicates.running()
     }
 
-    /// The other nodes that wait to found a cluster with this one, by their addresses.
+    /// Returns the addresses of the other nodes that are waiting to found a cluster with this node.
     pub fn joiners(&self) -> impl Iterator<Item = SocketAddr> {
         self.join.founding.joiners.keys().copied()
     }

@@ -1,4 +1,4 @@
-//! The engine's outputs, in the order in which the driver must perform them.
+//! The engine's outputs, which the driver must process in order.
 
 pub use crate::call::*;
 pub use crate::wire::{DialBack, RefuseCode as Refusal};
@@ -14,118 +14,130 @@ use bytes::Bytes;
 use core::fmt;
 use core::net::SocketAddr;
 
-/// An instruction for the driver. [`Output::Wait`] ends each series.
+/// An instruction or notification for the driver. Each sequence of outputs ends with [`Output::Wait`].
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 #[expect(missing_docs, reason = "the text of a variant names its fields")]
 pub enum Output {
     /// Open a byte stream, then call `handle_link_up` or `handle_dial_failed` with this id.
     Dial { link: LinkId, to: Target },
-    /// The link has bytes: call [`super::Engine::transmit`] and write them. Repeated at most once until then.
+    /// The link has data to send: call [`super::Engine::transmit`] and write the result. Until then, this is
+    /// repeated at most once.
     Write(LinkId),
-    /// Write `last` (bounded in time: 1 s), then close the stream. The engine has forgotten the link.
+    /// Write `last`, with a timeout of 1 s, then close the stream. The engine has already removed the link.
     Close { link: LinkId, reason: CloseReason, last: Vec<u8> },
-    /// This node is in a cluster, as its first member or admitted by a sponsor.
+    /// This node has founded a cluster or was admitted by a sponsor.
     Joined {
-        /// The members before it, the sponsor first. A node can ask those of its kind for a state.
+        /// The existing members, sponsor first. Those of the same kind can be asked for a snapshot.
         donors: Vec<NodeId>,
     },
-    /// A member refuses this node, or a seed address leads to another cluster (`NotThatNode`). It keeps dialling where that can help.
+    /// A member refused this node, or a seed address leads to another cluster (`NotThatNode`). The engine
+    /// keeps dialling if a retry can succeed.
     Refused {
         refusal: Refusal,
-        /// An explanation. That of `NotThatNode` needs no other words.
+        /// A human-readable explanation. For `NotThatNode` it is a complete message.
         text: String,
     },
-    /// This node refuses the one at a seed address, by its admission rule or for its node id. A joiner gets this only if no other seed
-    /// address helps.
+    /// This node refused the node at a seed address, because of the admission rule or a mismatched node id. A
+    /// joiner reports this only if no other seed works.
     SeedRefused { refusal: Refusal, text: String },
-    /// A newer process at this address has this node's id, and was notified unless it is out of reach. This life must end.
+    /// A newer process at this address has this node's id, so this process must stop. The newer process has
+    /// been notified if it was reachable.
     Superseded { address: SocketAddr },
-    /// Another process with this node's id runs at this address, and answers. This node joins once that one has gone; repeated until then.
+    /// Another process with this node's id is running at this address. Repeated until that process exits and
+    /// this node can join.
     IdInUse { address: SocketAddr },
-    /// An older process with this node's id was still running, and yields.
+    /// An older process with this node's id was still running, and has been told to stop.
     Supersedes { older: Life, address: SocketAddr },
-    /// A peer has dialled this node at its advertised address.
+    /// A peer has tested this node's advertised address.
     DialledBack { by: NodeId, address: SocketAddr, result: DialBack },
-    /// How a peer encodes a kind of value. Comes before the first such value; nodes of older versions send none.
+    /// The schema of a named value at a peer. Precedes the first such value. Older versions do not send
+    /// schemas.
     Shape {
         by: Life,
-        /// The kind of value, as given to [`super::Engine::set_shape`].
+        /// The name of the value, as passed to [`super::Engine::set_shape`].
         of: String,
-        /// Its shape, empty if unknown.
+        /// The schema, or an empty string if it is unknown.
         shape: String,
     },
-    /// How a node encodes its info. Comes before the first claim with that info, unless a node of an older version passed the claim on.
+    /// The schema of a node's info. Precedes the first claim with that info, unless an older version
+    /// forwarded the claim.
     Info {
         of: NodeId,
         /// The checksum of the info ([`crate::Config::checksum`]).
         info: u32,
-        /// Its shape, empty if unknown.
+        /// The schema, or an empty string if it is unknown.
         shape: String,
     },
-    /// This node's incarnation cannot be raised any more, so it can refute nothing. Only a new process can.
+    /// This node's incarnation number has reached its maximum, so it can no longer refute accusations until
+    /// it restarts.
     Exhausted,
     /// The view has changed.
     Member(Box<MemberChange>),
-    /// Event types of `origin` from index `first` on. They precede everything that uses them, its calls included.
+    /// Entries of the type table of `origin`, starting at index `first`. They precede all events and calls
+    /// that use them.
     Types { origin: Life, first: u16, entries: Vec<TypeEntry> },
-    /// The next `count` events of `origin`, with headers ([`crate::claim::event_at`]). Call [`super::Engine::consumed`] with `via` and
-    /// `events.len()` when turns have consumed them: `via` is the peer that sent them.
+    /// The next `count` events of `origin`, each with its header (see [`crate::claim::event_at`]).
+    ///
+    /// `via` is the peer that sent them. Once they are handled, call [`super::Engine::consumed`] with `via`
+    /// and `events.len()`.
     Events { origin: Life, first: u64, count: u32, events: Bytes, via: NodeId },
-    /// More events of a member that has left or failed are on their way. They precede those of its node's next process.
+    /// More events of a departed member are being fetched. They precede the events of its node's next
+    /// process.
     Ending { origin: Life },
-    /// A member that has left or failed: all of its events that any member has were outputs before this. It follows each such
-    /// [`MemberChange`], and each [`Output::Ending`].
+    /// All events of a departed member that any member has have now been output. This follows each
+    /// [`MemberChange`] that removes a member, and each [`Output::Ending`].
     Ended { origin: Life },
-    /// No reachable node has the events `first..=last` of `origin`. The later ones follow.
+    /// No reachable node has the events `first..=last` of `origin`. Delivery continues after them.
     Gap { origin: Life, first: u64, last: u64 },
-    /// This life is forgotten. No event of it follows.
+    /// The process has been forgotten, and none of its events will follow.
     Forgotten { origin: Life },
-    /// A call of `from`, in its order. Call `consumed` with `from` and `cost` when its turn is over.
+    /// A call from a peer, in the order sent. After handling it, call `consumed` with `from` and `cost`.
     Call { from: Life, call: Call, cost: usize },
-    /// The result of a request of this node to `from`; exactly one for each accepted request.
+    /// The result of a request to `from`. Each accepted request has exactly one.
     Reply { from: NodeId, request: RequestId, result: Result<Bytes, RequestError> },
-    /// Accepted calls that will not arrive, nor will their `receipts`.
+    /// Accepted calls whose delivery has failed. No `Delivered` follows for their `receipts`.
     Undeliverable {
         to: NodeId,
         why: Undeliverable,
-        /// The type of each, in order, as an index into this node's table.
+        /// The type of each call, in order, as an index into this node's type table.
         types: Vec<u16>,
         receipts: Vec<u64>,
     },
-    /// The peer has the event that was sent with this receipt.
+    /// The peer has received the event that was sent with this receipt.
     Delivered { to: NodeId, receipt: u64 },
-    /// There is room again after a refusal with `Full`.
+    /// Capacity is available again after a `Full` error.
     Room(Room),
-    /// A member takes events too slowly, and emitters no longer wait for it; or it keeps up, and they do again.
+    /// A slow member was excluded from backpressure, or has caught up and is included again.
     Slow { node: NodeId, excluded: bool },
-    /// A message of the other end of a channel.
+    /// A message received on a channel.
     ChannelData { peer: NodeId, channel: ChannelId, body: Bytes },
-    /// A channel has ended: for receiving only if the other end closed it (`Closed`), otherwise both ways.
+    /// A channel has closed. `Closed` ends only the receiving direction, and any other reason ends both.
     ChannelClosed { peer: NodeId, channel: ChannelId, why: ChannelEnd },
-    /// A node of the same kind asks for the state. Answer with `give_state` or `refuse_state`.
+    /// A node of the same kind requests a snapshot. Respond with `give_state` or `refuse_state`.
     StateAsked {
         from: Life,
         ask: u64,
-        /// The events that its state contains.
+        /// The version vector of the requester's state.
         vector: Vector,
-        /// Whether it can merge a state that lacks events of its own.
+        /// Whether the requester can merge a state that is missing some of its own events.
         merge: bool,
     },
-    /// The answer to `ask_state`.
+    /// The snapshot requested with `ask_state`.
     StateGiven { from: NodeId, ask: u64, vector: Vector, state: Bytes },
-    /// A further part of a requested state has arrived: `received` bytes of `len`. `StateGiven` follows with the last part.
+    /// Progress of a snapshot transfer: `received` of `len` bytes have arrived. The last chunk produces
+    /// `StateGiven`.
     StateArriving { from: NodeId, ask: u64, received: usize, len: usize },
-    /// The donor gives no state.
+    /// The donor refused a snapshot request, or failed.
     StateRefused { from: NodeId, ask: u64, why: StateRefusal },
-    /// No further output. Call `handle_timeout` at this time at the latest.
+    /// There are no more outputs. Call `handle_timeout` no later than this time.
     Wait(Instant),
 }
 
-/// What to dial.
+/// The destination of a dial.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Target {
-    /// The seed address with this index in the call of `join`. Its name is resolved at each dial.
+    /// The seed address with this index, as counted in `join`. Its name is resolved for each dial.
     Seed(usize),
     /// A member's address.
     Address(SocketAddr),
@@ -134,17 +146,17 @@ pub enum Target {
 /// Why a dial failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DialFailure {
-    /// The machine refused the connection.
+    /// The remote host refused the connection.
     Refused,
-    /// No answer in time, no route, or an unresolved name.
+    /// The dial timed out, there was no route, or the name did not resolve.
     Unreachable,
-    /// The name leads only to members of the view, so nothing was dialled.
+    /// The name resolves only to members of the view, so nothing was dialled.
     Known,
-    /// The name of the seed address has not resolved yet, and may do so soon. Until then a joiner founds no cluster.
+    /// The seed's name has not resolved yet but may soon. Until then a joiner does not found a cluster.
     Unresolved,
 }
 
-/// What has room again.
+/// The operation that has capacity again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Room {
     /// `emit`.
@@ -155,56 +167,56 @@ pub enum Room {
     Channel(NodeId, ChannelId),
 }
 
-/// Why this end closed a link.
+/// Why this node closed a link.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum CloseReason {
-    /// The peer broke the protocol in this way.
+    /// The peer violated the protocol, as described by the text.
     Misbehaved(String),
-    /// The peer did not greet in time.
+    /// The peer did not complete the handshake in time.
     HandshakeTimeout,
     /// One end refused the other.
     Refused(Refusal),
-    /// This end does not accept the peer, which gets this explanation.
+    /// This node does not admit the peer, and has sent it this explanation.
     Unwelcome(Refusal, String),
-    /// It was dialled through a seed address, and leads to another cluster. The text says which: "it belongs to ..".
+    /// The link was dialled at a seed address and leads to another cluster, which the text describes.
     OtherCluster(String),
     /// There is a better link to the same peer.
     Duplicate,
-    /// The peer failed, left, or was replaced by a new life.
+    /// The peer failed, left or restarted.
     Gone,
-    /// It has no traffic, and is not needed.
+    /// The link is idle and no longer needed.
     Unused,
-    /// This node leaves.
+    /// This node is leaving.
     Leaving,
 }
 
 /// A change of the view.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberChange {
-    /// What happened.
+    /// The kind of change.
     pub kind: ChangeKind,
-    /// The member's claim; the last one for `Left` and `Failed`.
+    /// The member's claim. For `Left` and `Failed` this is its last known claim.
     pub member: Claim,
     /// The version of the view after this change. Each change raises it by one.
     pub version: u64,
-    /// For a failure found by observers: the rule, and their reports.
+    /// For a failure detected by observers, the rule that applied and the reports behind it.
     pub verdict: Option<(Rule, Tally)>,
 }
 
-/// What happened to a member.
+/// How a member changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ChangeKind {
-    /// A new life joined the view.
+    /// A new process joined the view.
     Joined,
-    /// Its info, address or readiness changed.
+    /// The member's info, address or readiness changed.
     Updated,
-    /// It left.
+    /// The member left gracefully.
     Left,
-    /// It crashed, was silent for too long, or was replaced by a new life.
+    /// The member crashed, was silent for too long, or was replaced by a newer process.
     Failed,
-    /// It had failed here, and the same process has returned.
+    /// A process that had been removed as failed has returned.
     Rejoined,
 }
 
@@ -228,31 +240,31 @@ impl fmt::Display for Refusal {
     }
 }
 
-/// Counters since the start of the engine. They only grow.
+/// Monotonic counters since the engine was created.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Counters {
     /// Links whose handshake was completed.
     pub links_up: u64,
-    /// Links closed because the peer broke the protocol.
+    /// Links closed because of a protocol violation by the peer.
     pub misbehaved: u64,
-    /// Connections without a handshake in time.
+    /// Connections whose handshake timed out.
     pub handshake_timeouts: u64,
     /// Refused connections, in both directions.
     pub refused: u64,
-    /// Skipped hints, which this version does not know.
+    /// Hint frames that were skipped because this version does not know them.
     pub frames_skipped: u64,
     /// Events emitted by this node.
     pub events_emitted: u64,
     /// Events delivered to this node.
     pub events_delivered: u64,
-    /// Events that arrived more than once. The copies were dropped.
+    /// Duplicate events that were received and dropped.
     pub events_known: u64,
     /// Runs that arrived out of order and were requested again.
     pub runs_early: u64,
     /// Events reported as gaps.
     pub events_missed: u64,
-    /// Events that a full history dropped before all members were known to have them.
+    /// Events evicted from a full history before all members were known to have them.
     pub events_evicted: u64,
     /// Calls sent (send, request, open).
     pub calls_sent: u64,
@@ -262,38 +274,39 @@ pub struct Counters {
     pub calls_undeliverable: u64,
     /// Requests of peers that this node answered with `Busy`.
     pub requests_busy: u64,
-    /// Channels closed at once because the peer had too many open.
+    /// Channels refused because the peer had too many open.
     pub channels_refused: u64,
-    /// Replies that arrived after their request had ended.
+    /// Replies that arrived after their request had timed out or was cancelled.
     pub replies_ignored: u64,
-    /// States refused because the same node was getting too many.
+    /// Snapshot requests refused because the same peer had too many in progress.
     pub states_refused: u64,
-    /// Deadlocks found.
+    /// Deadlocks detected.
     pub deadlocks: u64,
-    /// Members excluded because they blocked this node's emitters for too long, or took events much more slowly than others.
+    /// Exclusions of members that blocked this node's emitters for too long or were much slower than other
+    /// receivers.
     pub slow: u64,
     /// Tunnels that this node opened or accepted.
     pub pipes: u64,
-    /// Tunnels that broke at this node, as an end or because it could not forward.
+    /// Tunnels that broke at this node, either as an endpoint or because it could not forward a frame.
     pub pipes_broken: u64,
-    /// Frames forwarded for tunnels of others.
+    /// Frames forwarded for other nodes' tunnels.
     pub frames_relayed: u64,
-    /// Bytes of these frames.
+    /// Payload bytes forwarded for other nodes' tunnels.
     pub bytes_relayed: u64,
-    /// Frames that were not forwarded because too much waited. Their senders send them over another path.
+    /// Tunnel frames dropped because the forwarding queue was full. Their senders retransmit on another path.
     pub frames_dropped: u64,
     /// Reports that this node made as an observer.
     pub reports_told: u64,
-    /// New reports of others.
+    /// New reports received from other observers.
     pub reports_heard: u64,
-    /// Members that became suspected. Those that failed at once are not counted.
+    /// Members that became suspected, excluding those that were removed immediately.
     pub suspected: u64,
     /// How often this node refuted a suspicion.
     pub refuted: u64,
-    /// Members that failed here, or whose next process joined before that.
+    /// Members that this node removed as failed, or that restarted before their failure was detected.
     pub failed: u64,
     /// Failed members that returned as the same process.
     pub rejoined: u64,
-    /// Comparisons with a neighbour that found different views.
+    /// View comparisons with a neighbour that found a difference.
     pub digests_differed: u64,
 }

@@ -1,5 +1,6 @@
-//! Received bytes: splits them into frames, and calls the module that handles each. A peer that breaks the protocol loses this link, and
-//! its session if the fault was there.
+//! Decodes received bytes into frames and dispatches each frame to its component.
+//!
+//! A protocol violation closes the link. A violation within the session also ends the session.
 
 use super::detector::view_sync;
 use super::env::link::Phase;
@@ -18,7 +19,8 @@ use alloc::string::ToString;
 use bytes::Bytes;
 
 impl Engine {
-    /// Bytes have arrived, split anywhere. Closed links are ignored.
+    /// Processes bytes received on a link, which may be split at any point. Bytes for a closed link are
+    /// ignored.
     pub fn handle_received(&mut self, now: Instant, id: LinkId, bytes: Bytes) {
         self.set_now(now);
         self.take_bytes(id, bytes);
@@ -29,6 +31,7 @@ impl Engine {
         let Some(link) = self.env.links.get_mut(&id) else { return };
         link.decoder.push(bytes);
         let mut heard = false;
+        // Look the link up again for each frame, since the previous frame may have closed it.
         while let Some(link) = self.env.links.get_mut(&id) {
             match link.decoder.next() {
                 Ok(Some(frame)) => {
@@ -37,13 +40,14 @@ impl Engine {
                     self.settle();
                 }
                 Ok(None) => break,
-                // The refusal contains the ranges of both nodes.
+                // The refusal includes this node's version range, so that the peer can report both ranges.
                 Err(DecodeError::Version { .. }) => {
                     return handshake::refuse(&mut self.env, id, Refusal::Version);
                 }
                 Err(error) => return self.env.close_misbehaving(id, &error.to_string()),
             }
         }
+        // Only a complete frame is a sign of life.
         if heard {
             self.heard(id);
         }
@@ -74,12 +78,14 @@ impl Engine {
         let link = &self.env.links[&id];
         let phase = link.phase;
         if link.draining && !matches!(frame, Frame::Leave | Frame::Pipe { .. }) {
-            return; // It counts as a sign of life. Its content arrives again over the active link.
+            // The frame only counts as a sign of life. The peer resends its content on the active link.
+            return;
         }
         match frame {
             Frame::Hello(hello) if phase == Phase::Handshake => self.on_hello(id, *hello),
             Frame::Hello(_) => self.env.close_misbehaving(id, "a second hello"),
-            // It could be of another cluster, and a refusal can end a join or stop this node.
+            // A refusal can abort a join or stop this node, so it is not accepted from an unidentified
+            // dialler, which might belong to another cluster.
             Frame::Refuse { .. } if phase == Phase::Handshake && !link.dialled => {
                 self.env.close_misbehaving(id, "a refusal before the hello");
             }
@@ -98,7 +104,7 @@ impl Engine {
         }
     }
 
-    /// Handles a frame that only links in use carry.
+    /// Handles a frame that is valid only on an active link.
     fn on_active(&mut self, id: LinkId, frame: Frame) {
         let env = &mut self.env;
         match frame {
@@ -152,7 +158,7 @@ impl Engine {
         }
     }
 
-    /// A frame of a tunnel arrived, for this node or for the next one on its path.
+    /// Handles a tunnel frame, which is either for this node or to be forwarded.
     pub(super) fn on_relayed_frame(&mut self, id: LinkId, route: &Route, what: Piped) {
         let Some(link) = self.env.links.get(&id) else { return };
         let peer = link.active_peer().map(|life| life.node);
@@ -168,7 +174,7 @@ impl Engine {
         }
     }
 
-    /// A frame has reached the end of its path.
+    /// Handles a frame for a tunnel that ends at this node.
     pub(super) fn on_tunnel_frame(&mut self, route: &Route, what: Piped) {
         let known = self.relay.tunnels.by_connection.get(&(route.dialler(), route.number)).copied();
         let known = known.filter(|link| self.relay.tunnels.of[link].path == route.way);
@@ -199,7 +205,8 @@ impl Engine {
         let Some(tunnel) = self.relay.tunnels.of.get_mut(&link) else { return };
         let end = tunnel.received + bytes.len() as u64;
         if offset != tunnel.received {
-            // Bytes were dropped or reordered where the next link changed.
+            // Bytes were dropped or reordered when a link on the path was replaced. Tunnels do not
+            // retransmit, so close this one and let the session resume on the next link.
             return self.relay.tunnel_failed(&mut self.env, link);
         }
         if end > tunnel.granted {
@@ -209,7 +216,7 @@ impl Engine {
         tunnel.heard = now;
         if end + WINDOW / 2 >= tunnel.granted {
             let (hop, route) = (tunnel.next_hop(), tunnel.route());
-            // With the next bytes it tries again.
+            // If the queue is full, the next chunk retries the grant.
             if forward::queue_for(&mut self.env, hop, route, Piped::Credit { upto: end + WINDOW }) {
                 tunnel.granted = end + WINDOW;
             }
@@ -218,7 +225,7 @@ impl Engine {
     }
 }
 
-/// Handles a hint.
+/// Handles the hint that the link's decoder has just read.
 fn on_hint(env: &mut Env, events: &mut EventDelivery, join: &mut Join, id: LinkId) {
     let link = env.links.get_mut(&id).expect("the frame came over it");
     let hint = link.decoder.take_hint();
@@ -245,7 +252,7 @@ fn on_hint(env: &mut Env, events: &mut EventDelivery, join: &mut Join, id: LinkI
     }
 }
 
-/// The peer expects acknowledgements and a heartbeat.
+/// Responds to a `Heartbeat` with pending acknowledgements or a heartbeat of our own.
 fn on_heartbeat(env: &mut Env, events: &mut EventDelivery, id: LinkId) {
     let now = env.now;
     events.forward_ack_request(env, id);

@@ -1,4 +1,5 @@
-//! Begins with what an earlier process of this node has stored.
+//! Restores the engine from what a previous process of this node persisted, and exposes what to persist for
+//! the next one.
 
 use super::Engine;
 use super::env::link::Link;
@@ -9,13 +10,16 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 impl Engine {
-    /// This node keeps data on disk, so the others keep events for its next process. Must precede [`Engine::join`].
+    /// Declares that this node keeps data on disk, so that members retain events for its next process. Must
+    /// be called before [`Engine::join`].
     pub fn keep_data(&mut self) {
         self.env.members.keep_data([self.env.own_life().node]);
     }
 
-    /// This node's state contains the events up to `vector`, and no others are kept. Its own former lives are origins like all others. Must
-    /// precede [`Engine::join`].
+    /// Sets the positions to `vector`, the version vector of the restored state. Must be called before
+    /// [`Engine::join`].
+    ///
+    /// This node's previous processes are treated like any other origin.
     pub fn restore(&mut self, vector: &Vector) {
         for (origin, last) in vector {
             self.events.history.skip_to(*origin, *last);
@@ -23,13 +27,16 @@ impl Engine {
         }
     }
 
-    /// The state also contains the events of this life up to `last`, which was forgotten. Call it in the order in which lives were forgotten.
+    /// Restores the final position of a forgotten process. Call this in the order in which the processes were
+    /// forgotten.
     pub fn restore_forgotten(&mut self, origin: Life, last: u64) {
         self.events.forgotten.raise(origin, last);
     }
 
-    /// These events follow, and members that lack them can get them from this node. `false` if events before them are missing: then this node gets
-    /// all of them from the members, or their effects with a state.
+    /// Restores persisted events into the history, so that other members can fetch them.
+    ///
+    /// Returns `false` if earlier events are missing. This node then gets the events from other members, or
+    /// their effects through a snapshot.
     pub fn restore_events(&mut self, origin: Life, first: u64, count: u32, events: &[u8]) -> bool {
         let history = &mut self.events.history;
         let is_next = history.restore(origin, first, count, events);
@@ -40,11 +47,13 @@ impl Engine {
         is_next
     }
 
-    /// The events that no other member has, although some may return without them: the origin, the first number, the count and the events. A node that
-    /// stops leaves them on its disk, where its next process finds them.
+    /// Returns the events that no connected member has, as `(origin, first, count, events)`.
+    ///
+    /// A stopping node persists them, so that its next process can deliver them to members that return.
     pub fn only_here(&self) -> impl Iterator<Item = (Life, u64, u32, &[u8])> {
         let env = &self.env;
-        let is_alone = env.members.known().next().is_none() && self.join.seeds.is_empty(); // nobody lacks anything
+        // A standalone node has no peer that could be missing events.
+        let is_alone = env.members.known().next().is_none() && self.join.seeds.is_empty();
         let logs = self.events.history.vector().into_keys().filter(move |_| !is_alone);
         let own = logs.filter(|origin| *origin == env.own_life() || !env.members.is_alive(*origin));
         own.flat_map(move |origin| {
@@ -64,8 +73,8 @@ impl Engine {
         })
     }
 
-    /// Whether this joiner goes on from its disk, because no member can give it a later state. Then it requests the events after that, as if a
-    /// partition had cut it off.
+    /// Returns whether this joiner continues from its disk because no member can donate a snapshot. It then
+    /// fetches the missed events as it would after a partition.
     pub(super) fn goes_on_from_disk(&self, arriving: &Arriving) -> bool {
         let kind = &self.env.members.me().kind;
         let is_donor =
@@ -74,19 +83,21 @@ impl Engine {
         has_stored && !self.env.members.others().chain(&arriving.claims).any(is_donor)
     }
 
-    /// Whether the members may have forgotten processes whose events this node lacks, since it was away for days. They have not if they remember an
-    /// earlier process of this node.
+    /// Returns whether this node was away for so long that the members no longer remember any previous
+    /// process of it. They may then also have forgotten origins whose events it has missed.
     pub fn was_away(&self) -> bool {
         self.join.was_away
     }
 
-    /// The lives that are over, and for how long this node has known that. A later process of it goes on from there: see
-    /// [`Engine::restore_age`].
+    /// Returns the departed processes with their ages, to be passed to [`Engine::restore_age`] after a
+    /// restart.
     pub fn ended(&self) -> impl Iterator<Item = (Life, Duration)> {
         self.events.departed.keys().map(move |origin| (*origin, self.events.age(&self.env, *origin)))
     }
 
-    /// A restored life was over for so long when this node last ran. Else it counts as ended now, and a node that restarts often would never
+    /// Restores how long a process had been departed when this node last ran.
+    ///
+    /// Without this it would count as having departed just now, and a node that restarts often would never
     /// forget it.
     pub fn restore_age(&mut self, origin: Life, age: Duration) {
         if let Some(until) = self.events.departed.get_mut(&origin) {
@@ -94,7 +105,8 @@ impl Engine {
         }
     }
 
-    /// Whether so many other members of this node's kind have said what they have, and this node has all of it.
+    /// Returns whether at least `others` members of this node's kind have sent their positions, and this node
+    /// has caught up with all its peers.
     pub fn has_exchanged(&self, others: usize) -> bool {
         let kind = &self.env.members.me().kind;
         let peers = self
@@ -108,7 +120,7 @@ impl Engine {
         met >= others && !self.env.links.values().any(|link| link.flow.positions.iter().any(lacks))
     }
 
-    /// The event types of an origin.
+    /// Restores the type table of an origin.
     pub fn restore_types(&mut self, origin: Life, entries: Vec<TypeEntry>) {
         self.events.types.insert(origin, entries);
     }

@@ -1,4 +1,4 @@
-//! Queue lengths, lag and paths, computed on request from the engine's state.
+//! Statistics on queues, lag and routes, computed on demand from the engine's state.
 
 use super::Engine;
 use super::env::forward_queue::MAX_QUEUED;
@@ -11,90 +11,95 @@ use crate::time::Instant;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-/// All queues of one kind: their content, their limit, and what happened at the limit.
+/// Statistics for all queues of one kind: their fill level, their limit, and how often they overflowed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Queue {
-    /// Its name, which is the same in all versions.
+    /// The name, which is stable across versions.
     pub name: &'static str,
     /// The unit of `held`, `fullest` and `bound`.
     pub unit: Unit,
-    /// The number of queues: one in the node, or one for each peer, stream or channel.
+    /// The number of queues: one per node, peer, stream or channel, depending on the kind.
     pub count: usize,
-    /// The content of all of them.
+    /// The total content of all queues.
     pub held: usize,
-    /// The content of the fullest one.
+    /// The content of the fullest queue.
     pub fullest: usize,
-    /// The limit of each. The message that crosses it is still accepted. `None` if other limits apply.
+    /// The limit per queue, or `None` if other limits apply. The message that crosses the limit is still
+    /// accepted.
     pub bound: Option<usize>,
-    /// How often a caller got an error because a queue was full, since the start of the node.
+    /// How many calls failed because a queue was full, since the node started.
     pub refused: u64,
-    /// How many messages were dropped because a queue was full, since the start of the node.
+    /// How many messages were dropped because a queue was full, since the node started.
     pub dropped: u64,
 }
 
-/// What is counted.
+/// The unit in which a queue is measured.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Unit {
     /// Bytes.
     Bytes,
-    /// Requests, states, connections and so on.
+    /// Items, such as requests, snapshots or connections.
     Items,
 }
 
-/// The traffic between this node and another one.
+/// Statistics on the traffic between this node and one peer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct PeerStats {
-    /// Which.
+    /// The peer's node id.
     pub node: NodeId,
-    /// Whether it is in the view. Otherwise it has failed, and events are kept for it while there is room.
+    /// Whether the peer is in the view. If not, it has failed, and events are retained for it while the
+    /// history has capacity.
     pub is_member: bool,
-    /// Whether it has been silent for `redial_after`, or enough observers have lost it that it must refute.
+    /// Whether the peer has been silent for `redial_after`, or enough observers have lost it that it must
+    /// refute.
     pub is_suspected: bool,
-    /// This node's events that it has not acknowledged. `None` if it acknowledges them to its own neighbours.
+    /// This node's events that the peer has not acknowledged. `None` if it acknowledges through the broadcast
+    /// tree instead.
     pub lag: Option<Lag>,
-    /// Whether it is excluded: it held up this node's emitters for longer than `slow_after`, and they no longer wait for it.
+    /// Whether the peer is excluded from backpressure because it held up this node's emitters for longer than
+    /// `slow_after`.
     pub is_slow: bool,
-    /// For how long it has been blocking them.
+    /// How long the peer has been blocking this node's emitters.
     pub holds_back: Option<Duration>,
-    /// The time since its last frame. `None` if none ever arrived.
+    /// The time since the last frame from the peer, or `None` if none has ever arrived.
     pub silent: Option<Duration>,
-    /// The path to it.
+    /// How the peer is connected.
     pub way: Way,
-    /// Bytes of calls that it has not acknowledged.
+    /// Bytes of calls that the peer has not acknowledged.
     pub calls: usize,
-    /// Bytes of snapshots for it that it has not acknowledged.
+    /// Bytes of snapshots that the peer has not acknowledged.
     pub snapshot: usize,
-    /// Bytes of its events and calls that no turn here has consumed.
+    /// Bytes of events and calls from the peer that handlers have not consumed.
     pub unhandled: usize,
-    /// This node's events that were sent to it again, mostly because a link broke before they were acknowledged.
+    /// Events retransmitted to the peer, usually because a link broke before they were acknowledged.
     pub events_resent: u64,
-    /// Bytes of calls, replies and states that were sent to it again.
+    /// Bytes of calls, replies and snapshots retransmitted to the peer.
     pub bytes_resent: u64,
 }
 
-/// The events that a node lacks.
+/// How far a receiver is behind.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Lag {
-    /// How many.
+    /// The number of unacknowledged events.
     pub events: u64,
-    /// Their bytes, as far as the history still has them, rounded up to whole batches.
+    /// The size of those that the history still retains, in bytes, rounded up to whole batches.
     pub bytes: u64,
 }
 
-/// The path of a link.
+/// How a peer is connected.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Way {
-    /// There is no link: it is being dialled, or no link is needed.
+    /// There is no link, because the peer is being dialled or no link is needed.
     #[default]
     None,
     /// A direct link.
     Stream,
-    /// A tunnel through these nodes, the nearest first.
+    /// A tunnel through these nodes, nearest first.
     Through(Vec<NodeId>),
 }
 
@@ -102,24 +107,25 @@ pub enum Way {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Feed {
-    /// The origin.
+    /// The node that emits the events.
     pub origin: NodeId,
-    /// The sender: the origin itself, or a neighbour that forwards them.
+    /// The node that sends them here: the origin itself or a forwarding neighbour.
     pub by: NodeId,
 }
 
-/// The broadcast tree of this node's events, as of their last acknowledgement. In a full mesh it is one link deep.
+/// The size of the broadcast tree of this node's events, as of the last acknowledgement. In a full mesh its
+/// depth is 1.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Tree {
-    /// The number of receivers. While the tree changes, one can be counted twice or not at all.
+    /// The number of receivers. While the tree changes, a receiver may be counted twice or not at all.
     pub nodes: usize,
-    /// The number of links to the farthest one.
+    /// The number of hops to the farthest receiver.
     pub depth: usize,
 }
 
 impl Queue {
-    /// Queues with this content, and this limit for each.
+    /// Summarises queues with the fill levels `held` and the limit `bound` each.
     pub fn new(
         name: &'static str,
         unit: Unit,
@@ -135,13 +141,13 @@ impl Queue {
         })
     }
 
-    /// Sets how often a caller got an error.
+    /// Sets the number of calls that failed because a queue was full.
     #[must_use]
     pub fn refused(self, refused: u64) -> Queue {
         Queue { refused, ..self }
     }
 
-    /// Sets how many messages were dropped.
+    /// Sets the number of dropped messages.
     #[must_use]
     pub fn dropped(self, dropped: u64) -> Queue {
         Queue { dropped, ..self }
@@ -149,7 +155,7 @@ impl Queue {
 }
 
 impl PeerStats {
-    /// A member without a link or traffic.
+    /// Creates the statistics of a member without a link or traffic.
     pub fn new(node: NodeId) -> PeerStats {
         PeerStats {
             node,
@@ -170,28 +176,28 @@ impl PeerStats {
 }
 
 impl Lag {
-    /// A lag of this many events and bytes.
+    /// Creates a lag of `events` events and `bytes` bytes.
     pub const fn new(events: u64, bytes: u64) -> Lag {
         Lag { events, bytes }
     }
 }
 
 impl Tree {
-    /// A tree of this many nodes and this depth.
+    /// Creates a tree summary with the given size and depth.
     pub const fn new(nodes: usize, depth: usize) -> Tree {
         Tree { nodes, depth }
     }
 }
 
 impl Feed {
-    /// Events of `origin` that arrive from `by`.
+    /// Creates a record that the events of `origin` arrive from `by`.
     pub const fn new(origin: NodeId, by: NodeId) -> Feed {
         Feed { origin, by }
     }
 }
 
 impl Engine {
-    /// The engine's queues. The driver knows those before and behind it.
+    /// Returns statistics on the engine's queues. The driver's own queues are not included.
     pub fn queues(&self) -> Vec<Queue> {
         let (config, counters) = (&self.env.config, &self.env.counters);
         let one = |name, bound, held| Queue::new(name, Unit::Bytes, Some(bound), [held]);
@@ -229,7 +235,8 @@ impl Engine {
         ]
     }
 
-    /// Every node with which this one communicates or did, ascending by id.
+    /// Returns statistics for every current or failed member that this node has a peer record for, sorted by
+    /// id.
     pub fn peers(&self, now: Instant) -> impl Iterator<Item = PeerStats> {
         self.env.peers.iter().map(move |(node, peer)| self.peer_stats(now, *node, peer))
     }
@@ -257,13 +264,13 @@ impl Engine {
         }
     }
 
-    /// The broadcast tree of this node's events.
+    /// Returns the size of the broadcast tree of this node's events.
     pub fn tree(&self) -> Tree {
         let behind = self.events.tree.subtree(&self.env, self.env.own_life());
         Tree { nodes: behind.members as usize, depth: usize::from(behind.depth) }
     }
 
-    /// For each member that has emitted, the node from which its events arrive now.
+    /// Returns, for each member that has emitted events, the node from which they currently arrive.
     pub fn feeds(&self) -> impl Iterator<Item = Feed> {
         let heard = self.env.members.others().filter(|claim| self.events.history.position(claim.life) > 0);
         heard.filter_map(|claim| {

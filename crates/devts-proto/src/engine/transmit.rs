@@ -1,5 +1,7 @@
-//! The content and order of a link's next write: control frames, replies, calls, forwarded frames, events, and state transfer last. If more
-//! waits than a small write takes, each kind gets a share in this order.
+//! Assembles a link's next write.
+//!
+//! The priority order is control frames, replies, calls, tunnel frames, events, and snapshots. When a slow
+//! link has a backlog, each class first gets a share of the write, so that none is starved.
 
 use super::Engine;
 use super::detector::view_sync;
@@ -15,10 +17,10 @@ use crate::wire;
 use crate::wire::{Frame, Outgoing};
 use alloc::vec::Vec;
 
-/// The most bytes of one lane in one write, so that no lane waits for another's backlog.
+/// Maximum bytes of one lane per write, so that a backlog in one lane does not block the others.
 pub(super) const LANE_SHARE: usize = MAX_FRAME;
 
-/// The buffer for control frames keeps this much memory. Larger ones are rarely needed twice.
+/// Capacity that the control frame buffer retains. More is rarely needed twice.
 const MUCH: usize = 4 * 1024;
 
 impl EventDelivery {
@@ -43,8 +45,10 @@ impl EventDelivery {
 }
 
 impl Engine {
-    /// Appends the bytes of a link to `out`: at most `room` and one frame. Returns whether there may be more. If `room` is less than a
-    /// frame, its frames are no longer than that, so urgent ones need not wait for a long one on a slow link.
+    /// Appends a link's pending bytes to `out`, and returns whether there may be more.
+    ///
+    /// Appends at most `room` bytes plus one frame. If `room` is smaller than a full frame, payload is split
+    /// into smaller frames, which limits head-of-line blocking on a slow link.
     pub fn transmit(&mut self, now: Instant, id: LinkId, out: &mut Outgoing, room: usize) -> bool {
         self.set_now(now);
         let start = out.len();
@@ -56,7 +60,8 @@ impl Engine {
         link.fill_first_packet(out.buffer(), buffered);
         let loaded = link.has_payload && link.is_active() && link.flow.synced;
         if loaded {
-            // If more waits than a small write takes, each kind gets a share first.
+            // On a slow link with a backlog, make two passes. The first gives each of the five classes a
+            // fifth, and the second fills the remainder by priority.
             let (shares, piece) = match room < LANE_SHARE && link.filled_last_write {
                 true => ([room / 5, room], (room / 2).max(1)),
                 false => ([LANE_SHARE, 0], room),
@@ -67,8 +72,9 @@ impl Engine {
         }
         let asks = has_awaited_call(&mut self.env, id);
         let Some(link) = self.env.links.get_mut(&id) else { return false };
-        // A write with space left has taken everything.
+        // If the write did not fill up, no payload is left.
         link.has_payload &= !loaded || out.len() - start >= LANE_SHARE.min(room);
+        // A `Heartbeat` after the payload makes the peer acknowledge that payload immediately.
         if link.take_ack_request() || asks {
             Frame::Heartbeat.encode(self.env.config.checksum, out.buffer());
             link.announced_relaxed = false;
@@ -85,12 +91,13 @@ impl Engine {
         let more = link.write_requested;
         link.filled_last_write = more;
         if let Some(life) = link.peer().filter(|_| link.relaxed && loaded && wrote > 0) {
-            self.env.expect_heartbeats(life.node); // something was said, so an answer is waited for
+            // Payload was sent, so the peer must respond within the normal timeout.
+            self.env.expect_heartbeats(life.node);
         }
         more
     }
 
-    /// Adds acknowledgements, unless the last ones were just written. They never cause a write on their own before their time.
+    /// Piggybacks pending acknowledgements on a write, unless some were sent very recently.
     fn write_acks(&mut self, id: LinkId, out: &mut Vec<u8>) {
         if self.env.links.get(&id).is_some_and(|link| link.acks.may_travel(self.env.now)) {
             self.events.write_acks(&mut self.env, id);
@@ -100,7 +107,8 @@ impl Engine {
         }
     }
 
-    /// Writes what waits, up to `end`: at most `share` of each lane, and events too in small writes.
+    /// Writes pending payload until `out` reaches `end`, with at most `share` bytes per lane. In small
+    /// writes, events are limited to a share too.
     fn write_payload(&mut self, id: LinkId, out: &mut Outgoing, end: usize, (share, piece): (usize, usize)) {
         let room = |out: &Outgoing| share.min(end.saturating_sub(out.len()));
         let calls = has_lane_data(&self.env, id);
@@ -117,7 +125,8 @@ impl Engine {
         }
     }
 
-    /// Adds the relayed frames for this link: those forwarded for others, and those of this node's own tunnels, each up to a share.
+    /// Writes the tunnel frames for this link. Forwarded frames and this node's own tunnels each get up to
+    /// `share` bytes.
     pub(super) fn write_tunnels(&mut self, id: LinkId, out: &mut Vec<u8>, (share, end): (usize, usize)) {
         let Some(link) = self.env.links.get_mut(&id) else { return };
         link.forward_queue.take(out, end.min(out.len() + share));
@@ -132,7 +141,7 @@ impl Engine {
         }
     }
 
-    /// Adds one frame of a tunnel. `false` if it has no bytes or no credit.
+    /// Writes one frame of a tunnel. Returns `false` if the tunnel has no bytes or no credit.
     fn write_chunk(&mut self, link: LinkId, out: &mut Vec<u8>) -> bool {
         self.relay.tunnels.turn = Some(link);
         self.fill_tunnel(link);
@@ -143,7 +152,7 @@ impl Engine {
         true
     }
 
-    /// Asks the link for more bytes once the previous ones are sent.
+    /// Pulls more bytes from a tunnel's link once the previous ones have been sent.
     fn fill_tunnel(&mut self, link: LinkId) {
         let Some(tunnel) = self.relay.tunnels.of.get(&link) else { return };
         let room = MAX_CHUNK.min(usize::try_from(tunnel.limit - tunnel.sent).unwrap_or(MAX_CHUNK));
@@ -159,13 +168,14 @@ impl Engine {
     }
 }
 
-/// Whether this write contains the last call for which a caller needs an acknowledgement, so that it can be requested.
+/// Returns whether this write includes the last call that a caller is waiting on, so that an acknowledgement
+/// should be requested.
 fn has_awaited_call(env: &mut Env, id: LinkId) -> bool {
     let peer = env.links.get(&id).and_then(|link| env.peers.get_mut(&link.active_peer()?.node));
     peer.is_some_and(|peer| peer.link == Some(id) && peer.session.take_ack_request())
 }
 
-/// Whether any lane has bytes to send.
+/// Returns whether any lane has bytes to send.
 fn has_lane_data(env: &Env, id: LinkId) -> bool {
     let peer = env.links.get(&id).and_then(|link| env.peers.get(&link.peer()?.node));
     peer.is_some_and(|peer| peer.session.has_any_data())

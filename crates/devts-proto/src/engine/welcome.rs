@@ -1,4 +1,4 @@
-//! This node becomes a member: the sponsor's welcome, and a newer boot number if another process had its own.
+//! Completes a join: applies the sponsor's welcome, or raises the boot number if another process has used it.
 
 use super::dials::DIALLED;
 use super::env::neighbours::track;
@@ -10,11 +10,12 @@ use crate::id::{Life, LinkId, NodeId};
 use alloc::string::String;
 use alloc::vec::Vec;
 
-/// The most positions and donors in the welcome of one sponsor: far more than a cluster has, and a bound for one that never ends it.
+/// Maximum number of positions and donors in one welcome. Far above any real cluster, it bounds the memory
+/// that a malicious sponsor can consume.
 const MAX_WELCOME: usize = 1 << 18;
 
 impl Engine {
-    /// A part of the sponsor's welcome. With the last part this node is a member.
+    /// Handles a `Welcome` frame. The last one makes this node a member.
     pub(super) fn on_welcome(
         &mut self,
         id: LinkId,
@@ -23,7 +24,8 @@ impl Engine {
         last: bool,
     ) {
         if !self.env.stage_is_joining() || !self.env.is_active(id) {
-            return; // Another sponsor was faster.
+            // Another sponsor completed its welcome first.
+            return;
         }
         let welcome = &mut self.join.arriving.entry(id).or_default().welcome;
         welcome.baseline.extend(baseline);
@@ -38,13 +40,15 @@ impl Engine {
         let (welcome, me) = (&arriving[&id].welcome, self.env.own_life());
         let is_earlier = |claim: &Claim| claim.life.node == me.node && claim.life != me;
         self.join.was_away = !welcome.remembered.iter().any(is_earlier);
+        // Events up to the baseline are not sent to a joiner. Their effects arrive with a snapshot.
         if !self.goes_on_from_disk(&arriving[&id]) {
             for (origin, seq) in welcome.baseline.iter().filter(|(origin, _)| *origin != me) {
                 self.events.history.skip_to(*origin, *seq);
             }
         }
         self.env.stage = Stage::Member;
-        self.join.duplicates = Duplicates::default(); // a member does not wait for other processes with its id
+        // A member no longer waits for other processes with its id.
+        self.join.duplicates = Duplicates::default();
         self.join.await_dial_back(&mut self.env, id);
         self.env.out.push_back(Output::Joined { donors: welcome.donors.clone() });
         for (link, arriving) in &arriving {
@@ -54,27 +58,29 @@ impl Engine {
         }
         self.dial_all_neighbours();
         self.remember_failed(&welcome.remembered);
-        self.events.note_all_ended(&self.env); // or it would ask donors for events that nobody keeps any more
+        // Mark departed origins now, or this node would ask donors for events that no node retains.
+        self.events.note_all_ended(&self.env);
         for link in self.env.active_links() {
             self.sync_new_link(link, None);
             dial_back::dial_back_if_asked(&mut self.env, link);
         }
     }
 
-    /// Claims about members that failed earlier, from the sponsor or from a member that readmits this node.
+    /// Handles claims about former members, sent by the sponsor or by a member that readmits this node.
     pub(super) fn on_remembered(&mut self, id: LinkId, claims: Vec<Claim>) {
         if self.env.stage == Stage::Member {
             return self.remember_failed(&claims);
         }
         if self.env.stage_is_joining() && self.env.is_active(id) {
-            // Bounded, since any peer can send them.
+            // Bounded, since any peer can send these claims.
             let remembered = &mut self.join.arriving.entry(id).or_default().welcome.remembered;
             let room = self.env.config.max_members.saturating_sub(remembered.len());
             remembered.extend(claims.into_iter().take(room));
         }
     }
 
-    /// Members that failed before this node joined can return. They are dialled, the first ones at once, and events are kept for them.
+    /// Tracks members that failed before this node joined, since they can return. Events are retained for
+    /// them, and they are dialled.
     pub(super) fn remember_failed(&mut self, claims: &[Claim]) {
         let now = self.env.now;
         let mut many = 0;
@@ -82,6 +88,7 @@ impl Engine {
             let out_before = self.events.noted_age(&self.env, claim.life).unwrap_or_default();
             if self.env.members.remember(claim, now, out_before) {
                 many += 1;
+                // Dial the first few soon, and spread the rest randomly over the maximum backoff.
                 let pause = match many <= DIALLED {
                     true => self.env.config.redial.0,
                     false => self.max_dial_pause(claim.life.node) * self.env.rng.below(512) as u32 / 512,
@@ -92,7 +99,8 @@ impl Engine {
         }
     }
 
-    /// A seed knows a life of this node that is not older. This process takes a newer boot number and repeats its handshakes.
+    /// Raises this process's boot number above `highest`, which a seed knows for this node id, and restarts
+    /// all handshakes.
     pub(super) fn raise_boot(&mut self, id: LinkId, highest: u64) {
         let old = self.env.own_life();
         let Some(boot) = highest.checked_add(1) else {
@@ -110,7 +118,7 @@ impl Engine {
         self.join.dial_seeds(&mut self.env);
     }
 
-    /// This node has just joined, and dials all its neighbours at once.
+    /// Dials all neighbours immediately after the join.
     pub(super) fn dial_all_neighbours(&mut self) {
         self.update_neighbours();
         for peer in self.env.peers.values_mut().filter(|peer| peer.link.is_none()) {

@@ -1,22 +1,23 @@
-//! Puts one large event together from fragments. Memory grows with the received bytes, not with the announced length.
+//! Reassembles a large event from fragments. Memory grows with the bytes received, not with the announced
+//! length.
 
 use super::pool::Pool;
 use crate::claim::{EVENT_HEADER, event_at};
 use alloc::vec::Vec;
 use bytes::Bytes;
 
-/// See the module.
+/// A partially received event.
 #[derive(Debug)]
 pub(super) struct Assembly {
     seq: u64,
     total: usize,
     bytes: Vec<u8>,
-    /// The number of received bytes when that was last compared.
+    /// The number of bytes received at the last stall check.
     before: usize,
 }
 
 impl Assembly {
-    /// Starts event `seq`, which has `total` bytes with its header.
+    /// Starts reassembling event `seq`, which is `total` bytes long including its header.
     pub(super) fn new(seq: u64, total: usize) -> Assembly {
         Assembly { seq, total, bytes: Vec::new(), before: 0 }
     }
@@ -25,28 +26,31 @@ impl Assembly {
         self.seq
     }
 
-    /// Whether this is the event.
+    /// Returns whether a fragment with this sequence number and total length belongs to this event.
     pub(super) fn is_of(&self, seq: u64, total: usize) -> bool {
         (self.seq, self.total) == (seq, total)
     }
 
-    /// Its memory, used or not.
+    /// Returns the allocated memory in bytes.
     pub(super) fn cost(&self) -> usize {
         self.bytes.capacity()
     }
 
-    /// Whether no byte has arrived since the last call.
+    /// Returns whether no byte has arrived since the previous call.
     pub(super) fn has_stalled(&mut self) -> bool {
         core::mem::replace(&mut self.before, self.bytes.len()) == self.bytes.len()
     }
 
-    /// The number of missing bytes.
+    /// Returns the number of missing bytes.
     pub(super) fn missing(&self) -> usize {
         self.total - self.bytes.len()
     }
 
-    /// Adds the new bytes of `part`, which starts at `offset` and ends within the total. `false` if bytes before it are missing. Two links can
-    /// carry the same event, so a fragment that starts again at zero discards nothing.
+    /// Appends the new bytes of the fragment `part` at `offset`. Returns `false` if earlier bytes are
+    /// missing.
+    ///
+    /// Two links can carry the same event, so a fragment that restarts at offset 0 does not discard any
+    /// progress.
     pub(super) fn add(&mut self, pool: &mut Pool, offset: usize, part: &[u8]) -> bool {
         let Some(known) = self.bytes.len().checked_sub(offset) else { return false };
         if let Some(new) = part.get(known..) {
@@ -56,7 +60,8 @@ impl Assembly {
         true
     }
 
-    /// Doubles the capacity at least, so that copying stays linear, up to exactly the total, so that the complete event is not copied again.
+    /// Reserves `by` more bytes. Doubling keeps the total copying linear, and capping at the event's length
+    /// avoids a final reallocation.
     fn grow(&mut self, pool: &mut Pool, by: usize) {
         let (len, before) = (self.bytes.len(), self.bytes.capacity());
         debug_assert!(len + by <= self.total, "the part ends within the total");
@@ -68,7 +73,7 @@ impl Assembly {
         pool.discharge(before);
     }
 
-    /// The complete event. `None` if its header contains another length.
+    /// Returns the complete event, or `None` if the length in its header does not match.
     pub(super) fn into_event(self) -> Option<Bytes> {
         let (len, _) = event_at(&self.bytes)?;
         (len + EVENT_HEADER == self.total).then(|| Bytes::from(self.bytes))

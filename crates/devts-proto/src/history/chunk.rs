@@ -1,22 +1,24 @@
-//! The chunks of a log. Each holds consecutive events in one piece of memory.
+//! Chunks, the unit of storage and eviction in a log. Each holds consecutive events in contiguous memory.
 
 use super::segment::{Segment, fit, walk};
 use super::{Cursor, Piece};
 use crate::config::MAX_RUN;
 use bytes::Bytes;
 
-/// The most bytes of a fragment, which has a longer header than a run.
+/// Maximum payload of a fragment, whose frame header is longer than that of a run.
 const MAX_FRAGMENT: usize = MAX_RUN - 64;
-/// Events of at least this many bytes stay in the memory in which they were emitted or received. That memory is one buffer of about 256 KiB,
-/// all of which stays in use.
+/// Minimum size of a batch that is stored without copying. Sharing keeps the whole source buffer of about 256
+/// KiB alive, so it is not worthwhile for less.
 const MIN_SHARED: usize = MAX_RUN / 4 * 3;
-/// Received ones must also have at least this average length. Copies of shorter ones cost little beside their handlers.
+/// Minimum average event size for sharing a received batch. For smaller events, the copy is cheap compared
+/// with running their handlers.
 const MIN_SHARED_EVENT: usize = 1024;
 
 #[derive(Debug)]
 pub(super) enum Chunk {
     Segment(Segment),
-    /// A long run of events, or one event longer than a run, in the memory in which it was emitted or received. It follows `base` bytes of its origin.
+    /// A large run, or a single event larger than a run, in the buffer in which it was emitted or received.
+    /// `base` is the number of the origin's bytes before it.
     Shared {
         first: u64,
         count: u32,
@@ -25,12 +27,12 @@ pub(super) enum Chunk {
     },
 }
 
-/// Whether emitted events of this length stay in their buffer of this capacity.
+/// Returns whether an emitted batch fills enough of its buffer to be stored without copying.
 pub(super) fn fills(bytes: usize, capacity: usize) -> bool {
     bytes >= MIN_SHARED && capacity < 4 * bytes
 }
 
-/// Whether events of this number and length stay in the memory in which they were received.
+/// Returns whether a received batch should be stored without copying.
 pub(super) fn is_long(bytes: usize, events: u64) -> bool {
     bytes >= MIN_SHARED && bytes as u64 >= events * MIN_SHARED_EVENT as u64
 }
@@ -50,7 +52,7 @@ impl Chunk {
         }
     }
 
-    /// Its memory, used or not.
+    /// Returns the bytes charged against the history's bound.
     pub(super) fn cost(&self) -> usize {
         match self {
             Chunk::Segment(segment) => segment.cost(),
@@ -58,7 +60,7 @@ impl Chunk {
         }
     }
 
-    /// The bytes of the origin before the run that holds `seq`.
+    /// Returns the cumulative bytes of the origin before the run that contains `seq`.
     pub(super) fn bytes_before(&self, seq: u64) -> u64 {
         match self {
             Chunk::Segment(segment) => segment.base() + segment.run_offset(seq) as u64,
@@ -66,11 +68,11 @@ impl Chunk {
         }
     }
 
-    /// The whole events from `next` on that fit into `limit` bytes, and their number.
+    /// Returns the count and bytes of the whole events from `next` on that fit into `limit` bytes.
     pub(super) fn piece(&self, next: u64, limit: usize) -> (u32, &[u8]) {
         match self {
             Chunk::Segment(segment) => segment.piece(next, limit),
-            // This does not touch the events, which are not in the cache.
+            // Fast path that avoids walking the event headers, which are probably not in the CPU cache.
             Chunk::Shared { first, count, events, .. } if next == *first && events.len() <= limit => {
                 (*count, events)
             }
@@ -82,7 +84,7 @@ impl Chunk {
         }
     }
 
-    /// One event with its header.
+    /// Returns one event, including its header.
     fn event(&self, seq: u64) -> &[u8] {
         match self {
             Chunk::Segment(segment) => segment.event(seq),
@@ -99,7 +101,8 @@ impl Chunk {
         if let Chunk::Shared { events, .. } = self
             && events.len() > MAX_RUN
         {
-            return read_fragment(events, cursor, room.min(piece)); // in parts, since there may never be room for all of it
+            // Always fragment such an event, since the credit may never cover all of it.
+            return read_fragment(events, cursor, room.min(piece));
         }
         if cursor.offset == 0 {
             let (count, events) = self.piece(first, room.min(piece).min(MAX_RUN));
@@ -108,6 +111,8 @@ impl Chunk {
                 return Piece::Run { first, count, events };
             }
         }
+        // The event does not fit into one piece, or is partly sent. Start fragmenting only if the credit
+        // covers the whole event.
         match self.event(first) {
             event if cursor.offset == 0 && event.len() > room => Piece::NoRoom,
             event => read_fragment(event, cursor, room.min(piece)),

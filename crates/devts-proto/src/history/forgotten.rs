@@ -1,33 +1,35 @@
-//! The lives that no member lists any more, with their last events. They may return, and a node that was away may lack some of their events.
+//! A bounded table of the final positions of processes that no member lists any more.
+//!
+//! Such a process may still return, and a node that was offline may have missed some of its events.
 
 use crate::id::Life;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
-/// See the module.
+/// The final positions of forgotten processes, in the order in which they were forgotten.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Forgotten {
-    /// Each with its place in the order, and its last event.
+    /// The insertion index and last sequence number of each process.
     lives: BTreeMap<Life, (u64, u64)>,
-    /// The last place.
+    /// The most recent insertion index.
     count: u64,
 }
 
 impl Forgotten {
-    /// How many are kept. Beyond that, lives without events are evicted, and then those that were forgotten first.
+    /// The capacity. Processes without events are evicted first, then the oldest entries.
     pub const MAX: usize = 4096;
 
-    /// Whether no life is kept.
+    /// Returns whether the table is empty.
     pub fn is_empty(&self) -> bool {
         self.lives.is_empty()
     }
 
-    /// The last event of a life.
+    /// Returns the last sequence number of a process.
     pub fn get(&self, life: Life) -> Option<u64> {
         self.lives.get(&life).map(|(_, last)| *last)
     }
 
-    /// Adds a life as the one that was forgotten last. Returns the life that it has evicted.
+    /// Inserts a process as the newest entry, and returns the process that was evicted for it, if any.
     pub fn insert(&mut self, life: Life, last: u64) -> Option<Life> {
         self.count += 1;
         self.lives.insert(life, (self.count, last));
@@ -38,19 +40,20 @@ impl Forgotten {
         self.lives.remove(&first).map(|_| first)
     }
 
-    /// Adds a life if it has more events than are known here. So lives without events take no room.
+    /// Inserts a process if `last` exceeds its stored position. Processes without events therefore take no
+    /// space.
     pub(crate) fn raise(&mut self, life: Life, last: u64) {
         if last > self.get(life).unwrap_or(0) {
             self.insert(life, last);
         }
     }
 
-    /// Removes a life that has returned. Returns its last event.
+    /// Removes a process that has returned, and returns its last sequence number.
     pub fn remove(&mut self, life: Life) -> Option<u64> {
         self.lives.remove(&life).map(|(_, last)| last)
     }
 
-    /// All lives with their last events, in the order in which they were forgotten.
+    /// Returns all processes with their last sequence numbers, oldest entry first.
     pub fn in_order(&self) -> impl DoubleEndedIterator<Item = (Life, u64)> {
         let mut lives: Vec<_> =
             self.lives.iter().map(|(life, (place, last))| (*place, *life, *last)).collect();
@@ -58,7 +61,8 @@ impl Forgotten {
         lives.into_iter().map(|(_, life, last)| (life, last))
     }
 
-    /// The highest boot number, if the table is full. Unknown lives up to it may have been evicted.
+    /// Returns the highest boot number if the table is full. An unknown process up to that number may have
+    /// been evicted.
     pub(crate) fn evicted_upto(&self) -> Option<u64> {
         let boots = self.lives.keys().map(|life| life.boot);
         (self.lives.len() == Self::MAX).then(|| boots.max()).flatten()

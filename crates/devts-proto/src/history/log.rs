@@ -1,4 +1,7 @@
-//! The log of one origin's events: all of them between the floor and the position, in chunks.
+//! The retained events of one origin.
+//!
+//! A log holds exactly the events in `floor + 1..=position`, without holes. Events are appended at the back
+//! and evicted in whole chunks from the front.
 
 use super::assembly::Assembly;
 use super::chunk::{Chunk, is_long};
@@ -9,52 +12,52 @@ use crate::config::MAX_RUN;
 use alloc::collections::VecDeque;
 use bytes::Bytes;
 
-/// See the module.
+/// The event log of one origin.
 #[derive(Debug)]
 pub(super) struct Log {
     position: u64,
-    /// Bytes of events ever stored.
+    /// Cumulative bytes appended, including evicted events.
     written: u64,
-    /// Contiguous. None is empty.
+    /// Invariant: chunks are non-empty and contiguous, and the last one ends at `position`.
     chunks: VecDeque<Chunk>,
     /// The received fragments of the event after `position`.
     assembly: Option<Assembly>,
 }
 
 impl Log {
-    /// An empty log, whose next event is `position + 1`.
+    /// Creates an empty log whose next event is `position + 1`.
     pub(super) fn at(position: u64) -> Log {
         let position = position.min(LAST_SEQUENCE);
         Log { position, written: 0, chunks: VecDeque::new(), assembly: None }
     }
 
-    /// The highest event, 0 before the first.
+    /// Returns the highest sequence number, or 0 before the first event.
     pub(super) fn position(&self) -> u64 {
         self.position
     }
 
-    /// No event up to this one is retained.
+    /// Returns the highest sequence number that is no longer retained.
     pub(super) fn floor(&self) -> u64 {
         self.chunks.front().map_or(self.position, |chunk| chunk.first() - 1)
     }
 
-    /// Whether no event or fragment was ever accepted.
+    /// Returns whether the log has never accepted an event or fragment.
     pub(super) fn is_blank(&self) -> bool {
         self.position == 0 && self.assembly.is_none()
     }
 
-    /// How many sequence numbers are left.
+    /// Returns how many sequence numbers are still unused.
     pub(super) fn numbers_left(&self) -> u64 {
         LAST_SEQUENCE - self.position
     }
 
-    /// Its memory, used or not.
+    /// Returns the bytes charged against the history's bound.
     pub(super) fn cost(&self) -> usize {
         let chunks: usize = self.chunks.iter().map(Chunk::cost).sum();
         chunks + self.assembly.as_ref().map_or(0, Assembly::cost)
     }
 
-    /// The retained bytes after event `seq`, rounded up to whole runs.
+    /// Returns the retained bytes after event `seq`, rounded up to whole runs.
     pub(super) fn bytes_after(&self, seq: u64) -> u64 {
         if seq >= self.position {
             return 0;
@@ -66,7 +69,7 @@ impl Log {
         }
     }
 
-    /// Appends a copy of the next events, which the caller has checked.
+    /// Appends a copy of the next events, which the caller has validated.
     pub(super) fn push(&mut self, pool: &mut Pool, count: u32, events: &[u8]) {
         debug_assert!(count > 0 && u64::from(count) <= self.numbers_left(), "the caller has checked");
         if events.len() > MAX_RUN {
@@ -82,7 +85,7 @@ impl Log {
         self.advance(pool, count, events.len());
     }
 
-    /// Appends the next events without a copy.
+    /// Appends the next events without copying them.
     pub(super) fn push_shared(&mut self, pool: &mut Pool, count: u32, events: Bytes) {
         let len = events.len();
         pool.charge(len);
@@ -97,7 +100,8 @@ impl Log {
         self.drop_stale_assembly(pool);
     }
 
-    /// Grows the last segment, or adds one. An origin starts with a small segment.
+    /// Grows the last segment or adds a new one, so that `bytes` more bytes fit. An origin starts with a
+    /// small segment.
     fn make_room(&mut self, pool: &mut Pool, bytes: usize) {
         let (first, base, full) = (self.position + 1, self.written, pool.full_grown());
         let capacity = match self.chunks.back_mut() {
@@ -122,7 +126,10 @@ impl Log {
         self.chunks.push_back(chunk);
     }
 
-    /// A run of `count` events from `first` on arrived.
+    /// Appends the new part of a received run of `count` events starting at `first`.
+    ///
+    /// A run is accepted only if it continues the log. This is what makes delivery ordered and free of
+    /// duplicates.
     pub(super) fn accept(&mut self, pool: &mut Pool, first: u64, count: u32, events: &Bytes) -> Accepted {
         let Some(last) = last_of(first, count) else { return Accepted::Malformed };
         let next = self.position + 1;
@@ -132,6 +139,7 @@ impl Log {
         if first > next {
             return Accepted::Early { next };
         }
+        // Runs from different peers can overlap, so skip the prefix that is already stored.
         let known = next - first;
         let Some(new) = new_part(events, known, count) else { return Accepted::Malformed };
         let count = (u64::from(count) - known) as u32;
@@ -142,9 +150,12 @@ impl Log {
         Accepted::Deliver { first: next, count, events: new }
     }
 
-    /// Appends the new ones of these events, in whole runs, and longer events on their own. A log without events begins with these, even if it was further.
-    /// `false` if events before them are missing, or if they contradict their number.
+    /// Appends events recovered from disk, skipping known ones and splitting the rest into runs.
+    ///
+    /// Returns `false` if earlier events are missing or `events` does not contain exactly `count` events.
     pub(super) fn restore(&mut self, pool: &mut Pool, first: u64, count: u32, events: &[u8]) -> bool {
+        // The checkpoint may already cover these events. Rewind the empty log, so that they are available to
+        // peers.
         if self.chunks.is_empty() && (1..=self.position).contains(&first) {
             self.position = first - 1;
         }
@@ -166,7 +177,7 @@ impl Log {
         true
     }
 
-    /// A fragment of an event arrived. `max` is the longest event.
+    /// Handles a received fragment. `max` is the maximum event size.
     pub(super) fn accept_fragment(
         &mut self,
         pool: &mut Pool,
@@ -189,7 +200,7 @@ impl Log {
         }
     }
 
-    /// Adds a fragment of the next event. `false` if an earlier fragment is missing.
+    /// Adds a fragment of the next event. Returns `false` if an earlier fragment is missing.
     fn assemble(&mut self, pool: &mut Pool, part: FragmentRef<'_>) -> bool {
         let (total, offset) = (part.total as usize, part.offset as usize);
         if offset == 0 && !self.assembly.as_ref().is_some_and(|assembly| assembly.is_of(part.seq, total)) {
@@ -213,7 +224,8 @@ impl Log {
         FragmentAccepted::Deliver { first: self.position, count: 1, events: event }
     }
 
-    /// The next events at `cursor`, or a fragment: at most `room` bytes in all, and at most `piece` at a time. Moves the cursor past them.
+    /// Reads the next run or fragment at `cursor` and advances it. `room` is the available credit, and
+    /// `piece` is the maximum size of one read.
     pub(super) fn read(&self, cursor: &mut Cursor, room: usize, piece: usize) -> Piece<'_> {
         cursor.next = cursor.next.max(1);
         if cursor.next > self.position {
@@ -229,7 +241,7 @@ impl Log {
         }
     }
 
-    /// The retained events after `seq`, in long runs: the first number, the count and the events.
+    /// Returns the retained events after `seq` as `(first, count, events)`, one item per chunk.
     pub(super) fn after(&self, seq: u64) -> impl Iterator<Item = (u64, u32, &[u8])> {
         self.chunks.iter().filter(move |chunk| chunk.last() > seq).map(move |chunk| {
             let first = chunk.first().max(seq + 1);
@@ -238,7 +250,7 @@ impl Log {
         })
     }
 
-    /// The memory of event `seq`, if it can be shared.
+    /// Returns the buffer that holds event `seq`, if it can be shared.
     pub(super) fn memory(&self, seq: u64) -> Option<&Bytes> {
         match self.chunk_of(seq)? {
             Chunk::Shared { events, .. } => Some(events),
@@ -246,13 +258,15 @@ impl Log {
         }
     }
 
-    /// The chunk that holds event `seq`. The last one is tried first, since most cursors are near the end.
+    /// Returns the chunk that holds event `seq`. The last chunk is checked first, since most cursors are near
+    /// the end.
     fn chunk_of(&self, seq: u64) -> Option<&Chunk> {
         let back = self.chunks.back().filter(|chunk| chunk.first() <= seq && seq <= chunk.last());
         back.or_else(|| self.chunks.get(self.chunks.partition_point(|chunk| chunk.last() < seq)))
     }
 
-    /// Drops the chunks that end at `upto` or before, but keeps the last chunk and at least `kept` bytes. Returns whether it dropped any.
+    /// Drops the chunks that end at or before `upto`, but keeps the last chunk and at least `kept` bytes.
+    /// Returns whether any were dropped.
     pub(super) fn retire(&mut self, pool: &mut Pool, upto: u64, kept: usize) -> bool {
         let before = self.chunks.len();
         while self.chunks.front().is_some_and(|chunk| chunk.last() <= upto)
@@ -264,13 +278,16 @@ impl Log {
         self.chunks.len() < before
     }
 
-    /// Whether the oldest chunk holds nothing above `protected`; `None` protects nothing.
+    /// Returns whether the oldest chunk can be evicted without dropping an event above `protected`. `None`
+    /// protects nothing.
     pub(super) fn is_evictable(&self, protected: Option<u64>) -> bool {
         self.chunks.front().is_some_and(|oldest| protected.is_none_or(|upto| oldest.last() <= upto))
     }
 
-    /// The last event of the oldest chunk, if that is most of the log: it is the only chunk, or an event longer than a run and than all that
-    /// follows. If such a chunk were dropped before it is forwarded, its events would reach nobody.
+    /// Returns the last sequence number of the oldest chunk if that chunk makes up most of the log.
+    ///
+    /// That is the case if it is the only chunk, or a single event larger than both a run and the rest of the
+    /// log. Evicting such a chunk before it is forwarded would lose its events for all downstream nodes.
     pub(super) fn end_of_main_chunk(&self) -> Option<u64> {
         let oldest = self.chunks.front()?;
         let is_long = matches!(oldest, Chunk::Shared { events, .. } if events.len() > MAX_RUN);
@@ -278,19 +295,19 @@ impl Log {
         (after == 0 || (is_long && after <= oldest.cost())).then(|| oldest.last())
     }
 
-    /// Whether it holds memory for events.
+    /// Returns whether the log holds any chunks.
     pub(super) fn holds_chunks(&self) -> bool {
         !self.chunks.is_empty()
     }
 
-    /// Drops the oldest chunk, and returns the number of its events.
+    /// Drops the oldest chunk and returns the number of events in it.
     pub(super) fn drop_oldest(&mut self, pool: &mut Pool) -> usize {
         let before = self.floor();
         self.drop_first_chunk(pool);
         (self.floor() - before) as usize
     }
 
-    /// Moves the position forward to `seq`. The retained events are dropped, since the next ones do not follow them.
+    /// Advances the position to `seq`. Retained events are dropped, because a log cannot contain holes.
     pub(super) fn skip_to(&mut self, pool: &mut Pool, seq: u64) {
         let seq = seq.min(LAST_SEQUENCE);
         if seq > self.position {
@@ -299,12 +316,13 @@ impl Log {
         }
     }
 
-    /// Drops all events and returns their memory.
+    /// Drops all events and returns their memory to the pool.
     pub(super) fn clear(&mut self, pool: &mut Pool) {
         while !self.chunks.is_empty() {
             self.drop_first_chunk(pool);
         }
-        self.chunks = VecDeque::new(); // releases its memory too: most origins end here
+        // Free the deque's allocation too, since most cleared logs are never used again.
+        self.chunks = VecDeque::new();
         self.drop_assembly(pool);
     }
 
@@ -322,20 +340,21 @@ impl Log {
         }
     }
 
+    /// Drops the partial event if it has arrived whole in the meantime.
     fn drop_stale_assembly(&mut self, pool: &mut Pool) {
         if self.assembly.as_ref().is_some_and(|assembly| assembly.seq() <= self.position) {
             self.drop_assembly(pool);
         }
     }
 
-    /// Drops the received fragments if there are no more than at the last call.
+    /// Drops the partial event if no fragment has arrived since the previous call.
     pub(super) fn drop_stalled_assembly(&mut self, pool: &mut Pool) {
         if self.assembly.as_mut().is_some_and(Assembly::has_stalled) {
             self.drop_assembly(pool);
         }
     }
 
-    /// Drops the received fragments.
+    /// Drops the partial event, if any.
     fn drop_assembly(&mut self, pool: &mut Pool) {
         if let Some(assembly) = self.assembly.take() {
             pool.discharge(assembly.cost());
@@ -343,7 +362,8 @@ impl Log {
     }
 }
 
-/// The last of `count` events from `first` on. `None` if there are no such sequence numbers.
+/// Returns the last sequence number of `count` events starting at `first`, or `None` if that range is
+/// invalid.
 fn last_of(first: u64, count: u32) -> Option<u64> {
     if first == 0 || count == 0 {
         return None;
@@ -351,7 +371,8 @@ fn last_of(first: u64, count: u32) -> Option<u64> {
     first.checked_add(u64::from(count) - 1).filter(|last| *last <= LAST_SEQUENCE)
 }
 
-/// The part after the first `known` events. `None` if `events` does not hold exactly `count`, or is longer than a run.
+/// Returns `events` without the first `known` events. Returns `None` if it does not contain exactly `count`
+/// events or exceeds the size of a run.
 fn new_part(events: &Bytes, known: u64, count: u32) -> Option<Bytes> {
     if events.len() > MAX_RUN {
         return None;

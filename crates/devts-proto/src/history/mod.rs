@@ -1,5 +1,7 @@
-//! The event history: which events of each origin are known, and which are retained. Each event is stored once, in its wire format. Links read it
-//! through cursors.
+//! The event history, which tracks the position of each origin and retains recent events for retransmission.
+//!
+//! Each event is stored once, in wire format. Links read it through cursors, so there are no per-peer send
+//! queues.
 
 mod assembly;
 mod chunk;
@@ -19,29 +21,29 @@ use bytes::Bytes;
 use log::Log;
 use pool::Pool;
 
-/// The highest sequence number. The number above it can only be the next one, so numbers never wrap.
+/// The highest valid sequence number. `position + 1` therefore never overflows.
 pub const LAST_SEQUENCE: u64 = u64::MAX - 1;
 
-/// The position of a reader in the events of one origin.
+/// A read position in the events of one origin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Cursor {
     /// The sequence number of the next event.
     pub next: u64,
-    /// The bytes of it that were read, if it is sent in fragments.
+    /// How many bytes of that event have already been read as fragments.
     pub offset: u32,
 }
 
 impl Cursor {
-    /// At the start of event `next`.
+    /// Creates a cursor at the start of event `next`.
     pub const fn at(next: u64) -> Cursor {
         Cursor { next, offset: 0 }
     }
 }
 
-/// The result of a read.
+/// The result of reading at a cursor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Piece<'a> {
-    /// `count` whole events from `first` on, at most [`MAX_RUN`] bytes.
+    /// `count` whole events starting at `first`, at most [`MAX_RUN`] bytes in total.
     Run {
         /// The sequence number of the first event.
         first: u64,
@@ -50,32 +52,32 @@ pub enum Piece<'a> {
         /// The events with their headers.
         events: &'a [u8],
     },
-    /// A part of an event that is longer than a run.
+    /// A fragment of an event that is too large for one read.
     Fragment {
         /// The sequence number of the event.
         seq: u64,
-        /// The length of the event with its header.
+        /// The length of the whole event, including its header.
         total: u32,
-        /// The offset of the part.
+        /// The offset of this fragment within the event.
         offset: u32,
-        /// The part.
+        /// The fragment's bytes.
         bytes: &'a [u8],
     },
-    /// The event at the cursor was dropped. The cursor has moved to `next`.
+    /// The event at the cursor is no longer retained. The cursor has moved to `next`.
     Gone {
         /// The oldest retained event, or the next one to be appended.
         next: u64,
     },
-    /// The next event is longer than the room. The cursor has not moved.
+    /// The next event does not fit into the available space. The cursor has not moved.
     NoRoom,
     /// There are no further events.
     End,
 }
 
-/// The effect of a received run.
+/// The result of accepting a run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Accepted {
-    /// These events are the next ones. They were stored and must be delivered.
+    /// These events continue the log. They were stored and must be delivered.
     Deliver {
         /// The sequence number of the first new event.
         first: u64,
@@ -89,23 +91,23 @@ pub enum Accepted {
         /// The first missing event.
         next: u64,
     },
-    /// All events were known.
+    /// All events were duplicates.
     Known,
-    /// The events contradict their number. Nothing was stored.
+    /// The run's content does not match its count or sequence numbers. Nothing was stored.
     Malformed,
 }
 
-/// The effect of a received fragment.
+/// The result of accepting a fragment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum FragmentAccepted {
-    /// The event is not complete.
+    /// The event is still incomplete.
     More {
         /// The number of missing bytes.
         missing: usize,
     },
-    /// The event is complete and the next one. It was stored and must be delivered.
+    /// The event is complete and continues the log. It was stored and must be delivered.
     Deliver {
-        /// Its sequence number.
+        /// The event's sequence number.
         first: u64,
         /// Always 1.
         count: u32,
@@ -117,13 +119,13 @@ pub enum FragmentAccepted {
         /// The first missing event.
         next: u64,
     },
-    /// The event was known.
+    /// The event was a duplicate.
     Known,
-    /// The event contradicts its length. Its fragments were dropped.
+    /// The fragment is invalid, or the reassembled event does not match its announced length.
     Malformed,
 }
 
-/// A fragment that arrived.
+/// A received fragment.
 #[derive(Clone, Copy)]
 struct FragmentRef<'a> {
     seq: u64,
@@ -142,7 +144,7 @@ impl FragmentRef<'_> {
     }
 }
 
-/// The events of all origins, within one bound.
+/// The event logs of all origins, which share one memory bound.
 #[derive(Debug)]
 pub struct History {
     me: Life,
@@ -152,14 +154,17 @@ pub struct History {
 }
 
 impl History {
-    /// An empty history of the life `me`. [`History::evict`] reduces it to `bound` bytes. The body of an event has at most `max_message` bytes.
+    /// Creates an empty history for the local process `me`.
+    ///
+    /// [`History::evict`] shrinks it to `bound` bytes. `max_message` is the maximum size of an event body.
     pub fn new(me: Life, bound: usize, max_message: usize) -> History {
         let mut logs = Table::default();
         logs.insert(me, Log::at(0));
         History { me, max_event: max_message + EVENT_HEADER, logs, pool: Pool::new(bound) }
     }
 
-    /// This node takes another life before it has emitted anything.
+    /// Replaces the local process after a change of boot number. Only valid before the first event is
+    /// emitted.
     pub fn reboot(&mut self, me: Life) {
         debug_assert!(self.position(self.me) == 0, "a joiner emits nothing");
         self.logs.remove(&self.me);
@@ -167,8 +172,11 @@ impl History {
         self.me = me;
     }
 
-    /// Appends own events, unless there are more than [`History::numbers_left`]. Returns the last sequence number. A large batch is stored
-    /// without a copy. Then `bytes` gets other memory, if there is any to reuse.
+    /// Appends this node's own events and returns the last sequence number. Does nothing if there are more
+    /// than [`History::numbers_left`].
+    ///
+    /// A large batch is stored without copying. `bytes` is then replaced by an empty buffer, recycled if
+    /// possible.
     pub fn append(&mut self, marks: &[RunMark], bytes: &mut Vec<u8>) -> u64 {
         let events: u64 = marks.iter().map(|mark| u64::from(mark.count)).sum();
         let log = self.logs.get_mut(&self.me).expect("the own log is never removed");
@@ -188,13 +196,14 @@ impl History {
         log.position()
     }
 
-    /// The number of events that can still be appended. No process lives long enough to use them up.
+    /// Returns how many more events can be appended. No process runs long enough to exhaust this.
     pub fn numbers_left(&self) -> u64 {
         LAST_SEQUENCE - self.position(self.me)
     }
 
-    /// A run of `count` events of `origin` arrived, the first of which is `first`.
+    /// Accepts a received run of `count` events of `origin`, starting at sequence number `first`.
     pub fn accept(&mut self, origin: Life, first: u64, count: u32, events: &Bytes) -> Accepted {
+        // Only `append` may extend the local log. A peer can at most echo events that exist.
         if origin == self.me {
             let known = first != 0
                 && count != 0
@@ -204,14 +213,18 @@ impl History {
         self.accept_with(origin, |log, pool| log.accept(pool, first, count, events))
     }
 
-    /// Another life's events, as a disk holds them: any number, of any length. `false` if events before them are missing, or if they contradict
-    /// their number. Nothing was stored then.
+    /// Appends another process's events recovered from disk, with no limit on their number or size.
+    ///
+    /// Returns `false` and stores nothing if earlier events are missing or `events` does not contain exactly
+    /// `count` events.
     pub fn restore(&mut self, origin: Life, first: u64, count: u32, events: &[u8]) -> bool {
         debug_assert!(origin != self.me, "this life has emitted nothing yet");
         self.accept_with(origin, |log, pool| log.restore(pool, first, count, events))
     }
 
-    /// The part of event `seq` at `offset` arrived. The event has `total` bytes with its header. Only the next event of each origin is put together.
+    /// Accepts the fragment at `offset` of event `seq`, which is `total` bytes long including its header.
+    ///
+    /// Only the next event of each origin is reassembled.
     pub fn accept_fragment(
         &mut self,
         origin: Life,
@@ -229,7 +242,7 @@ impl History {
         self.accept_with(origin, |log, pool| log.accept_fragment(pool, part, max))
     }
 
-    /// Adds an unknown origin only if something was accepted from it.
+    /// Runs `accept` on the origin's log. A log for an unknown origin is kept only if it accepted something.
     fn accept_with<T>(&mut self, origin: Life, accept: impl FnOnce(&mut Log, &mut Pool) -> T) -> T {
         if let Some(log) = self.logs.get_mut(&origin) {
             return accept(log, &mut self.pool);
@@ -242,61 +255,66 @@ impl History {
         accepted
     }
 
-    /// The next events of `origin` at the cursor, at most `room` bytes. Moves the cursor past them.
+    /// Reads at most `room` bytes of the events of `origin` at the cursor, and advances the cursor.
     pub fn read(&self, origin: Life, cursor: &mut Cursor, room: usize) -> Piece<'_> {
         self.read_in_pieces(origin, cursor, room, MAX_RUN)
     }
 
-    /// As [`History::read`], but at most `piece` bytes at a time. A longer event is read in fragments if there is room for all of it.
+    /// Like [`History::read`], but reads at most `piece` bytes at a time. A larger event is read in
+    /// fragments, provided that all of it fits into `room`.
     pub fn read_in_pieces(&self, origin: Life, cursor: &mut Cursor, room: usize, piece: usize) -> Piece<'_> {
         self.logs.get(&origin).map_or(Piece::End, |log| log.read(cursor, room, piece))
     }
 
-    /// The retained events of `origin` after `seq`, in runs of any length: the first number, the count and the events.
+    /// Returns the retained events of `origin` after `seq` as `(first, count, events)` batches of any size.
     pub fn after(&self, origin: Life, seq: u64) -> impl Iterator<Item = (u64, u32, &[u8])> {
         self.logs.get(&origin).into_iter().flat_map(move |log| log.after(seq))
     }
 
-    /// The memory of event `seq` of `origin`, if links can share it instead of copying the event.
+    /// Returns the buffer that holds event `seq` of `origin`, if links can share it instead of copying the
+    /// event.
     pub fn memory(&self, origin: Life, seq: u64) -> Option<&Bytes> {
         self.logs.get(&origin)?.memory(seq)
     }
 
-    /// The last event of `origin` that is known without a hole, or 0.
+    /// Returns the highest contiguous sequence number of `origin`, or 0.
     pub fn position(&self, origin: Life) -> u64 {
         self.logs.get(&origin).map_or(0, Log::position)
     }
 
-    /// No event of `origin` up to this one is retained.
+    /// Returns the highest sequence number of `origin` that is no longer retained.
     pub fn floor(&self, origin: Life) -> u64 {
         self.logs.get(&origin).map_or(0, Log::floor)
     }
 
-    /// Whether `origin` has an entry in the vector.
+    /// Returns whether `origin` has an entry in the version vector.
     pub fn knows(&self, origin: Life) -> bool {
         self.logs.contains_key(&origin)
     }
 
-    /// The position of every origin, including this node and those at 0.
+    /// Returns the version vector, including this node and origins at position 0.
     pub fn vector(&self) -> Vector {
         self.logs.iter().map(|(origin, log)| (*origin, log.position())).collect()
     }
 
-    /// The retained bytes of `origin` after event `seq`, rounded up to whole runs.
+    /// Returns the retained bytes of `origin` after event `seq`, rounded up to whole runs.
     pub fn bytes_after(&self, origin: Life, seq: u64) -> u64 {
         self.logs.get(&origin).map_or(0, |log| log.bytes_after(seq))
     }
 
-    /// Continues after event `seq` of `origin`, because this node joined later, restored a state, or reported a gap. Drops the earlier events. No
-    /// effect if the position is not lower.
+    /// Advances the position of `origin` to `seq` and drops its retained events. Does nothing if the position
+    /// is already that high.
+    ///
+    /// Used after a join, a restored snapshot or a gap.
     pub fn skip_to(&mut self, origin: Life, seq: u64) {
         let log = self.logs.get_or_insert_with(origin, || Log::at(0));
         let before = log.cost();
         log.skip_to(&mut self.pool, seq);
-        debug_assert!(before == 0 || self.adds_up()); // it looks at all logs
+        // Checked only if memory changed, since the check scans all logs.
+        debug_assert!(before == 0 || self.adds_up());
     }
 
-    /// Forgets `origin`, unless it is this node.
+    /// Removes `origin` from the history, unless it is this node.
     pub fn forget(&mut self, origin: Life) {
         if origin != self.me
             && let Some(mut log) = self.logs.remove(&origin)
@@ -307,7 +325,7 @@ impl History {
         }
     }
 
-    /// Drops the events of `origin`, unless it is this node, and keeps its position.
+    /// Drops the events of `origin` but keeps its position. Does nothing for this node's own events.
     pub fn drop_events(&mut self, origin: Life) {
         if origin != self.me
             && let Some(log) = self.logs.get_mut(&origin)
@@ -318,35 +336,45 @@ impl History {
         }
     }
 
-    /// Drops the received part of an event if nothing of it has arrived since the last call.
+    /// Drops a partially received event if no fragment has arrived since the previous call.
     pub fn drop_stalled_event(&mut self, origin: Life) {
         if let Some(log) = self.logs.get_mut(&origin) {
             log.drop_stalled_assembly(&mut self.pool);
         }
     }
 
-    /// All members have acknowledged the events of `origin` up to `upto`. Drops them, except the latest, for clusters that merge with this one: an
-    /// eighth of the bound for all origins together.
+    /// Drops the events of `origin` up to `upto`, which all members have acknowledged.
+    ///
+    /// The most recent ones are kept for clusters that merge with this one later. They take an eighth of the
+    /// bound across all origins.
     pub fn retire(&mut self, origin: Life, upto: u64) {
         let kept = self.pool.kept();
         if let Some(log) = self.logs.get_mut(&origin)
             && log.retire(&mut self.pool, upto, kept)
         {
-            debug_assert!(self.adds_up()); // only here, since it looks at all logs
+            // Checked only if something was dropped, since the check scans all logs.
+            debug_assert!(self.adds_up());
         }
     }
 
-    /// Whether [`History::evict`] is needed: the bound is exceeded, or would be with one more segment.
+    /// Returns whether [`History::evict`] is needed, because the bound is exceeded or one more segment would
+    /// exceed it.
     pub fn is_full(&self) -> bool {
         self.pool.is_tight()
     }
 
-    /// Drops the oldest chunk of the largest log, until one more segment fits into the bound. Returns the number of dropped events. Two kinds of
-    /// events stay, even if the bound is exceeded: those above the origin's entry in `protect`, and the main part of a log while it is `under_way` to
-    /// others. Otherwise events that are longer than their share would reach nobody.
+    /// Evicts the oldest chunks of the largest logs until one more segment fits, and returns the number of
+    /// evicted events.
+    ///
+    /// Two kinds of events are kept even if the bound is exceeded:
+    ///
+    /// - Events above the origin's entry in `protect`.
+    /// - A chunk that makes up most of its log, while `under_way` reports that it is still being sent.
+    ///   Otherwise an event larger than its origin's share could never be forwarded.
     pub fn evict(&mut self, protect: &Vector, under_way: impl Fn(Life, u64) -> bool) -> usize {
         let (mut dropped, mut kept) = (0, Vec::new());
         while self.is_full() {
+            // Free unused pool memory before evicting events, but keep one spare segment for the next append.
             if self.pool.release(1) {
                 continue;
             }
@@ -374,11 +402,12 @@ impl History {
         evictable.max_by_key(|(_, log)| log.cost()).map(|(origin, _)| *origin)
     }
 
-    /// All memory, used or not: events, fragments and free segments.
+    /// Returns the total allocated bytes: events, partial events and free segments.
     pub fn bytes(&self) -> usize {
         self.pool.bytes()
     }
 
+    /// Checks that the pool's accounting matches the logs.
     fn adds_up(&self) -> bool {
         let logs: usize = self.logs.values().map(Log::cost).sum();
         let origins = self.logs.values().filter(|log| log.holds_chunks()).count();

@@ -1,20 +1,24 @@
-//! The memory of the history: recycles segments and the buffers of emitted events, and counts all memory against the bound.
+//! The history's allocator, which recycles segments and emit buffers and accounts all memory against the
+//! bound.
 
 use super::segment::{SEGMENT, SMALLEST, Segment};
 use alloc::vec::Vec;
 use bytes::Bytes;
 
-/// The most free segments that are kept: 2 MiB, more than all links of a node read between two acknowledgements.
+/// Maximum number of free segments to keep. These 2 MiB exceed what all links read between two
+/// acknowledgements.
 const MAX_FREE: usize = 8;
 
-/// The most free buffers that are kept: 4 MiB, as much as one peer may have received and not handled.
+/// Maximum number of free buffers to keep. These 4 MiB match the default receive window of one peer.
 const MAX_BUFFERS: usize = 16;
 
-/// An origin's share of the bound has at least this many segments. An emitter can be half a share ahead of the slowest receiver, whose missing
-/// events must still be there although one segment is not full yet and another is about to be dropped.
+/// Minimum number of segments in an origin's share of the bound.
+///
+/// An emitter can be half a share ahead of its slowest receiver. Those events must remain available even
+/// though the newest segment is partly empty and the oldest is about to be evicted.
 const SEGMENTS_PER_SHARE: usize = 8;
 
-/// See the module.
+/// Free lists and memory accounting for the history.
 #[derive(Debug)]
 pub(super) struct Pool {
     free: Vec<Segment>,
@@ -26,32 +30,32 @@ pub(super) struct Pool {
 }
 
 impl Pool {
-    /// An empty pool of at most `bound` bytes.
+    /// Creates an empty pool with a limit of `bound` bytes.
     pub(super) fn new(bound: usize) -> Pool {
         Pool { free: Vec::new(), buffers: Vec::new(), bytes: 0, bound, origins: 0 }
     }
 
-    /// One more origin holds events, or one less.
+    /// Records that an origin has started (`holds`) or stopped holding events.
     pub(super) fn count_origin(&mut self, holds: bool) {
         self.origins = if holds { self.origins + 1 } else { self.origins - 1 };
     }
 
-    /// The number of origins that hold events.
+    /// Returns the number of origins that hold events.
     pub(super) fn origins(&self) -> usize {
         self.origins
     }
 
-    /// The capacity of a full-grown segment. It shrinks as more origins share the bound.
+    /// Returns the capacity of a full-size segment, which shrinks as more origins share the bound.
     pub(super) fn full_grown(&self) -> usize {
         (1 << self.kept().max(SMALLEST).ilog2()).min(SEGMENT)
     }
 
-    /// How many bytes of acknowledged events are kept for each origin.
+    /// Returns how many bytes of acknowledged events are kept per origin.
     pub(super) fn kept(&self) -> usize {
         self.bound / (SEGMENTS_PER_SHARE * self.origins.max(1))
     }
 
-    /// An empty segment. Full-grown ones are recycled.
+    /// Returns an empty segment, reusing a free one if `capacity` is the full size.
     pub(super) fn take(&mut self, capacity: usize, first: u64, base: u64) -> Segment {
         let full = self.full_grown();
         while capacity == full
@@ -61,6 +65,7 @@ impl Pool {
                 segment.restart(first, base);
                 return segment;
             }
+            // The full size has changed since this segment was freed, so discard it.
             self.bytes -= segment.cost();
         }
         let segment = Segment::new(capacity, first, base);
@@ -68,7 +73,8 @@ impl Pool {
         segment
     }
 
-    /// Takes a segment back. Full-grown ones are kept, and the last one is reused first, since it is in the cache.
+    /// Returns a segment to the pool. Full-size segments are reused in LIFO order, since the latest one is
+    /// still in the CPU cache.
     pub(super) fn give(&mut self, segment: Segment) {
         if segment.capacity() == self.full_grown() && self.free.len() < MAX_FREE {
             self.free.push(segment);
@@ -77,19 +83,21 @@ impl Pool {
         }
     }
 
-    /// A buffer for emitted events, without memory if there is none to reuse.
+    /// Returns a recycled emit buffer, or an unallocated one if none is free.
     pub(super) fn take_buffer(&mut self) -> Vec<u8> {
         let buffer = self.buffers.pop().unwrap_or_default();
         self.bytes -= buffer.capacity();
         buffer
     }
 
-    /// Keeps the memory of these events as a buffer, unless others use it or it is too small or large for one.
+    /// Recycles the memory of `events` as an emit buffer, unless it is still shared or has an unsuitable
+    /// size.
     pub(super) fn give_buffer(&mut self, mut events: Bytes) {
         if !events.is_unique() || self.buffers.len() == MAX_BUFFERS {
             return;
         }
-        events.truncate(1); // the conversion moves the content
+        // The conversion to `Vec` moves the content to the front, so make it as short as possible.
+        events.truncate(1);
         let mut buffer = Vec::from(events);
         buffer.clear();
         if (SEGMENT..=2 * SEGMENT).contains(&buffer.capacity())
@@ -100,39 +108,40 @@ impl Pool {
         }
     }
 
-    /// Counts memory that is not in segments.
+    /// Accounts for memory that is held outside segments.
     pub(super) fn charge(&mut self, bytes: usize) {
         self.bytes += bytes;
     }
 
-    /// Charged memory was released.
+    /// Reverses a [`Pool::charge`].
     pub(super) fn discharge(&mut self, bytes: usize) {
         debug_assert!(bytes <= self.bytes, "only what was charged");
         self.bytes -= bytes;
     }
 
-    /// All memory: segments in use, charged bytes and free segments.
+    /// Returns the total accounted memory, both in use and free.
     pub(super) fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// Whether the bound is exceeded, or would be with one more segment.
+    /// Returns whether the bound is exceeded, or would be by allocating one more segment.
     pub(super) fn is_tight(&self) -> bool {
         self.is_over() || (self.free.is_empty() && self.bytes + self.full_grown() > self.bound)
     }
 
-    /// Whether the bound is exceeded.
+    /// Returns whether the bound is exceeded.
     pub(super) fn is_over(&self) -> bool {
         self.bytes > self.bound
     }
 
-    /// The memory of the free segments and buffers.
+    /// Returns the memory held by free segments and buffers.
     pub(super) fn free_bytes(&self) -> usize {
         let segments: usize = self.free.iter().map(Segment::cost).sum();
         segments + self.buffers.iter().map(Vec::capacity).sum::<usize>()
     }
 
-    /// Releases a free buffer, or one free segment if there are more than `keep`.
+    /// Frees one spare buffer, or else one spare segment if there are more than `keep`. Returns whether it
+    /// freed anything.
     pub(super) fn release(&mut self, keep: usize) -> bool {
         if let Some(buffer) = self.buffers.pop() {
             self.bytes -= buffer.capacity();

@@ -1,16 +1,17 @@
-//! A buffer of consecutive events in their wire format, with a sparse index of the appended runs.
+//! A buffer of consecutive events in wire format, with a sparse index for seeking by sequence number.
 
 use crate::claim::{EVENT_HEADER, event_at};
 use alloc::vec::Vec;
 
-/// The largest capacity of a segment, for four runs of `config::MAX_RUN`.
+/// Maximum segment capacity, about four times `config::MAX_RUN`.
 pub(super) const SEGMENT: usize = 256 << 10;
-/// The capacity of an origin's first segment, so that many origins with few events need little memory.
+/// Capacity of an origin's first segment. It is small, so that many quiet origins need little memory.
 pub(super) const SMALLEST: usize = 4 << 10;
-/// The least distance between two marks in bytes. The walk between them is short, and the index takes less than 1 % of the memory.
+/// Minimum distance between index marks in bytes. This keeps scans short and the index below 1 % of the
+/// memory.
 const MARK_DISTANCE: usize = 1 << 10;
 
-/// The capacity of a segment for this many bytes.
+/// Returns the smallest segment size that holds `bytes` bytes.
 pub(super) fn capacity_for(bytes: usize) -> usize {
     debug_assert!(bytes <= SEGMENT, "a run fits into one segment");
     let mut capacity = SMALLEST;
@@ -20,7 +21,7 @@ pub(super) fn capacity_for(bytes: usize) -> usize {
     capacity
 }
 
-/// The length of the first `count` events in `bytes`. `None` if they are not complete.
+/// Returns the byte length of the first `count` events in `bytes`, or `None` if they are incomplete.
 pub(super) fn walk(bytes: &[u8], count: u64) -> Option<usize> {
     let mut at = 0;
     for _ in 0..count {
@@ -30,7 +31,7 @@ pub(super) fn walk(bytes: &[u8], count: u64) -> Option<usize> {
     Some(at)
 }
 
-/// The number and length of the whole events at the start of `bytes` that fit into `limit`.
+/// Returns the count and byte length of the leading events of `bytes` that fit into `limit`.
 pub(super) fn fit(bytes: &[u8], limit: usize) -> (u32, usize) {
     let (mut count, mut at) = (0, 0);
     while let Some((len, _)) = event_at(&bytes[at..]) {
@@ -43,35 +44,35 @@ pub(super) fn fit(bytes: &[u8], limit: usize) -> (u32, usize) {
     (count, at)
 }
 
-/// The start of a run: the number and length of the events before it.
+/// An index entry: the number of events and bytes before the start of a run.
 #[derive(Clone, Copy, Debug, Default)]
 struct Mark {
     events: u32,
     offset: u32,
 }
 
-/// See the module.
+/// An append-only buffer of consecutive events of one origin.
 #[derive(Debug)]
 pub(super) struct Segment {
     first: u64,
     count: u32,
     base: u64,
     bytes: Vec<u8>,
-    /// Ascending, without the start of the segment.
+    /// The sparse index, in ascending order. The start of the segment is implicit.
     marks: Vec<Mark>,
-    /// The last run, since most reads begin there.
+    /// The start of the last run, where most reads begin.
     latest: Mark,
 }
 
 impl Segment {
-    /// An empty segment whose first event will be `first`, after `base` bytes of the same origin.
+    /// Creates an empty segment that starts at event `first`, after `base` bytes of the same origin.
     pub(super) fn new(capacity: usize, first: u64, base: u64) -> Segment {
         let bytes = Vec::with_capacity(capacity);
         let marks = Vec::with_capacity(bytes.capacity() / MARK_DISTANCE);
         Segment { first, count: 0, base, bytes, marks, latest: Mark::default() }
     }
 
-    /// Removes all events, to reuse the memory.
+    /// Clears the segment for reuse.
     pub(super) fn restart(&mut self, first: u64, base: u64) {
         self.bytes.clear();
         self.marks.clear();
@@ -79,7 +80,7 @@ impl Segment {
         self.latest = Mark::default();
     }
 
-    /// Copies the content of a smaller segment.
+    /// Replaces the content with a copy of a smaller segment.
     pub(super) fn take_over(&mut self, smaller: &Segment) {
         self.restart(smaller.first, smaller.base);
         self.bytes.extend_from_slice(&smaller.bytes);
@@ -87,7 +88,7 @@ impl Segment {
         (self.count, self.latest) = (smaller.count, smaller.latest);
     }
 
-    /// Appends whole events. The caller has checked the room and their number.
+    /// Appends whole events. The caller has checked the free space and the event count.
     pub(super) fn push(&mut self, count: u32, events: &[u8]) {
         debug_assert!(events.len() <= self.room(), "the room was checked");
         debug_assert_eq!(walk(events, u64::from(count)), Some(events.len()), "the events were checked");
@@ -101,47 +102,47 @@ impl Segment {
         self.count += count;
     }
 
-    /// The free capacity.
+    /// Returns the free space in bytes.
     pub(super) fn room(&self) -> usize {
         self.bytes.capacity() - self.bytes.len()
     }
 
-    /// The bytes of events that it can hold.
+    /// Returns the capacity for event bytes.
     pub(super) fn capacity(&self) -> usize {
         self.bytes.capacity()
     }
 
-    /// Its memory, used or not.
+    /// Returns the allocated memory, including the index.
     pub(super) fn cost(&self) -> usize {
         self.bytes.capacity() + self.marks.capacity() * size_of::<Mark>()
     }
 
-    /// The sequence number of its first event.
+    /// Returns the sequence number of the first event.
     pub(super) fn first(&self) -> u64 {
         self.first
     }
 
-    /// The sequence number of its last event.
+    /// Returns the sequence number of the last event.
     pub(super) fn last(&self) -> u64 {
         self.first + u64::from(self.count) - 1
     }
 
-    /// The bytes of the origin before it.
+    /// Returns the cumulative bytes of the origin before this segment.
     pub(super) fn base(&self) -> u64 {
         self.base
     }
 
-    /// The length of its events.
+    /// Returns the length of the stored events in bytes.
     pub(super) fn len(&self) -> usize {
         self.bytes.len()
     }
 
-    /// The offset of the last mark before event `seq`.
+    /// Returns the offset of the last index mark at or before event `seq`.
     pub(super) fn run_offset(&self, seq: u64) -> usize {
         self.mark_before(seq).offset as usize
     }
 
-    /// The whole events from `next` on that fit into `limit` bytes, and their number.
+    /// Returns the count and bytes of the whole events from `next` on that fit into `limit` bytes.
     pub(super) fn piece(&self, next: u64, limit: usize) -> (u32, &[u8]) {
         debug_assert!((self.first..=self.last()).contains(&next), "the log found this segment for it");
         let start = self.place(next);
@@ -154,14 +155,16 @@ impl Segment {
         (count, &rest[..len])
     }
 
-    /// One event with its header.
+    /// Returns one event, including its header.
     pub(super) fn event(&self, seq: u64) -> &[u8] {
         let rest = &self.bytes[self.place(seq).offset as usize..];
         &rest[..walk(rest, 1).expect("a segment holds whole events")]
     }
 
-    /// The number and length of the events from `start` on to send within `limit`. The cut is at a mark if that fills half of the limit, so that a
-    /// backlog is sent without a look at each event.
+    /// Returns the count and byte length of the events from `start` on to send within `limit`.
+    ///
+    /// Stops at an index mark if that fills at least half of the limit, so that a backlog is sent without
+    /// parsing every event header.
     fn cut(&self, start: Mark, limit: usize) -> (u32, usize) {
         let end = start.offset as usize + limit;
         let within = self.marks.partition_point(|mark| mark.offset as usize <= end);
@@ -175,7 +178,7 @@ impl Segment {
         (count + more, len + bytes)
     }
 
-    /// The start of event `seq`.
+    /// Locates the start of event `seq`.
     fn place(&self, seq: u64) -> Mark {
         let events = (seq - self.first) as u32;
         let mark = if events >= self.latest.events { self.latest } else { self.mark_before(seq) };

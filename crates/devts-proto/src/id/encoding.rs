@@ -1,4 +1,4 @@
-//! Node ids in the events and states of users, with serde.
+//! Serde support for [`NodeId`], so that users can include it in events and states.
 
 use super::NodeId;
 use alloc::string::String;
@@ -7,7 +7,7 @@ use serde::ser::{Serialize, Serializer};
 
 impl Serialize for NodeId {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        // JSON numbers are not exact.
+        // Use a string, since JSON numbers cannot represent every `u64` exactly.
         if serializer.is_human_readable() {
             serializer.collect_str(self)
         } else {

@@ -1,4 +1,4 @@
-//! Nodes that are out of the view: how many are remembered, and which a joiner learns of.
+//! Retention of members that failed or left, and the list of them that a joiner receives.
 
 use super::{Known, Members, State};
 use crate::claim::Claim;
@@ -7,26 +7,28 @@ use crate::time::Instant;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-/// A joiner learns of so many members that left most recently. Some may restart within moments, with their clocks set back.
+/// Number of most recently departed members sent to a joiner. They may restart soon with a clock that was set
+/// back.
 const RECENTLY_LEFT: usize = 256;
 
-/// The least number of nodes out of the view that are remembered, in however small a cluster.
+/// Minimum number of former members to remember, however small the cluster is.
 pub(super) const MIN_REMEMBERED: usize = 64;
 
-/// How long a node counts as a former member if it failed before this node joined. It may have been one for days.
+/// Assumed membership duration of a node that failed before this node joined. The real duration is unknown
+/// and may be days.
 const ASSUMED_MEMBERSHIP: Duration = Duration::from_secs(24 * 3600);
 
-/// How long a guest is remembered: for a short break of its links.
+/// How long a failed guest is remembered. This only needs to cover a brief disconnection.
 const GUEST_REMEMBERED: Duration = Duration::from_secs(60);
 
 impl Known {
-    /// For how long it has been out of the view, if it is.
+    /// Returns how long the node has been out of the view, or `None` if it is a member.
     fn absence(&self, now: Instant) -> Option<Duration> {
         let (State::Down(at) | State::Left(at)) = self.state else { return None };
         Some(now.since(at) + self.out_before)
     }
 
-    /// The same, relative to the time for which it was a member.
+    /// Returns the ratio of the node's absence to its time as a member, scaled by 1024.
     fn relative_absence(&self, now: Instant) -> Option<u128> {
         let (State::Down(at) | State::Left(at)) = self.state else { return None };
         let membership = if self.seen { at.since(self.since) } else { ASSUMED_MEMBERSHIP };
@@ -40,8 +42,10 @@ impl Known {
 }
 
 impl Members {
-    /// The claims of removed nodes, for a joiner: all that failed, and the last ones that left while this node was a member. Nodes that left
-    /// before that have had the time to restart.
+    /// Returns the claims of former members to send to a joiner.
+    ///
+    /// These are all failed members and the most recent ones that left. Nodes that left before this node
+    /// joined have had time to restart, and are omitted unless they keep data on disk.
     pub fn departed(&self) -> Vec<Claim> {
         let left = |known: &Known| match known.state {
             State::Left(at) if known.seen || self.keepers.contains(&known.claim.life.node) => {
@@ -53,12 +57,15 @@ impl Members {
         left.sort_by_key(|(at, _)| core::cmp::Reverse(*at));
         let left = left.into_iter().take(RECENTLY_LEFT).map(|(_, claim)| claim);
         let mut down: Vec<Claim> = self.down().map(|known| known.claim.clone()).collect();
-        down.sort_by_key(|claim| claim.life.boot); // the oldest first, since the joiner may not remember all
+        // Oldest process first, in case the joiner cannot remember them all.
+        down.sort_by_key(|claim| claim.life.boot);
         down.into_iter().chain(left).collect()
     }
 
-    /// Remembers a life that failed before this node joined and may return, or one that left and may restart with an older clock. It has been out of
-    /// the view of others for `out_before`. Returns whether it should be dialled: it failed, and its node was unknown here.
+    /// Remembers a former member that a peer reported, and that has already been absent for `out_before`.
+    ///
+    /// A failed process may return, and one that left may restart with an older clock. Returns `true` if the
+    /// node is newly recorded as failed and should be dialled.
     pub fn remember(&mut self, claim: &Claim, now: Instant, out_before: Duration) -> bool {
         let node = claim.life.node;
         let full = self.known.len() >= self.max || self.absent().count() >= self.remembered();
@@ -72,23 +79,25 @@ impl Members {
         !claim.left
     }
 
-    /// These nodes keep data on disk.
+    /// Records that these nodes keep data on disk.
     pub fn keep_data(&mut self, nodes: impl IntoIterator<Item = NodeId>) {
         let room = self.max.saturating_sub(self.keepers.len());
         self.keepers.extend(nodes.into_iter().take(room));
     }
 
-    /// The nodes that keep data on disk.
+    /// Returns the nodes that keep data on disk.
     pub fn keepers(&self) -> impl Iterator<Item = NodeId> {
         self.keepers.iter().copied()
     }
 
-    /// Whether a node has left that keeps data on disk. It continues from there, as after a failure, so events are kept for it.
+    /// Returns whether a node with data on disk has left. It will resume from its disk, so events are
+    /// retained for it as for a failed member.
     pub fn awaits_return(&self) -> bool {
         self.keepers.iter().any(|node| self.known.get(node).is_some_and(Known::has_left))
     }
 
-    /// How many nodes out of the view are remembered: as many as a partition can have taken away.
+    /// Returns how many former members are remembered: the largest view size so far, which a partition cannot
+    /// exceed, but at least 64.
     pub fn remembered(&self) -> usize {
         self.most.max(MIN_REMEMBERED)
     }
@@ -97,8 +106,10 @@ impl Members {
         self.known.values().filter(|known| known.state != State::Alive)
     }
 
-    /// Forgets the nodes that failed or left longer ago than `after`. If more than [`Members::remembered`] are left, it also forgets those
-    /// whose absence is longest compared with the time they were members, and of equal ones those that started last. Returns their lives.
+    /// Forgets the nodes that failed or left more than `after` ago, and returns their processes.
+    ///
+    /// If more than [`Members::remembered`] remain, it also evicts those with the longest absence relative to
+    /// their time as members. On a tie, the most recently started process is evicted first.
     pub fn forget(&mut self, now: Instant, after: Duration) -> Vec<Life> {
         let mut absent: Vec<_> = self
             .absent()

@@ -1,5 +1,10 @@
-//! The observers' reports about all members. `docs/internals/membership.md` has the rules and their reasons. The caller passes in the time, the
-//! observers of a member, and which reports count.
+//! Stores the observers' reports about all members and evaluates them.
+//!
+//! Only the latest report of each observer about each member is kept. Reports are ordered by their
+//! per-observer number, so duplicated or reordered gossip is harmless. A report applies to one incarnation
+//! number of one process, so a refutation or a restart voids it.
+//!
+//! The caller supplies the time, each member's observers, and which reports count.
 
 mod evaluation;
 mod subject;
@@ -17,81 +22,83 @@ use alloc::vec::Vec;
 use core::time::Duration;
 use subject::{Latest, Subject};
 
-/// So many facts are kept of each member. Older ones are dropped.
+/// Number of [`Fact`]s retained per member. Older ones are dropped.
 pub const FACTS: usize = 32;
 
-/// Something that happened to a member, as this node learned it.
+/// An entry in the diagnostic history of a member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Fact {
-    /// When, on this node's clock.
+    /// When this node recorded the entry.
     pub at: Instant,
     /// What happened.
     pub what: What,
-    /// Why this node lost the member, if this is its own report of that.
+    /// Why contact was lost, if the entry is this node's own `Lost` report.
     pub loss: Option<Loss>,
 }
 
-/// See [`Fact`].
+/// The content of a [`Fact`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum What {
-    /// An observer reported something new.
+    /// An observer reported a changed observation.
     Saw {
         /// The observer.
         observer: NodeId,
-        /// Its observation.
+        /// What the observer reported.
         sight: Sight,
-        /// The member's incarnation in the report.
+        /// The member's incarnation number in the report.
         incarnation: u32,
     },
-    /// Enough observers have lost the member that it must refute.
+    /// Enough observers lost contact that the member must refute.
     Suspected(Box<Tally>),
-    /// The member refuted, and now has this incarnation.
+    /// The member refuted, and now has this incarnation number.
     Refuted(u32),
     /// The member was removed from the view.
     Down(Rule, Box<Tally>),
-    /// The member is reachable again, and is readmitted if it stays so for this time: it has failed repeatedly.
+    /// The member is reachable again, but has been flapping. It is readmitted if it stays reachable for this
+    /// long.
     Waits(Duration),
     /// The member joined or returned.
     In,
     /// The member left.
     Left,
-    /// A newer life replaced it.
+    /// A newer process of the same node replaced the member.
     Replaced,
 }
 
-/// What a report adds to the reports that are known.
+/// How a received report relates to the reports already stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Novelty {
-    /// Nothing: it is known or outdated.
+    /// The report is a duplicate or outdated.
     Old,
-    /// An observer that receives from the member confirms it.
+    /// The report renews an earlier `Ok` from the same observer.
     Confirmation,
-    /// One more node has removed the member, shortly after another. This can change the verdict, but need not be forwarded, since one such
-    /// report makes the member refute.
+    /// Another node removed the member shortly after the first. This can change the verdict, but need not be
+    /// forwarded, since one removal report is enough to make the member refute.
     RepeatedRemoval,
-    /// It can change the verdict.
+    /// The report is new and can change the verdict.
     New,
 }
 
-/// The reports about all members.
+/// The latest reports about all members.
 #[derive(Clone, Debug)]
 pub struct Evidence {
     grace: Duration,
-    /// For this time after a refutation a member is not removed at once. All its observers may be cut off from it, lose it again, and wait
-    /// for its next refutation.
+    /// How long after a refutation a member is exempt from immediate removal. All of its observers may be
+    /// partitioned from it and accuse it again, so it needs time for its next refutation.
     refutation_holds: Duration,
-    /// The number of this node's last report.
+    /// The number of this node's most recent report.
     last: u64,
     subjects: Table<NodeId, Subject>,
 }
 
 impl Evidence {
-    /// Evidence without reports. `silent_after` is the silence after which an observer reports a member lost.
+    /// Creates an empty store. `silent_after` is the timeout after which an observer reports a member as
+    /// lost.
     pub fn new(grace: Duration, silent_after: Duration) -> Evidence {
         Evidence { grace, refutation_holds: silent_after + grace * 2, last: 0, subjects: Table::default() }
     }
 
-    /// Records a new observation of this node, and returns the report for the others.
+    /// Records an observation by this node, and returns the report to gossip.
     pub fn report(&mut self, now: Instant, me: Life, subject: &Claim, sight: Sight) -> Report {
         self.last += 1;
         let (number, incarnation) = (self.last, subject.incarnation);
@@ -100,15 +107,17 @@ impl Evidence {
         report
     }
 
-    /// Records a report.
+    /// Stores a report unless a later one from the same observer is already known.
     pub fn record(&mut self, now: Instant, report: Report) -> Novelty {
         let Report { observer: Life { node: observer, .. }, sight, incarnation, .. } = report;
         let subject = self.subjects.get_or_insert_with(report.subject.node, Subject::default);
         let place = subject.find(observer);
         let before = place.ok().map(|at| subject.reports[at]);
+        // Revoked reports take part in this check, so that a delayed duplicate cannot revive an accusation.
         if before.is_some_and(|before| !report.is_later_than(&before.report)) {
             return Novelty::Old;
         }
+        // Checked before the insertion, so that the report does not match itself.
         let removed_before = subject.was_removed_since(now - self.grace, &report);
         let latest = Latest { report, at: now, revoked: false };
         match place {
@@ -129,7 +138,8 @@ impl Evidence {
         }
     }
 
-    /// Whether exactly this report is known. Most reports arrive again from each neighbour.
+    /// Returns whether exactly this report is stored. This is a fast path, since most reports arrive once per
+    /// neighbour.
     pub fn has(&self, report: &Report) -> bool {
         self.last_report(report.observer.node, report.subject.node).as_ref() == Some(report)
     }
@@ -139,55 +149,60 @@ impl Evidence {
         subject.find(observer).ok().map(|at| &subject.reports[at])
     }
 
-    /// The latest reports about this life and incarnation.
+    /// Returns the latest reports that apply to the process and incarnation number in `subject`.
     fn valid(&self, subject: &Claim) -> impl Iterator<Item = &Latest> {
         let reports = self.subjects.get(&subject.life.node).into_iter().flat_map(|known| &known.reports);
         reports.filter(|latest| latest.applies_to(subject))
     }
 
-    /// The last report of an observer about a member.
+    /// Returns an observer's latest report about a member.
     pub fn last_report(&self, observer: NodeId, subject: NodeId) -> Option<Report> {
         self.latest(observer, subject).map(|latest| latest.report)
     }
 
-    /// When an observer last reported about a member.
+    /// Returns when an observer's latest report about a member was recorded.
     pub fn reported_at(&self, observer: NodeId, subject: NodeId) -> Option<Instant> {
         self.latest(observer, subject).map(|latest| latest.at)
     }
 
-    /// The last observation of a node about this life and incarnation, and when it was reported.
+    /// Returns an observer's latest observation and when it was recorded, if it still applies to `subject`.
     pub fn observation(&self, observer: NodeId, subject: &Claim) -> Option<(Sight, Instant)> {
         let latest = self.latest(observer, subject.life.node)?;
         latest.applies_to(subject).then_some((latest.report.sight, latest.at))
     }
 
-    /// A report that this life and incarnation was removed from a view.
+    /// Returns a report that some node has removed `subject` from its view, unless that has been refuted.
     pub fn removal_report(&self, subject: &Claim) -> Option<Report> {
         self.valid(subject).map(|latest| latest.report).find(|report| report.sight == Sight::Out)
     }
 
-    /// At most `many` reports of the member's observers against it.
+    /// Returns up to `many` accusations against a member by the given observers.
     pub fn accusations(&self, subject: &Claim, observers: &[NodeId], many: usize) -> Vec<Report> {
         let latest = observers.iter().filter_map(|observer| self.latest(*observer, subject.life.node));
         let against = latest.filter(|latest| latest.applies_to(subject) && latest.accuses());
         against.take(many).map(|latest| latest.report).collect()
     }
 
-    /// The newer report of the same observer, and when it arrived, if the sender of the outdated one must have missed it.
+    /// Returns the report that supersedes an outdated accusation, and when it arrived.
+    ///
+    /// Returns `None` during the first grace period, in which the newer report may still be in flight to the
+    /// sender.
     pub fn newer_report(&self, now: Instant, outdated: &Report) -> Option<(Report, Instant)> {
         let Latest { report, at, .. } = *self.latest(outdated.observer.node, outdated.subject.node)?;
         let missed = report.is_later_than(outdated) && now >= at + self.grace;
         (missed && outdated.sight != Sight::Ok).then_some((report, at))
     }
 
-    /// The last report of each observer about each member, if it arrived at `since` or later.
+    /// Returns the latest report of each observer about each member, if it arrived at or after `since`.
     pub fn reports_since(&self, since: Instant) -> Vec<Report> {
         let latest = self.subjects.values().flat_map(|subject| &subject.reports);
         latest.filter(|latest| !latest.revoked && latest.at >= since).map(|latest| latest.report).collect()
     }
 
-    /// All reports about the members that are accused or removed, or were reported about at `since` or later. A new neighbour needs them or
-    /// may have missed them. Only members for which `concern` holds.
+    /// Returns the reports that a new neighbour needs or may have missed.
+    ///
+    /// These are all reports about members that are accused, removed, or were reported on at or after
+    /// `since`. Only members for which `concern` returns `true` are included.
     pub fn standing(&self, since: Instant, concern: impl Fn(NodeId) -> bool) -> Vec<Report> {
         let matters = |latest: &Latest| latest.accuses() || (!latest.revoked && latest.at >= since);
         let concerned = self.subjects.iter().filter(|(node, _)| concern(**node)).map(|(_, subject)| subject);
@@ -196,30 +211,32 @@ impl Evidence {
         latest.map(|latest| latest.report).collect()
     }
 
-    /// The members with a report against them. Whether it counts can change with the view.
+    /// Returns the members with an accusation against them, whether or not it counts in the current view.
     pub fn accused(&self) -> impl Iterator<Item = NodeId> {
         let accused = |subject: &Subject| subject.reports.iter().any(Latest::accuses);
         self.subjects.iter().filter(move |(_, subject)| accused(subject)).map(|(node, _)| *node)
     }
 
-    /// Whether there is a report against this life and incarnation.
+    /// Returns whether there is an unrefuted accusation against `subject`.
     pub fn is_accused(&self, subject: &Claim) -> bool {
         self.valid(subject).any(Latest::accuses)
     }
 
-    /// Whether enough observers have lost the member that it must refute.
+    /// Returns whether enough observers have lost the member that it must refute.
     pub fn is_suspected(&self, node: NodeId) -> bool {
         self.subjects.get(&node).is_some_and(|subject| subject.suspected)
     }
 
-    /// The observers that report they never reached the member, ascending.
+    /// Returns the observers that report the member as undialable, in ascending order.
     pub fn undialable(&self, subject: &Claim) -> Vec<NodeId> {
         let never = self.valid(subject).filter(|latest| latest.report.sight == Sight::Undialable);
         never.map(Latest::observer).collect()
     }
 
-    /// Whether a member that some observers never reached is reachable: another observer that counts has received from it since they
-    /// reported that, or at most a grace before. The two reports can arrive in a different order at each node.
+    /// Returns whether some node has heard from a member since other observers reported it as undialable.
+    ///
+    /// An `Ok` from up to one grace period earlier also counts, because the two reports can arrive in a
+    /// different order at each node.
     pub fn is_reachable(&self, subject: &Claim, counts: impl Fn(Life) -> bool) -> bool {
         let last = |sight: Sight| {
             let same = self.valid(subject).filter(|latest| latest.report.sight == sight);
@@ -229,7 +246,7 @@ impl Evidence {
         last(Sight::Ok).is_some_and(|heard| never.is_none_or(|at| at <= heard + self.grace))
     }
 
-    /// Whether one of the two members reports that it has no link to the other.
+    /// Returns whether either member reports that it has no link to the other.
     pub fn is_cut(&self, a: &Claim, b: &Claim) -> bool {
         let accuses = |observer: &Claim, subject| {
             self.observation(observer.life.node, subject).is_some_and(|(sight, _)| sight != Sight::Ok)
@@ -237,14 +254,14 @@ impl Evidence {
         accuses(a, b) || accuses(b, a)
     }
 
-    // ---- what happened to members --------------------------------------------------------------------------
+    // ---- membership changes and diagnostic history ----
 
-    /// Records what happened to a member.
+    /// Appends an entry to a member's diagnostic history.
     pub fn note(&mut self, now: Instant, node: NodeId, what: What) {
         self.subjects.get_or_insert_with(node, Subject::default).note(now, what);
     }
 
-    /// Adds to this node's report that it has lost a member why that is.
+    /// Attaches a cause to the `Lost` report that this node has just recorded.
     pub fn explain_loss(&mut self, me: NodeId, node: NodeId, why: Option<Loss>) {
         let last = self.subjects.get_mut(&node).and_then(|subject| subject.facts.back_mut());
         if let Some(Fact { what: What::Saw { observer, sight: Sight::Lost, .. }, loss, .. }) = last
@@ -254,33 +271,35 @@ impl Evidence {
         }
     }
 
-    /// The caller has removed the member after [`Evaluation::Down`].
+    /// Records that the caller has removed the member after [`Evaluation::Down`].
     pub fn removed(&mut self, now: Instant, node: NodeId, (rule, tally): (Rule, Tally)) {
         let subject = self.subjects.get_or_insert_with(node, Subject::default);
         subject.note(now, What::Down(rule, Box::new(tally)));
         (subject.accused_since, subject.suspected) = (None, false);
     }
 
-    /// The caller has readmitted a member, so reports against it are void. Reports that it is heard are needed again only if somebody
-    /// accuses it again.
+    /// Records that the caller has readmitted a member, which voids all accusations against it. `Ok` reports
+    /// are kept for the next accusation.
     pub fn readmitted(&mut self, now: Instant, node: NodeId) {
         let subject = self.subjects.get_or_insert_with(node, Subject::default);
         (subject.unstable_at, subject.refuted_at) = (Some(now), Some(now));
         (subject.accused_since, subject.suspected) = (None, false);
+        // Mark the accusations instead of deleting them. Their numbers are still needed to reject duplicates.
         subject.reports.iter_mut().for_each(|latest| latest.revoked |= latest.accuses());
     }
 
-    /// When a member last refuted or was readmitted.
+    /// Returns when a member last refuted or was readmitted.
     pub fn refuted_at(&self, node: NodeId) -> Option<Instant> {
         self.subjects.get(&node)?.refuted_at
     }
 
-    /// The number of members that refuted or were readmitted since then.
+    /// Returns the number of members that refuted or were readmitted at or after `when`.
     pub fn refuted_since(&self, when: Instant) -> usize {
         self.subjects.values().filter(|subject| subject.refuted_at.is_some_and(|at| at >= when)).count()
     }
 
-    /// This node was suspended for this time, so others have had no time to report.
+    /// Extends the grace periods by `late`, the time for which this node was suspended and could not receive
+    /// reports.
     pub fn forgive_suspension(&mut self, late: Duration) {
         for subject in self.subjects.values_mut() {
             subject.accused_since = subject.accused_since.map(|since| since + late);
@@ -288,8 +307,8 @@ impl Evidence {
         }
     }
 
-    /// Since when a member is accused, and the last report of each observer, with the time of its arrival and whether it is void. For tests
-    /// that compare two nodes.
+    /// Returns since when a member is accused, and each observer's latest report with its arrival time and
+    /// whether it is revoked. Intended for tests that compare two nodes.
     pub fn reports_on(
         &self,
         node: NodeId,
@@ -300,17 +319,18 @@ impl Evidence {
         (subject.and_then(|subject| subject.accused_since), reports)
     }
 
-    /// The last facts about a member, the oldest first.
+    /// Returns a member's diagnostic history, oldest entry first.
     pub fn facts(&self, node: NodeId) -> impl Iterator<Item = &Fact> {
         self.subjects.get(&node).into_iter().flat_map(|subject| &subject.facts)
     }
 
-    /// Drops the facts but keeps the reports, for a caller that keeps many copies.
+    /// Clears the diagnostic history but keeps the reports, to save memory when the store is cloned many
+    /// times.
     pub fn forget_facts(&mut self) {
         self.subjects.values_mut().for_each(|subject| subject.facts.clear());
     }
 
-    /// A newer life replaced the node's last one, so all reports about and by that one are void.
+    /// Records that a node has restarted, which voids all reports about and by its previous process.
     pub fn replaced(&mut self, now: Instant, node: NodeId) {
         let facts = self.subjects.remove(&node).map(|subject| subject.facts).unwrap_or_default();
         self.forget(node);
@@ -319,7 +339,7 @@ impl Evidence {
         subject.note(now, What::Replaced);
     }
 
-    /// Drops everything about a node.
+    /// Drops all reports about and by a node.
     pub fn forget(&mut self, node: NodeId) {
         self.subjects.remove(&node);
         self.subjects

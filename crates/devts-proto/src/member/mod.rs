@@ -1,7 +1,8 @@
-//! Membership as one node sees it: the claims about each node, and the numbered view that follows from them.
+//! One node's view of the membership: the latest claim about each node, and the versioned view derived from
+//! them.
 //!
-//! [`evidence`] evaluates the reports of a member's observers, [`rings`] determines the observers. A failed member is remembered, since the
-//! same process can return.
+//! [`rings`] assigns observers to members, and [`evidence`] evaluates their reports. A failed member is
+//! remembered, since the same process can return.
 
 mod departed;
 pub mod evidence;
@@ -23,86 +24,88 @@ use core::net::SocketAddr;
 use core::time::Duration;
 use rings::Rings;
 
-/// The state of a node.
+/// The membership state of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum State {
-    /// It is in the view.
+    /// The node is in the view.
     Alive,
-    /// It failed then, and the same life can return.
+    /// The node was removed as failed at this time. The same process can return.
     Down(Instant),
-    /// It left then.
+    /// The node left gracefully at this time.
     Left(Instant),
 }
 
-/// A node that is or was a member.
+/// A current or former member.
 #[derive(Clone, Debug)]
 pub struct Known {
-    /// The newest claim about its newest life.
+    /// The latest claim about the node's newest process.
     pub claim: Claim,
-    /// Its state.
+    /// The membership state.
     pub state: State,
-    /// It was in this node's view once. Otherwise this node knows it only from others.
+    /// Whether the process has ever been in this node's view, as opposed to being known only from peers.
     pub seen: bool,
-    /// Since when this life is known here.
+    /// When this node first learned of the process.
     pub since: Instant,
-    /// For how long it had been out of the view of others when this node learnt of it. The time since then is in its state.
+    /// How long the process had already been absent when this node learned of it.
     pub out_before: Duration,
-    /// It took the place of an older life at another address, which was in the view.
+    /// Whether the process displaced a live, older process with the same node id at another address.
     pub evicted: bool,
 }
 
 impl Known {
-    /// Whether it left, and did not fail. Its claim does not say so.
+    /// Returns whether the node left gracefully. The stored claim does not record this.
     pub fn has_left(&self) -> bool {
         matches!(self.state, State::Left(_))
     }
 }
 
-/// What a claim changed.
+/// The effect of applying a claim.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Learnt {
-    /// Nothing.
+    /// The claim changed nothing.
     Old,
-    /// A new life joined the view.
+    /// A new process joined the view.
     Joined,
-    /// A new life joined the view and replaced an older life of the same node, which had this claim and state.
+    /// A new process joined the view and replaced an older process of the same node, which had this claim and
+    /// state.
     Replaced(Claim, State),
     /// A member has changed its claim.
     Updated {
-        /// Its address, info or readiness changed, which users see.
+        /// The address, info or readiness changed, which is visible to users.
         seen: bool,
-        /// Its incarnation changed: it refuted.
+        /// The incarnation number changed, meaning that the member refuted an accusation.
         answered: bool,
     },
     /// The member left the view.
     Left,
-    /// A failed member had left.
+    /// A member that was considered failed turned out to have left.
     HadLeft,
-    /// A removed life refuted, so it is alive and worth a dial.
+    /// A removed process refuted, so it is alive and should be dialled.
     Refuted,
-    /// The claim is about this node. `true`: a newer life has its id. `false`: this node must refute it.
+    /// The claim is about this node. If `true`, a newer process has this node's id. If `false`, this node
+    /// must refute the claim.
     OfMe(bool),
     /// The cluster is full.
     Full,
 }
 
-/// All nodes known to this one, itself included.
+/// The membership table: this node and all current and former members that it knows.
 #[derive(Clone, Debug)]
 pub struct Members {
     me: Claim,
     known: Table<NodeId, Known>,
-    /// The members of the view, this node included.
+    /// The observer rings of the current view, including this node.
     rings: Rings,
     version: u64,
     max: usize,
-    /// How many were in the view when it was largest.
+    /// The largest size that the view has had.
     most: usize,
-    /// The nodes that keep data on disk, this one perhaps included.
+    /// The nodes that keep data on disk, possibly including this node.
     keepers: BTreeSet<NodeId>,
 }
 
 impl Members {
-    /// A view that holds only `me`, for a cluster of at most `max` members.
+    /// Creates a view that contains only `me`, for a cluster of at most `max` members.
     pub fn new(me: Claim, max: usize) -> Members {
         let (mut rings, node) = (Rings::default(), me.life.node);
         if me.is_guest() {
@@ -113,19 +116,21 @@ impl Members {
         Members { me, known: Table::default(), rings, version: 0, max, most: 1, keepers: BTreeSet::new() }
     }
 
-    /// This node's own claim.
+    /// Returns this node's own claim.
     pub fn me(&self) -> &Claim {
         &self.me
     }
 
-    /// Changes this node's own claim. The caller announces it.
+    /// Modifies this node's own claim and raises its revision. The caller must gossip the new claim.
     pub fn change_me(&mut self, change: impl FnOnce(&mut Claim)) {
         change(&mut self.me);
         self.me.revision = self.me.revision.saturating_add(1);
         self.version += 1;
     }
 
-    /// Refutes a removal at `incarnation`. Returns whether this node raised its own, which the caller then announces.
+    /// Raises this node's incarnation number above `incarnation` to refute an accusation.
+    ///
+    /// Returns `false` if it was already higher. Otherwise the caller must gossip the new claim.
     pub fn refute(&mut self, incarnation: u32) -> bool {
         if incarnation < self.me.incarnation {
             return false;
@@ -134,52 +139,52 @@ impl Members {
         true
     }
 
-    /// Takes another boot number before this node joins a cluster.
+    /// Changes this node's boot number. Only valid before it has joined a cluster.
     pub fn reboot(&mut self, boot: u64) {
         self.me.life.boot = boot;
     }
 
-    /// The version of the view. Each change raises it by one.
+    /// Returns the version of the view, which each change raises by one.
     pub fn version(&self) -> u64 {
         self.version
     }
 
-    /// How many members have joined or gone so far.
+    /// Returns a counter that increases whenever a member is added or removed.
     pub fn changes(&self) -> u64 {
         self.rings.changes()
     }
 
-    /// The number of members, this node included, without guests. At least 1.
+    /// Returns the number of members, including this node but excluding guests. Always at least 1.
     pub fn count(&self) -> usize {
         self.rings.count().max(1)
     }
 
-    /// Whether another member or guest fits into the cluster.
+    /// Returns whether the cluster has capacity for another member or guest.
     pub fn has_room(&self) -> bool {
         self.rings.count() + self.rings.guests() < self.max
     }
 
-    /// Everything known of a node.
+    /// Returns the record of another current or former member.
     pub fn get(&self, node: NodeId) -> Option<&Known> {
         self.known.get(&node)
     }
 
-    /// The claim of another member of the view.
+    /// Returns the claim of another node if it is in the view.
     pub fn alive(&self, node: NodeId) -> Option<&Claim> {
         self.known.get(&node).filter(|known| known.state == State::Alive).map(|known| &known.claim)
     }
 
-    /// Whether this life is in the view or is this node's own.
+    /// Returns whether this process is in the view. This node's own process always is.
     pub fn is_alive(&self, life: Life) -> bool {
         life == self.me.life || self.alive(life.node).is_some_and(|claim| claim.life == life)
     }
 
-    /// The other members of the view, ascending by id.
+    /// Returns the other members of the view, sorted by id.
     pub fn others(&self) -> impl Iterator<Item = &Claim> {
         self.known.values().filter(|known| known.state == State::Alive).map(|known| &known.claim)
     }
 
-    /// All members of the view, ascending by id.
+    /// Returns all members of the view, sorted by id.
     pub fn view(&self) -> impl Iterator<Item = &Claim> {
         let me = self.me.life.node;
         let before = self.others().filter(move |claim| claim.life.node < me);
@@ -187,18 +192,21 @@ impl Members {
         before.chain(core::iter::once(&self.me)).chain(after)
     }
 
-    /// The observers of a member, this node perhaps included. The next node replaces one that is `passed_over`.
+    /// Returns the observers of a member, possibly including this node. Nodes for which `passed_over` returns
+    /// `true` are replaced by the next candidate.
     pub fn observers(&self, subject: NodeId, passed_over: impl Fn(NodeId) -> bool) -> Vec<NodeId> {
         self.rings.observers(subject, passed_over)
     }
 
-    /// The members that a member observes.
+    /// Returns the members that `node` observes.
     pub fn subjects(&self, node: NodeId) -> BTreeSet<NodeId> {
         self.rings.subjects(node)
     }
 
-    /// Corrections for a peer that still lists an outdated life as alive. A newer life that has left is announced before its departure,
-    /// since nobody removes a life that it does not know.
+    /// Returns the claims that correct a peer which still lists an outdated process as alive.
+    ///
+    /// If a newer process has since left, its arrival is sent before its departure, because a peer ignores
+    /// the departure of a process that it does not know.
     pub fn corrections(&self, claim: &Claim) -> impl Iterator<Item = Claim> {
         let gone = |known: &&Known| known.state != State::Alive && !claim.left;
         let known = self.known.get(&claim.life.node).filter(gone);
@@ -209,28 +217,31 @@ impl Members {
         newer.map(|known| announced(known, false)).into_iter().chain(left.map(|known| announced(known, true)))
     }
 
-    /// The claim about the same life, if it failed here and the given claim does not refute that.
+    /// Returns the stored claim if this node has removed the same process as failed and `claim` does not
+    /// refute that.
     pub fn unrefuted_failure(&self, claim: &Claim) -> Option<&Claim> {
         let known = self.known.get(&claim.life.node).filter(|known| matches!(known.state, State::Down(_)))?;
         (known.claim.life == claim.life && known.claim.incarnation >= claim.incarnation)
             .then_some(&known.claim)
     }
 
-    /// All other nodes that are remembered, ascending by id.
+    /// Returns all other current and former members, sorted by id.
     pub fn known(&self) -> impl Iterator<Item = &Known> {
         self.known.values()
     }
 
-    /// The failed members that are remembered.
+    /// Returns the failed members that are still remembered.
     pub fn down(&self) -> impl Iterator<Item = &Known> {
         self.known.values().filter(|known| matches!(known.state, State::Down(_)))
     }
 
-    /// Applies a claim from anybody.
+    /// Merges a claim received from any peer into the table.
     pub fn learn(&mut self, claim: &Claim, now: Instant) -> Learnt {
         if claim.life.node == self.me.life.node {
             return self.learn_of_me(claim);
         }
+        // Boot numbers order the processes of a node. Incarnation number and revision only order claims about
+        // the same process.
         match self.known.get(&claim.life.node) {
             None => self.admit(claim, None, now),
             Some(known) if claim.life.boot > known.claim.life.boot => {
@@ -242,7 +253,7 @@ impl Members {
         }
     }
 
-    /// Updates the address of a removed life from its own handshake, and leaves the rest of its claim.
+    /// Updates the address of a removed process from its handshake, without changing the rest of its claim.
     pub fn set_address_of(&mut self, life: Life, revision: u32, address: SocketAddr) {
         let same = |known: &&mut Known| known.claim.life == life && known.state != State::Alive;
         let known = self.known.get_mut(&life.node).filter(same);
@@ -261,11 +272,13 @@ impl Members {
         }
     }
 
+    /// Adds a process that was unknown, replacing `old` if the node had an older one.
     fn admit(&mut self, claim: &Claim, old: Option<(Claim, State)>, now: Instant) -> Learnt {
         if claim.left {
             return Learnt::Old;
         }
         let was_alive = old.as_ref().is_some_and(|(_, state)| *state == State::Alive);
+        // A restarted member takes over its own slot, even in a full cluster.
         if !was_alive && !self.has_room() {
             return Learnt::Full;
         }
@@ -295,12 +308,13 @@ impl Members {
         self.version += 1;
     }
 
-    /// Applies a claim about a known life.
+    /// Merges a claim about a known process.
     fn refresh(&mut self, claim: &Claim, now: Instant) -> Learnt {
         let known = self.known.get_mut(&claim.life.node).expect("the caller found it");
         let newer = (claim.incarnation, claim.revision) > (known.claim.incarnation, known.claim.revision);
         let raised = claim.incarnation > known.claim.incarnation;
         match known.state {
+            // Leaving is final for a process.
             State::Left(_) => Learnt::Old,
             State::Alive if claim.left => {
                 known.state = State::Left(now);
@@ -320,18 +334,20 @@ impl Members {
             }
             State::Down(_) if newer => {
                 known.claim = claim.clone();
+                // Only a higher incarnation number proves that the member was alive after its removal. A
+                // higher revision may be old gossip.
                 if raised { Learnt::Refuted } else { Learnt::Old }
             }
             _ => Learnt::Old,
         }
     }
 
-    /// Removes a member that failed. `None` if it was not in the view.
+    /// Removes a failed member and returns its claim, or `None` if it was not in the view.
     pub fn fail(&mut self, node: NodeId, now: Instant) -> Option<Claim> {
         self.end(node, State::Down(now))
     }
 
-    /// Removes a member that left. `None` if it was not in the view.
+    /// Removes a member that left and returns its claim, or `None` if it was not in the view.
     pub fn leave(&mut self, node: NodeId, now: Instant) -> Option<Claim> {
         self.end(node, State::Left(now))
     }
@@ -344,8 +360,9 @@ impl Members {
         Some(known.claim.clone())
     }
 
-    /// Readmits a failed life. Returns its claim, and whether it was in this node's view before. `None` if it had not failed, or the
-    /// cluster is full.
+    /// Readmits a failed process, and returns its claim and whether it has been in this node's view before.
+    ///
+    /// Returns `None` if the process had not failed or the cluster is full.
     pub fn rejoin(&mut self, life: Life) -> Option<(Claim, bool)> {
         if !self.has_room() {
             return None;

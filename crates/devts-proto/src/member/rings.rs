@@ -1,48 +1,50 @@
-//! Which members observe which: on each of several rings, all members stand in an order that every node computes from the view alone.
+//! Assigns observers to members, using several hash rings that every node derives from the view alone.
 //!
-//! The rings are those of Rapid (Suresh et al. 2018). There a member can have the same observer on two rings; here the next node takes that
-//! place, so that the observers are distinct and can be counted.
+//! The rings follow Rapid (Suresh et al. 2018). In Rapid a member can have the same observer on two rings.
+//! Here the next node on the ring is used instead, so that the observers are distinct and their reports can
+//! be counted as votes.
 
 use crate::id::NodeId;
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
-/// The number of observers of a member, if there are so many others. A majority of 8 is 5, so three observers can be wrong or dead at once.
+/// The number of observers per member, if the cluster is large enough. A majority of 8 is 5, so three
+/// observers can be wrong or dead at once.
 pub const OBSERVERS: usize = 8;
 
 /// The rings of one view. In a view of up to [`OBSERVERS`] + 1 members, every member observes all others.
 #[derive(Clone, Debug, Default)]
 pub struct Rings {
-    /// Each ring ascends by place.
+    /// Each ring is sorted by hash.
     rings: [Vec<(u64, NodeId)>; OBSERVERS],
-    /// Members on no ring: they are observed, and observe nobody.
+    /// Guests are on no ring, so they are observed but do not observe.
     guests: BTreeSet<NodeId>,
     changes: u64,
 }
 
 impl Rings {
-    /// The number of members on the rings.
+    /// Returns the number of members, excluding guests.
     pub fn count(&self) -> usize {
         self.rings[0].len()
     }
 
-    /// The number of members on no ring.
+    /// Returns the number of guests.
     pub fn guests(&self) -> usize {
         self.guests.len()
     }
 
-    /// How often a member was added or removed.
+    /// Returns the number of insertions and removals so far.
     pub fn changes(&self) -> u64 {
         self.changes
     }
 
-    /// Adds a member that observes nobody, unless it exists.
+    /// Adds a guest, which is observed but does not observe. Idempotent.
     pub fn insert_guest(&mut self, node: NodeId) {
         self.remove(node);
         self.guests.insert(node);
     }
 
-    /// Adds a member, unless it exists.
+    /// Adds a member to all rings, unless it is already on them.
     pub fn insert(&mut self, node: NodeId) {
         self.changes += 1;
         self.guests.remove(&node);
@@ -65,8 +67,10 @@ impl Rings {
         }
     }
 
-    /// The observers of a member: on each ring the nearest predecessor that is not one already and is not `passed_over`. Fewer than
-    /// [`OBSERVERS`] only if there are not enough members.
+    /// Returns the observers of a member: on each ring, the nearest predecessor that is neither chosen
+    /// already nor `passed_over`.
+    ///
+    /// The result has fewer than [`OBSERVERS`] entries only if there are not enough members.
     pub fn observers(&self, subject: NodeId, passed_over: impl Fn(NodeId) -> bool) -> Vec<NodeId> {
         let mut observers = Vec::with_capacity(OBSERVERS);
         for (number, ring) in self.rings.iter().enumerate() {
@@ -79,13 +83,14 @@ impl Rings {
         observers
     }
 
-    /// The members that a member observes.
+    /// Returns the members that `node` observes.
     pub fn subjects(&self, node: NodeId) -> BTreeSet<NodeId> {
         let observes = |subject: &NodeId| self.observers(*subject, |_| false).contains(&node);
         let mut subjects: BTreeSet<NodeId> = self.guests.iter().copied().filter(observes).collect();
         for (number, ring) in self.rings.iter().enumerate() {
             let at = ring.partition_point(|known| *known <= (place(number, node), node));
-            // The nodes between it and a subject observe that subject on other rings, so there are fewer than [`OBSERVERS`] of them.
+            // A node is only skipped if it already observes the subject on another ring. Every subject is
+            // therefore among the next `OBSERVERS` successors.
             let after = ring[at..].iter().chain(&ring[..at]).map(|(_, node)| *node).take(OBSERVERS);
             for subject in after.filter(|subject| *subject != node) {
                 if !subjects.contains(&subject) && observes(&subject) {
@@ -97,7 +102,7 @@ impl Rings {
     }
 }
 
-/// The place of a node on a ring. The finalizer of MurmurHash3, applied twice, spreads small ids well.
+/// Hashes a node to its position on a ring. Applying the MurmurHash3 finalizer twice spreads small ids well.
 fn place(ring: usize, node: NodeId) -> u64 {
     let mix = |mut x: u64| {
         x = (x ^ (x >> 33)).wrapping_mul(0xff51_afd7_ed55_8ccd);
@@ -160,7 +165,8 @@ mod tests {
                 assert_eq!(rings.observers(member, |_| false), alone.observers(member, |_| false));
                 assert_eq!(rings.subjects(member).contains(&guest), observers.contains(&member));
             }
-            rings.insert(guest); // the next process of this node takes part
+            // The node restarts as a regular member.
+            rings.insert(guest);
             assert_eq!((rings.count(), rings.guests()), (count as usize + 1, 0));
         }
     }
@@ -174,7 +180,7 @@ mod tests {
                 *load.entry(observer).or_insert(0) += 1;
             }
         }
-        // On eight random rings a node has eight subjects on average, and hardly any node is far from that.
+        // With eight random rings a node has eight subjects on average, and the spread is small.
         assert_eq!(load.values().sum::<i32>(), 8000);
         assert!(load.values().all(|subjects| (4..=13).contains(subjects)), "{:?}", load.values().max());
     }
@@ -209,7 +215,7 @@ mod tests {
                 prop_assert_eq!(distinct.len(), observers.len());
                 prop_assert!(!distinct.contains(&node(number)));
             }
-            // The removal of a member changes little for the others.
+            // Removing a member only affects the members that it observed.
             let gone = nodes.pop_first().expect("at least two");
             let mut less = rings(nodes.iter().copied());
             less.remove(node(gone));

@@ -1,21 +1,33 @@
-//! How many observers must report what, and which rule removes a member. `docs/internals/membership.md` has the reasons.
+//! The thresholds and rules by which observers' reports remove a member.
+//!
+//! A single member that still hears from the subject vetoes its removal. Without a veto, stronger evidence
+//! removes the subject sooner:
+//!
+//! | evidence | delay |
+//! |---|---|
+//! | all observers lost it at about the same time | none |
+//! | a majority of the observers lost it | one grace period |
+//! | any other accusation | two grace periods |
+//!
+//! The delay gives other members time to veto, and the subject time to refute.
 
 use crate::id::NodeId;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-/// The numbers of observers that must have lost a member.
+/// How many observers must have lost contact with a member to suspect or remove it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Thresholds {
-    /// A majority. With so many `lost` reports, and none that it is heard, the member has failed.
+    /// A majority of the observers. This many `Lost` reports remove the member, unless another member vouches
+    /// for it.
     pub high: usize,
-    /// A quarter, at least one. With so many `lost` reports the member is suspected and must refute, unless as many hear it. Fewer are
-    /// noise.
+    /// A quarter of the observers, but at least one. This many `Lost` reports make the member suspected, and
+    /// it must refute unless as many members vouch for it. Fewer reports are treated as noise.
     pub low: usize,
 }
 
 impl Thresholds {
-    /// The thresholds for a member with so many observers.
+    /// Returns the thresholds for a member with the given number of observers.
     pub fn of(observers: usize) -> Thresholds {
         Thresholds { high: observers / 2 + 1, low: (observers / 4).max(1) }
     }
@@ -24,38 +36,43 @@ impl Thresholds {
 /// The rule that removed a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Rule {
-    /// Most of its observers had lost it, and nobody received from it for a grace; or all had lost it.
+    /// All observers lost contact with the member, or a majority did and no member heard from it for a grace
+    /// period.
     MostLost,
-    /// Nobody received from it any more.
+    /// The member was accused, and no member heard from it for two grace periods.
     NobodyHears,
 }
 
-/// The reports about one member that count now.
+/// A summary of the reports that currently count for or against one member.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Tally {
-    /// The number of its observers.
+    /// The number of observers of the member.
     pub observers: usize,
-    /// Observers that have lost or removed it.
+    /// Observers that have lost contact with the member or removed it.
     pub lost: Vec<NodeId>,
-    /// Observers that never reached it.
+    /// Observers that never reached the member.
     pub undialable: Vec<NodeId>,
-    /// Members that receive from it, whether they observe it or not.
+    /// Members that have recently heard from the member, whether or not they observe it.
     pub ok: Vec<NodeId>,
-    /// All observers lost it within a short time: a crash, and not separate broken links.
+    /// Whether all observers lost contact within a short time, which indicates a crash rather than
+    /// independent link failures.
     pub at_once: bool,
 }
 
 impl Tally {
-    /// Whether the member must refute.
+    /// Returns whether enough observers have lost the member that it must refute.
     pub(super) fn is_suspect(&self) -> bool {
         self.lost.len() >= Thresholds::of(self.observers).low
     }
 
-    /// The rule that removes the member this long after the first report against it.
+    /// Returns the rule that removes the member, if any, when it has been accused for the duration `accused`.
     pub(super) fn rule(&self, accused: Duration, grace: Duration) -> Option<Rule> {
+        // A member that is reachable from anywhere is alive. Nodes that cannot reach it use a tunnel instead.
         if !self.ok.is_empty() {
             return None;
         }
+        // `undialable` does not count towards the majority: a firewall can block most observers of a healthy
+        // member.
         let most = self.lost.len() >= Thresholds::of(self.observers).high;
         if self.at_once || (most && accused >= grace) {
             Some(Rule::MostLost)

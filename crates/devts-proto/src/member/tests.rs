@@ -1,4 +1,4 @@
-//! The rules of claims one by one, and that their order does not matter.
+//! Tests the rules for merging claims, and that the result is independent of their order.
 
 use super::departed::MIN_REMEMBERED;
 use super::*;
@@ -43,7 +43,7 @@ fn a_failed_life_can_return() {
     members.learn(&claim(1, 5, 0, 0), Instant::ZERO);
     assert!(members.fail(claim(1, 5, 0, 0).life.node, Instant::ZERO).is_some());
     assert_eq!(members.count(), 1);
-    // Only a higher incarnation shows that it is alive.
+    // Only a higher incarnation number proves that the member is alive.
     assert_eq!(members.learn(&claim(1, 5, 0, 1), Instant::ZERO), Learnt::Old);
     assert_eq!(members.learn(&claim(1, 5, 1, 1), Instant::ZERO), Learnt::Refuted);
     assert!(members.rejoin(claim(1, 5, 0, 0).life).is_some());
@@ -62,15 +62,16 @@ fn a_full_cluster_accepts_only_newer_lives_of_its_members() {
         Learnt::Replaced(claim(3, 1, 0, 0), State::Alive)
     );
     assert!(members.refute(u32::MAX));
-    assert_eq!(members.me().incarnation, u32::MAX); // saturates, never wraps
+    // The incarnation number saturates instead of wrapping.
+    assert_eq!(members.me().incarnation, u32::MAX);
 }
 
-/// Nobody here knows how long such a member had run.
+/// This node cannot know how long such a member had been running, so it assumes a long membership.
 #[test]
 fn members_that_failed_before_this_node_joined_are_remembered_longer_than_short_lived_ones() {
     let at = |minutes| Instant::from_origin(Duration::from_secs(60 * minutes));
     let mut members = Members::new(claim(1000, 1, 0, 0), 2000);
-    // The process with the lowest boot number has run for the longest time.
+    // The process with the lowest boot number has been running the longest.
     let cut_off = claim(MIN_REMEMBERED as u64, 1, 0, 0);
     for node in 1..cut_off.life.node.get() {
         members.remember(&claim(node, 1000 + node, 0, 0), at(0), Duration::ZERO);

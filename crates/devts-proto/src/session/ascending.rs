@@ -1,9 +1,12 @@
-//! A sorted map for keys that arrive in ascending order and leave in about the same order, such as requests and their deadlines. Both ends are
-//! reached at once. Elsewhere up to half of the entries move, which takes less than a microsecond for the thousand requests that a peer accepts.
+//! A sorted map for keys that are inserted and removed in roughly ascending order, such as request ids and
+//! deadlines.
+//!
+//! Operations at either end take constant time. Others move up to half of the entries, which takes less than
+//! a microsecond for a thousand requests.
 
 use alloc::collections::VecDeque;
 
-/// See the module.
+/// A sorted map backed by a deque.
 #[derive(Debug)]
 pub(super) struct Ascending<K, V>(VecDeque<(K, V)>);
 
@@ -14,7 +17,7 @@ impl<K, V> Default for Ascending<K, V> {
 }
 
 impl<K: Ord, V> Ascending<K, V> {
-    /// The index of the key, or where it would be inserted.
+    /// Returns the index of the key, or the index at which to insert it.
     fn find(&self, key: &K) -> Result<usize, usize> {
         match self.0.front() {
             Some((first, _)) if first == key => Ok(0),
@@ -42,7 +45,7 @@ impl<K: Ord, V> Ascending<K, V> {
         self.find(key).ok().map(|at| &mut self.0[at].1)
     }
 
-    /// Inserts a key that is not in the map.
+    /// Inserts a key that must not be in the map yet.
     pub(super) fn insert(&mut self, key: K, value: V) {
         if self.0.back().is_none_or(|(last, _)| *last < key) {
             return self.0.push_back((key, value));
@@ -53,7 +56,7 @@ impl<K: Ord, V> Ascending<K, V> {
 
     pub(super) fn remove(&mut self, key: &K) -> Option<V> {
         let at = self.find(key).ok()?;
-        // Most leave in their order, and `remove` would prepare to move others.
+        // Most removals are at the front, where `pop_front` is cheaper than `remove`.
         let (_, value) = if at == 0 { self.0.pop_front()? } else { self.0.remove(at)? };
         if self.0.is_empty() {
             self.0.shrink_to(KEPT);
@@ -61,13 +64,13 @@ impl<K: Ord, V> Ascending<K, V> {
         Some(value)
     }
 
-    /// All keys, ascending.
+    /// Returns all keys in ascending order.
     pub(super) fn into_keys(self) -> impl Iterator<Item = K> {
         self.0.into_iter().map(|(key, _)| key)
     }
 }
 
-/// An empty map keeps the memory for so many entries.
+/// Capacity that an empty map retains.
 const KEPT: usize = 64;
 
 #[cfg(test)]

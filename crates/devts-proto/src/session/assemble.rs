@@ -1,4 +1,5 @@
-//! The receiving side of a lane: splits bytes into messages. A message that arrived whole shares the memory of the input.
+//! The receiving side of a lane, which splits the byte stream into length-prefixed messages. A message that
+//! arrives in one piece is not copied.
 
 use super::receive::SessionError;
 use crate::codec::{CodecError, MAX_VARINT, varint_at};
@@ -7,14 +8,14 @@ use bytes::{Buf, Bytes};
 
 #[derive(Debug, Default)]
 pub(super) struct Inbound {
-    /// The end of the received bytes.
+    /// The offset after the last received byte.
     received: u64,
-    /// The offset of the incomplete message, or of the next one.
+    /// The offset at which the incomplete or next message starts.
     boundary: u64,
     partial: Vec<u8>,
-    /// Length of the prefix and of the whole incomplete message, once its prefix has arrived.
+    /// The prefix length and total length of the incomplete message, once its prefix has arrived.
     expected: Option<(usize, usize)>,
-    /// The last credit that was sent to the peer.
+    /// The last credit limit sent to the peer.
     pub(super) granted: u64,
 }
 
@@ -27,15 +28,17 @@ impl Inbound {
         self.boundary
     }
 
-    /// The end of the incomplete message; `None` between messages.
+    /// Returns the end offset of the incomplete message, or `None` between messages.
     pub(super) fn assembling(&self) -> Option<u64> {
         if self.partial.is_empty() {
             return None;
         }
+        // While the length prefix is incomplete, assume the longest prefix, so that the credit covers it.
         Some(self.boundary + self.expected.map_or(MAX_VARINT, |(_, whole)| whole) as u64)
     }
 
-    /// The new part of `bytes` at `offset`.
+    /// Strips the already received prefix from `bytes`, which start at `offset`. Fails if they would leave a
+    /// hole.
     pub(super) fn fresh(&self, offset: u64, mut bytes: Bytes) -> Result<Bytes, SessionError> {
         if offset > self.received || offset.checked_add(bytes.len() as u64).is_none() {
             return Err(SessionError::Gap);
@@ -45,7 +48,7 @@ impl Inbound {
         Ok(bytes)
     }
 
-    /// Removes the next message from `bytes`. `None` if its rest is missing.
+    /// Takes the next message from `bytes`. If it is incomplete, buffers the bytes and returns `None`.
     pub(super) fn next(&mut self, bytes: &mut Bytes, max: usize) -> Result<Option<Bytes>, SessionError> {
         if self.partial.is_empty()
             && let Some((prefix, whole)) = prefix(bytes, max)?
@@ -57,6 +60,7 @@ impl Inbound {
             self.boundary = self.received;
             return Ok(Some(message));
         }
+        // The prefix itself may be split across frames, so read it one byte at a time.
         while self.expected.is_none() && bytes.has_remaining() {
             self.partial.push(bytes.get_u8());
             self.received += 1;
@@ -68,7 +72,7 @@ impl Inbound {
     fn fill(&mut self, bytes: &mut Bytes, prefix: usize, whole: usize) -> Option<Bytes> {
         let missing = whole - self.partial.len();
         let taken = missing.min(bytes.len());
-        // Memory grows with the received bytes, not with the announced length.
+        // Grow with the bytes received, so that a forged length cannot cause a large allocation.
         if self.partial.capacity() - self.partial.len() < taken {
             self.partial.reserve_exact(missing.min(taken.max(self.partial.len())));
         }
@@ -85,7 +89,7 @@ impl Inbound {
     }
 }
 
-/// The length of a message's prefix and of the whole message. `None` if the prefix is incomplete.
+/// Returns the length of a message's prefix and its total length, or `None` if the prefix is incomplete.
 fn prefix(bytes: &[u8], max: usize) -> Result<Option<(usize, usize)>, SessionError> {
     let fault = CodecError::Invalid("message length");
     let Some((prefix, len)) = varint_at(bytes).map_err(|_| fault)? else { return Ok(None) };

@@ -1,35 +1,36 @@
-//! The channels of a session, and their flow control.
+//! The channels of a session, with per-channel flow control.
 //!
-//! A message weighs its body plus [`OVERHEAD`], so that empty messages are bounded too. The receiver limits the sum of all weights to those it
-//! has consumed plus its window. A message longer than half the window counts as half the window, since it could never pass otherwise.
+//! Credit is counted in *weight*: a message's body length plus [`OVERHEAD`], so that empty messages are
+//! limited too. The receiver grants the weight that it has consumed plus its window. A message needs credit
+//! for at most half a window, since a larger one could otherwise never be sent.
 
 use crate::id::ChannelId;
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 
-/// The weight of a message in addition to its body.
+/// The weight that each message adds to its body length.
 const OVERHEAD: u64 = 32;
-/// The smallest window, which an opener may use before it knows the real one.
+/// The minimum window, which the opener may use before it learns the peer's actual window.
 pub(crate) const LEAST_WINDOW: u64 = 16 << 10;
-/// The most channels that a peer may have opened at once.
+/// Maximum number of channels that a peer may have open at once.
 pub(super) const MAX_OPENED: usize = 1024;
 
 #[derive(Debug, Default)]
 struct Channel {
-    /// Weights sent, and the limit that the peer has granted, with its window.
+    /// Cumulative weight sent, and the limit that the peer has granted.
     sent: u64,
     limit: u64,
     peer_window: Option<u64>,
     sending: bool,
-    /// A message did not fit.
+    /// A send failed with `Full`, and the sender must be woken.
     refused: bool,
-    /// Weights received and consumed, and the limit granted to the peer.
+    /// Cumulative weight received and consumed, and the limit granted to the peer.
     received: u64,
     consumed: u64,
     granted: u64,
-    /// Lengths of the bodies that are not consumed.
+    /// The body lengths of the unconsumed messages, oldest first.
     unread: VecDeque<usize>,
-    /// Consumed bytes of the first of them.
+    /// The bytes already consumed of the oldest message.
     partly_read: usize,
     receiving: bool,
 }
@@ -46,7 +47,7 @@ impl Channel {
         }
     }
 
-    /// The most that a message counts for when it is checked against the limit.
+    /// Returns the most credit that a single message can require.
     fn max_weight(&self) -> u64 {
         self.peer_window.unwrap_or(LEAST_WINDOW) / 2
     }
@@ -55,12 +56,13 @@ impl Channel {
         self.sent + weight(len).min(self.max_weight()) <= self.limit
     }
 
-    /// Whether any message would fit.
+    /// Returns whether a message of any size would fit.
     fn has_room(&self) -> bool {
         self.sent + self.max_weight() <= self.limit
     }
 
-    /// Removes whole bodies in order. Of several empty bodies in a row it removes one, since the receiver reports each of them.
+    /// Marks `bytes` of message bodies as consumed, in order. Only one empty message is consumed per call,
+    /// since the application reports each separately.
     fn consume(&mut self, bytes: usize) {
         self.partly_read += bytes;
         let mut any = false;
@@ -80,7 +82,7 @@ fn weight(len: usize) -> u64 {
     len as u64 + OVERHEAD
 }
 
-/// Whether a channel accepts a message.
+/// Whether a message can be sent on a channel.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Fit {
     Yes,
@@ -88,33 +90,34 @@ pub(super) enum Fit {
     Closed,
 }
 
-/// How to treat a message for a channel.
+/// How to handle a message received for a channel.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Arrival {
     Accepted,
-    /// The channel has ended here.
+    /// The channel has already been closed locally, so the message is ignored.
     Late,
-    /// The peer broke the protocol.
+    /// The peer violated the protocol.
     Fault,
 }
 
-/// How to treat a channel that the peer opened.
+/// How to handle a channel that the peer opens.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Opening {
     Accepted,
-    /// The peer has too many.
+    /// The peer has too many open channels.
     Refused,
-    /// The peer broke the protocol: the id is not a new one of its own.
+    /// The peer violated the protocol by reusing an id or using one of ours.
     Fault,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Channels {
     window: u64,
-    /// The number of channels that this node has opened, in all sessions with this peer, so that no id is used twice.
+    /// The number of channels that this node has opened. It is kept across sessions, so that ids are never
+    /// reused.
     opened: u64,
     map: BTreeMap<ChannelId, Channel>,
-    /// The highest id of a channel that the peer opened, and the number of those that are open.
+    /// The highest id that the peer has opened, and how many of its channels are open.
     peer_highest: Option<ChannelId>,
     peer_count: usize,
 }
@@ -132,12 +135,12 @@ impl Channels {
         self.window
     }
 
-    /// For each channel, the weight of the messages that are received and not consumed.
+    /// Returns the unconsumed weight of each channel.
     pub(super) fn unread(&self) -> impl Iterator<Item = usize> {
         self.map.values().map(|channel| (channel.received - channel.consumed) as usize)
     }
 
-    /// The id that `open` returns next.
+    /// Returns the id that the next call to `open` will assign.
     pub(super) fn next_id(&self) -> ChannelId {
         ChannelId(self.opened << 1)
     }
@@ -149,11 +152,13 @@ impl Channels {
         id
     }
 
-    /// The peer opens a channel. It may have `max` open ones.
+    /// Handles the peer opening a channel. It may have at most `max` open at once.
     pub(super) fn opened_by_peer(&mut self, id: ChannelId, peer_window: u64, max: usize) -> Opening {
         if id.0 & 1 == 0 || self.peer_highest.is_some_and(|highest| id <= highest) {
             return Opening::Fault;
         }
+        // Record the id even if the channel is refused, so that messages already in flight for it count as
+        // late and not as a violation.
         self.peer_highest = Some(id);
         if self.peer_count >= max {
             return Opening::Refused;
@@ -163,7 +168,7 @@ impl Channels {
         Opening::Accepted
     }
 
-    /// Whether a body of this length may be sent now.
+    /// Returns whether a body of `len` bytes can be sent now.
     pub(super) fn fit(&self, id: ChannelId, len: usize) -> Fit {
         match self.map.get(&id) {
             Some(channel) if channel.sending && channel.fits(len) => Fit::Yes,
@@ -178,14 +183,14 @@ impl Channels {
         }
     }
 
-    /// A message did not fit. `take_room` returns the channel once any message fits.
+    /// Records that a message did not fit, so that `take_room` returns the channel once it has capacity.
     pub(super) fn refuse(&mut self, id: ChannelId) {
         if let Some(channel) = self.map.get_mut(&id) {
             channel.refused = true;
         }
     }
 
-    /// A channel that refused a message and would accept any now.
+    /// Returns a channel that rejected a message and can now accept one of any size.
     pub(super) fn take_room(&mut self) -> Option<ChannelId> {
         let ready = |channel: &Channel| channel.refused && channel.sending && channel.has_room();
         let (id, channel) = self.map.iter_mut().find(|(_, channel)| ready(channel))?;
@@ -193,12 +198,12 @@ impl Channels {
         Some(*id)
     }
 
-    /// Whether `take_room` will return some channel later.
+    /// Returns whether any channel is still waiting for capacity.
     pub(super) fn any_refused(&self) -> bool {
         self.map.values().any(|channel| channel.refused && channel.sending)
     }
 
-    /// The peer has granted a new limit. The first one is its window.
+    /// Applies a credit limit from the peer. The first limit also reveals the peer's window.
     pub(super) fn credited(&mut self, id: ChannelId, limit: u64) {
         let Some(channel) = self.map.get_mut(&id) else { return };
         channel.peer_window.get_or_insert(limit.max(LEAST_WINDOW));
@@ -216,7 +221,7 @@ impl Channels {
         Arrival::Accepted
     }
 
-    /// Messages of `bytes` in all are consumed. Returns the limit to grant, once it has grown by half a window.
+    /// Marks `bytes` as consumed. Returns a new limit to grant once it has grown by half a window.
     pub(super) fn consumed(&mut self, id: ChannelId, bytes: usize) -> Option<u64> {
         let channel = self.map.get_mut(&id)?;
         channel.consume(bytes);
@@ -228,7 +233,7 @@ impl Channels {
         Some(limit)
     }
 
-    /// This end stops sending. `false` if it had stopped.
+    /// Closes the sending direction. Returns `false` if it was already closed.
     pub(super) fn close(&mut self, id: ChannelId) -> bool {
         let Some(channel) = self.map.get_mut(&id) else { return false };
         let was_sending = core::mem::replace(&mut channel.sending, false);
@@ -236,7 +241,7 @@ impl Channels {
         was_sending
     }
 
-    /// The peer stops sending.
+    /// Handles the peer closing its sending direction.
     pub(super) fn on_close(&mut self, id: ChannelId) -> Arrival {
         let Some(channel) = self.map.get_mut(&id) else { return self.unknown(id) };
         if !core::mem::replace(&mut channel.receiving, false) {
@@ -246,25 +251,26 @@ impl Channels {
         Arrival::Accepted
     }
 
-    /// Ends both directions here. `false` if the channel had ended.
+    /// Removes a channel in both directions. Returns `false` if it was already gone.
     pub(super) fn remove(&mut self, id: ChannelId) -> bool {
         let known = self.map.remove(&id).is_some();
         self.peer_count -= usize::from(known && id.0 & 1 == 1);
         known
     }
 
-    /// The peer has ended both directions.
+    /// Handles the peer dropping or refusing a channel.
     pub(super) fn on_end(&mut self, id: ChannelId) -> Arrival {
         if self.remove(id) { Arrival::Accepted } else { self.unknown(id) }
     }
 
-    /// Removes all channels and returns their ids, ascending. The ids stay used.
+    /// Removes all channels and returns their ids in ascending order. Local ids are not reused.
     pub(super) fn take_all(&mut self) -> Vec<ChannelId> {
         let ended = core::mem::replace(self, Channels::new(self.window, self.opened));
         ended.map.into_keys().collect()
     }
 
-    /// How to treat a message for a channel that is not open.
+    /// Classifies a message for a channel that is not open: late if the channel once existed, and a violation
+    /// otherwise.
     fn unknown(&self, id: ChannelId) -> Arrival {
         let was_open = if id.0 & 1 == 0 {
             id < self.next_id()

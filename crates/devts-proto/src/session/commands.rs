@@ -1,4 +1,5 @@
-//! Commands of this node: calls, replies, channels and states. Each is written into its lane at once, or refused without an effect.
+//! Outgoing calls, replies, channel messages and snapshots. Each command is either written to its lane
+//! immediately or rejected without any effect.
 
 use super::channels::Fit;
 use super::lane::Lane;
@@ -12,7 +13,8 @@ use bytes::Bytes;
 use core::time::Duration;
 
 impl Session {
-    /// Sends an event. With a receipt, [`super::Incoming::Delivered`] follows once the peer has it.
+    /// Sends a one-way event. With a receipt, [`super::Incoming::Delivered`] follows once the peer has
+    /// acknowledged it.
     pub fn send(&mut self, ty: u16, body: &[u8], receipt: Option<u64>) -> Result<(), CallError> {
         message::put_send(&mut self.scratch, ty);
         self.push_call(body)?;
@@ -23,7 +25,7 @@ impl Session {
         Ok(())
     }
 
-    /// Sends an event that needs a reply.
+    /// Sends a request that times out after `timeout`.
     pub fn request(
         &mut self,
         now: Instant,
@@ -33,17 +35,20 @@ impl Session {
     ) -> Result<RequestId, CallError> {
         let len = message::put_request(&mut self.scratch, self.sent_requests.next_id(), ty, timeout) as u64;
         self.push_call(body)?;
+        // Remember where the timeout field is, so that `withdraw` can zero it while the request is unsent.
         let fields_end = self.outgoing[Lane::Calls as usize].end() - body.len() as u64;
         Ok(self.sent_requests.add(now + timeout, fields_end - len..fields_end))
     }
 
-    /// Nobody waits for the reply any more. If the request was not sent yet, the peer does not run it.
+    /// Cancels a request. If it has not been transmitted yet, the peer will not execute it.
     pub fn cancel(&mut self, request: RequestId) {
         self.withdraw(request);
     }
 
-    /// Answers a request of the peer, unless it is answered or of an earlier session. If the reply is too long, the peer gets an error that
-    /// says so.
+    /// Replies to a request of the peer. Does nothing if it was already answered or belongs to an earlier
+    /// session.
+    ///
+    /// A reply that is too large is replaced by an error.
     pub fn reply(&mut self, request: RequestId, outcome: Outcome, body: &[u8]) {
         if !self.received_requests.answer(request) {
             return;
@@ -60,13 +65,15 @@ impl Session {
         self.push(Lane::Replies, body);
     }
 
-    /// The turn that served this request of the peer has ended without a reply. Something else will answer it.
+    /// Records that the handler of a request returned without replying, and that the reply will be sent
+    /// later.
     pub fn deferred(&mut self, request: RequestId) {
         self.received_requests.defer(request);
     }
 
-    /// Sends a deadlock probe along a chain of waits that began with wait number `wait` of `initiator`. A turn of this node waits for the reply
-    /// to `request`.
+    /// Sends a deadlock probe, which states that a turn of this node is waiting for the reply to `request`.
+    ///
+    /// The chain of waits started with wait number `wait` of `initiator`.
     pub fn probe(&mut self, initiator: Life, wait: u64, request: RequestId) {
         message::put_probe(&mut self.scratch, initiator, wait, request);
         self.push(Lane::Replies, &[]);
@@ -74,7 +81,7 @@ impl Session {
 
     // ---- channels ----------------------------------------------------------------------------------------
 
-    /// Opens a channel with one event.
+    /// Opens a channel, with an initial event.
     pub fn open(&mut self, ty: u16, body: &[u8]) -> Result<ChannelId, CallError> {
         let id = self.channels.next_id();
         message::put_open(&mut self.scratch, id, ty, self.channels.window());
@@ -83,7 +90,8 @@ impl Session {
         Ok(self.channels.open())
     }
 
-    /// Sends on a channel. After `Full`, [`super::Incoming::ChannelRoom`] follows once any message fits again.
+    /// Sends a message on a channel. After a `Full` error, [`super::Incoming::ChannelRoom`] follows once a
+    /// message of any size fits.
     pub fn channel_send(&mut self, channel: ChannelId, body: &[u8]) -> Result<(), CallError> {
         match self.channels.fit(channel, body.len()) {
             Fit::Closed => return Err(CallError::Closed),
@@ -107,10 +115,14 @@ impl Session {
         Err(CallError::Full)
     }
 
-    /// Ends a channel. With `Closed` this end stops sending. With `PeerGone` it also ignores what the peer sends. In both cases, everything that
-    /// was sent arrives before the peer learns of the end. `NoHandler` refuses the peer's opening, which overtakes the calls.
+    /// Closes a channel.
+    ///
+    /// `Closed` closes only the sending direction, and `PeerGone` also discards incoming messages. In both
+    /// cases the peer first receives everything sent earlier. `NoHandler` refuses a channel that the peer
+    /// opened, and can overtake earlier calls.
     pub fn channel_close(&mut self, channel: ChannelId, why: ChannelEnd) {
-        // These messages are not limited by `session`: there are at most two for each channel, whose opening was.
+        // These messages bypass the `session` limit. There are at most two per channel, and opening the
+        // channel was subject to it.
         match why {
             ChannelEnd::Closed if self.channels.close(channel) => {
                 message::put_channel_close(&mut self.scratch, channel);
@@ -130,7 +142,7 @@ impl Session {
         self.push(Lane::Replies, &[]);
     }
 
-    /// The receiver of a channel has consumed `bytes` of its messages.
+    /// Returns credit for `bytes` bytes of channel messages that the application has consumed.
     pub fn channel_consumed(&mut self, channel: ChannelId, bytes: usize) {
         if let Some(limit) = self.channels.consumed(channel, bytes) {
             self.push_channel_credit(channel, limit);
@@ -142,9 +154,10 @@ impl Session {
         self.push(Lane::Replies, &[]);
     }
 
-    // ---- states ------------------------------------------------------------------------------------------
+    // ---- snapshots ----
 
-    /// Requests the peer's state. It is given or refused under the number `ask`, or listed in [`super::Ended::asks`].
+    /// Requests a snapshot from the peer. The id `ask` reappears in the response or in
+    /// [`super::Ended::asks`].
     pub fn ask_state(&mut self, ask: u64, vector: &Vector, merge: bool) -> Result<(), CallError> {
         message::put_state_ask(&mut self.scratch, ask, merge, vector);
         if self.scratch.len() > MAX_PLAIN {
@@ -155,7 +168,8 @@ impl Session {
         Ok(())
     }
 
-    /// Sends the state that the peer requested, in chunks, unless the request is answered or of an earlier session.
+    /// Sends a requested snapshot in chunks. Does nothing if the request was already answered or belongs to
+    /// an earlier session.
     pub fn give_state(&mut self, ask: u64, vector: Vector, state: Bytes) {
         message::put_state_head(&mut self.scratch, ask, state.len() as u64, &vector);
         if self.scratch.len() > MAX_PLAIN {
@@ -166,7 +180,7 @@ impl Session {
         }
     }
 
-    /// Refuses the state that the peer requested, unless the request is answered or of an earlier session.
+    /// Refuses a snapshot request. Does nothing if it was already answered or belongs to an earlier session.
     pub fn refuse_state(&mut self, ask: u64, why: StateRefusal) {
         if self.states.answer(ask) {
             self.push_refusal(ask, why);
@@ -178,7 +192,7 @@ impl Session {
         self.push(Lane::Replies, &[]);
     }
 
-    // ---- writing into the lanes: the fields of the message are in `scratch` -------------------------------
+    // ---- writing to lanes: these expect the encoded message fields in `scratch` ----
 
     pub(super) fn push(&mut self, lane: Lane, body: &[u8]) {
         self.outgoing[lane as usize].push(&self.scratch, body);
@@ -197,7 +211,8 @@ impl Session {
         fits
     }
 
-    /// While half of the limit is free, one message of any valid length fits. [`Session::take_room`] reports when that is so.
+    /// Checks the size limits for a call. While half of the buffer is free, a message of any valid size is
+    /// accepted, so a large message cannot be blocked forever.
     fn check_call(&self, body: &[u8]) -> Result<(), CallError> {
         let (len, max) = (body.len(), self.limits.max_message);
         if len > max {

@@ -1,20 +1,22 @@
-//! Credit: limits on the lanes' offsets, which advance as turns consume calls.
+//! Flow control for lanes. Credit is an absolute offset limit, which advances as handlers consume calls.
 
 use super::lane::Lane;
 use super::{Incoming, Session};
 use crate::id::ChannelId;
 use alloc::vec::Vec;
 
-/// How far the peer may send ahead in a snapshot. Chunks are put together on arrival, so it only has to fill the path.
+/// The window of the snapshot lane. Chunks are consumed on arrival, so it only needs to cover the
+/// bandwidth-delay product.
 const BULK_WINDOW: u64 = 1 << 20;
 
 impl Session {
-    /// Sets the receive window. Credit that the peer already has stays valid.
+    /// Sets the receive window. Credit that was already granted stays valid.
     pub fn set_window(&mut self, bytes: usize) {
         self.limits.receive_window = bytes;
     }
 
-    /// The credit to send to the peer now: limits on the offsets of [`Lane::Calls`] and [`Lane::Bulk`].
+    /// Grants and returns the current offset limits of [`Lane::Calls`] and [`Lane::Bulk`], to be sent to the
+    /// peer.
     pub fn take_credit(&mut self) -> (u64, u64) {
         let (calls, bulk) = (self.calls_limit(), self.bulk_limit());
         self.inbound[Lane::Calls as usize].granted = calls;
@@ -23,8 +25,10 @@ impl Session {
         (calls, bulk)
     }
 
-    /// Whether credit should be sent: it has grown by a quarter of a window, the peer needs it to finish a message, or there was none on this
-    /// link.
+    /// Returns whether credit should be sent now.
+    ///
+    /// That is the case if it has grown by a quarter of a window, the peer needs it to complete a message, or
+    /// none has been sent on this link.
     pub fn credit_due(&self) -> bool {
         if !self.agreement.established {
             return false;
@@ -38,10 +42,13 @@ impl Session {
             || self.bulk_limit() - self.inbound[Lane::Bulk as usize].granted >= BULK_WINDOW / 4
     }
 
-    /// A window of unconsumed bytes, or the incomplete message if that is longer. It never shrinks. A peer that does not accept its replies
-    /// gets no more credit, since this node keeps the replies to all its calls.
+    /// Computes the limit of the call lane, which never shrinks.
+    ///
+    /// It allows one window of unconsumed bytes, or the rest of an incomplete message if that is more.
     fn calls_limit(&self) -> u64 {
         let calls = &self.inbound[Lane::Calls as usize];
+        // The reply lane has no flow control, so stop granting credit to a peer that does not acknowledge its
+        // replies. Otherwise they would pile up without bound.
         if self.outgoing[Lane::Replies as usize].held() > self.limits.session {
             return calls.granted;
         }
@@ -54,7 +61,7 @@ impl Session {
         (bulk.received() + BULK_WINDOW).max(bulk.granted)
     }
 
-    /// Credit has arrived from the peer, by lane as in [`Session::take_credit`].
+    /// Applies credit from the peer, as produced by its [`Session::take_credit`].
     pub fn granted(&mut self, calls: u64, bulk: u64) {
         if self.agreement.established {
             self.outgoing[Lane::Calls as usize].granted(calls);
@@ -64,17 +71,17 @@ impl Session {
         }
     }
 
-    /// Turns have consumed calls of this cost.
+    /// Records that handlers have consumed calls with a total cost of `cost`.
     pub fn consumed(&mut self, cost: usize) {
         self.unconsumed = self.unconsumed.saturating_sub(cost);
     }
 
-    /// The cost of delivered calls that no turn has consumed.
+    /// Returns the total cost of delivered calls that handlers have not consumed.
     pub fn unconsumed(&self) -> usize {
         self.unconsumed
     }
 
-    /// How far each lane may be acknowledged.
+    /// Returns the offset up to which each lane may be acknowledged.
     pub fn received(&self) -> [u64; 3] {
         let [calls, replies, bulk] = Lane::ALL.map(|lane| self.inbound[lane as usize].received());
         [calls.min(self.refusals.limit()), replies, bulk]

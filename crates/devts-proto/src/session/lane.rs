@@ -1,5 +1,5 @@
-//! The sending side of a lane: a byte stream that is kept until the peer has acknowledged it, and can be read again from any position of
-//! the peer.
+//! The sending side of a lane: a byte stream that is buffered until acknowledged, and can be retransmitted
+//! from the peer's offset after a reconnect.
 
 use super::receive::SessionError;
 use crate::codec::put_varint;
@@ -9,37 +9,38 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use core::ops::Range;
 
-/// The byte streams of a session. Each is in order; between them there is no order.
+/// The byte streams of a session. Each is ordered, but there is no ordering between lanes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Lane {
-    /// Sends, requests, and openings and data of channels. The peer's credit limits them.
+    /// Sends, requests and channel messages. Limited by the peer's credit.
     Calls = 0,
-    /// Replies, credit and probes. They are never limited, so that no wait can block them.
+    /// Replies, channel credit and deadlock probes. This lane has no flow control, so a blocked handler
+    /// cannot stall it.
     Replies = 1,
     /// Snapshots.
     Bulk = 2,
 }
 
 impl Lane {
-    /// All lanes, by number.
+    /// All lanes, in wire order.
     pub const ALL: [Lane; 3] = [Lane::Calls, Lane::Replies, Lane::Bulk];
 
-    /// The lane with this number on the wire.
+    /// Converts a wire value to a lane.
     pub fn from_number(number: u8) -> Option<Lane> {
         Lane::ALL.get(usize::from(number)).copied()
     }
 
-    /// Its number on the wire.
+    /// Returns the lane's wire value.
     pub fn number(self) -> u8 {
         self as u8
     }
 }
 
-/// A chunk is sent as one frame. A longer one would leave a rest that needs another frame.
+/// The size of a buffer chunk, chosen so that each chunk fits into exactly one frame.
 const CHUNK: usize = MAX_RUN;
-/// The most bytes of a message's length.
+/// Maximum size of a message's length prefix.
 const MAX_PREFIX: usize = 10;
-/// The number of empty chunks that are kept for reuse: enough for a steady flow, and little memory in many idle sessions.
+/// Number of empty chunks kept for reuse: enough for steady traffic without wasting memory in idle sessions.
 const SPARE: usize = 2;
 
 #[derive(Debug)]
@@ -57,34 +58,37 @@ impl Chunk {
     }
 }
 
-/// See the module.
+/// The retransmission buffer of one lane.
+///
+/// Invariant: `first <= base <= cursor <= sent <= end`.
 #[derive(Debug, Default)]
 pub(super) struct SendBuffer {
     chunks: VecDeque<Chunk>,
     spare: Vec<Vec<u8>>,
     /// The offset of the first chunk.
     first: u64,
-    /// Everything before it is acknowledged.
+    /// All bytes before this offset are acknowledged.
     base: u64,
-    /// The next byte to send; index and offset of a chunk at or before it.
+    /// The offset of the next byte to send.
     cursor: u64,
+    /// The index and offset of a chunk at or before `cursor`, which saves searching from the front.
     at: (usize, u64),
-    /// Everything from here on was never transmitted.
+    /// The highest offset ever transmitted. It exceeds `cursor` during a retransmission.
     sent: u64,
-    /// Retransmitted bytes.
+    /// The number of retransmitted bytes.
     resent: u64,
     end: u64,
-    /// The end of the peer's credit.
+    /// The offset up to which the peer has granted credit.
     limit: u64,
 }
 
 impl SendBuffer {
-    /// An empty stream with this much credit.
+    /// Creates an empty buffer with an initial credit of `limit`.
     pub(super) fn new(limit: u64) -> SendBuffer {
         SendBuffer { limit, ..SendBuffer::default() }
     }
 
-    /// Bytes written and not acknowledged.
+    /// Returns the number of unacknowledged bytes.
     pub(super) fn held(&self) -> usize {
         (self.end - self.base) as usize
     }
@@ -101,7 +105,7 @@ impl SendBuffer {
         self.base
     }
 
-    /// The next byte to send.
+    /// Returns the offset of the next byte to send.
     pub(super) fn position(&self) -> u64 {
         self.cursor
     }
@@ -110,7 +114,7 @@ impl SendBuffer {
         self.cursor < self.end.min(self.limit)
     }
 
-    /// Appends a message: its length, its fields and its body.
+    /// Appends a message, consisting of a length prefix, `fields` and `body`.
     pub(super) fn push(&mut self, fields: &[u8], body: &[u8]) {
         let (len, chunk) = (fields.len() + body.len(), self.writable());
         if len + MAX_PREFIX > CHUNK - chunk.len() {
@@ -126,7 +130,7 @@ impl SendBuffer {
         self.end += added as u64;
     }
 
-    /// As `push`, without a copy of the body.
+    /// Like [`Self::push`], without copying the body.
     pub(super) fn push_shared(&mut self, fields: &[u8], body: Bytes) {
         let mut head = Vec::with_capacity(fields.len() + MAX_PREFIX);
         put_varint(&mut head, (fields.len() + body.len()) as u64);
@@ -158,7 +162,7 @@ impl SendBuffer {
         }
     }
 
-    /// The next bytes to send, at most `room`, and their offset. Moves the cursor past them.
+    /// Returns up to `room` bytes at the cursor along with their offset, and advances the cursor.
     pub(super) fn next_chunk(&mut self, room: usize) -> Option<(u64, &[u8])> {
         if room == 0 || !self.has_data() {
             return None;
@@ -176,15 +180,17 @@ impl SendBuffer {
         Some((offset, bytes))
     }
 
-    /// Whether the peer can have received everything before `upto`.
+    /// Rejects an acknowledgement of bytes that were never sent.
     pub(super) fn check(&self, upto: u64) -> Result<(), SessionError> {
         if upto > self.sent { Err(SessionError::Acknowledgement) } else { Ok(()) }
     }
 
-    /// The peer has received everything before `upto`, which was checked. An older acknowledgement changes nothing.
+    /// Frees the bytes before `upto`, which must have passed [`Self::check`]. Stale acknowledgements are
+    /// ignored.
     pub(super) fn acked(&mut self, upto: u64) {
         debug_assert!(upto <= self.sent, "acknowledgements are checked first");
         self.base = self.base.max(upto);
+        // During a retransmission, skip the bytes that the peer turns out to have.
         self.cursor = self.cursor.max(self.base);
         while let Some(chunk) = self.chunks.front() {
             let next = self.first + chunk.bytes().len() as u64;
@@ -207,7 +213,7 @@ impl SendBuffer {
         }
     }
 
-    /// Overwrites a number with a zero of the same length, unless a part of it was sent.
+    /// Overwrites a varint with zero. Returns `false` if any part of it has already been transmitted.
     pub(super) fn write_zero(&mut self, varint: Range<u64>) -> bool {
         if varint.start < self.sent {
             return false;
@@ -216,6 +222,7 @@ impl SendBuffer {
         for chunk in &mut self.chunks {
             let len = chunk.bytes().len() as u64;
             if let Chunk::Owned(bytes) = chunk {
+                // Use a padded encoding of the same length, so that all later offsets stay valid.
                 for at in varint.start.max(start)..varint.end.min(start + len) {
                     bytes[(at - start) as usize] = if at + 1 < varint.end { 0x80 } else { 0 };
                 }
@@ -225,13 +232,13 @@ impl SendBuffer {
         true
     }
 
-    /// Retransmits from `from`, or from the first byte that is still kept.
+    /// Rewinds the cursor to `from`, or to the oldest unacknowledged byte if that is later.
     pub(super) fn seek(&mut self, from: u64) {
         self.cursor = from.clamp(self.base, self.sent.max(self.base));
         self.at = (0, self.first);
     }
 
-    /// The peer accepts everything before `limit`. Limits never shrink.
+    /// Raises the credit limit. A lower value is ignored.
     pub(super) fn granted(&mut self, limit: u64) {
         self.limit = self.limit.max(limit);
     }

@@ -1,40 +1,41 @@
-//! The queues of a session, for statistics.
+//! Accessors for a session's queue lengths, used for statistics.
 
 use super::Session;
 use super::lane::{Lane, SendBuffer};
 
 impl Session {
-    /// Bytes of replies that the peer has not acknowledged.
+    /// Returns the bytes of replies that the peer has not acknowledged.
     pub fn replies_held(&self) -> usize {
         self.outgoing[Lane::Replies as usize].held()
     }
 
-    /// Requests of the peer that this node has accepted and not answered.
+    /// Returns the number of the peer's requests that are accepted but unanswered.
     pub fn requests_open(&self) -> usize {
         self.received_requests.len()
     }
 
-    /// States that the peer requested and that are not completely in its lane.
+    /// Returns the number of snapshots that the peer has requested and that are not fully written to the
+    /// lane.
     pub fn states_open(&self) -> usize {
         self.states.open()
     }
 
-    /// Bytes of states that the peer has not acknowledged.
+    /// Returns the bytes of snapshots that the peer has not acknowledged.
     pub fn states_held(&self) -> usize {
         self.states.unwritten() + self.outgoing[Lane::Bulk as usize].held()
     }
 
-    /// The ask whose state is arriving, its received bytes, and its length.
+    /// Returns the request id, received bytes and total length of the snapshot that is being received.
     pub fn state_arriving(&self) -> Option<(u64, usize, usize)> {
         self.states.arriving()
     }
 
-    /// For each channel, the weight of the messages that are received and not consumed.
+    /// Returns the unconsumed bytes of each channel, including the per-message overhead.
     pub fn channels_unread(&self) -> impl Iterator<Item = usize> {
         self.channels.unread()
     }
 
-    /// Retransmitted bytes of all lanes.
+    /// Returns the retransmitted bytes of all lanes.
     pub fn resent(&self) -> u64 {
         self.outgoing.iter().map(SendBuffer::resent).sum::<u64>() + self.resent_before
     }

@@ -1,4 +1,4 @@
-//! The messages of the lanes and their encoding. Each tag belongs to one lane.
+//! Encodes and decodes the messages inside lanes. Each tag is valid in only one lane.
 //!
 //! | lane | tag | message | fields |
 //! |---|---|---|---|
@@ -12,14 +12,14 @@
 //! | replies | 17 | probe | initiator (life), its wait, request id |
 //! | replies | 18 | channel credit | channel, limit |
 //! | replies | 19 | channel refusal | channel, reason u8 |
-//! | replies | 20 | state ask | ask, merge u8, vector |
-//! | replies | 21 | state refusal | ask, reason u8 |
-//! | replies | 22 | send refusal | end of the send in the lane of calls |
-//! | bulk | 32 | state head | ask, length, vector |
-//! | bulk | 33 | state piece | bytes |
+//! | replies | 20 | snapshot request | id, merge u8, vector |
+//! | replies | 21 | snapshot refusal | id, reason u8 |
+//! | replies | 22 | send refusal | end offset of the send in the call lane |
+//! | bulk | 32 | snapshot header | id, length, vector |
+//! | bulk | 33 | snapshot chunk | bytes |
 //!
-//! Numbers are varints unless their width is given. Channels have the sender's number. A vector is a count, then a life and a varint for
-//! each origin, ascending.
+//! Numbers are varints unless a width is given. Channels are identified by the sender's id. A version vector
+//! is a count, followed by a `Life` and a varint for each origin in ascending order.
 
 use super::lane::Lane;
 use crate::call::{ChannelEnd, Outcome, StateRefusal};
@@ -30,9 +30,9 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use core::time::Duration;
 
-/// An upper bound for the fields of a message that carries a body.
+/// An upper bound on the size of the fields that precede a message body.
 pub(super) const MAX_FIELDS: usize = 64;
-/// The longest message without a body: a vector of some 40 000 lives.
+/// Maximum size of a message without a body. It fits a version vector of about 40 000 origins.
 pub(crate) const MAX_PLAIN: usize = 1 << 20;
 
 #[derive(Debug)]
@@ -55,7 +55,7 @@ pub(super) enum Message {
 }
 
 impl Message {
-    /// Reads a message without its length.
+    /// Decodes a message whose length prefix has been removed.
     pub(super) fn read(lane: Lane, bytes: Bytes) -> Result<Message, CodecError> {
         let mut reader = Reader::new(bytes);
         let tag = reader.u8()?;
@@ -126,12 +126,13 @@ fn whole(message: Message, reader: Reader) -> Result<Message, CodecError> {
     reader.end().map(|()| message)
 }
 
-/// The last bit of the id is 0 at the end that opened the channel, and 1 at the other.
+/// Reads a channel id and converts it to the local id. The lowest bit is 0 at the opener and 1 at the other
+/// end.
 fn channel(reader: &mut Reader) -> Result<ChannelId, CodecError> {
     Ok(ChannelId(reader.varint()? ^ 1))
 }
 
-/// The value whose number is the next byte.
+/// Reads one byte as an index into `values`.
 fn one_of<T: Copy>(values: &[T], reader: &mut Reader, field: &'static str) -> Result<T, CodecError> {
     values.get(usize::from(reader.u8()?)).copied().ok_or(CodecError::Invalid(field))
 }
@@ -181,7 +182,7 @@ fn put_tag(out: &mut Vec<u8>, tag: u8, number: u64) {
     put_varint(out, number);
 }
 
-// Each function writes the tag and fields of one message into the emptied `out`. The lane appends the body.
+// Each function below clears `out` and writes the tag and fields of one message. The lane appends the body.
 
 pub(super) fn put_send(out: &mut Vec<u8>, ty: u16) {
     out.clear();
@@ -189,7 +190,7 @@ pub(super) fn put_send(out: &mut Vec<u8>, ty: u16) {
     put_ty(out, ty);
 }
 
-/// Returns the length of the remaining time, which comes last.
+/// Writes a request header, and returns the encoded length of its last field, the remaining time.
 pub(super) fn put_request(out: &mut Vec<u8>, id: RequestId, ty: u16, remaining: Duration) -> usize {
     put_tag(out, 1, id.0);
     put_ty(out, ty);

@@ -1,11 +1,12 @@
-//! The session between two nodes: delivers their calls in order and once, over any number of links.
+//! The session between two processes, which delivers calls in order and without duplicates across reconnects.
 //!
-//! Three [`Lane`]s carry messages. Each is an ordered stream of bytes with 64-bit offsets, which is kept until it is acknowledged. After a
-//! reconnect both ends send their positions ([`Resume`]) and continue from there. Commands write into lanes ([`Session::send`],
-//! [`Session::request`], ..), [`Session::transmit`] reads from them, and [`Session::receive`] turns the peer's bytes into [`Incoming`].
+//! Messages travel in three [`Lane`]s. Each is an ordered byte stream with 64-bit offsets, buffered until
+//! acknowledged. After a reconnect, both ends exchange their offsets in a [`Resume`] and continue from there.
+//! Commands such as [`Session::send`] write to the lanes, [`Session::transmit`] reads from them, and
+//! [`Session::receive`] decodes the peer's bytes into [`Incoming`] messages.
 //!
-//! Every link begins with a `Resume` of each end. Data, acknowledgements and credit that arrive before the peer's `Resume`, or belong to an
-//! earlier session, are ignored.
+//! Every link starts with a `Resume` from each end. Data, acknowledgements and credit that arrive before the
+//! peer's `Resume` may belong to an earlier session and are ignored.
 
 mod ascending;
 mod assemble;
@@ -42,7 +43,7 @@ use requests::{ReceivedRequests, SentRequests};
 use resume::Agreement;
 use state::States;
 
-/// The limits of a session. Both ends assume the same, unless they announce them.
+/// The limits of a session, copied from the configuration.
 #[derive(Clone, Copy, Debug)]
 struct Limits {
     session: usize,
@@ -51,7 +52,8 @@ struct Limits {
     requests: usize,
 }
 
-/// An unacknowledged send or opening: its end in the lane, and what to report about it.
+/// An unacknowledged send or channel opening: its end offset in the lane, and the data needed to report its
+/// outcome.
 #[derive(Debug)]
 struct Record {
     end: u64,
@@ -59,21 +61,21 @@ struct Record {
     receipt: Option<u64>,
 }
 
-/// Counters since the start of a session.
+/// Counters since the session was created.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Counters {
-    /// Replies that no request waited for any more.
+    /// Replies to requests that had already timed out or been cancelled.
     pub replies_ignored: u64,
     /// Requests of the peer that were answered with `Busy`.
     pub busy: u64,
-    /// Messages for channels that had ended here.
+    /// Messages for channels that were already closed locally.
     pub channel_messages_ignored: u64,
-    /// Channels of the peer beyond the limit.
+    /// Channels of the peer that were refused because of the limit.
     pub channels_refused: u64,
-    /// States that the peer asked for beyond the limit.
+    /// Snapshot requests of the peer that were refused because of the limit.
     pub states_refused: u64,
-    /// Frames that arrived outside of a session.
+    /// Frames that arrived while no session was established.
     pub early: u64,
 }
 
@@ -84,35 +86,39 @@ pub struct Session {
     agreement: Agreement,
     outgoing: [SendBuffer; 3],
     inbound: [Inbound; 3],
-    /// Those in the lane of calls, in order.
+    /// The unacknowledged sends and channel openings, in lane order.
     records: VecDeque<Record>,
     sent_requests: SentRequests,
     received_requests: ReceivedRequests,
     channels: Channels,
     states: States,
     refusals: Refusals,
-    /// Delivered bytes that no turn has consumed. They outlive the session, as the mailbox does.
+    /// Delivered bytes that handlers have not consumed. This survives a session reset, because the calls stay
+    /// in the mailbox.
     unconsumed: usize,
-    /// A call was refused with `Full`, or a message for a channel, and the room that followed was not reported.
+    /// A call was rejected with `Full`, and the caller has not been woken yet.
     full: bool,
+    /// Like `full`, for channel messages.
     channels_full: bool,
-    /// A caller waits until the peer has acknowledged the calls up to this offset.
+    /// A caller is waiting for the call lane to be acknowledged up to this offset.
     awaited: u64,
-    /// The awaited offset for which an acknowledgement was requested.
+    /// The value of `awaited` for which an acknowledgement was last requested.
     requested: u64,
-    /// Credit was sent on the present link.
+    /// Whether credit has been sent on the current link.
     credit_sent: bool,
-    /// The peer broke the protocol, so nothing more of this session is accepted.
+    /// The peer's protocol violation, after which the session accepts no more data.
     broken: Option<SessionError>,
     counters: Counters,
-    /// Bytes that earlier sessions sent again.
+    /// Bytes retransmitted before the last session reset.
     resent_before: u64,
     scratch: Vec<u8>,
 }
 
 impl Session {
-    /// A session with a peer that has not answered yet. `generation` is not zero, and higher than all that this life has used with that
-    /// peer ([`Session::end`] raises it).
+    /// Creates a session that is not established yet.
+    ///
+    /// `generation` must be non-zero and higher than any that this process has used with the peer. Note that
+    /// [`Session::end`] increments it.
     pub fn new(generation: u64, config: &Config) -> Session {
         debug_assert!(generation > 0, "zero stands for an unknown generation");
         let limits = Limits {
@@ -147,35 +153,37 @@ impl Session {
 
     // ---- sending -----------------------------------------------------------------------------------------
 
-    /// Whether `transmit` would return bytes of this lane.
+    /// Returns whether [`Session::transmit`] has bytes for this lane.
     pub fn has_data(&self, lane: Lane) -> bool {
         self.agreement.established && self.outgoing[lane as usize].has_data()
     }
 
-    /// Whether `transmit` would return bytes of any lane.
+    /// Returns whether [`Session::transmit`] has bytes for any lane.
     pub fn has_any_data(&self) -> bool {
         self.agreement.established && self.outgoing.iter().any(SendBuffer::has_data)
     }
 
-    /// The next bytes of a lane and their offset: at most `room`, and within the peer's credit. After the loss of a link they are sent
-    /// again.
+    /// Returns the offset and the next bytes to send on a lane, limited by `room` and the peer's credit.
+    /// Unacknowledged bytes are returned again after a reconnect.
     pub fn transmit(&mut self, lane: Lane, room: usize) -> Option<(u64, &[u8])> {
         if self.agreement.established { self.outgoing[lane as usize].next_chunk(room) } else { None }
     }
 
-    /// A caller waits for an acknowledgement of all calls so far: for a receipt, or for room.
+    /// Records that a caller is waiting for all calls so far to be acknowledged, for a receipt or for
+    /// capacity.
     fn await_ack(&mut self) {
         self.awaited = self.outgoing[Lane::Calls as usize].end();
     }
 
-    /// Returns `true` once, when all calls for which a caller waits were sent.
+    /// Returns `true` once when all awaited calls have been transmitted, so that an acknowledgement can be
+    /// requested.
     pub(crate) fn take_ack_request(&mut self) -> bool {
         let sent =
             self.agreement.established && self.outgoing[Lane::Calls as usize].position() >= self.awaited;
         sent && mem::replace(&mut self.requested, self.awaited) < self.awaited
     }
 
-    /// The peer has received each lane up to these offsets.
+    /// Handles an acknowledgement of each lane up to the given offsets.
     pub fn acked(&mut self, upto: [u64; 3], out: &mut Vec<Incoming>) -> Result<(), SessionError> {
         if !self.agreement.established {
             self.counters.early += 1;
@@ -185,6 +193,7 @@ impl Session {
     }
 
     fn release(&mut self, upto: [u64; 3], out: &mut Vec<Incoming>) -> Result<(), SessionError> {
+        // Validate all lanes first, so that an invalid acknowledgement has no partial effect.
         for (lane, upto) in self.outgoing.iter().zip(upto) {
             lane.check(upto)?;
         }
@@ -205,12 +214,12 @@ impl Session {
         self.states.write(&mut self.outgoing[Lane::Bulk as usize], &mut self.scratch);
     }
 
-    /// Bytes of calls that are kept for the peer, with their records.
+    /// Returns the memory held by unacknowledged calls, including their bookkeeping.
     pub fn held(&self) -> usize {
         self.outgoing[Lane::Calls as usize].held() + self.records.len() * size_of::<Record>()
     }
 
-    /// After a call was refused with `Full`: returns `true` once, when half of the limit is free.
+    /// Returns `true` once after a call was rejected with `Full`, as soon as half of the buffer is free.
     pub fn take_room(&mut self) -> bool {
         if self.full && self.held() <= self.limits.session / 2 { mem::take(&mut self.full) } else { false }
     }
@@ -225,14 +234,14 @@ impl Session {
         self.channels_full = self.channels.any_refused();
     }
 
-    /// Whether the peer has acknowledged all calls and replies, except refusals.
+    /// Returns whether the peer has acknowledged all calls and replies, not counting refusals.
     pub fn is_flushed(&self) -> bool {
         let [calls, replies, _] = &self.outgoing;
         calls.held() == 0
             && (replies.held() == 0 || self.refusals.are_all_since(replies.base(), replies.end()))
     }
 
-    /// Whether nothing is in flight or open, in either direction.
+    /// Returns whether nothing is in flight or open in either direction.
     pub fn is_idle(&self) -> bool {
         self.outgoing.iter().all(|lane| lane.held() == 0)
             && self.sent_requests.is_empty()
@@ -243,45 +252,50 @@ impl Session {
 
     // ---- requests ----------------------------------------------------------------------------------------
 
-    /// When the next request times out: one of this node, or one of the peer whose answer is deferred.
+    /// Returns the earliest deadline of this node's requests and of the peer's deferred requests.
     pub fn next_deadline(&self) -> Option<Instant> {
         let deadlines = [self.sent_requests.next_deadline(), self.received_requests.next_deadline()];
         deadlines.into_iter().flatten().min()
     }
 
-    /// Removes a request of this node that has timed out. Returns it, and whether the peer may run it: not if it was never sent. A late reply
-    /// is ignored. Also ends the deferred requests of the peer that have timed out.
+    /// Removes one of this node's requests that has timed out, so that a late reply is ignored.
+    ///
+    /// Returns the request and whether the peer may execute it, which is `false` if it was never transmitted.
+    /// Also drops the peer's deferred requests that have timed out.
     pub fn take_expired(&mut self, now: Instant) -> Option<(RequestId, bool)> {
         self.received_requests.expire(now);
         let id = self.sent_requests.expired(now)?;
         Some((id, !self.withdraw(id)))
     }
 
-    /// Withdraws a request. Returns whether it was never sent. It stays in its lane, but arrives with no time left, so the peer does not run it.
+    /// Withdraws a request, and returns `true` if the peer will not execute it.
+    ///
+    /// Bytes cannot be removed from a lane, so an unsent request has its timeout zeroed and expires on
+    /// arrival.
     fn withdraw(&mut self, request: RequestId) -> bool {
         let remaining = self.sent_requests.remove(request);
         remaining.is_some_and(|remaining| self.outgoing[Lane::Calls as usize].write_zero(remaining))
     }
 
-    /// Whether the reply to this request of the peer depends on a turn of this node. That is so until it is answered or deferred, even while
-    /// the request is still on its way here.
+    /// Returns whether the reply to the peer's request depends on a turn of this node. That holds until the
+    /// request is answered or deferred, even before it has arrived.
     pub fn owes(&self, request: RequestId) -> bool {
         self.received_requests.owes(request)
     }
 
-    /// Whether this request of the peer is still on its way here, and the peer has credit to send it.
+    /// Returns whether the peer's request has not arrived yet and is not blocked by flow control.
     pub fn is_arriving(&self, request: RequestId) -> bool {
         let calls = &self.inbound[Lane::Calls as usize];
         !self.received_requests.has_seen(request) && calls.received() < calls.granted
     }
 
-    /// The counters.
+    /// Returns the session's counters.
     pub fn counters(&self) -> Counters {
         self.counters
     }
 }
 
 fn new_lanes() -> [SendBuffer; 3] {
-    // Calls and states need the peer's credit; replies never do.
+    // Calls and snapshots start without credit. Replies are never limited.
     [SendBuffer::new(0), SendBuffer::new(u64::MAX), SendBuffer::new(0)]
 }

@@ -1,4 +1,4 @@
-//! Handles the peer's messages, and checks that it keeps the protocol.
+//! Decodes and validates the messages that a session receives.
 
 use super::Session;
 use super::channels::{Arrival, MAX_OPENED, Opening};
@@ -16,42 +16,42 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use core::fmt;
 
-/// A message of the peer, or its effect.
+/// A message from the peer, or a notification caused by one.
 #[derive(Clone, Debug, PartialEq)]
 #[expect(missing_docs, reason = "the text of a variant names its fields")]
 pub enum Incoming {
-    /// A call, in order. `cost` must be passed to [`Session::consumed`] after its turn.
+    /// The next call. Pass `cost` to [`Session::consumed`] after handling it.
     Call { call: Call, cost: usize },
     /// The reply to a request.
     Reply {
         request: RequestId,
         outcome: Outcome,
-        /// The reply, or the text of the error.
+        /// The encoded reply, or the error message.
         body: Bytes,
     },
-    /// A message on a channel. The length of its body must be passed to [`Session::channel_consumed`] once it is consumed.
+    /// A channel message. Pass the length of its body to [`Session::channel_consumed`] after consuming it.
     ChannelData { channel: ChannelId, body: Bytes },
-    /// The peer stopped sending on this channel (`Closed`), or ended it.
+    /// The peer closed its sending direction (`Closed`) or the whole channel.
     ChannelClosed { channel: ChannelId, why: ChannelEnd },
-    /// After `Full`, the channel accepts any message again.
+    /// A channel that returned `Full` has capacity again.
     ChannelRoom { channel: ChannelId },
-    /// The peer requests the state.
+    /// The peer requests a snapshot.
     StateAsked {
         ask: u64,
-        /// The positions that the peer has reached.
+        /// The peer's version vector.
         vector: Vector,
-        /// Whether the peer can merge a state that does not cover its own.
+        /// Whether the peer can merge a state that does not dominate its own.
         merge: bool,
     },
-    /// The requested state.
+    /// A requested snapshot has arrived completely.
     StateGiven { ask: u64, vector: Vector, state: Bytes },
-    /// The peer refuses the requested state.
+    /// The peer refused a snapshot request.
     StateRefused { ask: u64, why: StateRefusal },
-    /// A deadlock probe: a turn of the peer waits for the reply to `request`. See [`Session::owes`].
+    /// A deadlock probe: a turn of the peer is waiting for the reply to `request`. See [`Session::owes`].
     Probe {
-        /// The life whose wait is the first of the chain.
+        /// The process that started the probe.
         initiator: Life,
-        /// The number of that wait.
+        /// The initiator's number for the wait that started the probe.
         wait: u64,
         request: RequestId,
     },
@@ -61,26 +61,26 @@ pub enum Incoming {
     Refused { ty: u16, receipt: Option<u64> },
 }
 
-/// How the peer broke the protocol. The session accepts no more data until one end ends it.
+/// A protocol violation by the peer. The session accepts no more data until one side ends it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum SessionError {
-    /// A message is malformed or contradicts the state of the session.
+    /// A message is malformed or inconsistent with the session's state.
     Message(CodecError),
     /// A message is too long.
     TooLarge {
-        /// Its length.
+        /// The announced length.
         len: u64,
-        /// The longest in this lane.
+        /// The maximum length in this lane.
         max: usize,
     },
-    /// Bytes are missing before those that arrived.
+    /// Data arrived at an offset beyond the end of the received bytes.
     Gap,
-    /// The peer sent more than its credit.
+    /// The peer exceeded its credit.
     Credit,
-    /// Bytes were acknowledged that were never sent.
+    /// The peer acknowledged bytes that were never sent.
     Acknowledgement,
-    /// A `Resume` has no generation.
+    /// A `Resume` has generation zero.
     Resume,
 }
 
@@ -108,8 +108,9 @@ impl fmt::Display for SessionError {
 impl core::error::Error for SessionError {}
 
 impl Session {
-    /// Bytes of a lane arrive. They may repeat known ones. After an error the session accepts no more data, since a skipped message would be
-    /// lost in silence.
+    /// Processes bytes received on a lane at `offset`. Bytes that were already received are skipped.
+    ///
+    /// After an error the session rejects all further data, since continuing would silently lose a message.
     pub fn receive(
         &mut self,
         now: Instant,
@@ -157,7 +158,7 @@ impl Session {
     }
 
     fn max_len(lane: Lane) -> usize {
-        // The peer may have another `max_message`.
+        // Use the protocol's limit, since the peer may be configured with a larger `max_message`.
         let body = MAX_MESSAGE + MAX_FIELDS;
         match lane {
             Lane::Calls => body,
@@ -173,12 +174,14 @@ impl Session {
         cost: usize,
         out: &mut Vec<Incoming>,
     ) -> Result<(), SessionError> {
+        // A stopping node refuses requests and channels by treating their limits as zero.
         let (requests, channels) =
             if self.refusals.requests { (0, 0) } else { (self.limits.requests, MAX_OPENED) };
         match message {
             Message::Send { .. } if self.refusals.sends => self.refuse_send(),
             Message::Send { ty, body } => self.deliver(Call::Send { ty, body }, cost, out),
             Message::Request { id, ty, remaining, body } => {
+                // Expire deferred requests first, so that they do not count against the limit.
                 self.received_requests.expire(now);
                 let deadline = now + remaining;
                 match self.received_requests.admit(id, deadline, requests) {
@@ -195,6 +198,7 @@ impl Session {
             Message::Open { channel, ty, window, body } => {
                 match self.channels.opened_by_peer(channel, window, channels) {
                     Opening::Accepted => {
+                        // The first credit tells the opener this node's window.
                         self.push_channel_credit(channel, self.channels.window());
                         self.deliver(Call::Open { channel, ty, body }, cost, out);
                     }

@@ -1,7 +1,8 @@
-//! How a stopping node refuses calls that still arrive.
+//! Lets a stopping node refuse calls that are still arriving.
 //!
-//! An acknowledgement promises that the call gets its turn. It could overtake the refusal, which travels in another lane and may be sent again
-//! after a reconnect. So nothing from a refused send onwards is acknowledged until the peer has acknowledged the refusal.
+//! An acknowledgement promises that a call will be handled. It could overtake the refusal, which travels in
+//! another lane and may be retransmitted after a reconnect. The call lane is therefore not acknowledged past
+//! a refused send until the peer has acknowledged the refusal.
 
 use super::lane::Lane;
 use super::message;
@@ -12,37 +13,39 @@ use alloc::vec::Vec;
 
 #[derive(Debug, Default)]
 pub(super) struct Refusals {
-    /// This node accepts no more requests and channels.
+    /// New requests and channels are refused.
     pub(super) requests: bool,
-    /// This node accepts no more sends.
+    /// New sends are refused.
     pub(super) sends: bool,
-    /// For each refused send with an unacknowledged refusal: the end of the send in the lane of calls, and of the refusal in the lane of
-    /// replies.
+    /// For each unacknowledged refusal, the end offsets of the send in the call lane and of the refusal in
+    /// the reply lane.
     unacked: VecDeque<(u64, u64)>,
-    /// The last part of the lane of replies that holds nothing but refusals.
+    /// The most recent range of the reply lane that contains only refusals.
     tail: (u64, u64),
 }
 
 impl Refusals {
-    /// The peer has received all replies before this offset.
+    /// Records that the peer has acknowledged the reply lane up to this offset.
     pub(super) fn acked(&mut self, replies: u64) {
         while self.unacked.front().is_some_and(|(_, refusal)| *refusal <= replies) {
             self.unacked.pop_front();
         }
     }
 
-    /// How far the lane of calls may be acknowledged.
+    /// Returns the offset up to which the call lane may be acknowledged.
     pub(super) fn limit(&self) -> u64 {
+        // Stop one byte short, so that the sender does not consider the refused send delivered.
         self.unacked.front().map_or(u64::MAX, |(send, _)| send - 1)
     }
 
-    /// Whether the lane of replies, which ends at `end`, holds nothing but refusals from `base` on. A peer that misses these learns the same
-    /// from the end of the session.
+    /// Returns whether the reply lane contains only refusals from `base` to `end`.
+    ///
+    /// Those need not be flushed, since the end of the session fails the same calls.
     pub(super) fn are_all_since(&self, base: u64, end: u64) -> bool {
         self.tail.1 == end && self.tail.0 <= base
     }
 
-    /// A new session begins.
+    /// Clears the per-session state.
     pub(super) fn reset(&mut self) {
         self.unacked.clear();
         self.tail = (0, 0);
@@ -50,18 +53,20 @@ impl Refusals {
 }
 
 impl Session {
-    /// Refuses further requests and channels of the peer: requests are answered with `Busy`, and new channels are closed. Open channels and sends
-    /// continue.
+    /// Refuses further requests with `Busy`, and refuses new channels. Sends and open channels are
+    /// unaffected.
     pub fn refuse_requests(&mut self) {
         self.refusals.requests = true;
     }
 
-    /// Refuses all further calls of the peer: sends, too, are reported as undeliverable. Open channels continue.
+    /// Refuses all further calls, including sends, which the peer reports as undeliverable. Open channels are
+    /// unaffected.
     pub fn refuse_calls(&mut self) {
         (self.refusals.requests, self.refusals.sends) = (true, true);
     }
 
-    /// Whether a refusal of a send is unacknowledged. Once it is acknowledged, this node owes an acknowledgement in turn.
+    /// Returns whether the refusal of a send is unacknowledged. Once it is acknowledged, this node must send
+    /// the acknowledgement that it withheld.
     pub fn has_unacked_refusals(&self) -> bool {
         !self.refusals.unacked.is_empty()
     }
@@ -73,7 +78,7 @@ impl Session {
         self.refusals.unacked.push_back((send, self.outgoing[Lane::Replies as usize].end()));
     }
 
-    /// Writes a refusal into the lane of replies.
+    /// Writes a refusal to the reply lane and extends `tail`.
     pub(super) fn refuse(&mut self, write: impl FnOnce(&mut Session)) {
         let before = self.outgoing[Lane::Replies as usize].end();
         write(self);
@@ -82,7 +87,7 @@ impl Session {
         tail.1 = self.outgoing[Lane::Replies as usize].end();
     }
 
-    /// The peer has refused the send that ends at this offset.
+    /// Handles the peer's refusal of the send that ends at offset `end`.
     pub(super) fn send_refused(&mut self, end: u64, out: &mut Vec<Incoming>) -> Result<(), SessionError> {
         let at = self.records.binary_search_by_key(&end, |record| record.end);
         let record = at.ok().and_then(|at| self.records.remove(at));

@@ -1,4 +1,4 @@
-//! Open requests in both directions.
+//! Tracks the outstanding requests of a session in both directions.
 
 use super::ascending::Ascending;
 use crate::id::RequestId;
@@ -9,12 +9,12 @@ use core::ops::Range;
 #[derive(Debug)]
 struct Pending {
     deadline: Instant,
-    /// The place of its remaining time in the lane of calls.
+    /// The offsets of the request's timeout field in the call lane.
     remaining: Range<u64>,
 }
 
-/// Requests of this node without a reply. Ids are never used again, even after the end of the session: a late reply must not answer a later
-/// request.
+/// This node's unanswered requests. Ids are not reused even across sessions, so that a late reply cannot be
+/// matched to a newer request.
 #[derive(Debug, Default)]
 pub(super) struct SentRequests {
     last: u64,
@@ -27,7 +27,7 @@ impl SentRequests {
         self.pending.is_empty()
     }
 
-    /// The id that `add` returns next.
+    /// Returns the id that the next call to `add` will assign.
     pub(super) fn next_id(&self) -> RequestId {
         RequestId(self.last + 1)
     }
@@ -40,7 +40,7 @@ impl SentRequests {
         id
     }
 
-    /// Removes a request. Returns the place of its remaining time, or `None` if it was not pending.
+    /// Removes a request and returns the offsets of its timeout field, or `None` if it was not pending.
     pub(super) fn remove(&mut self, id: RequestId) -> Option<Range<u64>> {
         let pending = self.pending.remove(&id)?;
         let known = self.deadlines.remove(&(pending.deadline, id));
@@ -52,41 +52,42 @@ impl SentRequests {
         self.deadlines.first().map(|((deadline, _), ())| *deadline)
     }
 
-    /// The first request that has timed out.
+    /// Returns the request with the earliest deadline if it has timed out.
     pub(super) fn expired(&self, now: Instant) -> Option<RequestId> {
         self.deadlines.first().filter(|((deadline, _), ())| *deadline <= now).map(|((_, id), ())| *id)
     }
 
-    /// Removes all requests and returns them, ascending.
+    /// Removes all requests and returns their ids in ascending order.
     pub(super) fn take_all(&mut self) -> Vec<RequestId> {
         self.deadlines = Ascending::default();
         core::mem::take(&mut self.pending).into_keys().collect()
     }
 }
 
-/// A request of the peer without an answer.
+/// An unanswered request from the peer.
 #[derive(Debug)]
 struct Received {
     deadline: Instant,
-    /// Its turn has ended, so the reply depends on no turn of this node.
+    /// The handler has returned without replying, so the reply does not depend on a turn of this node.
     deferred: bool,
 }
 
-/// Requests of the peer that this node has accepted and not answered. Deferred ones end at their deadline, since nothing else may end them.
+/// The peer's accepted, unanswered requests. Deferred ones are dropped at their deadline, since they may
+/// never be answered.
 #[derive(Debug, Default)]
 pub(super) struct ReceivedRequests {
     highest: Option<RequestId>,
     open: Ascending<RequestId, Received>,
-    /// The deadlines of the deferred ones.
+    /// The deadlines of the deferred requests.
     deadlines: Ascending<(Instant, RequestId), ()>,
 }
 
-/// What to do with a request that arrived.
+/// How to handle a received request.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Admission {
     Accepted,
     Busy,
-    /// Its id does not ascend.
+    /// The id is not higher than the previous one, which violates the protocol.
     Disorder,
 }
 
@@ -107,7 +108,8 @@ impl ReceivedRequests {
         Admission::Accepted
     }
 
-    /// Removes a request that is answered now. `false` if it was answered before, or belongs to an earlier session.
+    /// Removes a request that is being answered. Returns `false` if it was already answered or belongs to an
+    /// earlier session.
     pub(super) fn answer(&mut self, id: RequestId) -> bool {
         let Some(request) = self.open.remove(&id) else { return false };
         if request.deferred {
@@ -127,7 +129,7 @@ impl ReceivedRequests {
         self.deadlines.first().map(|((deadline, _), ())| *deadline)
     }
 
-    /// Ends the deferred requests for which the peer no longer waits.
+    /// Drops the deferred requests that have timed out.
     pub(super) fn expire(&mut self, now: Instant) {
         while let Some((due @ (deadline, id), ())) = self.deadlines.first().copied()
             && deadline <= now
@@ -144,7 +146,7 @@ impl ReceivedRequests {
         }
     }
 
-    /// Whether this request has arrived.
+    /// Returns whether this request has arrived, relying on ids arriving in ascending order.
     pub(super) fn has_seen(&self, id: RequestId) -> bool {
         self.highest.is_some_and(|highest| id <= highest)
     }

@@ -1,16 +1,21 @@
-//! How the two ends agree on a session, and where each continues after a reconnect.
+//! Establishes a session, and resumes it after a reconnect.
 //!
-//! Each end numbers its sessions with the other by *generations* and never uses one twice. A session is the pair of both numbers. Each end
-//! sends a [`Resume`] first on every link, and again after [`Session::end`] or if [`Resumed::say_again`]. The receiver applies these rules:
+//! Each end numbers its sessions with a *generation* that it never reuses, and a session is identified by
+//! both generations. Each end sends a [`Resume`] at the start of every link, after [`Session::end`], and when
+//! [`Resumed::say_again`] is set. The receiver applies these rules:
 //!
-//! 1. The peer has a new generation: it has ended the session. If that was established here, everything outstanding in it has failed.
-//!    Otherwise nothing was ever sent in it, so it is kept. This end expects offset zero in each lane, and sends `Resume` again.
-//! 2. The peer knows this end's generation: the session is established, and this end continues from what the peer has received.
-//! 3. The peer does not know this end's generation, whose `Resume` may still be on its way: this end sends it again.
+//! 1. The peer's generation is new, so it has ended the previous session. If that session was established
+//!    here, all pending operations fail. Otherwise nothing was transmitted in it, and they are kept. This end
+//!    expects offset zero in each lane and sends another `Resume`.
+//! 2. The peer knows this end's generation. The session is established, and sending continues from the peer's
+//!    offsets.
+//! 3. The peer does not know this end's generation, perhaps because its `Resume` is still in flight. This end
+//!    sends it again.
 //!
-//! Until a session is established, nothing is sent, and data that arrives is ignored because it belongs to an earlier session. Links keep the
-//! order, so all data after the `Resume` that establishes a session belongs to it. The exchange ends: an end that has received one `Resume`
-//! knows the peer's generation, so its next `Resume` meets rule 2.
+//! Until the session is established, nothing is sent, and received data is ignored as belonging to an earlier
+//! session. Links are ordered, so all data after the establishing `Resume` belongs to the new session. The
+//! exchange terminates because an end that has received one `Resume` knows the peer's generation, so its next
+//! `Resume` satisfies rule 2.
 
 use super::assemble::Inbound;
 use super::requests::ReceivedRequests;
@@ -19,39 +24,42 @@ use crate::id::{ChannelId, RequestId};
 use alloc::vec::Vec;
 use core::mem;
 
-/// The state of a session at one end.
+/// One end's session state, sent at the start of a link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Resume {
-    /// The sender's generation, not zero.
+    /// The sender's generation, which is never zero.
     pub generation: u64,
-    /// The receiver's generation as the sender knows it. Zero if it does not.
+    /// The receiver's generation as known to the sender, or zero if unknown.
     pub peer_generation: u64,
-    /// How far the sender has received each lane in this session.
+    /// The offset up to which the sender has received each lane.
     pub received: [u64; 3],
 }
 
-/// The effect of the peer's [`Resume`]. [`Session::is_established`] tells whether the session is established now.
+/// The result of processing the peer's [`Resume`]. Use [`Session::is_established`] to check whether data can
+/// flow.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[must_use]
 pub struct Resumed {
-    /// The peer had ended the session, in which this was outstanding.
+    /// The operations that failed because the peer had ended the previous session.
     pub ended: Option<Ended>,
-    /// [`Session::resume`] must be sent on this link before any data, since the peer may lack its content.
+    /// Whether [`Session::resume`] must be sent on this link again before any data, because the peer's
+    /// information is outdated.
     pub say_again: bool,
 }
 
-/// What was outstanding when a session ended. None of it gets an answer, and each part may or may not have arrived.
+/// The operations that were pending when a session ended. None gets a response, and each may or may not have
+/// reached the peer.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Ended {
-    /// The types of the unacknowledged sends and openings, in order.
+    /// The types of the unacknowledged sends and channel openings, in order.
     pub types: Vec<u16>,
-    /// The receipts of these sends.
+    /// The receipts of the unacknowledged sends.
     pub receipts: Vec<u64>,
-    /// Requests without a reply.
+    /// Unanswered requests.
     pub requests: Vec<RequestId>,
     /// Open channels, whichever end opened them.
     pub channels: Vec<ChannelId>,
-    /// State requests without an answer.
+    /// Unanswered snapshot requests.
     pub asks: Vec<u64>,
 }
 
@@ -59,11 +67,11 @@ pub struct Ended {
 #[derive(Debug)]
 pub(super) struct Agreement {
     own: u64,
-    /// Zero if unknown.
+    /// The peer's generation, or zero if unknown.
     peer: u64,
-    /// The peer has confirmed both generations on the present link.
+    /// The peer has confirmed both generations on the current link.
     pub(super) established: bool,
-    /// The peer has confirmed both generations on some link.
+    /// The peer has confirmed both generations on some link, so data may have been sent.
     was_established: bool,
 }
 
@@ -74,28 +82,29 @@ impl Agreement {
 }
 
 impl Session {
-    /// The first frame of the session on each link.
+    /// Returns the `Resume` to send at the start of a link.
     pub fn resume(&self) -> Resume {
         let Agreement { own, peer, .. } = self.agreement;
         Resume { generation: own, peer_generation: peer, received: self.received() }
     }
 
-    /// Whether data flows on the present link.
+    /// Returns whether the session is established on the current link.
     pub fn is_established(&self) -> bool {
         self.agreement.established
     }
 
-    /// The link was lost or replaced. The session waits for the peer's next [`Resume`], and keeps everything.
+    /// Suspends the session after its link was lost or replaced. All state is kept for the peer's next
+    /// [`Resume`].
     pub fn unlinked(&mut self) {
         self.agreement.established = false;
     }
 
-    /// Whether the peer has ended the session of this `Resume`, since generations only grow.
+    /// Returns whether this `Resume` belongs to a session that the peer has since ended.
     pub fn is_outdated(&self, peer: Resume) -> bool {
         peer.generation != 0 && peer.generation < self.agreement.peer
     }
 
-    /// The peer's `Resume` arrived. Data of earlier links is no longer expected.
+    /// Processes the peer's `Resume`. No further data from earlier links may be passed in afterwards.
     pub fn peer_resumed(&mut self, peer: Resume, out: &mut Vec<Incoming>) -> Result<Resumed, SessionError> {
         if peer.generation == 0 {
             return Err(SessionError::Resume);
@@ -104,7 +113,8 @@ impl Session {
         let is_new = peer.generation != self.agreement.peer;
         let knows_own = peer.peer_generation == self.agreement.own;
         if is_new && knows_own && peer.received != [0; 3] {
-            // Nothing was sent in a session that begins with this `Resume`. What is outstanding in the old one stays so.
+            // Nothing can have been received in a session that starts with this `Resume`. Fail before
+            // `adopt`, so that the old session's pending operations are not lost.
             return Err(SessionError::Acknowledgement);
         }
         let ended = if is_new { self.adopt(peer.generation) } else { None };
@@ -114,28 +124,30 @@ impl Session {
         Ok(Resumed { ended, say_again: is_new || !knows_own })
     }
 
-    /// Rule 1.
+    /// Adopts a new generation of the peer (rule 1).
     fn adopt(&mut self, generation: u64) -> Option<Ended> {
         self.agreement.peer = generation;
         self.agreement.was_established.then(|| self.reset())
     }
 
-    /// Rule 2.
+    /// Establishes the session and rewinds each lane to the peer's offset (rule 2).
     fn establish(&mut self, received: [u64; 3], out: &mut Vec<Incoming>) -> Result<(), SessionError> {
         self.release(received, out)?;
         for (lane, from) in self.outgoing.iter_mut().zip(received) {
             lane.seek(from);
         }
         (self.agreement.established, self.agreement.was_established) = (true, true);
+        // Credit sent on the previous link may have been lost.
         self.credit_sent = false;
         Ok(())
     }
 
-    /// Ends the session, because this node removed the peer from its view, or the peer broke the protocol. Everything outstanding has failed,
-    /// in both directions. Later calls belong to the next session, which begins once the peer answers. If the link stays, [`Session::resume`]
-    /// must be sent on it.
+    /// Ends the session, because the peer was removed from the view or violated the protocol.
+    ///
+    /// All pending operations fail in both directions. Later calls belong to the next session, which starts
+    /// once the peer responds. If the link stays open, [`Session::resume`] must be sent on it.
     pub fn end(&mut self) -> Ended {
-        // Zero stands for an unknown generation.
+        // Skip zero on overflow, since it means "unknown".
         self.agreement.own = self.agreement.own.checked_add(1).unwrap_or(1);
         self.agreement.established = false;
         self.reset()

@@ -1,4 +1,4 @@
-//! Transfer of snapshots between the two nodes, in chunks.
+//! Transfers snapshots over a session in chunks.
 
 use super::lane::SendBuffer;
 use super::message::{put_state_head, put_state_piece};
@@ -9,11 +9,12 @@ use alloc::collections::{BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use bytes::Bytes;
 
-/// The most bytes of a state in one message.
+/// Maximum snapshot bytes per message.
 const MAX_CHUNK: usize = 256 << 10;
-/// The next chunk is written once fewer bytes than this are unacknowledged.
+/// More chunks are written to the lane while fewer than this many bytes are unacknowledged.
 const MAX_IN_FLIGHT: usize = 768 << 10;
-/// The most states that one peer may request at once, since this node may hold each in memory. Further ones are refused.
+/// Maximum number of concurrent snapshot requests per peer, since each may hold a snapshot in memory. Further
+/// requests are refused.
 pub(crate) const MAX_ASKS: usize = 4;
 
 #[derive(Debug)]
@@ -34,15 +35,15 @@ struct Receiving {
 
 #[derive(Debug, Default)]
 pub(super) struct States {
-    /// Open requests of this node.
+    /// This node's unanswered snapshot requests.
     own_asks: BTreeSet<u64>,
     receiving: Option<Receiving>,
-    /// Requests of the peer without an answer.
+    /// The peer's unanswered snapshot requests.
     peer_asks: BTreeSet<u64>,
     sending: VecDeque<Sending>,
 }
 
-/// A complete state.
+/// A completely received snapshot.
 #[derive(Debug)]
 pub(super) struct Received {
     pub(super) ask: u64,
@@ -59,12 +60,13 @@ impl States {
         self.own_asks.insert(ask);
     }
 
-    /// The number of states that the peer waits for, except those that are already in the lane.
+    /// Returns the number of snapshots that the peer has requested and that are not fully written to the
+    /// lane.
     pub(super) fn open(&self) -> usize {
         self.peer_asks.len() + self.sending.len()
     }
 
-    /// The peer requests a state. `false` if it has too many open requests.
+    /// Registers a snapshot request from the peer. Returns `false` if it has too many outstanding.
     pub(super) fn asked(&mut self, ask: u64) -> Result<bool, SessionError> {
         if self.peer_asks.contains(&ask) {
             return Err(CodecError::Invalid("state ask").into());
@@ -72,12 +74,14 @@ impl States {
         Ok(self.open() < MAX_ASKS && self.peer_asks.insert(ask))
     }
 
-    /// Removes a request of the peer that is answered now. `false` if it was answered before, or belongs to an earlier session.
+    /// Removes a request that is being answered. Returns `false` if it was already answered or belongs to an
+    /// earlier session.
     pub(super) fn answer(&mut self, ask: u64) -> bool {
         self.peer_asks.remove(&ask)
     }
 
-    /// The peer refuses a request of this node.
+    /// Handles the peer's refusal of a request. Refusing an unknown or partly answered request violates the
+    /// protocol.
     pub(super) fn refused(&mut self, ask: u64) -> Result<(), SessionError> {
         let begun = self.receiving.as_ref().is_some_and(|receiving| receiving.ask == ask);
         if begun || !self.own_asks.remove(&ask) {
@@ -91,8 +95,9 @@ impl States {
         self.sending.push_back(Sending { ask, vector, state, begun: false });
     }
 
-    /// Writes the next chunks into the lane. They share the memory of the state.
+    /// Writes the next chunks to the lane without copying them.
     pub(super) fn write(&mut self, lane: &mut SendBuffer, scratch: &mut Vec<u8>) {
+        // Chunks carry no request id, so snapshots must be sent one after another.
         while lane.held() < MAX_IN_FLIGHT
             && let Some(sending) = self.sending.front_mut()
         {
@@ -111,17 +116,17 @@ impl States {
         }
     }
 
-    /// The ask whose state is arriving, its received bytes, and its length.
+    /// Returns the request id, received bytes and total length of the snapshot that is being received.
     pub(super) fn arriving(&self) -> Option<(u64, usize, usize)> {
         self.receiving.as_ref().map(|receiving| (receiving.ask, receiving.state.len(), receiving.len))
     }
 
-    /// Bytes of states that are not in the lane yet.
+    /// Returns the snapshot bytes that have not been written to the lane yet.
     pub(super) fn unwritten(&self) -> usize {
         self.sending.iter().map(|sending| sending.state.len()).sum()
     }
 
-    /// A state begins. Returns it if it is empty, and so complete.
+    /// Starts receiving a snapshot. An empty snapshot is returned immediately.
     pub(super) fn on_head(
         &mut self,
         ask: u64,
@@ -138,7 +143,7 @@ impl States {
         }
     }
 
-    /// A chunk arrives. Returns the state if it is complete.
+    /// Appends a received chunk, and returns the snapshot if it is complete.
     pub(super) fn on_chunk(&mut self, bytes: &[u8]) -> Result<Option<Received>, SessionError> {
         let fault = SessionError::from(CodecError::Invalid("state piece"));
         let receiving = self.receiving.as_mut().ok_or(fault)?;
@@ -146,7 +151,7 @@ impl States {
         if bytes.is_empty() || bytes.len() > missing {
             return Err(fault);
         }
-        // Memory grows with the received bytes, not with the announced length.
+        // Grow with the bytes received, so that a forged length cannot cause a large allocation.
         if receiving.state.capacity() - receiving.state.len() < bytes.len() {
             receiving.state.reserve_exact(missing.min(receiving.state.len().max(bytes.len())));
         }
@@ -161,7 +166,7 @@ impl States {
         Some(Received { ask, vector, state: state.into() })
     }
 
-    /// Removes everything, and returns this node's open requests, ascending.
+    /// Clears all transfers, and returns this node's unanswered requests in ascending order.
     pub(super) fn take_all(&mut self) -> Vec<u64> {
         core::mem::take(self).own_asks.into_iter().collect()
     }

@@ -1,5 +1,5 @@
-//! Reads frames from the bodies of intact ones: checks each field's range and each count against the input, and refuses bytes that are left
-//! over.
+//! Decodes frame bodies. Validates field ranges, checks counts against the input length, and rejects trailing
+//! bytes.
 
 use super::frame::{Frame, IGNORABLE, LANES, RefuseCode, Tag};
 use super::route::Piped;
@@ -9,7 +9,7 @@ use crate::codec::{CodecError, Reader};
 use crate::config::{MAX_CLAIMS, MAX_NAME, MAX_REPORTS};
 use bytes::Bytes;
 
-/// The frame with this type and body.
+/// Decodes the body of a frame of type `number`.
 pub(super) fn decode(number: u8, body: Bytes) -> Result<Frame, DecodeError> {
     let Some(tag) = Tag::of(number) else {
         return if number >= IGNORABLE {
@@ -54,7 +54,7 @@ pub(super) fn decode(number: u8, body: Bytes) -> Result<Frame, DecodeError> {
     }
 }
 
-/// The result of `read`, if it used the whole body.
+/// Decodes a body with `read`, and fails if any bytes remain.
 fn whole(
     tag: Tag,
     body: Bytes,
@@ -65,7 +65,8 @@ fn whole(
     frame.map_err(|error| DecodeError::Body { frame: tag as u8, error })
 }
 
-/// A reason that only a later release knows is final, and its text explains it. The meaning of its address is unknown.
+/// Decodes a refusal. An unknown reason from a newer version is treated as `NotAdmitted`, keeping its text
+/// and discarding its address.
 fn refuse(r: &mut Reader) -> Result<Frame, CodecError> {
     let known = RefuseCode::from_number(r.u8()?);
     let (min_version, max_version) = (r.u16()?, r.u16()?);
@@ -106,7 +107,7 @@ fn types(r: &mut Reader) -> Result<Frame, CodecError> {
     Ok(Frame::Types { origin, first, entries: parts::entries(r, most)? })
 }
 
-/// The events are checked once, by the history that accepts the run.
+/// Decodes a run. Its events are validated later, when the history accepts them.
 fn run(r: &mut Reader) -> Result<Frame, CodecError> {
     let (origin, first, count) = (r.life()?, r.u64()?, r.u32()?);
     if first == 0 || first.checked_add(u64::from(count)).is_none() {
@@ -148,7 +149,7 @@ fn data(r: &mut Reader) -> Result<Frame, CodecError> {
     Ok(Frame::Data { lane, offset, bytes })
 }
 
-/// The rest of the input, sharing its memory.
+/// Takes the rest of the input without copying.
 fn all(r: &mut Reader) -> Result<Bytes, CodecError> {
     r.take(r.remaining())
 }

@@ -1,4 +1,5 @@
-//! Splits the bytes of a link into frames: checks length, type and checksum, and how much a peer may send before its handshake is complete.
+//! Splits a link's byte stream into frames, validating their length, type and checksum. Also limits how much
+//! a peer may send before its `Hello` is accepted.
 
 use super::{DecodeError, Frame, Hint, body, hello};
 use crate::checksum::Checksum;
@@ -7,29 +8,31 @@ use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use bytes::{Buf, Bytes};
 
-/// The length field, which does not include itself.
+/// Size of the length field, whose value excludes the field itself.
 const LENGTH: usize = 4;
-/// The length and the type.
+/// Size of the length and type fields.
 const HEADER: usize = LENGTH + 1;
-/// The checksum at the end.
+/// Size of the trailing checksum.
 const CRC: usize = 4;
 /// The smallest value of the length field.
 const SHORTEST: usize = 1 + CRC;
 
-/// Takes bytes as they arrive and returns frames. A frame within one chunk shares its memory; one that spans several is copied. After an
-/// error every call returns that error.
+/// An incremental frame decoder.
+///
+/// A frame within one pushed chunk shares that chunk's memory, and a frame that spans chunks is copied. After
+/// an error, every call returns the same error.
 #[derive(Debug)]
 pub struct Decoder {
     checksum: Checksum,
-    /// Frames need no checksum.
+    /// Whether checksums are ignored because the stream is encrypted.
     encrypted: bool,
     /// The chunk that is being read.
     chunk: Bytes,
-    /// Chunks that arrived after it.
+    /// Chunks queued behind `chunk`.
     later: VecDeque<Bytes>,
-    /// The start of a frame that ends after `chunk`. It grows with the input, not with the announced length.
+    /// The beginning of a frame that spans chunks. It grows with the input, not with the announced length.
     start: Vec<u8>,
-    /// The bytes of all frames so far, until the peer's `Hello` was accepted.
+    /// The bytes decoded so far, or `None` once the peer's `Hello` has been accepted.
     before_hello: Option<usize>,
     failed: Option<DecodeError>,
     /// The content of the last frame, if it was a hint.
@@ -37,7 +40,7 @@ pub struct Decoder {
 }
 
 impl Decoder {
-    /// A decoder at the start of a link.
+    /// Creates a decoder for a new link.
     pub fn new(checksum: Checksum) -> Decoder {
         Decoder {
             checksum,
@@ -51,12 +54,12 @@ impl Decoder {
         }
     }
 
-    /// The peer's `Hello` was accepted: from the next frame on it may send frames of full length without limit.
+    /// Lifts the pre-handshake size limit, after the peer's `Hello` has been accepted.
     pub fn greeted(&mut self) {
         self.before_hello = None;
     }
 
-    /// The stream is encrypted: from the next frame on checksums are ignored.
+    /// Stops verifying checksums from the next frame on, because the stream is encrypted.
     pub fn encrypted(&mut self) {
         self.encrypted = true;
     }
@@ -69,11 +72,12 @@ impl Decoder {
         if self.chunk.is_empty() { self.chunk = bytes } else { self.later.push_back(bytes) }
     }
 
-    /// The next frame; `None` until more bytes are pushed.
+    /// Returns the next frame, or `None` if more bytes are needed.
     ///
     /// # Errors
     ///
-    /// If the bytes are not frames. The link must be closed; every later call returns the same error.
+    /// Fails if the bytes are not a valid frame. The link must then be closed, and every later call returns
+    /// the same error.
     #[allow(
         clippy::should_implement_trait,
         reason = "an iterator that has ended would not continue after the next push"
@@ -96,12 +100,12 @@ impl Decoder {
         frame
     }
 
-    /// The hint in the last frame that [`Decoder::next`] returned, if this version knows it.
+    /// Takes the hint from the last frame that [`Decoder::next`] returned, if this version knows its type.
     pub fn take_hint(&mut self) -> Option<Hint> {
         self.hint.take()
     }
 
-    /// Type and body of the next frame that is whole and intact.
+    /// Returns the type and body of the next complete frame, after verifying its checksum.
     fn take_frame(&mut self) -> Result<Option<(u8, Bytes)>, DecodeError> {
         while self.next_chunk() {
             if self.start.is_empty()
@@ -117,7 +121,7 @@ impl Decoder {
         Ok(None)
     }
 
-    /// Moves to the next chunk. `false` if there is none.
+    /// Advances to the next non-empty chunk. Returns `false` if there is none.
     fn next_chunk(&mut self) -> bool {
         while self.chunk.is_empty() {
             match self.later.pop_front() {
@@ -128,7 +132,8 @@ impl Decoder {
         true
     }
 
-    /// The full length of the frame that starts with `start`; `None` if the length field is not whole.
+    /// Validates and returns the total length of the frame at `start`, or `None` if its length field is
+    /// incomplete.
     fn announced(&self, start: &[u8]) -> Result<Option<usize>, DecodeError> {
         if self.before_hello == Some(0) && hello::is_foreign(start) {
             return Err(DecodeError::NotDevts);
@@ -148,16 +153,17 @@ impl Decoder {
         }
     }
 
-    /// Continues a frame that spans several chunks. Returns its length once it is whole.
+    /// Accumulates a frame that spans chunks, and returns its length once it is complete.
     fn gather_frame(&mut self) -> Result<Option<usize>, DecodeError> {
         self.gather(LENGTH);
         let Some(total) = self.announced(&self.start)? else { return Ok(None) };
         self.gather(total);
-        self.announced(&self.start)?; // with more of the first frame, another protocol may show
+        // Check again, since the additional bytes may reveal a foreign protocol.
+        self.announced(&self.start)?;
         Ok(if self.start.len() == total { Some(total) } else { None })
     }
 
-    /// Moves bytes from the chunk until `start` holds `upto` or the chunk is empty.
+    /// Moves bytes from the chunk to `start` until it holds `upto` bytes or the chunk is empty.
     fn gather(&mut self, upto: usize) {
         let missing = upto.saturating_sub(self.start.len()).min(self.chunk.len());
         let have = self.start.len() + missing;
@@ -188,7 +194,7 @@ impl Decoder {
         Ok((tag, body))
     }
 
-    /// The type of a whole frame, after a check of its checksum if it needs one.
+    /// Verifies the checksum of a complete frame, unless the stream is encrypted, and returns its type.
     fn check(&self, frame: &[u8]) -> Result<u8, DecodeError> {
         let (checked, crc) = frame.split_at(frame.len() - CRC);
         let matches = self.encrypted || crc == (self.checksum)(0, checked).to_le_bytes();

@@ -1,4 +1,4 @@
-//! Writes the header and checksum of frames, and the frames of the hot path directly from the memory of their content.
+//! Writes frame headers and checksums, and encodes the hot-path frames directly from their payload.
 
 use super::frame::{LANES, Tag};
 use super::outgoing::{Body, Outgoing};
@@ -10,10 +10,10 @@ use crate::config::MAX_FRAME;
 use crate::id::Life;
 use alloc::vec::Vec;
 
-/// The initial capacity of a buffer: enough for most frames without events or data.
+/// Initial buffer reservation, enough for most control frames.
 const SHORT: usize = 128;
 
-/// A frame whose body is being appended to the buffer. Nothing else may be appended until it is finished.
+/// A frame whose body is being appended to a buffer. Nothing else may be appended until it is finished.
 #[derive(Debug)]
 #[must_use = "a frame that is not finished is no frame"]
 pub struct OpenFrame {
@@ -21,7 +21,7 @@ pub struct OpenFrame {
 }
 
 impl OpenFrame {
-    /// Begins a frame of this type at the end of `out`.
+    /// Starts a frame of this type at the end of `out`.
     pub(super) fn begin(out: &mut Vec<u8>, tag: impl Into<u8>) -> OpenFrame {
         let start = out.len();
         out.reserve(SHORT);
@@ -29,9 +29,9 @@ impl OpenFrame {
         OpenFrame { start }
     }
 
-    /// Ends the frame at the end of `out`: fills in the length and appends the checksum.
+    /// Completes the frame at the end of `out` by filling in the length and appending the checksum.
     pub fn finish(self, checksum: Checksum, out: &mut Vec<u8>) {
-        // The length field does not include itself, but the checksum has the same length.
+        // The length excludes its own 4 bytes and includes the 4-byte checksum, so the two cancel out.
         let len = out.len() - self.start;
         debug_assert!(len <= MAX_FRAME, "a frame of {len} bytes: peers refuse it");
         out[self.start..self.start + 4].copy_from_slice(&(len as u32).to_le_bytes());
@@ -39,7 +39,7 @@ impl OpenFrame {
         out.extend_from_slice(&crc.to_le_bytes());
     }
 
-    /// Ends the frame with `body`. `sum` computes the checksum of the bytes before the body and of the body.
+    /// Completes the frame with `body`. `sum` computes the checksum from the header and the body.
     fn finish_with_body(self, out: &mut Outgoing, body: Body<'_>, sum: impl FnOnce(&[u8], &[u8]) -> u32) {
         let head = &mut out.buffer()[self.start..];
         let len = head.len() + body.bytes.len();
@@ -51,7 +51,7 @@ impl OpenFrame {
     }
 }
 
-/// A run whose events are being appended. Their number is filled in at the end.
+/// A run whose events are being appended. The event count is filled in when it is finished.
 #[derive(Debug)]
 #[must_use = "a run that is not finished is no frame"]
 pub struct OpenRun {
@@ -60,7 +60,7 @@ pub struct OpenRun {
 }
 
 impl OpenRun {
-    /// Ends the run, which holds `count` events.
+    /// Completes the run, which contains `count` events.
     pub fn finish(self, checksum: Checksum, out: &mut Vec<u8>, count: u32) {
         let events = out.len() - self.count - 4;
         debug_assert!(
@@ -72,7 +72,8 @@ impl OpenRun {
     }
 }
 
-/// Begins a run at the end of `out`. Append whole events of at most [`crate::config::MAX_RUN`] bytes, then finish it.
+/// Starts a run at the end of `out`. Append at most [`crate::config::MAX_RUN`] bytes of whole events, then
+/// finish it.
 pub fn begin_run(out: &mut Vec<u8>, origin: Life, first: u64) -> OpenRun {
     let frame = OpenFrame::begin(out, Tag::Run);
     put_position(out, origin, first);
@@ -81,7 +82,8 @@ pub fn begin_run(out: &mut Vec<u8>, origin: Life, first: u64) -> OpenRun {
     OpenRun { frame, count }
 }
 
-/// Begins a fragment at the end of `out`; append at most [`crate::config::MAX_RUN`] bytes of the event.
+/// Starts a fragment at the end of `out`. Append at most [`crate::config::MAX_RUN`] bytes of the event, then
+/// finish it.
 pub fn begin_fragment(out: &mut Vec<u8>, origin: Life, seq: u64, total: u32, offset: u32) -> OpenFrame {
     let frame = OpenFrame::begin(out, Tag::Fragment);
     put_life(out, origin);
@@ -91,7 +93,8 @@ pub fn begin_fragment(out: &mut Vec<u8>, origin: Life, seq: u64, total: u32, off
     frame
 }
 
-/// Begins data of a lane at the end of `out`; append at most [`crate::config::MAX_RUN`] bytes.
+/// Starts a `Data` frame at the end of `out`. Append at most [`crate::config::MAX_RUN`] bytes, then finish
+/// it.
 pub fn begin_data(out: &mut Vec<u8>, lane: u8, offset: u64) -> OpenFrame {
     debug_assert!(usize::from(lane) < LANES, "there is no lane {lane}");
     let frame = OpenFrame::begin(out, Tag::Data);
@@ -114,8 +117,9 @@ pub fn encode_run(
     run.finish(checksum, out, count);
 }
 
-/// Adds a run of `count` whole events to a write. `sum` returns the frame's checksum from its two parts; the caller may know it from
-/// another link.
+/// Adds a run of `count` whole events to a write, sharing their memory if possible.
+///
+/// `sum` computes the checksum from the frame's header and body, which lets the caller cache it across links.
 pub fn put_run(
     out: &mut Outgoing,
     origin: Life,
@@ -129,7 +133,7 @@ pub fn put_run(
     run.frame.finish_with_body(out, events, sum);
 }
 
-/// Appends the part at `offset` of an event that has `total` bytes with its header.
+/// Appends the fragment at `offset` of an event that is `total` bytes long including its header.
 pub fn encode_fragment(
     checksum: Checksum,
     out: &mut Vec<u8>,
@@ -144,7 +148,7 @@ pub fn encode_fragment(
     fragment.finish(checksum, out);
 }
 
-/// Adds the part at `offset` of an event that has `total` bytes with its header to a write.
+/// Like [`encode_fragment`], but adds the fragment to a write and shares its memory if possible.
 pub fn put_fragment(
     checksum: Checksum,
     out: &mut Outgoing,
@@ -157,14 +161,14 @@ pub fn put_fragment(
     fragment.finish_with_body(out, piece, |head, piece| checksum(checksum(0, head), piece));
 }
 
-/// Appends the bytes at `offset` of a lane.
+/// Appends a `Data` frame with the bytes at `offset` of a lane.
 pub fn encode_data(checksum: Checksum, out: &mut Vec<u8>, lane: u8, offset: u64, bytes: &[u8]) {
     let data = begin_data(out, lane, offset);
     out.extend_from_slice(bytes);
     data.finish(checksum, out);
 }
 
-/// Appends a frame whose body `put` appends.
+/// Appends a frame whose body is written by `put`.
 pub(super) fn put_frame(
     checksum: Checksum,
     out: &mut Vec<u8>,

@@ -1,14 +1,14 @@
-//! Why the bytes of a link cannot be read. The link is then closed; the member stays in the view.
+//! Decoding errors. They close the link, but do not remove the member from the view.
 
 use super::{MAX_VERSION, MIN_VERSION};
 use crate::codec::CodecError;
 use core::fmt;
 
-/// Why the bytes of a link are not frames. The link must be closed.
+/// An error in the byte stream of a link, after which the link must be closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum DecodeError {
-    /// The first bytes are not a devts greeting, but another protocol or noise.
+    /// The stream does not start with a devts handshake.
     NotDevts,
     /// The two nodes have no protocol version in common.
     Version {
@@ -21,10 +21,10 @@ pub enum DecodeError {
     FrameTooLarge {
         /// The announced length.
         len: usize,
-        /// The limit at this point.
+        /// The maximum length in the current phase of the link.
         max: usize,
     },
-    /// A frame announces fewer bytes than a type and a checksum need.
+    /// A frame's announced length is too small for a type and a checksum.
     FrameTooShort {
         /// The announced length.
         len: usize,
@@ -33,13 +33,13 @@ pub enum DecodeError {
     GreetingTooLong,
     /// The checksum does not match the frame.
     Checksum,
-    /// The type of the frame is unknown, and not in the range that is ignored.
+    /// The frame type is unknown and not in the range of skippable hints.
     UnknownFrame(u8),
-    /// The frame is intact, but its content is invalid.
+    /// The frame's checksum is correct, but its body is invalid.
     Body {
         /// The frame's type.
         frame: u8,
-        /// The fault.
+        /// What is wrong with the body.
         error: CodecError,
     },
 }

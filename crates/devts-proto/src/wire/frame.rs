@@ -1,4 +1,4 @@
-//! The frames of a link, and their encoding.
+//! The frame types and their encoding.
 
 use super::encode::{self, put_frame};
 use super::hello::Hello;
@@ -15,13 +15,13 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use core::net::SocketAddr;
 
-/// The number of lanes of a link: byte streams of calls that do not wait for one another.
+/// The number of lanes: independent byte streams that a session multiplexes on a link.
 pub const LANES: usize = 3;
 
-/// From this number on, unknown frames are skipped. These are hints, which older nodes may miss.
+/// The first type number of hints. Unknown frames from this number on are skipped.
 pub(super) const IGNORABLE: u8 = 0xC0;
 
-/// Defines the types of frames, so that the compiler names each place that lacks a new one.
+/// Defines an enum of frame types with conversions from and to their wire values.
 macro_rules! types {
     ($(#[$doc:meta])* $tag:ident: $($name:ident = $number:literal,)*) => {
         $(#[$doc])*
@@ -30,7 +30,7 @@ macro_rules! types {
         pub(super) enum $tag { $($name = $number),* }
 
         impl $tag {
-            /// The type with this number.
+            /// Converts a wire value to a frame type.
             pub(super) fn of(number: u8) -> Option<$tag> {
                 match number {
                     $($number => Some($tag::$name),)*
@@ -91,79 +91,81 @@ types! {
     Expired = 0xCA,
 }
 
-/// One message of a link. Events and calls share the memory of the received bytes.
+/// One protocol message on a link. Event and call payloads share the memory of the received bytes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Frame {
-    /// The greeting, which is the first frame of each end.
+    /// The handshake, which is the first frame that each end sends.
     Hello(Box<Hello>),
-    /// The connection is refused. Nothing follows.
+    /// Refuses the connection. No further frames follow.
     Refuse {
-        /// The reason.
+        /// Why the connection is refused.
         reason: RefuseCode,
         /// The oldest protocol version the sender speaks.
         min_version: u16,
         /// The newest protocol version the sender speaks.
         max_version: u16,
-        /// An explanation, at most 255 bytes. The encoder cuts a longer one.
+        /// A human-readable explanation, which the encoder truncates to 255 bytes.
         text: String,
-        /// The address of the process that replaced the receiver, or of the member that admits it, if that is the reason.
+        /// For `Superseded`, the address of the newer process. For `Elsewhere`, the address of a member that
+        /// can admit the receiver.
         at: Option<SocketAddr>,
     },
-    /// The state of the session between the two lives, so that it continues on this link.
+    /// The sender's session state, used to resume the session on this link.
     Resume {
-        /// The receiver's incarnation that the sender removed from its view, if it did.
+        /// The incarnation number at which the sender removed the receiver from its view, if it did.
         down: Option<u32>,
-        /// The number of the sender's current session with this peer.
+        /// The sender's session generation.
         generation: u64,
-        /// The receiver's session number, as far as the sender knows it; zero if unknown.
+        /// The receiver's session generation as known to the sender, or zero if unknown.
         peer_generation: u64,
         /// Bytes received so far on each lane.
         received: [u64; LANES],
     },
-    /// A joiner is admitted.
+    /// Admits a joiner.
     Welcome {
         /// For each origin, the last event that the joiner will not receive.
         baseline: Vec<(Life, u64)>,
-        /// The members before it, the sponsor first.
+        /// The existing members, sponsor first.
         donors: Vec<NodeId>,
         /// Whether this is the last `Welcome`.
         last: bool,
     },
-    /// Claims about members; at most [`crate::config::MAX_CLAIMS`] a frame.
+    /// Membership claims, at most [`crate::config::MAX_CLAIMS`] per frame.
     Members(Vec<Claim>),
-    /// Members that failed at the sponsor and may return, so that the joiner keeps events for them too. At most
-    /// [`crate::config::MAX_CLAIMS`] a frame.
+    /// Former members that may return, so that the receiver retains events for them too. At most
+    /// [`crate::config::MAX_CLAIMS`] per frame.
     Remembered(Vec<Claim>),
-    /// Reports of observers; at most [`crate::config::MAX_REPORTS`] a frame.
+    /// Observer reports, at most [`crate::config::MAX_REPORTS`] per frame.
     Reports(Vec<Report>),
-    /// A hash of the sender's view. A receiver with another hash answers with its claims and reports.
+    /// A hash of the sender's view. A receiver whose hash differs responds with its claims and reports.
     Digest {
-        /// Covers the lives in the view in ascending order, each with incarnation and revision.
+        /// The hash of all processes in the view in ascending order, with their incarnation numbers and
+        /// revisions.
         view: u64,
-        /// The sender has sent its claims and reports too, so the receiver only sends its own.
+        /// The sender has just sent its own claims and reports, so the receiver need not reply with a digest.
         told: bool,
     },
     /// The part of an origin's type table that starts at index `first`.
     Types {
-        /// The origin.
+        /// The process that the type table belongs to.
         origin: Life,
         /// The first entry's index.
         first: u16,
-        /// The entries.
+        /// The entries, in index order.
         entries: Vec<TypeEntry>,
     },
-    /// The last event that the sender has without a hole, for each origin listed.
+    /// The sender's highest contiguous sequence number for each listed origin.
     Have(Vec<(Life, u64)>),
-    /// Requests the events of `origin` from `from` on.
+    /// Requests the events of `origin` starting at `from`.
     Want {
-        /// The origin.
+        /// The process that emitted the events.
         origin: Life,
-        /// The first requested event.
+        /// The first requested sequence number, or `u64::MAX` to unsubscribe.
         from: u64,
     },
     /// Consecutive events of one origin.
     Run {
-        /// The origin.
+        /// The process that emitted the events.
         origin: Life,
         /// The sequence number of the first event; at least 1.
         first: u64,
@@ -172,54 +174,56 @@ pub enum Frame {
         /// The events with their headers ([`crate::claim::event_at`]).
         events: Bytes,
     },
-    /// A part of an event that is longer than a run.
+    /// A fragment of an event that is not sent in one run.
     Fragment {
-        /// The origin.
+        /// The process that emitted the event.
         origin: Life,
-        /// Its sequence number.
+        /// The event's sequence number.
         seq: u64,
-        /// The length of the event with its header.
+        /// The length of the whole event, including its header.
         total: u32,
-        /// The offset of this part.
+        /// The offset of this fragment within the event.
         offset: u32,
-        /// The part; never empty.
+        /// The fragment's bytes, which are never empty.
         bytes: Bytes,
     },
-    /// The sender has no events of `origin` before `next`.
+    /// The sender no longer retains the events of `origin` before `next`.
     Gap {
-        /// The origin.
+        /// The process that emitted the events.
         origin: Life,
         /// The first event that the sender may have.
         next: u64,
     },
-    /// The sender lacks the events of `origin` from `from` on, and nobody is sending them to it.
+    /// The sender is missing the events of `origin` starting at `from`, and has no source for them.
     Lacks {
-        /// The origin.
+        /// The process that emitted the events.
         origin: Life,
         /// The first missing event.
         from: u64,
-        /// This answers the same frame of the receiver, so only events need to follow.
+        /// Whether this is a response to the receiver's own `Lacks`, and so must not be answered with
+        /// another.
         told: bool,
     },
-    /// Progress of the members that get the receiver's events of `origin` through the sender. Goes before the sender's own `Have`.
+    /// Reports the progress of the sender's subtree to its parent in the broadcast tree. Precedes the
+    /// sender's own `Have`.
     Behind {
-        /// The origin.
+        /// The root of the broadcast tree.
         origin: Life,
-        /// The last event that all of them have; the greatest number if there are none.
+        /// The lowest position in the subtree, or `u64::MAX` if it is empty.
         upto: u64,
-        /// The number of these members.
+        /// The number of members in the subtree.
         members: u32,
-        /// The number of links from the sender to the farthest one.
+        /// The number of hops from the sender to the farthest member of the subtree.
         depth: u8,
     },
-    /// All members that count have the events of `origin` up to `upto`.
+    /// All members have the events of `origin` up to `upto`, so they can be dropped.
     Stable {
-        /// The origin.
+        /// The process that emitted the events.
         origin: Life,
-        /// The last of these events.
+        /// The last stable sequence number.
         upto: u64,
     },
-    /// How many bytes the receiver may send in all, counted from the start of the session.
+    /// Flow control limits: the cumulative number of bytes that the receiver may send.
     Credit {
         /// Bytes of events.
         events: u64,
@@ -228,13 +232,13 @@ pub enum Frame {
         /// Bytes of the bulk lane.
         bulk: u64,
     },
-    /// Bytes of one lane.
+    /// A part of one lane's byte stream.
     Data {
         /// The lane, below [`LANES`].
         lane: u8,
         /// The offset of these bytes in the lane.
         offset: u64,
-        /// The bytes.
+        /// The payload.
         bytes: Bytes,
     },
     /// Acknowledges the bytes received on each lane.
@@ -246,16 +250,16 @@ pub enum Frame {
     Heartbeat,
     /// The sender is alive and needs only relaxed heartbeats.
     Alive,
-    /// The sender leaves the cluster.
+    /// The sender is leaving the cluster.
     Leave,
-    /// A part of a tunnel, which each node on the path forwards to the next.
+    /// A tunnel frame, which each node on the path forwards to the next.
     Pipe {
-        /// The whole path, and the receiver's place on it.
+        /// The whole path, and the receiver's index on it.
         route: Route,
-        /// The content.
+        /// The tunnel's data or control message.
         what: Piped,
     },
-    /// A frame of this type was skipped, since it is in the range of hints. Only ever received.
+    /// A frame in the range of hints, with its type number. Only produced by the decoder.
     Skipped(u8),
 }
 
@@ -269,27 +273,29 @@ pub enum RefuseCode {
     ClusterFull = 2,
     /// The node has dialled itself.
     SelfConnect = 3,
-    /// A newer life of the same node is in the cluster.
+    /// A newer process of the same node is in the cluster.
     Superseded = 4,
     /// There is a better link between the two nodes.
     Duplicate = 5,
     /// The sender is leaving the cluster.
     Leaving = 6,
-    /// Flap damping: the dialler failed repeatedly, and has not been reachable for long enough since.
+    /// Flap damping: the dialler has failed repeatedly and has not been reachable for long enough.
     Unsteady = 7,
-    /// The dialler expected another node, which used this address before.
+    /// The dialler expected another node at this address, or belongs to another cluster.
     NotThatNode = 8,
-    /// The dialler would replace the sender, which therefore cannot admit it. Another member does.
+    /// The dialler has the sender's node id and would replace it, so another member must admit it.
     Elsewhere = 9,
-    /// The certificate of the node is bound to other node ids than its own.
+    /// The node's certificate is bound to a different node id.
     IdMismatch = 10,
-    /// The sender does not admit the node, because of its admission rule or for a reason that only a later release knows. The text has the reason.
-    /// Nodes without [`KNOWS_NOT_ADMITTED`](super::KNOWS_NOT_ADMITTED) get `ClusterFull`.
+    /// The sender's admission rule rejected the node, or the reason is unknown to this version. The text has
+    /// the details.
+    ///
+    /// Nodes without [`KNOWS_NOT_ADMITTED`](super::KNOWS_NOT_ADMITTED) are sent `ClusterFull` instead.
     NotAdmitted = 11,
 }
 
 impl RefuseCode {
-    /// All reasons.
+    /// All refusal codes.
     pub const ALL: [RefuseCode; 11] = [
         RefuseCode::Version,
         RefuseCode::ClusterFull,
@@ -304,7 +310,7 @@ impl RefuseCode {
         RefuseCode::NotAdmitted,
     ];
 
-    /// The reason with this number, if there is one.
+    /// Converts a wire value to a refusal code.
     pub fn from_number(number: u8) -> Option<RefuseCode> {
         Self::ALL.into_iter().find(|code| *code as u8 == number)
     }
@@ -378,7 +384,7 @@ impl Frame {
         }
     }
 
-    /// The frame's type byte.
+    /// Returns the frame's type byte.
     pub fn tag(&self) -> u8 {
         let tag = match self {
             Frame::Hello(_) => Tag::Hello,
@@ -415,7 +421,7 @@ fn put_position(checksum: Checksum, out: &mut Vec<u8>, tag: Tag, origin: Life, p
     put_frame(checksum, out, tag, |out| parts::put_position(out, origin, position));
 }
 
-/// The longest start of `text` with at most `max` bytes that ends between characters.
+/// Truncates `text` to at most `max` bytes at a character boundary.
 fn cut(text: &str, max: usize) -> &str {
     let mut end = text.len().min(max);
     while !text.is_char_boundary(end) {

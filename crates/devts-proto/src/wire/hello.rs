@@ -1,4 +1,4 @@
-//! The greeting of each end of a link. Its first bytes tell devts from other protocols.
+//! The `Hello` frame that starts a link. Its first bytes distinguish devts from other protocols.
 
 use super::frame::Tag;
 use super::parts;
@@ -21,73 +21,81 @@ const READY: u8 = 2;
 /// The bits of [`Hello::features`] that hold [`cluster_hash`].
 const CLUSTER: u64 = !0xFFFF;
 
-/// The hash of a cluster's name, in the upper 48 bits. Zero for the empty name, which is also what older nodes send.
+/// Hashes a cluster name into the upper 48 bits. The empty name hashes to zero, which is also what older
+/// versions send.
 pub fn cluster_hash(name: &str) -> u64 {
     let fnv = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x0000_0100_0000_01b3);
     let hash = name.bytes().fold(0xcbf2_9ce4_8422_2325, fnv);
+    // Setting one bit guarantees that a non-empty name never hashes to zero.
     if name.is_empty() { 0 } else { (hash & CLUSTER) | 0x1_0000 }
 }
 
-/// Bit of [`Hello::features`]: on request the sender dials its peer at the advertised address and reports the result.
+/// Bit of [`Hello::features`]: the sender can dial a peer back at its advertised address and report the
+/// result.
 pub const DIALS_BACK: u64 = 1;
-/// Bit of [`Hello::features`]: the sender requests that.
+/// Bit of [`Hello::features`]: the sender requests a dial-back.
 pub const ASKS_FOR_DIAL_BACK: u64 = 2;
-/// Bit of [`Hello::features`], in an answer: no other process with the receiver's node id is in the sender's view.
+/// Bit of [`Hello::features`], set by the acceptor: its view contains no other process with the dialler's
+/// node id.
 pub const ID_IS_FREE: u64 = 4;
 /// Bit of [`Hello::features`]: the sender is joining, and founds a cluster only with a majority of the expected nodes.
 pub const FOUNDS_BY_MAJORITY: u64 = 8;
-/// Bit of [`Hello::features`]: with the joiners that have dialled it the sender is such a majority.
+/// Bit of [`Hello::features`]: the sender and the joiners that have contacted it form a majority.
 pub const SEES_MAJORITY: u64 = 16;
-/// Bit of [`Hello::features`]: the dialler requests the receiver's vote, or the answer gives it.
+/// Bit of [`Hello::features`]: from the dialler it requests a vote, and from the acceptor it grants one.
 pub const VOTE: u64 = 32;
-/// Bit of [`Hello::features`]: the sender knows the refusal `NotAdmitted`.
+/// Bit of [`Hello::features`]: the sender understands the refusal code `NotAdmitted`.
 pub const KNOWS_NOT_ADMITTED: u64 = 64;
 
-/// Bit of [`Hello::features`]: all links of the sender are encrypted, which protects their frames too. Between two such nodes the checksum of a
-/// frame is not checked, and may be zero.
+/// Bit of [`Hello::features`]: all of the sender's links are encrypted. If both ends set it, frame checksums
+/// are not verified and may be zero.
 pub const ENCRYPTED: u64 = 128;
 
-/// The greeting of one end. The magic bytes and the two versions never move, so that nodes of all versions can tell each other why they do
-/// not connect. The rest has the layout of version 1, for as long as that version is supported.
+/// The handshake message of one end of a link.
+///
+/// The magic bytes and the version range have a fixed position, so that incompatible nodes can report why
+/// they cannot connect. The rest keeps the layout of version 1 for as long as that version is supported.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Hello {
     /// The oldest protocol version the sender speaks.
     pub min_version: u16,
     /// The newest protocol version the sender speaks.
     pub max_version: u16,
-    /// Further abilities of the sender: one bit each in the lower 16, unknown ones ignored. The upper 48 hold [`cluster_hash`].
+    /// Feature flags in the lower 16 bits, of which unknown ones are ignored. The upper 48 bits hold
+    /// [`cluster_hash`].
     pub features: u64,
-    /// The sender's life.
+    /// The sending process.
     pub life: Life,
-    /// The sender's incarnation.
+    /// The sender's incarnation number.
     pub incarnation: u32,
     /// The revision of the sender's claim.
     pub revision: u32,
-    /// The sender is in no cluster yet and asks to join.
+    /// The sender is not in a cluster yet and asks to join.
     pub joining: bool,
-    /// The sender has a whole state and can be a donor.
+    /// The sender's state is complete, so it can be a donor.
     pub ready: bool,
-    /// The node that the sender expects at the other end. `None` from a dialler that does not know it, as at a seed address.
+    /// The node that the sender expects at the other end, or `None` if unknown, as when dialling a seed
+    /// address.
     pub expects: Option<NodeId>,
-    /// The dialler's number of this dial; zero from the acceptor.
+    /// The dialler's sequence number for this dial. The acceptor sends zero.
     pub dial: u64,
-    /// Life of the dialler and number of the dial for the last link that the sender had to this peer.
+    /// The sender's most recent link to this peer, identified by its dialling process and dial number.
     pub last_link: Option<(Life, u64)>,
-    /// The highest boot number of the dialler's node that the sender knows; zero from the dialler.
+    /// The highest boot number that the acceptor knows for the dialler's node. The dialler sends zero.
     pub highest_boot: u64,
-    /// The address on which the sender listens, without the scope of an IPv6 address.
+    /// The sender's advertised address, without an IPv6 scope.
     pub address: SocketAddr,
     /// The sender's node kind, at most 255 bytes.
     pub kind: String,
 }
 
 impl Hello {
-    /// The [`cluster_hash`] of the sender's cluster.
+    /// Returns the [`cluster_hash`] of the sender's cluster.
     pub fn cluster(&self) -> u64 {
         self.features & CLUSTER
     }
 
-    /// Appends the body.
+    /// Appends the frame body to `out`.
     pub(super) fn put(&self, out: &mut Vec<u8>) {
         debug_assert!(self.kind.len() <= MAX_NAME, "peers refuse longer kinds");
         out.extend_from_slice(MAGIC);
@@ -107,7 +115,7 @@ impl Hello {
     }
 }
 
-/// Reads the body. The part after the versions is read only if one of them is supported.
+/// Decodes the frame body. The fields after the version range are read only if there is a common version.
 pub(super) fn decode(body: Bytes) -> Result<Frame, DecodeError> {
     let mut r = Reader::new(body);
     let wrong = |error| DecodeError::Body { frame: Tag::Hello as u8, error };
@@ -149,7 +157,7 @@ fn rest(r: &mut Reader, min_version: u16, max_version: u16) -> Result<Hello, Cod
     })
 }
 
-/// Life and dial number, or 24 zeros.
+/// Appends the dialling process and dial number, or 24 zero bytes for `None`.
 fn put_last_link(out: &mut Vec<u8>, link: Option<(Life, u64)>) {
     match link {
         Some((dialer, dial)) => parts::put_position(out, dialer, dial),
@@ -165,8 +173,10 @@ fn last_link(r: &mut Reader) -> Result<Option<(Life, u64)>, CodecError> {
     }
 }
 
-/// Whether the first bytes of a link cannot begin a `Hello` or a `Refuse`. Text protocols and TLS are recognised by their first four bytes,
-/// others by the first byte that differs.
+/// Returns whether the first bytes of a link cannot be the start of a `Hello` or `Refuse`.
+///
+/// Text protocols and TLS are recognised by their first four bytes, and anything else by the first unexpected
+/// byte.
 pub(super) fn is_foreign(start: &[u8]) -> bool {
     let is_text = |byte: &u8| byte.is_ascii_graphic() || byte.is_ascii_whitespace();
     let Some(length) = start.get(..4) else { return false };

@@ -1,5 +1,6 @@
-//! Hints: frames that older nodes skip. The decoder gives one as [`Frame::Skipped`], and then by [`Decoder::take_hint`]. No promise may
-//! depend on a hint alone.
+//! Hints: optional frames that older versions skip, so no guarantee may depend on a hint alone.
+//!
+//! The decoder returns a hint as [`Frame::Skipped`], after which [`Decoder::take_hint`] yields its content.
 //!
 //! [`Frame::Skipped`]: super::Frame::Skipped
 //! [`Decoder::take_hint`]: super::Decoder::take_hint
@@ -16,40 +17,45 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use core::net::SocketAddr;
 
-/// See the module.
+/// The content of an optional frame.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 #[expect(missing_docs, reason = "the text of a variant names its fields")]
 pub enum Hint {
-    /// The sender has dialled the receiver at its advertised address. Sent only to a node that asked for it in its [`Hello`].
+    /// The result of dialling the receiver at its advertised address. Sent only if the receiver requested it
+    /// in its [`Hello`].
     ///
     /// [`Hello`]: super::Hello
     DialledBack { address: SocketAddr, result: DialBack },
-    /// So many zeros, which mean nothing. They make a write so long that it needs a large packet.
+    /// `len` zero bytes, which enlarge a write so that it needs a full-size packet.
     Padding { len: usize },
-    /// How the sender encodes a kind of value that has no type entry. Each link begins with all of them, so the receiver gets them
-    /// before the first value.
+    /// The schema of the sender's values named `of`, which have no type table entry. All schemas are sent at
+    /// the start of a link, ahead of any value.
     Shape {
         of: String,
-        /// Its shape, or nothing if that is too long.
+        /// The schema, or an empty string if it is too long.
         shape: String,
     },
-    /// How a node encodes its info. The node's claim follows, with that info.
+    /// The schema of a node's info. The claim with that info follows.
     Info {
         of: NodeId,
         /// The checksum of the info.
         info: u32,
         shape: String,
     },
-    /// The receiver has a tunnel to this node through the sender. The node may also listen here, from where it has dialled the sender.
+    /// The address from which `node` connected to the sender, which relays the receiver's tunnel to it. The
+    /// node may be directly reachable there.
     SeenAt { node: NodeId, address: SocketAddr },
-    /// For how many seconds lives have been over. Their claims or positions follow, in a welcome or a snapshot. It takes as many frames as necessary.
+    /// How many seconds ago each process departed. Their claims or positions follow in a welcome or snapshot.
+    /// A long list is split into several frames.
     Ended(Vec<(Life, u64)>),
-    /// These nodes keep data on disk, so they get the events that they have missed after their next start. At most as many as fit a frame.
+    /// Nodes that keep data on disk, for which events are retained until they restart. The list must fit into
+    /// one frame.
     KeepData(Vec<NodeId>),
-    /// The sender's positions of origins that it no longer announces. It has dropped their events. At most as many as fit a frame.
+    /// The sender's positions in expired origins, whose events it has dropped. The list must fit into one
+    /// frame.
     Expired {
-        /// Whether the sender has a state, which contains these events.
+        /// Whether the sender has a state that contains these events.
         has_state: bool,
         positions: Vec<(Life, u64)>,
     },
@@ -59,13 +65,13 @@ pub enum Hint {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum DialBack {
-    /// The node answered.
+    /// The expected node responded.
     Reached = 0,
     /// The connection was refused.
     Refused = 1,
-    /// There was no answer.
+    /// The dial timed out.
     NoAnswer = 2,
-    /// Another node answered.
+    /// A different node responded.
     OtherNode = 3,
 }
 
@@ -112,7 +118,7 @@ impl Hint {
         }
     }
 
-    /// The hint in a frame of this type; `None` if this node cannot read it.
+    /// Decodes a hint of type `number`. Returns `None` if the type is unknown or the body is invalid.
     pub(super) fn decode(number: u8, body: &Bytes) -> Option<Hint> {
         let mut reader = Reader::new(body.clone());
         let text = |reader: &mut Reader, max| String::from_utf8(reader.bytes(max, "shape").ok()?.into()).ok();

@@ -1,4 +1,5 @@
-//! Frames that carry lists, split so that each fits. An empty list is still sent, since the receiver may wait for it.
+//! Encodes frames that carry lists, splitting long lists across frames. An empty list is still sent, since
+//! the receiver may be waiting for it.
 
 use super::encode::put_frame;
 use super::frame::Tag;
@@ -10,13 +11,13 @@ use crate::config::{MAX_CLAIMS, MAX_FRAME, MAX_REPORTS};
 use crate::id::{Life, NodeId};
 use alloc::vec::Vec;
 
-/// The part of a frame that the items of a list may take.
+/// The space available for list items in one frame.
 const ROOM: usize = MAX_FRAME - 64;
-/// The most positions in one `Have`.
+/// Maximum number of positions per `Have` frame.
 const MAX_HAVE: usize = ROOM / POSITION;
-/// The most positions in one `Welcome`: three quarters of the room.
+/// Maximum number of positions per `Welcome` frame, which take three quarters of the space.
 const MAX_BASELINE: usize = ROOM / 4 * 3 / POSITION;
-/// The most donors in one `Welcome`: the last quarter.
+/// Maximum number of donors per `Welcome` frame, which take the remaining quarter.
 const MAX_DONORS: usize = ROOM / 4 / 8;
 
 /// Appends `Have` frames with all of `positions`.
@@ -43,7 +44,7 @@ pub(super) fn encode_positions(
     }
 }
 
-/// Appends `Welcome` frames with all of `baseline` and `donors`; the last one says so.
+/// Appends `Welcome` frames with all of `baseline` and `donors`, and flags the final frame.
 pub fn encode_welcome<I>(checksum: Checksum, out: &mut Vec<u8>, baseline: I, donors: &[NodeId])
 where
     I: IntoIterator<Item = (Life, u64)>,
@@ -90,7 +91,7 @@ pub(super) fn encode_claims<'a>(
     });
 }
 
-/// Appends `Reports` frames with all of `reports`, at most [`MAX_REPORTS`] in each, which always fit.
+/// Appends `Reports` frames with all of `reports`. Each holds at most [`MAX_REPORTS`], which always fit.
 pub(super) fn encode_reports(checksum: Checksum, out: &mut Vec<u8>, mut reports: &[Report]) {
     loop {
         let (now, later) = reports.split_at(reports.len().min(MAX_REPORTS));
@@ -121,7 +122,8 @@ pub fn encode_types(checksum: Checksum, out: &mut Vec<u8>, origin: Life, first: 
     });
 }
 
-/// Collects encoded items, and calls `write` with them and their number whenever `most` are collected or the next one does not fit.
+/// Encodes items in groups of at most `most` that fit into a frame, and calls `write` with each group's count
+/// and bytes.
 fn split<T>(
     items: impl IntoIterator<Item = T>,
     most: usize,

@@ -1,7 +1,8 @@
-//! The wire format; `docs/internals/wire.md` describes it in tables.
+//! The wire format. Each frame consists of a length, a type byte, a body and a CRC-32C checksum.
 //!
-//! [`Frame`] is one message of a link. [`Decoder`] reads frames from chunks of bytes, and [`Frame::encode`] and the `encode_*` functions
-//! write them. Any input gives a frame or a [`DecodeError`], and no allocation depends on a number that the input only claims.
+//! [`Decoder`] reads [`Frame`]s from chunks of bytes. [`Frame::encode`] and the `encode_*` functions write
+//! them. Any input yields either a frame or a [`DecodeError`], and no allocation is sized by an unverified
+//! length from the input.
 
 mod body;
 mod decoder;
@@ -32,7 +33,7 @@ pub const MIN_VERSION: u16 = 1;
 /// The newest protocol version that this build supports.
 pub const MAX_VERSION: u16 = 1;
 
-/// The newest version that this build and a peer with `min..=max` have in common.
+/// Returns the newest version supported by both this build and a peer that supports `min..=max`.
 pub fn common_version(min: u16, max: u16) -> Option<u16> {
     let newest = max.min(MAX_VERSION);
     if min <= max && newest >= min.max(MIN_VERSION) { Some(newest) } else { None }

@@ -1,47 +1,49 @@
-//! The bytes of the next write of a link. Short parts are copied into one buffer; long ones stay in their own memory, since a copy for each
-//! link would cost more than everything else.
+//! A buffer for vectored writes.
+//!
+//! Short parts are copied into one buffer. Long parts are shared by reference, since copying them for each
+//! link would dominate the cost of sending.
 
 use alloc::vec::Vec;
 use bytes::Bytes;
 
-/// Shorter parts are copied, which is faster.
+/// Minimum size of a shared part. Copying is faster for shorter parts.
 const LONG: usize = 8 * 1024;
 
-/// After this many short writes in a row, the buffer shrinks.
+/// Number of consecutive short writes after which the buffer shrinks.
 const SHRINK_AFTER: u32 = 16;
 
-/// Bytes to write, and the memory that holds them, if it can be shared.
+/// A payload to write, along with its backing buffer if that can be shared.
 #[derive(Clone, Copy, Debug)]
 pub struct Body<'a> {
-    /// The bytes.
+    /// The payload.
     pub bytes: &'a [u8],
-    /// The memory of which `bytes` is a part.
+    /// The buffer that contains `bytes`.
     pub memory: Option<&'a Bytes>,
 }
 
-/// See the module.
+/// The bytes of a link's next write.
 #[derive(Debug, Default)]
 pub struct Outgoing {
     bytes: Vec<u8>,
-    /// Shared parts, each with its offset in `bytes`. Ascending.
+    /// Shared parts, each with the offset in `bytes` at which it is inserted, in ascending order.
     shared: Vec<(usize, Bytes)>,
     shared_len: usize,
-    /// The number of short writes in a row.
+    /// The number of consecutive short writes.
     short: u32,
 }
 
 impl Outgoing {
-    /// The number of bytes.
+    /// Returns the total number of bytes.
     pub fn len(&self) -> usize {
         self.bytes.len() + self.shared_len
     }
 
-    /// Whether it is empty.
+    /// Returns whether there is nothing to write.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// Removes everything. The buffer shrinks towards `least` bytes while little is written.
+    /// Clears the content. While writes stay small, the buffer gradually shrinks to `least` bytes.
     pub fn reset(&mut self, least: usize) {
         let half = self.bytes.capacity() / 2;
         if self.bytes.len() >= half / 2 {
@@ -57,12 +59,12 @@ impl Outgoing {
         self.shared_len = 0;
     }
 
-    /// The buffer for parts that are copied.
+    /// Returns the buffer for copied parts.
     pub fn buffer(&mut self) -> &mut Vec<u8> {
         &mut self.bytes
     }
 
-    /// Appends a part, without a copy if it is long and its memory can be shared.
+    /// Appends a payload, without copying if it is long and its buffer can be shared.
     pub fn append(&mut self, body: Body<'_>) {
         match body.memory.filter(|_| body.bytes.len() >= LONG) {
             Some(memory) => self.lend(memory.slice_ref(body.bytes)),
@@ -70,13 +72,13 @@ impl Outgoing {
         }
     }
 
-    /// Appends bytes without a copy.
+    /// Appends bytes without copying them.
     pub fn lend(&mut self, bytes: Bytes) {
         self.shared_len += bytes.len();
         self.shared.push((self.bytes.len(), bytes));
     }
 
-    /// The bytes after the first `written` ones, in non-empty parts.
+    /// Returns the content after the first `written` bytes, as non-empty slices.
     pub fn rest(&self, written: usize) -> impl Iterator<Item = &[u8]> {
         let last = self.shared.last().map_or(0, |(at, _)| *at);
         let (mut from, mut skip) = (0, written);
@@ -92,7 +94,7 @@ impl Outgoing {
         })
     }
 
-    /// The bytes after the first `written` ones, in one piece.
+    /// Returns a contiguous copy of the content after the first `written` bytes.
     pub fn copy_rest(&self, written: usize) -> Vec<u8> {
         self.rest(written).collect::<Vec<_>>().concat()
     }

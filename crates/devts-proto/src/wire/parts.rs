@@ -1,4 +1,4 @@
-//! The parts that several frames share: positions, addresses, claims and type entries.
+//! Encodings shared by several frames: positions, addresses, claims, reports and type entries.
 
 use crate::claim::{Claim, Report, Sight, TypeEntry};
 use crate::codec::{CodecError, Reader, put_bytes, put_life, put_varint};
@@ -8,13 +8,13 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use core::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
-/// The bytes of a life with a number.
+/// Encoded size of a position: a `Life` and a sequence number.
 pub(super) const POSITION: usize = 24;
-/// The longest name of an event type.
+/// Maximum length of an event type name.
 const MAX_TYPE_NAME: usize = 64;
-/// The shortest claim: life, incarnation, revision, flags, IPv4 address, two empty strings.
+/// Minimum size of a claim: `Life`, incarnation, revision, flags, IPv4 address and two empty strings.
 const LEAST_CLAIM: usize = 16 + 4 + 4 + 1 + 7 + 1 + 1;
-/// The shortest type entry: a name of one letter, version, shape, codec.
+/// Minimum size of a type entry: a one-letter name, version, schema fingerprint and codec.
 const LEAST_ENTRY: usize = 2 + 2 + 8 + 1;
 
 const LEFT: u8 = 1;
@@ -32,7 +32,7 @@ pub(super) fn u64s<const N: usize>(r: &mut Reader) -> Result<[u64; N], CodecErro
     Ok(numbers)
 }
 
-/// A byte of flags. Bits other than those in `known` are refused.
+/// Reads a flags byte, and rejects any bit that is not in `known`.
 pub(super) fn flags(r: &mut Reader, known: u8, field: &'static str) -> Result<u8, CodecError> {
     let flags = r.u8()?;
     if flags & !known == 0 { Ok(flags) } else { Err(CodecError::Invalid(field)) }
@@ -49,12 +49,12 @@ pub(super) fn option(r: &mut Reader, field: &'static str) -> Result<Option<u32>,
     Ok(if flags(r, 1, field)? == 1 { Some(r.u32()?) } else { None })
 }
 
-/// A node, or zero for none.
+/// Appends a node id, or zero for `None`.
 pub(super) fn put_node(out: &mut Vec<u8>, node: Option<NodeId>) {
     put_u64s(out, &[node.map_or(0, NodeId::get)]);
 }
 
-/// A node, or `None` for zero.
+/// Reads a node id, where zero means `None`.
 pub(super) fn node(r: &mut Reader) -> Result<Option<NodeId>, CodecError> {
     Ok(NodeId::new(r.u64()?))
 }
@@ -68,7 +68,7 @@ pub(super) fn position(r: &mut Reader) -> Result<(Life, u64), CodecError> {
     Ok((r.life()?, r.u64()?))
 }
 
-/// Appends the number of `positions`, at most `most`, and that many of them.
+/// Appends a count, followed by up to `most` items taken from `positions`.
 pub(super) fn put_positions(
     out: &mut Vec<u8>,
     positions: &mut impl ExactSizeIterator<Item = (Life, u64)>,
@@ -102,7 +102,7 @@ pub(super) fn nodes(r: &mut Reader, field: &'static str) -> Result<Vec<NodeId>, 
     many(r, count, Reader::node)
 }
 
-/// Zero, or an address.
+/// Appends an address, or a zero byte for `None`.
 pub(super) fn put_optional_address(out: &mut Vec<u8>, address: Option<SocketAddr>) {
     match address {
         Some(address) => put_address(out, address),
@@ -117,8 +117,8 @@ pub(super) fn optional_address(r: &mut Reader) -> Result<Option<SocketAddr>, Cod
     }
 }
 
-/// Appends 4 or 6, the address in network order, and the port. The scope of an IPv6 address has a meaning only on its machine, and is left
-/// out.
+/// Appends the IP version (4 or 6), the address in network byte order, and the port. An IPv6 scope is
+/// omitted, since it is only meaningful locally.
 pub(super) fn put_address(out: &mut Vec<u8>, address: SocketAddr) {
     match address.ip() {
         IpAddr::V4(ip) => {
@@ -175,7 +175,7 @@ fn claim(r: &mut Reader) -> Result<Claim, CodecError> {
         ready: flags & READY != 0,
         address: address(r)?,
         kind: r.string(MAX_NAME, "kind")?,
-        // Copied, since a claim lives as long as its member and would keep a whole received chunk in memory.
+        // Copy the info. A claim is long-lived, and a slice would keep the whole receive buffer alive.
         info: Bytes::copy_from_slice(&r.bytes(MAX_INFO, "info")?),
     })
 }
@@ -185,16 +185,18 @@ pub(super) fn claims(r: &mut Reader, most: usize) -> Result<Vec<Claim>, CodecErr
     many(r, count, claim)
 }
 
-/// The shortest report: flags, one life and a number, if the other life is that of the previous report.
+/// Minimum size of a report: flags, one `Life` and a number, with the other `Life` taken from the previous
+/// report.
 const LEAST_REPORT: usize = 1 + 16 + 1;
 
 const SIGHT: u8 = 3;
-/// The observer is that of the previous report.
+/// Flag: the observer is the same as in the previous report.
 const SAME_OBSERVER: u8 = 4;
-/// The subject and its incarnation are those of the previous report.
+/// Flag: the subject and its incarnation number are the same as in the previous report.
 const SAME_SUBJECT: u8 = 8;
 
-/// Appends a report, without what it has in common with the previous one. After a partition there are hundreds about the same members.
+/// Appends a report, omitting the subject or observer if it repeats the previous report's. After a partition
+/// there are hundreds of reports about the same members.
 pub(super) fn put_report(out: &mut Vec<u8>, before: Option<&Report>, report: &Report) {
     let subject = |report: &Report| (report.subject, report.incarnation);
     let same = match before {

@@ -1,4 +1,5 @@
-//! The path of a tunnel, which each of its frames carries: all nodes on it, the receiver's place, and the number of the tunnel.
+//! Source routing for tunnels. Each frame carries the whole path, the receiver's index on it, and the
+//! tunnel's id.
 
 use super::frame::Tag;
 use crate::codec::{CodecError, Reader, put_varint};
@@ -6,79 +7,79 @@ use crate::id::{Life, NodeId};
 use alloc::vec::Vec;
 use bytes::Bytes;
 
-/// The longest path, in nodes, both ends included.
+/// The maximum number of nodes on a path, including both endpoints.
 pub const LONGEST_WAY: usize = 16;
-/// The shortest path: two ends and one node between them.
+/// The minimum number of nodes on a path: two endpoints and one relay.
 const SHORTEST_PATH: usize = 3;
-/// Flag in the byte of the receiver's place: the frame goes from the dialled end to the dialler.
+/// Flag in the index byte: the frame travels from the acceptor to the dialler.
 const BACK: u8 = 0x80;
 
 /// The path of a relayed frame.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Route {
-    /// All nodes on it, each once: from the dialler to the dialled end.
+    /// The distinct nodes of the path, from the dialler to the acceptor.
     pub way: Vec<NodeId>,
-    /// The place of the node that receives this frame.
+    /// The index in `way` of the node that receives this frame.
     pub at: u8,
-    /// The frame goes towards the dialler.
+    /// Whether the frame travels towards the dialler.
     pub back: bool,
     /// The dialler's boot number.
     pub boot: u64,
-    /// The dialler's number for this tunnel. Together with its life it identifies the tunnel.
+    /// The dialler's number for this tunnel. Together with the dialling process, it identifies the tunnel.
     pub number: u64,
 }
 
-/// The content of a tunnel's frame.
+/// The content of a tunnel frame.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Piped {
-    /// A part of its byte stream. The part at offset zero opens the tunnel.
+    /// A chunk of the tunnel's byte stream. The chunk at offset zero opens the tunnel.
     Bytes {
-        /// The offset of the part in the stream of this direction.
+        /// The chunk's offset in the stream of this direction.
         offset: u64,
-        /// The part; never empty.
+        /// The chunk's bytes, which are never empty.
         bytes: Bytes,
     },
     /// The tunnel is closed.
     End {
-        /// The place of the node that could not forward a frame. `None` if an end has closed the tunnel.
+        /// The index of the relay that could not forward a frame, or `None` if an endpoint closed the tunnel.
         broken: Option<u8>,
     },
-    /// How many bytes the receiver may send in all.
+    /// Grants flow control credit.
     Credit {
-        /// That number.
+        /// The cumulative number of bytes that the receiver may send.
         upto: u64,
     },
 }
 
 impl Route {
-    /// The dialler's life.
+    /// Returns the process that opened the tunnel.
     pub fn dialler(&self) -> Life {
         Life { node: self.way[0], boot: self.boot }
     }
 
-    /// The node that receives this frame next; `None` if the place is not on the path.
+    /// Returns the node that receives this frame, or `None` if `at` is out of range.
     pub fn receiver(&self) -> Option<NodeId> {
         self.way.get(usize::from(self.at)).copied()
     }
 
-    /// The node that sends it there.
+    /// Returns the previous hop, which sends this frame.
     pub fn sender(&self) -> Option<NodeId> {
         self.way.get(self.place(!self.back)?).copied()
     }
 
-    /// The frame for the next node; `None` at the end of the path.
+    /// Returns the route for the next hop, or `None` at the end of the path.
     pub fn next(&self) -> Option<Route> {
         let at = self.place(self.back)? as u8;
         Some(Route { at, ..self.clone() })
     }
 
-    /// The same path from the receiver back to the sender.
+    /// Returns the route for a response from the receiver to the previous hop.
     pub fn reversed(&self) -> Option<Route> {
         let at = self.place(!self.back)? as u8;
         Some(Route { at, back: !self.back, ..self.clone() })
     }
 
-    /// The neighbouring place on the path.
+    /// Returns the index of the adjacent node in the given direction.
     fn place(&self, back: bool) -> Option<usize> {
         let at = usize::from(self.at);
         let beside = if back { at.checked_sub(1)? } else { at + 1 };
@@ -106,7 +107,8 @@ impl Route {
         if route.is_sound() { Ok(route) } else { Err(CodecError::Invalid("path")) }
     }
 
-    /// Whether the length is allowed, no node occurs twice, and sender and receiver are on it.
+    /// Returns whether the path has a valid length and no repeated node, and contains the sender and
+    /// receiver.
     fn is_sound(&self) -> bool {
         let twice = |(at, node)| self.way[..at].contains(node);
         (SHORTEST_PATH..=LONGEST_WAY).contains(&self.way.len())
@@ -137,7 +139,7 @@ impl Piped {
         }
     }
 
-    /// Reads the body of a frame with one of the three types.
+    /// Decodes the body of any of the three tunnel frame types.
     pub(super) fn read(tag: Tag, r: &mut Reader) -> Result<(Route, Piped), CodecError> {
         let route = Route::read(r)?;
         let piped = match tag {
@@ -157,7 +159,7 @@ impl Piped {
         Ok(Piped::Bytes { offset, bytes })
     }
 
-    /// Only nodes between the ends report that they could not forward.
+    /// Decodes `End`. Only a relay, not an endpoint, can be reported as having failed to forward.
     fn end(r: &mut Reader, length: usize) -> Result<Piped, CodecError> {
         let broken = r.u8()?.checked_sub(1);
         if broken.is_some_and(|at| at == 0 || usize::from(at) + 1 >= length) {

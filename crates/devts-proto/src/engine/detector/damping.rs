@@ -1,5 +1,7 @@
-//! Flap damping: a member that fails repeatedly must stay reachable for a while before it is readmitted. Otherwise a link that comes and
-//! goes would change every view each time.
+//! Flap damping: a member that fails repeatedly must stay reachable for a while before it is readmitted.
+//!
+//! Without damping, every flap of one bad link would change the view on every node. Failures caused by a
+//! partition or by this node's own network are not held against the member.
 
 use super::Detector;
 use crate::claim::Claim;
@@ -12,48 +14,50 @@ use crate::time::Instant;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-/// Failures further apart than this are unrelated.
+/// A failure after this much time resets the failure count.
 const FLAP_WINDOW: Duration = Duration::from_secs(600);
-/// The longest required uptime, as a multiple of `steady_after`.
+/// Maximum required uptime, as a multiple of `steady_after`.
 const MAX_FACTOR: u32 = 10;
 /// Failures within this time of each other count as simultaneous.
 const SIMULTANEOUS: Duration = Duration::from_secs(5);
-/// So many graces pass before this node repeats that a member which refutes is removed here and cannot be readmitted yet.
+/// Number of grace periods between repeated removal reports about a member that refutes but is still damped.
 const REMIND_AFTER: u32 = 10;
-/// The longest pause between dials of a node that has to prove its uptime.
+/// Maximum interval between the dials that probe a damped member.
 pub(crate) const PROBE_INTERVAL: Duration = Duration::from_secs(4);
 
-/// The recent failures of a member at this node, and its uptime since.
+/// A member's recent failures as seen by this node, and its uptime since the last one.
 #[derive(Debug)]
 pub(crate) struct Flaps {
     count: u32,
-    /// Whether the last failure is part of `count`.
+    /// Whether the last failure is included in `count`.
     counts: bool,
     at: Instant,
-    /// Since when every dial was answered, and when the last one was.
+    /// The first and the latest probe of the current streak of successful probes.
     reachable: Option<(Instant, Instant)>,
-    /// The last dial has no answer yet.
+    /// The last probe has not been answered yet.
     probe_pending: bool,
-    /// The node has received what it missed while it was removed.
+    /// The member has been sent the failures that occurred while it was removed.
     notified: bool,
 }
 
 impl Flaps {
-    /// Since when every dial was answered. A node that was not dialled for a while may have been away in between.
+    /// Returns the start of the current streak. The streak is void if probes stopped for a while, since the
+    /// member may have been down unnoticed.
     fn reachable_since(&self, now: Instant) -> Option<Instant> {
         self.reachable.filter(|(_, last)| now.since(*last) < PROBE_INTERVAL * 3).map(|(since, _)| since)
     }
 }
 
 impl Detector {
-    /// Records that a member has failed here.
+    /// Records that this node has removed a member as failed.
     pub(crate) fn record_failure(&mut self, env: &Env, node: NodeId) {
         let now = env.now;
         let recent = |at: Instant| now.since(at) < FLAP_WINDOW;
         let before = match self.flaps.get(&node) {
             Some(flaps) if recent(flaps.at) => flaps.count,
             Some(_) => 0,
-            // A member that only others had lost counts as having failed once.
+            // A recent refutation shows that other nodes had lost the member, which counts as one earlier
+            // failure.
             None => {
                 let refuted = self.evidence.refuted_at(node).filter(|at| recent(*at));
                 refuted.is_some_and(|at| !self.refuted_with_many(env, at)).into()
@@ -65,7 +69,8 @@ impl Detector {
         self.flaps.insert(node, flaps);
     }
 
-    /// Members that failed here while the peer was removed too. The peer may not know them, and would keep no events for them.
+    /// Returns the members that failed while `peer` was removed too. The peer may never have heard of them,
+    /// and would not retain events for them.
     pub(crate) fn failed_meanwhile(&mut self, env: &Env, peer: NodeId) -> Vec<Claim> {
         let flaps = self.flaps.get_mut(&peer).filter(|_| env.is_mesh());
         let Some(flaps) = flaps.filter(|flaps| !flaps.notified) else { return Vec::new() };
@@ -74,32 +79,40 @@ impl Detector {
         env.members.down().filter(late).map(|known| known.claim.clone()).collect()
     }
 
-    /// Whether more than an eighth of the members refuted at that time or later: then the node that had lost them was cut off itself.
+    /// Returns whether more than an eighth of the members refuted around `when` or later. That suggests that
+    /// their accuser was partitioned off.
     fn refuted_with_many(&self, env: &Env, when: Instant) -> bool {
         let refuted = self.evidence.refuted_since(when - SIMULTANEOUS);
         (refuted - 1) * 8 >= env.members.count()
     }
 
-    /// How long a failed node must be reachable before it is readmitted. Zero for almost all.
+    /// Returns how long a failed member must be reachable before it is readmitted. This is zero unless it is
+    /// flapping.
     pub(crate) fn required_uptime(&self, env: &Env, node: NodeId) -> Duration {
         let flaps = self.flaps.get(&node).filter(|flaps| flaps.count > 1);
         let out = env.members.alive(node).is_none();
         let Some(flaps) = flaps.filter(|flaps| out && !self.failed_with_many(env, flaps.at)) else {
             return Duration::ZERO;
         };
+        // Exponential backoff, starting at `steady_after` for the second failure.
         env.config.steady_after * (1 << (flaps.count - 2).min(4)).min(MAX_FACTOR)
     }
 
-    /// Whether more than an eighth of the members failed at that time: a partition, or this node's own fault. In small clusters, where
-    /// everybody observes everybody, a changed view affects few, and nobody waits.
+    /// Returns whether a failure at `when` is exempt from damping.
+    ///
+    /// It is exempt if more than an eighth of the members failed at the same time, which indicates a
+    /// partition or a local fault. Clusters of up to nine members are never damped, because a view change
+    /// affects few nodes.
     fn failed_with_many(&self, env: &Env, when: Instant) -> bool {
         let near = |other: &&Flaps| other.at.since(when).max(when.since(other.at)) < SIMULTANEOUS;
         let fallen = self.flaps.values().filter(near).count();
-        let all = env.members.count() + fallen; // who died long ago does not make a cluster large
+        // Members that failed long ago do not count towards the cluster size.
+        let all = env.members.count() + fallen;
         all <= OBSERVERS + 1 || (fallen - 1) * 8 >= all
     }
 
-    /// A failed node is being dialled. If the previous dial has no answer, its uptime starts again.
+    /// Records a dial of a failed member. If the previous probe went unanswered, the member's uptime is
+    /// reset.
     pub(crate) fn probe_sent(&mut self, node: NodeId) {
         let Some(flaps) = self.flaps.get_mut(&node) else { return };
         if core::mem::replace(&mut flaps.probe_pending, true) {
@@ -107,8 +120,9 @@ impl Detector {
         }
     }
 
-    /// Records that a peer has just identified itself. Returns whether it may return, if it had failed here.
+    /// Records a peer's `Hello` as a sign of reachability. Returns `false` if the peer is still damped.
     pub(crate) fn check_return(&mut self, env: &Env, link: LinkId, life: Life) -> bool {
+        // A restarted process starts with a clean record.
         if env.peers.get(&life.node).is_none_or(|peer| peer.life != life) {
             return true;
         }
@@ -116,8 +130,9 @@ impl Detector {
         self.may_return(env, life.node)
     }
 
-    /// Records an answer of a node that has to prove its uptime. Only links dialled by this node count. A refusal is an answer too, or two
-    /// nodes that refuse each other would wait forever.
+    /// Records that a damped member answered a probe. Only direct links dialled by this node count.
+    ///
+    /// A refusal counts as an answer. Otherwise two nodes that damp each other would wait forever.
     pub(crate) fn probe_answered(&mut self, env: &Env, link: LinkId, node: NodeId) {
         let now = env.now;
         let wait = self.required_uptime(env, node);
@@ -131,34 +146,42 @@ impl Detector {
         }
     }
 
-    /// Whether a failed node may return by a link to it. Nodes that dial it often decide by the answers. The others wait until one of those
-    /// has readmitted it, or for the longest time.
+    /// Returns whether a failed member may be readmitted through a link to it.
+    ///
+    /// Nodes that probe the member decide by its uptime. All other nodes wait until one of those has
+    /// readmitted it, or until the maximum damping period is over.
     pub(crate) fn may_return(&self, env: &Env, node: NodeId) -> bool {
         self.has_proven_uptime(env, node, env.config.steady_after * MAX_FACTOR)
     }
 
-    /// Whether a failed node may return because others have it in their views. Nodes that dial it often ignore that: it would return
-    /// through one node that receives from it, and fail again.
+    /// Returns whether a failed member may be readmitted because it is in other nodes' views.
+    ///
+    /// Nodes that probe the member rely on their probes instead. Otherwise a single node that can reach the
+    /// member would bring it back, only for it to fail again.
     pub(crate) fn may_return_by_gossip(&self, env: &Env, node: NodeId) -> bool {
         self.has_proven_uptime(env, node, self.required_uptime(env, node))
     }
 
-    /// Whether to report that a node is removed here. Its refutation could bring it back, or its silence shows others that it is gone.
+    /// Returns whether it is useful to report a member's removal: either its refutation would readmit it, or
+    /// its silence would prove to other nodes that it is dead.
     pub(crate) fn is_worth_notifying(&self, env: &Env, node: NodeId) -> bool {
         let long_out = |flaps: &Flaps| env.now.since(flaps.at) >= self.required_uptime(env, node);
         self.may_return_by_gossip(env, node) || (!env.is_mesh() && self.flaps.get(&node).is_none_or(long_out))
     }
 
-    /// Whether this node has just reported a member that refutes and cannot be readmitted yet. Every report and every refutation goes to
-    /// all nodes.
+    /// Returns whether this node recently reported a member that is still damped. Used for rate limiting,
+    /// since every report and every refutation is gossiped to all nodes.
     pub(crate) fn was_just_notified(&self, env: &Env, node: NodeId) -> bool {
         let spoke_at = self.evidence.reported_at(env.own_life().node, node);
         let just = |at: Instant| env.now < at + env.config.grace * REMIND_AFTER;
         !self.may_return_by_gossip(env, node) && spoke_at.is_some_and(just)
     }
 
-    /// Whether a failed node has been reachable for long enough, or out for `unseen` where this node does not dial it often. After the
-    /// longest time it may return in any case, since others may reach it even if this node never does.
+    /// Returns whether a failed member has been reachable for long enough, or has been removed for long
+    /// enough.
+    ///
+    /// The latter takes `unseen` on nodes that do not probe the member, and the maximum damping period on
+    /// nodes that do. That fallback is needed because the member may be reachable for everyone but this node.
     fn has_proven_uptime(&self, env: &Env, node: NodeId, unseen: Duration) -> bool {
         let now = env.now;
         let wait = self.required_uptime(env, node);
@@ -169,7 +192,7 @@ impl Detector {
         steady || now.since(flaps.at) >= enough
     }
 
-    /// A node is being readmitted. A failure that it shared with many others is taken off its count.
+    /// Removes the last failure from a returning member's count if it was part of a mass failure.
     pub(crate) fn forgive_mass_failure(&mut self, env: &Env, node: NodeId) {
         let cut = self.flaps.get(&node).is_some_and(|flaps| self.failed_with_many(env, flaps.at));
         if let Some(flaps) = self.flaps.get_mut(&node).filter(|_| cut) {
@@ -178,7 +201,8 @@ impl Detector {
     }
 }
 
-/// Whether more than an eighth of the other neighbours fell silent recently: then this node's own network is at fault.
+/// Returns whether more than an eighth of the other neighbours recently went silent, which points to a fault
+/// in this node's own network.
 fn is_isolated_here(env: &Env, besides: NodeId) -> bool {
     let now = env.now;
     let others = |(node, _): &(&NodeId, &Peer)| **node != besides && env.members.alive(**node).is_some();

@@ -1,5 +1,9 @@
-//! The failure detector: what this node observes and reports, what others report, and when a member is removed. [`Tally::rule`] decides that;
-//! who observes whom is in [`crate::member::rings`].
+//! The failure detector: gossips observers' reports and decides when to remove a member.
+//!
+//! [`crate::member::rings`] assigns each member its observers. An observer that loses contact *accuses* the
+//! member in a report. Every node evaluates all reports independently with [`Tally::rule`], so there is no
+//! coordinator. As in SWIM, an accused member *refutes* by raising its incarnation number, which voids all
+//! earlier reports about it.
 
 pub(super) mod damping;
 pub(super) mod observations;
@@ -20,24 +24,24 @@ use alloc::vec::Vec;
 use damping::Flaps;
 use observations::OK_INTERVAL;
 
-/// If more members than this are accused at the same time, a part of the cluster is gone, and they are evaluated together.
+/// Number of simultaneous accusations that indicates a partition. Their verdicts are then batched.
 const MASS_FAILURE: usize = 3;
-/// If more members than this are accused, none is dialled before it is removed.
+/// Maximum number of accused members for which this node still dials a member before removing it.
 const MOST_DIALLED: usize = 64;
 
-/// What is known for and against members.
+/// The state of the failure detector.
 #[derive(Debug)]
 pub(super) struct Detector {
     pub(super) evidence: Evidence,
-    /// The members that have failed here.
+    /// The failure history of the members that this node has removed.
     pub(super) flaps: BTreeMap<NodeId, Flaps>,
-    /// Accused nodes, this one perhaps included, and when each is evaluated.
+    /// The accused members, possibly including this node, and when each is evaluated next.
     pub(super) accused: BTreeMap<NodeId, Instant>,
-    /// When all accused members are evaluated together, because there are many.
+    /// During a mass failure, the time at which all pending verdicts take effect together.
     pub(super) batch_at: Option<Instant>,
-    /// This node was suspended, and evaluates no member before this time.
+    /// After a long suspension of this node, no member is evaluated before this time.
     pub(super) suspended_until: Instant,
-    /// When this node last refuted.
+    /// When this node last refuted an accusation.
     refuted_at: Instant,
 }
 
@@ -53,9 +57,10 @@ impl Detector {
         }
     }
 
-    /// Reports of observers arrive. Returns the members to evaluate.
+    /// Records and forwards reports received on a link. Returns the members to evaluate now.
     pub(super) fn on_reports(&mut self, env: &mut Env, id: LinkId, reports: &[Report]) -> Vec<NodeId> {
         let now = env.now;
+        // A guest may reach both sides of a partition, so its reports would hide the partition.
         let from_guest =
             env.links.get(&id).and_then(Link::active_peer).is_some_and(|life| env.is_guest(life));
         if env.stage != Stage::Member || from_guest {
@@ -64,6 +69,8 @@ impl Detector {
         let me = env.own_life().node;
         let (members, evidence) = (&env.members, &mut self.evidence);
         let known = |node: NodeId| node == me || members.get(node).is_some();
+        // Ignore echoes of our own reports, and reports about unknown nodes, which would take unbounded
+        // memory.
         let concern = |report: &Report| {
             report.observer.node != me && known(report.observer.node) && known(report.subject.node)
         };
@@ -74,6 +81,7 @@ impl Detector {
             if evidence.has(report) {
                 continue;
             }
+            // An old report of ours is still circulating, so the sender has missed the newer one.
             if report.observer.node == me {
                 past.push(*report);
             }
@@ -95,6 +103,7 @@ impl Detector {
             return Vec::new();
         }
         env.counters.reports_heard += news.len() as u64;
+        // Get fresh evidence: an accused member on a relaxed link might otherwise send nothing for seconds.
         subjects.iter().for_each(|subject| env.expect_heartbeats(*subject));
         self.forward_reports(env, id, &news);
         self.correct_witnesses(env, id, &news);
@@ -108,20 +117,23 @@ impl Detector {
         due
     }
 
-    /// Tells the sender that a member which others still receive from is removed here. The member then hears of it and can refute.
+    /// Responds to `Ok` reports about members that this node has removed. The removal is gossiped on to the
+    /// member, which can then refute it.
     fn correct_witnesses(&mut self, env: &mut Env, id: LinkId, news: &[Report]) {
         let heard = news.iter().filter(|report| report.sight == Sight::Ok);
         let known = heard.filter_map(|report| Some((report, &env.members.get(report.subject.node)?.claim)));
         let same = known.filter(|(report, claim)| {
             claim.life == report.subject && claim.incarnation == report.incarnation
         });
-        // Above the full mesh all nodes get the report. Only the member's observers answer; the comparison of views finds the rest.
+        // In a large cluster every node gets the report, so only the member's observers respond. Anti-entropy
+        // covers the remaining cases.
         let same = same.filter(|(_, claim)| env.is_responsible_for(claim.life.node));
         let claims: Vec<Claim> = same.map(|(_, claim)| claim.clone()).collect();
         view_sync::correct_claims(env, self, id, &claims);
     }
 
-    /// Forwards reports. In a mesh the observer has sent them to everybody itself, so only members that it may not reach need them.
+    /// Forwards new reports. In a full mesh the observer has already sent them to every member, so they go
+    /// only to members that have no link to the observer.
     fn forward_reports(&mut self, env: &mut Env, except: LinkId, news: &[Report]) {
         if !env.is_mesh() {
             return gossip::add_reports(env, Some(except), news);
@@ -132,7 +144,7 @@ impl Detector {
         let observers: Vec<&Claim> =
             observers.into_iter().filter_map(|node| env.members.alive(node)).collect();
         let mut unheard = Vec::new();
-        // Relaying members forward the report themselves.
+        // Skip tunnels: the member that relays a tunnel forwards the report itself.
         for link in env.links.values().filter(|link| link.id != except && !link.relayed) {
             let Some(to) = link.active_peer().and_then(|life| env.members.alive(life.node)) else {
                 continue;
@@ -151,7 +163,7 @@ impl Detector {
         }
     }
 
-    /// After a batch of evaluations the next one begins, if many members are still accused.
+    /// Ends the current batch of verdicts, and starts another if many members are still accused.
     pub(super) fn end_batch(&mut self, env: &mut Env) {
         let now = env.now;
         if self.batch_at.is_some_and(|at| now >= at) {
@@ -159,8 +171,10 @@ impl Detector {
         }
     }
 
-    /// If many members are accused, the time until which their verdicts wait for each other, so that users see few views. It is a little
-    /// longer than a grace, since not all are accused at the same moment.
+    /// Returns the time until which verdicts are batched during a mass failure, so that users see few view
+    /// changes.
+    ///
+    /// The delay is slightly longer than a grace period, since the accusations do not all arrive at once.
     fn batched_until(&mut self, env: &Env) -> Option<Instant> {
         let now = env.now;
         if self.batch_at.is_none() && self.has_accused(env, MASS_FAILURE) {
@@ -169,19 +183,22 @@ impl Detector {
         self.batch_at.filter(|at| now < *at)
     }
 
-    /// Whether at least so many members of the view are accused. Members already removed need no verdict.
+    /// Returns whether at least `many` members of the view are accused.
     fn has_accused(&self, env: &Env, many: usize) -> bool {
         let in_view = |node: &&NodeId| env.members.alive(**node).is_some();
         self.accused.keys().filter(in_view).take(many).count() == many
     }
 
-    /// When the next accused member is evaluated.
+    /// Returns when the next accused member is due for evaluation.
     pub(super) fn next_evaluation(&self) -> Instant {
         self.accused.values().min().map_or(Instant::NEVER, |at| (*at).max(self.suspended_until))
     }
 
-    /// The observers whose reports count. An observer that never reached the member is replaced by a substitute, provided that somebody has
-    /// received from the member since. Otherwise all of them may be dead, and would wait for each other's reports.
+    /// Returns the observers whose accusations count.
+    ///
+    /// Substitutes replace observers that never reached the member, but only if some node has heard from the
+    /// member since. Otherwise the member and its substitutes could all be dead, and each verdict would wait
+    /// for reports that never come.
     fn counting_observers(
         &self,
         env: &Env,
@@ -196,7 +213,8 @@ impl Detector {
         with_substitutes.unwrap_or_else(|| env.members.observers(subject, |_| false))
     }
 
-    /// The observers of a member after those that never reached it are replaced, if there are enough others.
+    /// Returns a member's observers with substitutes for those that never reached it. Returns `None` if no
+    /// substitute is needed or there are too few candidates.
     fn substitutes(&self, env: &Env, subject: NodeId) -> Option<Vec<NodeId>> {
         let unfit = self.evidence.undialable(env.members.alive(subject)?);
         if unfit.is_empty() {
@@ -206,9 +224,11 @@ impl Detector {
         (fit.len() == OBSERVERS.min(env.members.count() - 1)).then_some(fit)
     }
 
-    /// Evaluates the reports about a node, this one included. Returns the verdict if it has failed.
+    /// Evaluates the reports about a node, which may be this node. Returns the verdict if the node has
+    /// failed.
     pub(super) fn evaluate_member(&mut self, env: &mut Env, node: NodeId) -> Option<(Rule, Tally)> {
         let now = env.now;
+        // Every path below that leaves the verdict open schedules the node again.
         self.accused.remove(&node);
         let me = env.own_life().node;
         if now < self.suspended_until {
@@ -225,6 +245,8 @@ impl Detector {
         };
         let observers = self.update_substitutes(env, &claim);
         let later = self.verdict_waits_until(env, node);
+        // Only a direct link is evidence of life. A refused dial overrides earlier frames, since it shows
+        // that the process is gone.
         let edge = env.peers.get(&node).map(|peer| &peer.direct_link);
         let heard = edge.filter(|edge| !edge.is_gone()).and_then(|edge| edge.heard_at());
         let members = &env.members;
@@ -235,6 +257,8 @@ impl Detector {
         match evaluation {
             Evaluation::Fine => None,
             Evaluation::Accused(at) => {
+                // Wake up in time to renew our own `Ok` report, or other nodes would remove the member when
+                // it expires.
                 let heard = self.evidence.observation(me, &claim).filter(|(sight, _)| *sight == Sight::Ok);
                 let again = heard.map_or(Instant::NEVER, |(_, at)| at + env.config.grace * OK_INTERVAL);
                 self.evaluate_by(node, if again > now { at.min(again) } else { at });
@@ -251,7 +275,8 @@ impl Detector {
         }
     }
 
-    /// Makes this node an observer in place of one that never reached the member, or ends that. Returns the observers whose reports count.
+    /// Starts or stops acting as a substitute observer of a member. Returns the observers whose accusations
+    /// count.
     fn update_substitutes(&mut self, env: &mut Env, subject: &Claim) -> Vec<NodeId> {
         let node = subject.life.node;
         let with_substitutes = self.substitutes(env, node);
@@ -259,15 +284,17 @@ impl Detector {
         let observers = self.counting_observers(env, node, with_substitutes);
         match takes_a_place {
             true if !env.neighbours.observes(node) => becomes_substitute(env, node),
-            // This observer never reached the member, and a substitute has taken over.
+            // This node never reached the member either, and another substitute has taken over.
             false if self.gave_up_dialling(env, subject) => env.neighbours.remove(node),
             _ => {}
         }
         observers
     }
 
-    /// Until when a verdict waits: for those on other members that are accused too, and a grace for a member to which this node has just begun to
-    /// listen.
+    /// Returns the time until which a verdict is postponed, if any.
+    ///
+    /// It waits for the current batch. It also allows one grace period for a member that was just asked to
+    /// resume normal heartbeats.
     fn verdict_waits_until(&mut self, env: &Env, node: NodeId) -> Option<Instant> {
         let together = self.batched_until(env);
         let awaited_since =
@@ -276,8 +303,10 @@ impl Detector {
         together.max(heard_by.filter(|at| env.now < *at))
     }
 
-    /// Above the full mesh, dials a member that no counted report calls lost before it is removed. Returns when to evaluate it again, or `None`
-    /// if it can go now. This node may be the last to learn that some observers never reached the member.
+    /// Dials a member before removing it on `Undialable` reports alone, in a large cluster.
+    ///
+    /// This node may be the last to learn that some observers never reached the member, so it checks for
+    /// itself. Returns when to evaluate again, or `None` if the member can be removed now.
     fn dials_before_removal(&mut self, env: &mut Env, node: NodeId, tally: &Tally) -> Option<Instant> {
         let hearsay = tally.lost.is_empty() && !tally.undialable.contains(&env.own_life().node);
         let may_be_alone = hearsay && !env.is_mesh() && self.accused.len() <= MOST_DIALLED;
@@ -285,22 +314,25 @@ impl Detector {
         until.filter(|at| env.now < *at)
     }
 
-    /// Whether this node has reported that it never reached a member, and still has no link to it.
+    /// Returns whether this node has reported the member as undialable and still has no link to it.
     fn gave_up_dialling(&self, env: &Env, subject: &Claim) -> bool {
         let observation = self.evidence.observation(env.own_life().node, subject);
         observation.is_some_and(|(sight, _)| sight == Sight::Undialable)
             && env.link_to(subject.life.node).is_none()
     }
 
-    /// Members with reports against them whose evaluation is not scheduled. Other reports may count now. They do not go through `accused`: most
-    /// of them are fine, and a large number there would delay the verdict on another.
+    /// Returns the accused members that have no evaluation scheduled, for the periodic re-check.
+    ///
+    /// They bypass `accused`: most of them are healthy, and adding them would look like a mass failure and
+    /// delay real verdicts.
     pub(super) fn unscheduled(&self, env: &Env) -> Vec<NodeId> {
         let unscheduled =
             |node: &NodeId| !self.accused.contains_key(node) && env.members.alive(*node).is_some();
         self.evidence.accused().filter(unscheduled).collect()
     }
 
-    /// Schedules the members with reports against them after a change of the view, since other reports may count now.
+    /// Schedules all accused members for evaluation after a view change, which may have changed their
+    /// observers.
     pub(super) fn reschedule_accused(&mut self, env: &mut Env) {
         let me = env.own_life().node;
         let in_view = |node: &NodeId| *node == me || env.members.alive(*node).is_some();
@@ -310,12 +342,15 @@ impl Detector {
         }
     }
 
+    /// Schedules an evaluation of `node` no later than `at`.
     pub(super) fn evaluate_by(&mut self, node: NodeId, at: Instant) {
         let due = self.accused.entry(node).or_insert(at);
-        *due = at.min(*due); // further reports do not delay the verdict
+        // Never postpone: a stream of reports must not delay the verdict.
+        *due = at.min(*due);
     }
 
-    /// Refutes, at most once a grace, if enough observers have lost this node and too few receive from it.
+    /// Refutes if enough observers have lost this node and too few still hear from it. Rate-limited to once
+    /// per grace period.
     fn refute_if_needed(&mut self, env: &mut Env) {
         let now = env.now;
         let me = env.members.me().clone();
@@ -335,7 +370,7 @@ impl Detector {
     }
 }
 
-/// Sends this node's own reports to everybody.
+/// Gossips this node's own reports.
 fn broadcast_own_reports(env: &mut Env, news: Vec<Report>) {
     if news.is_empty() {
         return;
@@ -344,8 +379,10 @@ fn broadcast_own_reports(env: &mut Env, news: Vec<Report>) {
     gossip::add_reports(env, None, &news);
 }
 
-/// Whether this node can receive from any of these nodes, tunnels included. A node that is cut off from all of them would wait
-/// forever for their reports. Above the full mesh most nodes are far away, and their reports arrive through any neighbour.
+/// Returns whether reports from any of these nodes can reach this node, possibly through a tunnel.
+///
+/// A node that is partitioned from all of them would wait forever for their reports. In a large cluster
+/// reports are gossiped, so any active link is enough.
 fn can_hear_any(env: &Env, nodes: &[NodeId]) -> bool {
     if !env.is_mesh() {
         return env.links.values().any(|link| link.active_peer().is_some());
@@ -354,7 +391,7 @@ fn can_hear_any(env: &Env, nodes: &[NodeId]) -> bool {
     nodes.iter().any(|node| *node == env.own_life().node || heard(node))
 }
 
-/// This node now observes a member in place of an observer that cannot reach it.
+/// Starts observing a member in place of an observer that cannot reach it.
 fn becomes_substitute(env: &mut Env, node: NodeId) {
     let was_near = env.is_neighbour(node);
     env.neighbours.add(node);

@@ -1,4 +1,4 @@
-//! What this node observes of its neighbours, and what it reports of them.
+//! Turns this node's own observations of its neighbours into reports.
 
 use super::{Detector, broadcast_own_reports};
 use crate::claim::Sight;
@@ -9,11 +9,12 @@ use crate::member::Health;
 use crate::time::Instant;
 use alloc::vec::Vec;
 
-/// An observer repeats that it receives from an accused member after so many graces.
+/// Interval, in grace periods, at which an observer repeats `Ok` for an accused member. A report is valid for
+/// three.
 pub(crate) const OK_INTERVAL: u32 = 2;
 
 impl Detector {
-    /// Reports each changed observation, and returns the accused members that are due.
+    /// Gossips every changed observation, and returns the accused members that are due for evaluation.
     pub(crate) fn report_changes(&mut self, env: &mut Env) -> Vec<NodeId> {
         let now = env.now;
         let me = env.own_life();
@@ -23,7 +24,7 @@ impl Detector {
         };
         let mut sights: Vec<(NodeId, Sight)> = env.peers.iter().filter_map(seen).collect();
         if sights.iter().any(|(_, sight)| *sight == Sight::Ok) {
-            // This node sends a report anyway, so it repeats the others that are due soon.
+            // A report is being sent anyway, so batch it with the other `Ok` reports that are due soon.
             let more = |(node, peer): (&NodeId, &Peer)| {
                 Some((*node, self.changed_observation(env, *node, peer, OK_INTERVAL / 2)?))
             };
@@ -41,7 +42,8 @@ impl Detector {
         self.accused.iter().filter(|(_, at)| **at <= now).map(|(node, _)| *node).collect()
     }
 
-    /// A frame arrived over a direct link of an accused member. Its observer may have to report that.
+    /// Schedules an `Ok` report, if one is needed, after a frame from an accused member arrived on a direct
+    /// link.
     pub(crate) fn heard_accused(&mut self, env: &mut Env, node: NodeId) {
         let now = env.now;
         let Some(peer) = env.peers.get(&node) else { return };
@@ -52,15 +54,18 @@ impl Detector {
         }
     }
 
-    /// What this node has to report about a member now, if anything. It repeats an `ok` after `interval` graces.
+    /// Returns what this node must report about a member now, if anything. `Ok` is repeated every `interval`
+    /// grace periods.
     fn changed_observation(&self, env: &Env, node: NodeId, peer: &Peer, interval: u32) -> Option<Sight> {
         let now = env.now;
         let silent = peer.direct_link.health(now, &env.config) == Health::Silent;
         if silent && !env.is_neighbour(node) {
-            return None; // no heartbeats are expected
+            // Only neighbours are expected to send heartbeats.
+            return None;
         }
         if !silent && !self.accused.contains_key(&node) {
-            return None; // the common case
+            // The common case: healthy and not accused.
+            return None;
         }
         let claim = env.members.alive(node)?;
         let me = env.own_life().node;
@@ -68,6 +73,7 @@ impl Detector {
         let heard = peer.direct_link.heard_at();
         if !silent {
             let heard = heard?;
+            // Withdraw our own accusation if a frame has arrived since.
             let accused = reported.filter(|(sight, at)| *sight != Sight::Ok && heard > *at);
             let observes = || self.is_observer(env, node);
             let is_needed = || self.evidence.should_report_ok(now, claim, me, observes, (heard, interval));
@@ -75,14 +81,14 @@ impl Detector {
         }
         let is_new = reported.is_none_or(|(sight, _)| sight == Sight::Ok);
         let due = is_new && now >= self.may_accuse_from(env, node) && self.is_observer(env, node);
-        // If the member has refuted since this node last received from it, it lives but is out of this node's reach, and a substitute can
-        // observe it.
+        // A member that refuted after our last frame from it is alive but unreachable from here. Reporting
+        // `Undialable` lets a substitute take over.
         let refuted_at = self.evidence.refuted_at(node).unwrap_or(Instant::ZERO);
         let reached = heard.is_some_and(|at| at >= refuted_at);
         due.then_some(if reached { Sight::Lost } else { Sight::Undialable })
     }
 
-    /// When this node may next have to report something about a member, if it receives nothing until then.
+    /// Returns when this node may next have to report about a member, assuming that no frame arrives.
     pub(crate) fn next_observation(&self, env: &Env, node: NodeId, peer: &Peer) -> Instant {
         let now = env.now;
         if !env.is_neighbour(node) {
@@ -98,14 +104,16 @@ impl Detector {
         if is_new && self.is_observer(env, node) { due } else { Instant::NEVER }
     }
 
-    /// A member that has just refuted is not accused again at once.
+    /// Returns when a member may be accused again. After a refutation it gets a full `silent_after`.
     fn may_accuse_from(&self, env: &Env, node: NodeId) -> Instant {
         self.evidence.refuted_at(node).map_or(Instant::ZERO, |at| at + env.config.silent_after)
     }
 
+    /// Returns whether this node observes `subject`, by the rings or as a substitute.
     fn is_observer(&self, env: &Env, subject: NodeId) -> bool {
         let instead = || self.substitutes(env, subject).is_some_and(|fit| fit.contains(&env.own_life().node));
-        // Above the full mesh a substitute has recorded its role. To compute it for every neighbour would be slow after a large cut.
+        // In a large cluster, rely on the recorded role. Computing substitutes for every neighbour would be
+        // slow after a large partition.
         let may_stand_in = env.is_mesh() || env.neighbours.substitute_for.contains(&subject);
         env.is_observer_by_view(subject) || (may_stand_in && instead())
     }

@@ -1,4 +1,4 @@
-//! The failure detector alone.
+//! Unit tests of the failure detector, without the rest of the engine.
 
 use super::*;
 use crate::engine::env::linked::{life, link};

@@ -1,4 +1,5 @@
-//! Anti-entropy between neighbours: finds differences between two views, and sends what the other side lacks.
+//! Anti-entropy for membership: compares view digests between neighbours and exchanges the missing claims and
+//! reports.
 
 use super::Detector;
 use crate::claim::{Claim, Report, Sight};
@@ -13,12 +14,13 @@ use crate::time::Instant;
 use crate::wire::Frame;
 use alloc::vec::Vec;
 
-/// Corrections to a peer stop while this much waits for it: as much as a whole large cluster takes.
+/// No corrections are sent while this many bytes are queued for the peer. It is enough for the view of a
+/// large cluster.
 const MAX_QUEUED_ANSWER: usize = 16 * MAX_FRAME;
-/// Views are compared with so many new neighbours in a grace.
+/// Number of new neighbours with which the view is compared per grace period.
 const CHECKS_PER_GRACE: u32 = 16;
 
-/// A hash of the view.
+/// Hashes the process, incarnation number and revision of every member of the view.
 fn view_hash(env: &Env) -> u64 {
     let mix = |hash: u64, number: u64| (hash ^ number).wrapping_mul(0x0000_0100_0000_01b3).rotate_left(29);
     env.members.view().fold(0xcbf2_9ce4_8422_2325, |hash, claim| {
@@ -27,8 +29,10 @@ fn view_hash(env: &Env) -> u64 {
     })
 }
 
-/// Schedules a comparison of views with a new neighbour. They are compared one at a time: when many links come up at once, the answer
-/// of one neighbour has spread before the next comparison.
+/// Schedules a view comparison with a new neighbour.
+///
+/// Comparisons are staggered. When many links come up at once, the first exchange usually makes the remaining
+/// digests match.
 pub(crate) fn schedule_view_check(env: &mut Env, id: LinkId) {
     env.links.get_mut(&id).expect("the caller put it in use").needs_view_check = true;
     if env.gossip.view_check_at == Instant::NEVER {
@@ -48,9 +52,10 @@ pub(crate) fn check_next_view(env: &mut Env) {
     }
 }
 
-/// Sends the hash of this node's view.
+/// Sends the digest of this node's view. `sent_claims` tells the peer that our claims precede it.
 pub(crate) fn send_digest(env: &mut Env, id: LinkId, sent_claims: bool) {
-    gossip::flush(env); // or the views would differ by what is about to go
+    // Flush first, or the digests would differ merely because of gossip that is still queued.
+    gossip::flush(env);
     let view = view_hash(env);
     env.send_frame(id, &Frame::Digest { view, told: sent_claims });
     if let Some(link) = env.links.get_mut(&id) {
@@ -58,8 +63,9 @@ pub(crate) fn send_digest(env: &mut Env, id: LinkId, sent_claims: bool) {
     }
 }
 
-/// The peer sent the hash of its view. If the views differ, both sides send all they know. If an earlier answer still waits for the
-/// peer, the comparison is repeated after it.
+/// Handles the peer's view digest. If the views differ, both sides send all their claims and reports.
+///
+/// If the link is congested, the comparison is repeated once the queue has drained.
 pub(crate) fn on_digest(env: &mut Env, detector: &mut Detector, id: LinkId, view: u64, sent_claims: bool) {
     let differs = env.stage == Stage::Member && view != view_hash(env);
     let waits = is_congested(env, id, MAX_FRAME);
@@ -73,39 +79,47 @@ pub(crate) fn on_digest(env: &mut Env, detector: &mut Detector, id: LinkId, view
     }
     send_view(env, id);
     send_standing_reports(env, detector, id, resend_from(env));
+    // Our digest triggers the peer's half of the exchange. The flag keeps it from replying with another
+    // digest.
     if !sent_claims {
         send_digest(env, id, true);
     }
 }
 
-/// Whether this much already waits for the peer. Otherwise a peer that asks without reading would fill this node's memory.
+/// Returns whether at least `bytes` are queued for the peer. This check keeps a peer that sends queries
+/// without reading the responses from exhausting this node's memory.
 pub(crate) fn is_congested(env: &Env, id: LinkId, bytes: usize) -> bool {
     env.links.get(&id).is_none_or(|link| link.control.len() >= bytes)
 }
 
-/// Sends the members of the view.
+/// Sends the claims of all members of the view, except the peer's own.
 pub(crate) fn send_view(env: &mut Env, id: LinkId) {
     let Some(peer) = env.links.get(&id).and_then(|link| link.peer()) else { return };
     let claims: Vec<Claim> = env.members.view().filter(|claim| claim.life != peer).cloned().collect();
     env.send_frame(id, &Frame::Members(claims));
 }
 
-/// The time from which a peer may have missed reports, because its last link was breaking. It is twice as long as the wait for an
-/// answer to outdated reports.
+/// Returns the time since which a peer may have missed reports because its previous link was failing.
+///
+/// This reaches back two grace periods, twice the delay after which outdated reports are corrected.
 pub(crate) fn resend_from(env: &Env) -> Instant {
     env.now - env.config.grace * 2
 }
 
-/// Sends the reports that stand against members, and those since `since`. Above the full mesh, reports about removed members follow
-/// once the peer turns out to have them in its view.
+/// Sends all current accusations, and the reports received since `since`.
+///
+/// In a large cluster, reports about removed members are sent only once the peer turns out to still list
+/// them.
 pub(crate) fn send_standing_reports(env: &mut Env, detector: &mut Detector, id: LinkId, since: Instant) {
     let (mesh, me) = (env.is_mesh(), env.own_life().node);
     let concerns = |node: NodeId| mesh || node == me || env.members.alive(node).is_some();
     send_unrefuted(env, id, detector.evidence.standing(since, concerns));
 }
 
-/// Sends only the reports since `since`. When parts of a large cluster merge, thousands of links come up, and all standing reports on
-/// each would be nearly everything ever reported. The comparison of views finds what is still missing.
+/// Sends only the reports received since `since`, and leaves the rest to anti-entropy.
+///
+/// When partitions of a large cluster merge, thousands of links come up. Sending all current accusations on
+/// each of them would repeat almost every report ever made.
 pub(crate) fn send_recent_reports(env: &mut Env, detector: &mut Detector, id: LinkId, since: Instant) {
     let mut reports = detector.evidence.reports_since(since);
     let me = env.own_life().node;
@@ -113,7 +127,7 @@ pub(crate) fn send_recent_reports(env: &mut Env, detector: &mut Detector, id: Li
     send_unrefuted(env, id, reports);
 }
 
-/// The peer has read what waited for it. Sends what was suppressed meanwhile.
+/// Sends the reports and view comparisons that were suppressed while the link was congested.
 pub(crate) fn resume_suppressed(env: &mut Env, detector: &mut Detector, id: LinkId) {
     let Some(link) = env.links.get_mut(&id) else { return };
     let since = link.end_suppression();
@@ -125,10 +139,11 @@ pub(crate) fn resume_suppressed(env: &mut Env, detector: &mut Detector, id: Link
     }
 }
 
-/// Sends the reports that were suppressed. After a long time the peer is treated like a new neighbour.
+/// Sends the suppressed reports. After a long congestion the peer is treated like a new neighbour instead.
 fn send_suppressed(env: &mut Env, detector: &mut Detector, id: LinkId, since: Instant) {
     let lately = resend_from(env);
-    // A peer that was suppressed for a shorter time is still in all views. They would be equal, although the peer lacks reports.
+    // After a short congestion the peer is still in all views. The digests would match even though it missed
+    // reports, so they must be resent explicitly.
     if env.is_mesh() || since >= lately - env.config.silent_after {
         return send_reports(env, id, detector.evidence.reports_since(since));
     }
@@ -136,25 +151,28 @@ fn send_suppressed(env: &mut Env, detector: &mut Detector, id: LinkId, since: In
     schedule_view_check(env, id);
 }
 
-/// Sends these reports, except those that their subject has refuted.
+/// Sends the reports that their subject has not refuted.
 fn send_unrefuted(env: &mut Env, id: LinkId, mut reports: Vec<Report>) {
     let known = |node| env.members.get(node).map(|known| (known.claim.life, known.claim.incarnation));
     reports.retain(|report| known(report.subject.node) <= Some((report.subject, report.incarnation)));
     send_reports(env, id, reports);
 }
 
-/// Sends these reports, if any.
+/// Sends a `Reports` frame unless `reports` is empty.
 fn send_reports(env: &mut Env, id: LinkId, reports: Vec<Report>) {
     if !reports.is_empty() {
         env.send_frame(id, &Frame::Reports(reports));
     }
 }
 
-/// The peer has members in its view that are removed here. It gets the removals and passes them on, so the members refute or are
-/// removed there too. For members that left or were replaced by a newer life it gets that claim.
+/// Corrects a peer whose claims list members that are no longer in this node's view.
+///
+/// For a failed member the peer gets the removal report and gossips it, so that the member either refutes or
+/// is removed everywhere. For a member that left or restarted, the peer gets the newer claim.
 pub(crate) fn correct_claims(env: &mut Env, detector: &mut Detector, id: LinkId, claims: &[Claim]) {
     if is_congested(env, id, MAX_QUEUED_ANSWER) {
-        return; // the next digest differs too
+        // Safe to skip: the next digest will differ as well.
+        return;
     }
     let missed =
         |claim| env.members.unrefuted_failure(claim).filter(|known| known.incarnation > claim.incarnation);
@@ -172,7 +190,8 @@ pub(crate) fn correct_claims(env: &mut Env, detector: &mut Detector, id: LinkId,
         if !detector.is_worth_notifying(env, known.life.node)
             || detector.was_just_notified(env, known.life.node)
         {
-            continue; // its answer would not bring it back
+            // The member is damped, so a refutation would not readmit it.
+            continue;
         }
         let (node, removal) = (claim.life.node, detector.evidence.removal_report(known));
         if env.is_mesh() {
@@ -180,7 +199,8 @@ pub(crate) fn correct_claims(env: &mut Env, detector: &mut Detector, id: LinkId,
         }
         match removal {
             _ if env.is_responsible_for(node) => out.push(report_removal(env, detector, node)),
-            Some(report) => out.push(report), // one is enough to make it refute
+            // A single removal report is enough to make the member refute.
+            Some(report) => out.push(report),
             None => {}
         }
         repeat_removal(env, detector, node);
@@ -188,9 +208,15 @@ pub(crate) fn correct_claims(env: &mut Env, detector: &mut Detector, id: LinkId,
     send_reports(env, id, out);
 }
 
-/// Reports a member that is removed here and still in another view. Above the full mesh this happens in steps, since nearly all members
-/// refute soon when many return at the same time, and each report goes to everybody. If its observers do not report the removal within
-/// a moment, this node does. If the member has not refuted after a grace, it seems dead, and the reports that removed it follow.
+/// Gossips the removal of a member that another node still lists, in a large cluster.
+///
+/// Every report reaches all nodes, and after a partition most members refute quickly. The removal therefore
+/// escalates in steps:
+///
+/// 1. The member's observers get a quarter of a grace period to report it.
+/// 2. If none does, this node reports it.
+/// 3. If the member has not refuted after a grace period, it is probably dead, and the original accusations
+///    are gossiped.
 pub(crate) fn repeat_removal(env: &mut Env, detector: &mut Detector, node: NodeId) {
     let now = env.now;
     let grace = env.config.grace;
@@ -213,19 +239,20 @@ pub(crate) fn repeat_removal(env: &mut Env, detector: &mut Detector, node: NodeI
     }
     let reports = accusations(env, detector, node);
     gossip::add_reports(env, None, &reports);
-    let told = SeenElsewhere { since: now, ..seen }; // not again before another grace
+    // Rate-limit the accusations to once per grace period.
+    let told = SeenElsewhere { since: now, ..seen };
     env.peers.get_mut(&node).expect("just found").seen_elsewhere = Some(told);
 }
 
-/// As many reports against a removed member as make it suspected. If it is dead, the reports of its other observers follow once it is
-/// accused.
+/// Returns just enough accusations to make a removed member suspected. If it is dead, its other observers
+/// then add their own reports.
 fn accusations(env: &Env, detector: &Detector, node: NodeId) -> Vec<Report> {
     let claim = &env.members.get(node).expect("the caller found it").claim;
     let observers = env.members.observers(node, |_| false);
     detector.evidence.accusations(claim, &observers, Thresholds::of(observers.len()).low)
 }
 
-/// This node's report that a member is removed here.
+/// Returns this node's `Out` report about a removed member, creating it if necessary.
 fn report_removal(env: &mut Env, detector: &mut Detector, node: NodeId) -> Report {
     let (me, known) = (env.own_life(), env.members.get(node).expect("the caller found it").claim.clone());
     if detector.evidence.observation(me.node, &known).is_some_and(|(sight, _)| sight == Sight::Out) {
@@ -235,12 +262,13 @@ fn report_removal(env: &mut Env, detector: &mut Detector, node: NodeId) -> Repor
     detector.evidence.report(env.now, me, &known, Sight::Out)
 }
 
-/// The peer sent outdated reports of these observers. It gets their newest ones, mostly that they receive from the member again.
+/// Responds to outdated reports with the same observers' latest ones, which usually withdraw the accusation.
 pub(crate) fn correct_reports(env: &mut Env, detector: &mut Detector, id: LinkId, past: &[Report]) {
     let newer = past.iter().filter_map(|report| detector.evidence.newer_report(env.now, report));
     let (newer, at): (Vec<Report>, Vec<Instant>) = newer.unzip();
     let (Some(first), Some(link)) = (at.into_iter().min(), env.links.get_mut(&id)) else { return };
-    // These are few and old, so they would not be sent again with the suppressed ones.
+    // Prefer to send these even while reports are suppressed. They are few, and too old to be resent with the
+    // suppressed ones.
     if link.control.len() < MAX_FRAME || link.admit_reports(first) {
         env.send_frame(id, &Frame::Reports(newer));
     }

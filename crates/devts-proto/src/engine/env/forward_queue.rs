@@ -1,22 +1,22 @@
-//! Encoded frames of tunnels that wait for one link, within a bound.
+//! A bounded queue of tunnel frames waiting to be forwarded on one link.
 
 use crate::checksum::Checksum;
 use crate::wire::Frame;
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
-/// The most forwarded bytes that wait for one link.
+/// Maximum number of forwarded bytes queued per link.
 pub(crate) const MAX_QUEUED: usize = 1 << 20;
-/// Memory that an empty queue keeps.
+/// Capacity that an empty queue retains.
 const KEPT_CAPACITY: usize = 4096;
 
-/// Encoded frames that wait for one link.
+/// Encoded frames waiting to be written to one link.
 #[derive(Debug, Default)]
 pub(crate) struct ForwardQueue {
-    /// The bytes before `taken` are written.
+    /// The encoded frames. Bytes before `taken` have already been written.
     encoded: Vec<u8>,
     taken: usize,
-    /// The end of each waiting frame.
+    /// The end offset of each queued frame.
     ends: VecDeque<usize>,
 }
 
@@ -30,6 +30,7 @@ impl ForwardQueue {
     }
 
     pub(crate) fn push(&mut self, checksum: Checksum, frame: &Frame) {
+        // Compact the buffer, which would grow forever if the queue never ran empty.
         if self.taken > MAX_QUEUED {
             self.encoded.drain(..self.taken);
             self.ends.iter_mut().for_each(|end| *end -= self.taken);
@@ -39,7 +40,7 @@ impl ForwardQueue {
         self.ends.push_back(self.encoded.len());
     }
 
-    /// Moves whole frames to `out` until it is as long as `end`.
+    /// Moves whole frames to `out` until its length reaches `end`.
     pub(crate) fn take(&mut self, out: &mut Vec<u8>, end: usize) {
         while out.len() < end
             && let Some(frame) = self.ends.pop_front()
@@ -60,7 +61,7 @@ mod tests {
     use super::*;
     use crate::checksum;
 
-    /// Something waits all the time, so that what has gone is let go of in between.
+    /// The queue never runs empty here, so `push` has to compact the buffer.
     #[test]
     fn what_waits_goes_in_order_however_much_went_before() {
         let (mut queue, mut said, mut out) = (ForwardQueue::default(), Vec::new(), Vec::new());

@@ -1,4 +1,4 @@
-//! Gossip: new claims and reports go to all neighbours, in batches.
+//! Gossips new claims and reports to all neighbours, in batches.
 
 use super::Env;
 use super::link::Link;
@@ -9,20 +9,21 @@ use crate::wire::Frame;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-/// The shortest time between two batches. After a partition each node hears hundreds of reports from each neighbour within moments, and a
-/// frame for each would cost more than its content.
+/// Minimum interval between batches. After a partition, each node receives hundreds of reports from each
+/// neighbour in a burst, and one frame per report would be mostly overhead.
 const MIN_INTERVAL: Duration = Duration::from_millis(20);
-/// A batch with so many claims and reports is sent at once.
+/// Number of claims and reports at which a batch is sent without delay.
 const MAX_BATCH: usize = 512;
 
-/// Claims and reports that wait to be sent.
+/// Claims and reports waiting to be gossiped.
 #[derive(Debug)]
 pub(crate) struct Batch {
     claims: Vec<Claim>,
     reports: Vec<Report>,
-    /// The link over which all of them arrived. `None` if they came over several, or if some are this node's own.
+    /// The link on which the whole batch arrived, which is skipped when sending. `None` if the batch has
+    /// several sources or originates here.
     via: Option<LinkId>,
-    /// When the first of them was added.
+    /// When the first item was added.
     since: Option<Instant>,
     /// When the last batch was sent.
     flushed_at: Option<Instant>,
@@ -38,7 +39,7 @@ impl Batch {
         self.since.get_or_insert(now);
     }
 
-    /// When the batch is sent.
+    /// Returns when the batch is due to be sent.
     pub(crate) fn next_flush(&self) -> Instant {
         let Some(since) = self.since else { return Instant::NEVER };
         let waits = self.claims.len() + self.reports.len() < MAX_BATCH;
@@ -46,11 +47,11 @@ impl Batch {
     }
 }
 
-/// What this node has to pass on, and when it compares views.
+/// Pending gossip and the anti-entropy timer.
 #[derive(Debug)]
 pub(crate) struct Gossip {
     pub(crate) batch: Batch,
-    /// When views are compared with the next new neighbour.
+    /// When to compare views with the next new neighbour.
     pub(crate) view_check_at: Instant,
 }
 
@@ -60,13 +61,13 @@ impl Gossip {
     }
 }
 
-/// Sends a claim to all neighbours except the one it came from.
+/// Queues a claim for all neighbours except `via`, on which it arrived.
 pub(crate) fn add_claim(env: &mut Env, via: Option<LinkId>, claim: &Claim) {
     env.gossip.batch.begin(env.now, via);
     env.gossip.batch.claims.push(claim.clone());
 }
 
-/// Sends reports to all neighbours except the one they came from.
+/// Queues reports for all neighbours except `via`, on which they arrived.
 pub(crate) fn add_reports(env: &mut Env, via: Option<LinkId>, reports: &[Report]) {
     if !reports.is_empty() {
         env.gossip.batch.begin(env.now, via);
@@ -74,7 +75,7 @@ pub(crate) fn add_reports(env: &mut Env, via: Option<LinkId>, reports: &[Report]
     }
 }
 
-/// Sends the batch. Claims go first, since nodes ignore reports about nodes they do not know.
+/// Sends the batch. Claims go first, since reports about unknown nodes are ignored.
 pub(crate) fn flush(env: &mut Env) {
     let Some(since) = env.gossip.batch.since.take() else { return };
     env.gossip.batch.flushed_at = Some(env.now);
@@ -85,14 +86,14 @@ pub(crate) fn flush(env: &mut Env) {
     }
     let mut reports = core::mem::take(&mut env.gossip.batch.reports);
     if !reports.is_empty() {
-        // The receiver looks up each report, and most are known to it. Sorted by subject, they lie together in its memory.
+        // Sorting by subject improves cache locality at the receiver, which has to look up every report.
         reports.sort_unstable_by_key(|report| (report.subject.node, report.observer.node, report.number));
         let is_for = |link: &mut Link| Some(link.id) != via && link.admit_reports(since);
         env.send_where(is_for, &Frame::Reports(reports));
     }
 }
 
-/// Announces a change of this node's own claim.
+/// Gossips this node's own claim after a change.
 pub(crate) fn announce_self(env: &mut Env) {
     let me = env.members.me().clone();
     add_claim(env, None, &me);

@@ -1,5 +1,7 @@
-//! How nodes encode their infos. This travels before their claims, over whatever path these take, so that no node reads an info as another
-//! type.
+//! Distributes the schemas of member infos.
+//!
+//! A schema is sent ahead of every claim that uses it, on every hop, so that no node decodes an info as the
+//! wrong type.
 
 use super::Env;
 use crate::checksum::Checksum;
@@ -12,13 +14,13 @@ use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-/// The shapes of infos, by node and the checksum of the info. A member that was cut off may still pass on an earlier info of a node, which must not
-/// replace the current one.
+/// Info schemas, keyed by node and info checksum. The checksum is needed because a partitioned member may
+/// still gossip an old info, whose schema must not replace the current one.
 #[derive(Debug, Default)]
 pub(crate) struct Infos(BTreeMap<(NodeId, u32), String>);
 
 impl Infos {
-    /// Appends a frame, after the shapes of the infos in it.
+    /// Encodes a frame, preceded by the schemas of any infos in it.
     pub(crate) fn encode(&self, checksum: Checksum, frame: &Frame, out: &mut Vec<u8>) {
         if let Frame::Members(claims) | Frame::Remembered(claims) = frame {
             for claim in claims {
@@ -30,14 +32,15 @@ impl Infos {
         frame.encode(checksum, out);
     }
 
-    /// The node of a claim, the checksum of its info, and the shape of that, if it is known.
+    /// Returns a claim's node id, info checksum and info schema, if the schema is known.
     fn of(&self, checksum: Checksum, claim: &Claim) -> Option<(NodeId, u32, String)> {
         let (of, info) = (claim.life.node, checksum(0, &claim.info));
         Some((of, info, self.0.get(&(of, info))?.clone()))
     }
 }
 
-/// Records the shape of a node's info, whose claim follows. Bounded, since a peer can name any node.
+/// Stores the schema of a node's info ahead of its claim. The table is bounded, since a peer can name any
+/// node.
 pub(crate) fn learn(env: &mut Env, of: NodeId, info: u32, shape: String) {
     let (known, most, key) = (&mut env.infos.0, 2 * env.config.max_members, (of, info));
     if known.get(&key) == Some(&shape) {
@@ -46,6 +49,7 @@ pub(crate) fn learn(env: &mut Env, of: NodeId, info: u32, shape: String) {
     let current = |(node, info): (NodeId, u32)| {
         claim_of(&env.members, node).filter(|claim| (env.config.checksum)(0, &claim.info) == info)
     };
+    // When full, evict the schemas that match no current claim.
     if known.len() >= most && !known.contains_key(&key) {
         known.retain(|key, _| current(*key).is_some());
     }
@@ -57,7 +61,7 @@ pub(crate) fn learn(env: &mut Env, of: NodeId, info: u32, shape: String) {
     }
 }
 
-/// Reports the shape of the info in a claim that is in the view, or enters it now.
+/// Outputs the schema of a claim's info, if it is known.
 pub(crate) fn report(env: &mut Env, claim: &Claim) {
     if let Some((of, info, shape)) = env.infos.of(env.config.checksum, claim) {
         env.out.push_back(Output::Info { of, info, shape });

@@ -1,4 +1,5 @@
-//! The state of one link to a peer, direct or relayed: its handshake, the control frames that wait, and the positions of events on it.
+//! Per-link state: the handshake, queued control frames, and event cursors. A link is either direct or a
+//! tunnel.
 
 use super::forward_queue::ForwardQueue;
 use super::receivers::Subtree;
@@ -20,173 +21,180 @@ use core::time::Duration;
 /// Why a link was dialled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum DialPurpose {
-    /// The seed with this index.
+    /// To reach the seed address with this index.
     Seed(usize),
-    /// A member, or a failed one.
+    /// To reach a current or failed member.
     Member(NodeId),
-    /// The process that replaced this one, at this address.
+    /// To notify the newer process that has taken over this node's id.
     NewerDuplicate(SocketAddr),
-    /// To find a process that has this node's id already: asks a seed for its address, or dials it there.
+    /// To find another process with this node's id: asks a seed for its address, or probes it `at` that
+    /// address.
     Duplicate { at: Option<SocketAddr>, tries: u8 },
-    /// To check the advertised address of this node. `tries` counts the dials.
+    /// To verify a peer's advertised address. `tries` counts the attempts.
     DialBack { node: NodeId, tries: u8 },
-    /// To ask a joiner for its vote.
+    /// To request a joiner's vote when founding a cluster.
     Vote,
-    /// A member that has a tunnel, at an address that the relaying member has seen.
+    /// To replace a tunnel with a direct link, using the address that the relay observed.
     SeenAt(NodeId),
 }
 
-/// The phase of a link.
+/// The lifecycle phase of a link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Phase {
     /// The driver is dialling.
     Dialling,
-    /// The stream is open, and the peer has not identified itself.
+    /// The stream is open, but the peer's `Hello` has not arrived.
     Handshake,
-    /// The peer has identified itself, and its claim is still missing.
+    /// The peer's `Hello` has arrived, but its claim has not.
     Identified(Life),
-    /// In use.
+    /// The handshake is complete.
     Active(Life),
 }
 
-/// Reports are suppressed while this much waits for the peer. A live stream takes that in a moment. For a stalled one, all reports of a
-/// large cluster would pile up.
+/// Number of queued control bytes above which reports are suppressed. A healthy stream drains this quickly,
+/// while a stalled one would accumulate all reports of a large cluster.
 const SUPPRESS_REPORTS_ABOVE: usize = 16 * 1024;
 
-/// The least length of a stream's first write: more than a packet of Ethernet holds.
+/// Minimum size of a stream's first write, which exceeds the payload of an Ethernet packet.
 const FIRST_WRITE: usize = 1500;
 
-/// Identifies a link at both ends: the dialler's life, and its number of the dial.
+/// Identifies a link at both ends, by the dialling process and its dial number.
 pub(crate) type ConnectionId = (Life, u64);
 
-/// See the module.
+/// The state of one link to a peer.
 #[derive(Debug)]
 pub(crate) struct Link {
     pub(crate) id: LinkId,
-    /// What its end means for this node, until that is known. `None` if the other end dialled.
+    /// Why the link was dialled. `None` if it was accepted, or if its purpose is fulfilled and closing it
+    /// needs no follow-up.
     pub(crate) purpose: Option<DialPurpose>,
-    /// This end dialled.
+    /// Whether this node dialled the link.
     pub(crate) dialled: bool,
-    /// The address of the other end, if the driver has named it: the one that was dialled, or the one that has dialled.
+    /// The remote address, if the driver has reported it.
     pub(crate) remote: Option<SocketAddr>,
     pub(crate) phase: Phase,
     pub(crate) since: Instant,
     pub(crate) connection: Option<ConnectionId>,
-    /// The link that the peer had lost when it dialled this one.
+    /// The previous link that the dialler had lost when it dialled this one.
     pub(crate) replaces: Option<ConnectionId>,
-    /// The link that the acceptor used when it answered this one.
+    /// The acceptor's most recent link to the dialler at the time when it accepted this one.
     pub(crate) accepted_beside: Option<ConnectionId>,
-    /// It is relayed by other members.
+    /// Whether the link is a tunnel through other members.
     pub(crate) relayed: bool,
-    /// A better link has replaced it. Frames still arrive here until the peer switches.
+    /// A better link has replaced this one. Frames keep arriving here until the peer switches over.
     pub(crate) draining: bool,
-    /// The views of both ends have not been compared yet.
+    /// The views of the two ends have not been compared yet.
     pub(crate) needs_view_check: bool,
-    /// The peer's view differed, and could not be corrected because too much waited for the peer.
+    /// The peer's view differed, but the link was too congested to send corrections.
     pub(crate) owes_view_check: bool,
     /// The peer is joining, and this node is its sponsor.
     pub(crate) joining: bool,
-    /// The peer is a guest, so nobody waits for it.
+    /// The peer is a guest, so emitters do not wait for it.
     pub(crate) is_guest: bool,
-    /// This node greeted the peer as a joiner.
+    /// This node was still joining when it sent its `Hello`.
     pub(crate) greeted_as_joiner: bool,
-    /// The features in the peer's hello.
+    /// The feature bits in the peer's `Hello`.
     pub(crate) features: u64,
-    /// The names in the peer's certificate, if it has proved one.
+    /// The names in the peer's verified certificate, if any.
     pub(crate) names: Vec<String>,
     pub(crate) decoder: Decoder,
+    /// Encoded control frames, which are written before any payload.
     pub(crate) control: Vec<u8>,
-    /// Since when reports have been suppressed.
+    /// The arrival time of the oldest suppressed report, while reports are suppressed.
     suppressed_since: Option<Instant>,
-    /// Frames of tunnels that are forwarded to this peer.
+    /// Tunnel frames waiting to be forwarded to this peer.
     pub(crate) forward_queue: ForwardQueue,
     pub(crate) write_requested: bool,
-    /// There may be calls, events or state to write.
+    /// There may be calls, events or snapshot data to write.
     pub(crate) has_payload: bool,
-    /// The last write left something over.
+    /// The last write was full, and more data may be pending.
     pub(crate) filled_last_write: bool,
     pub(crate) last_sent: Instant,
-    /// Something was written.
+    /// The first write, which carries the padding, is done.
     has_written: bool,
-    /// This end needs only relaxed heartbeats.
+    /// This node needs only relaxed heartbeats from the peer.
     pub(crate) relaxed: bool,
-    /// The last announcement of that to the peer.
+    /// The value of `relaxed` that was last sent to the peer.
     pub(crate) announced_relaxed: bool,
-    /// The peer needs only relaxed heartbeats.
+    /// The peer needs only relaxed heartbeats from this node.
     pub(crate) peer_is_relaxed: bool,
     pub(crate) flow: EventPeer,
     pub(crate) acks: OwedAcks,
-    /// The last event of each origin for which a caller needs an acknowledgement. The request follows the event.
+    /// For each origin, the event after which to request an immediate acknowledgement.
     pub(crate) ack_requests: BTreeMap<Life, u64>,
     checksum: Checksum,
-    /// Both ends have only encrypted links, so that events and calls need no checksum.
+    /// Both ends use only encrypted links, so events and calls need no checksum.
     pub(crate) encrypted: bool,
 }
 
-/// The events on this link: the peer's positions, this node's cursors, and the credit in both directions.
+/// The event state of one link: the peer's positions, this node's cursors, and the credit in both directions.
 #[derive(Debug, Default)]
 pub(crate) struct EventPeer {
-    /// This node has sent its positions.
+    /// This node has sent its positions on the link.
     pub(crate) synced: bool,
-    /// It has sent those of expired origins.
+    /// This node has sent the positions of expired origins.
     pub(crate) told_expired: bool,
-    /// The peer's positions of expired origins whose events this node has missed.
+    /// The peer's positions in expired origins whose events this node has missed.
     pub(crate) missed: Vec<(Life, u64)>,
     pub(crate) positions: Vector,
-    /// How many of these origins this node did not know when the peer named them.
+    /// How many origins in `positions` were unknown to this node when the peer listed them.
     pub(crate) unknown: usize,
     pub(crate) cursors: Table<Life, Cursor>,
-    /// For each origin, the receivers below the peer.
+    /// For each origin, a summary of the receivers below the peer in the broadcast tree.
     pub(crate) subtrees: BTreeMap<Life, Subtree>,
-    /// The origins for which the peer is excluded, because it or a receiver below it lags.
+    /// The origins for which the peer is excluded because it or its subtree lags.
     pub(crate) excluded: BTreeSet<Life>,
-    /// Origins that the peer has pruned.
+    /// The origins that the peer has asked this node not to forward.
     pub(crate) pruned_by_peer: BTreeSet<Life>,
-    /// Origins that this node has pruned at the peer.
+    /// The origins that this node has asked the peer not to forward.
     pub(crate) pruned_by_us: BTreeSet<Life>,
-    /// The event to which the peer was last asked to go back, after a run arrived out of order.
+    /// For each origin, the last rewind requested after an out-of-order run.
     pub(crate) rewound_to: BTreeMap<Life, u64>,
     pub(crate) types_sent: Table<Life, u16>,
-    /// When requested events last failed to arrive.
+    /// When a repair request on this link last timed out.
     pub(crate) unanswered_at: Instant,
-    /// The origin whose events are written first if not all fit.
+    /// The next origin in the round-robin order of writes.
     pub(crate) next_origin: Option<Life>,
+    /// Cumulative event bytes sent. Never exceeds `limit`, the credit that the peer has granted.
     pub(crate) sent: u64,
     pub(crate) limit: u64,
+    /// Cumulative event bytes received. Must not exceed `granted`, the credit given to the peer.
     pub(crate) received: u64,
     pub(crate) granted: u64,
 }
 
-/// What an acknowledgement covers. Each kind may wait for a different time.
+/// What an acknowledgement covers, which determines how long it may be delayed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum AckKind {
-    /// Calls: their sender may wait for a receipt or for room.
+    /// Calls. Their sender may be waiting for a receipt or for capacity.
     Calls,
-    /// Events: nobody waits, since a blocked emitter asks. Most travel with the next frame.
+    /// Events. These are not urgent, since a blocked emitter requests acknowledgements explicitly.
     Events,
 }
 
 impl AckKind {
     pub(crate) const ALL: [AckKind; 2] = [AckKind::Calls, AckKind::Events];
 
-    /// The longest delay of an acknowledgement: less than a heartbeat, and one timer for many.
+    /// Returns the maximum delay of an acknowledgement. It is shorter than a heartbeat, but long enough to
+    /// batch many.
     fn max_delay(self) -> Duration {
         Duration::from_millis(if self == AckKind::Calls { 25 } else { 250 })
     }
 }
 
-/// Other frames carry an acknowledgement this often. One with each reply would take as long as the reply.
+/// Minimum interval between piggybacked acknowledgements. Attaching one to every reply would cost as much as
+/// the reply.
 const GATHER: Duration = Duration::from_millis(5);
 
-/// Acknowledgements that are due and wait for more to acknowledge, or for another frame.
+/// Delayed acknowledgements, waiting to be batched or piggybacked on another frame.
 #[derive(Debug, Default)]
 pub(crate) struct OwedAcks {
-    /// Since when, for each kind.
+    /// When the oldest unacknowledged data arrived, indexed by [`AckKind`].
     pub(crate) since: [Option<Instant>; 2],
     pub(crate) bytes: usize,
     /// When the last acknowledgement was written.
     pub(crate) written: Instant,
-    /// The origins of the events. Mostly one: the peer itself.
+    /// The origins with unacknowledged events. Usually only the peer itself.
     pub(crate) origins: Vec<Life>,
 }
 
@@ -198,24 +206,24 @@ impl OwedAcks {
         }
     }
 
-    /// Whether any acknowledgement is due.
+    /// Returns whether any acknowledgement is pending.
     pub(crate) fn any(&self) -> bool {
         self.since.iter().any(Option::is_some)
     }
 
-    /// Whether they are sent with the next frame.
+    /// Returns whether the acknowledgements may be piggybacked on a write at `now`.
     pub(crate) fn may_travel(&self, now: Instant) -> bool {
         self.any() && now >= self.written + GATHER
     }
 
-    /// When those of this kind are sent on their own.
+    /// Returns when acknowledgements of this kind must be sent even without other frames.
     pub(crate) fn due(&self, what: AckKind) -> Instant {
         self.since[what as usize].map_or(Instant::NEVER, |since| since + what.max_delay())
     }
 }
 
 impl Link {
-    /// Removes everything about an origin that ended long ago.
+    /// Removes all state for an origin that departed long ago.
     pub(crate) fn forget_origin(&mut self, origin: Life) {
         let flow = &mut self.flow;
         flow.positions.remove(&origin);
@@ -275,30 +283,32 @@ impl Link {
         }
     }
 
-    /// The checksum of frames with events and calls.
+    /// Returns the checksum function for event and call frames.
     pub(crate) fn payload_checksum(&self) -> Checksum {
         if self.encrypted { |_, _| 0 } else { self.checksum }
     }
 
-    /// Requests a write, unless one is requested already.
+    /// Asks the driver for a write, unless a request is already pending.
     pub(crate) fn request_write(&mut self, out: &mut VecDeque<Output>) {
         if !core::mem::replace(&mut self.write_requested, true) {
             out.push_back(Output::Write(self.id));
         }
     }
 
-    /// Adds a frame to the next write, which the caller requests.
+    /// Queues a control frame. The caller must request a write.
     pub(crate) fn push(&mut self, frame: &Frame) {
         frame.encode(self.checksum, &mut self.control);
     }
 
-    /// As `push`.
+    /// Queues a hint. The caller must request a write.
     pub(crate) fn push_hint(&mut self, hint: &Hint) {
         hint.encode(self.checksum, &mut self.control);
     }
 
-    /// Makes the first write of a stream so long that it needs a large packet. Where only small ones pass, as in a tunnel with a smaller
-    /// MTU, heartbeats would arrive and events would not: such a path ends no handshake, and is treated as cut.
+    /// Pads the first write of a stream so that it needs a full-size packet.
+    ///
+    /// On a path that drops large packets (an MTU black hole), heartbeats would arrive but events would not.
+    /// With padding the handshake fails instead, and the path is treated as down.
     pub(crate) fn fill_first_packet(&mut self, out: &mut Vec<u8>, start: usize) {
         let written = out.len() - start;
         if !self.relayed && written > 0 && !core::mem::replace(&mut self.has_written, true) {
@@ -306,8 +316,10 @@ impl Link {
         }
     }
 
-    /// Suppresses reports that arrived at `at` or later while much waits for the peer. Returns whether they can be sent. Of suppressed ones those
-    /// that still stand follow later, which are fewer.
+    /// Returns whether reports that arrived at `at` can be sent, or must be suppressed because the link is
+    /// congested.
+    ///
+    /// When the congestion ends, only those suppressed reports that are still current are sent.
     pub(crate) fn admit_reports(&mut self, at: Instant) -> bool {
         if self.suppressed_since.is_some() || self.control.len() >= SUPPRESS_REPORTS_ABOVE {
             self.suppressed_since = Some(self.suppressed_since.map_or(at, |since| since.min(at)));
@@ -315,12 +327,13 @@ impl Link {
         self.suppressed_since.is_none()
     }
 
-    /// Ends the suppression of reports, and returns since when it lasted.
+    /// Stops suppressing reports, and returns the arrival time of the oldest suppressed one.
     pub(crate) fn end_suppression(&mut self) -> Option<Instant> {
         self.suppressed_since.take()
     }
 
-    /// Ends the requests for acknowledgements whose last event this write contains. Returns whether there were any, so that the peer is asked.
+    /// Removes the acknowledgement requests whose last event has now been written. Returns `true` if there
+    /// were any, in which case the caller sends the request.
     pub(crate) fn take_ack_request(&mut self) -> bool {
         let before = self.ack_requests.len();
         let waits = |origin: &Life, last: u64| {
@@ -330,36 +343,37 @@ impl Link {
         self.ack_requests.len() < before
     }
 
-    /// When the next heartbeat is due on this link, if `heartbeat` is the normal interval. It is normal while the peer needs it, and to announce a
-    /// change.
+    /// Returns when the next heartbeat is due, given the normal interval `heartbeat`.
+    ///
+    /// The relaxed interval applies only if the peer allows it and this node has no mode change to announce.
     pub(crate) fn next_heartbeat(&self, heartbeat: Duration) -> Instant {
         let is_relaxed = self.peer_is_relaxed && self.announced_relaxed == self.relaxed;
         self.last_sent.plus(if is_relaxed { RELAXED_FACTOR } else { 1 }, heartbeat)
     }
 
-    /// Adds a heartbeat to the next write, which the caller requests.
+    /// Queues a heartbeat. The caller must request a write.
     pub(crate) fn add_heartbeat(&mut self, now: Instant) {
         self.last_sent = now;
         self.announced_relaxed = self.relaxed;
         self.push(if self.relaxed { &Frame::Alive } else { &Frame::Heartbeat });
     }
 
-    /// Whether it is in use.
+    /// Returns whether the handshake is complete.
     pub(crate) fn is_active(&self) -> bool {
         matches!(self.phase, Phase::Active(_))
     }
 
-    /// The peer, if the link is active.
+    /// Returns the peer if the link is active.
     pub(crate) fn active_peer(&self) -> Option<Life> {
         if let Phase::Active(life) = self.phase { Some(life) } else { None }
     }
 
-    /// The link with its peer, if it is active.
+    /// Returns the link together with its peer if the link is active.
     pub(crate) fn with_peer(&mut self) -> Option<(&mut Link, Life)> {
         self.active_peer().map(|life| (self, life))
     }
 
-    /// The peer, once it has identified itself.
+    /// Returns the peer once its `Hello` has arrived.
     pub(crate) fn peer(&self) -> Option<Life> {
         match self.phase {
             Phase::Identified(life) | Phase::Active(life) => Some(life),
@@ -367,7 +381,7 @@ impl Link {
         }
     }
 
-    /// Records that this many received bytes need an acknowledgement.
+    /// Records that `bytes` received bytes need to be acknowledged.
     pub(crate) fn owe_ack(&mut self, now: Instant, what: AckKind, bytes: usize) {
         self.acks.since[what as usize].get_or_insert(now);
         self.acks.bytes += bytes;

@@ -1,4 +1,5 @@
-//! An environment for tests that drive one part of the engine alone. This node is node 1, and its peers are nodes 2, 3, ..
+//! A fixture for testing one component of the engine in isolation. The local node is node 1, and its peers
+//! are numbered from 2.
 
 use super::neighbours::{Neighbours, track};
 use super::{Env, Phase, Stage};
@@ -23,13 +24,13 @@ pub(crate) fn claim(number: u64) -> Claim {
     Claim { life: life(number), incarnation: 0, revision: 0, left: false, ready: true, address, kind, info }
 }
 
-/// The link to this node.
+/// Returns the id of the link to the peer with this number.
 pub(crate) fn link(number: u64) -> LinkId {
     LinkId(number - 1)
 }
 
 impl Env {
-    /// A member of a cluster with this many others, linked to each of them.
+    /// Creates a member with active links to `others` peers.
     pub(crate) fn linked_to(others: u64, config: Config) -> Env {
         let now = Instant::from_origin(Duration::from_secs(1000));
         let mut env = Env::new(now, config, claim(1), 0);
@@ -46,7 +47,7 @@ impl Env {
         env
     }
 
-    /// A frame arrives from this peer.
+    /// Simulates the arrival of a frame from `peer`.
     pub(crate) fn hear(&mut self, peer: Life) {
         let now = self.now;
         let peer = self.peers.get_mut(&peer.node).expect("a peer");
@@ -54,13 +55,13 @@ impl Env {
         peer.direct_link.linked(now);
     }
 
-    /// Time passes, in which only these peers send frames.
+    /// Advances the time, and then simulates a frame from each peer in `heard`.
     pub(crate) fn pass(&mut self, time: Duration, heard: &[u64]) {
         self.now = self.now + time;
         heard.iter().for_each(|number| self.hear(life(*number)));
     }
 
-    /// Removes the control frames that wait for this node, and returns them.
+    /// Drains and decodes the control frames queued for the peer with this number.
     pub(crate) fn take_sent(&mut self, number: u64) -> Vec<Frame> {
         super::gossip::flush(self);
         let mut decoder = Decoder::new(crc32c);

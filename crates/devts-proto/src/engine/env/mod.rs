@@ -1,6 +1,8 @@
-//! What all parts of the engine share: the time, the view, links and peers, and the outputs. It holds data and decides nothing. A link or peer is
-//! one record, since several parts need it for each event, and one lookup then serves them all. Rare data of a single
-//! part is in a table of that part, such as the failures of members.
+//! State shared by all components of the engine: the time, the view, links, peers and the output queue.
+//!
+//! This layer holds data and makes no protocol decisions. Each link and each peer is a single record, because
+//! several components need it for every event and can then share one lookup. Data that only one component
+//! needs, such as the failure history, is stored in that component.
 
 pub(super) mod forward_queue;
 pub(super) mod gossip;
@@ -34,7 +36,7 @@ use neighbours::Neighbours;
 use peer::Peer;
 use peers::Peers;
 
-/// See the module.
+/// The state that is passed to every component of the engine.
 #[derive(Debug)]
 pub(super) struct Env {
     pub(super) config: Config,
@@ -42,38 +44,38 @@ pub(super) struct Env {
     /// The time of the last input.
     pub(super) now: Instant,
     pub(super) stage: Stage,
-    /// The view.
+    /// The membership table and the view.
     pub(super) members: Members,
     pub(super) neighbours: Neighbours,
     pub(super) links: Table<LinkId, Link>,
     pub(super) peers: Peers,
-    /// The bytes of events and of calls that wait for turns, from nodes that are no longer peers.
+    /// Unconsumed event and call bytes from nodes whose peer record has been removed.
     pub(super) left_behind: BTreeMap<NodeId, (usize, usize)>,
-    /// The bytes that wait for turns, from all nodes without a link.
+    /// Total unconsumed bytes from all nodes without a link.
     pub(super) absent_backlog: usize,
     pub(super) next_link: u64,
     /// The number of the next dial.
     pub(super) next_dial: u64,
-    /// The last of this node's events that every member has, failed and excluded ones included.
+    /// The last of this node's events that all members have, including failed and excluded ones.
     pub(super) stable: u64,
-    /// Claims and reports that wait to be passed on.
+    /// Claims and reports waiting to be gossiped.
     pub(super) gossip: Gossip,
     pub(super) infos: Infos,
     pub(super) counters: Counters,
     pub(super) out: VecDeque<Output>,
-    /// Closed links whose consequences are still to follow.
+    /// Closed links that the engine has not cleaned up after yet.
     pub(super) closed: VecDeque<Closed>,
-    /// Something waits for a member without a link, which is dialled before the next output.
+    /// Data is queued for a member without a link, which must be dialled before the next output.
     pub(super) lacks_link: bool,
 }
 
-/// A link that is closed.
+/// A closed link that is waiting for cleanup.
 #[derive(Debug)]
 pub(super) struct Closed {
     pub(super) link: Link,
-    /// The last frames of a tunnel.
+    /// The final frames to send, if the link is a tunnel.
     pub(super) last: Vec<u8>,
-    /// This end did not close it.
+    /// The link was closed by the peer or broke, rather than being closed by this node.
     pub(super) lost: bool,
 }
 
@@ -102,12 +104,15 @@ impl Env {
         }
     }
 
-    /// When a life is forgotten that has been over for so long.
+    /// Returns when to forget a process that departed `age` ago.
     pub(super) fn forget_at(&self, age: Duration) -> Instant {
         self.now + (self.config.forget_after * 2).saturating_sub(age)
     }
 
-    /// Closes a link, after a write of its last control frames. The engine lets the consequences follow once the caller is done.
+    /// Closes a link after flushing its control frames.
+    ///
+    /// Cleanup is deferred to `Engine::settle`, so any component can close a link without re-entering the
+    /// others.
     pub(super) fn close(&mut self, id: LinkId, reason: CloseReason) {
         let Some(mut link) = self.links.remove(&id) else { return };
         if matches!(reason, CloseReason::Misbehaved(_)) {
@@ -115,7 +120,8 @@ impl Env {
         }
         let mut last = core::mem::take(&mut link.control);
         if reason == CloseReason::Leaving {
-            link.forward_queue.take(&mut last, usize::MAX); // that this node leaves, said to those beyond
+            // Flush the tunnels too, since they carry the `Leave` frames for their peers.
+            link.forward_queue.take(&mut last, usize::MAX);
         }
         if !link.relayed && link.phase != Phase::Dialling {
             self.out.push_back(Output::Close { link: id, reason, last: core::mem::take(&mut last) });
@@ -123,7 +129,7 @@ impl Env {
         self.closed.push_back(Closed { link, last, lost: false });
     }
 
-    /// The other end has closed a link, or the stream broke.
+    /// Removes a link that the peer closed or that broke.
     pub(super) fn lose(&mut self, id: LinkId) {
         if let Some(link) = self.links.remove(&id) {
             self.closed.push_back(Closed { link, last: Vec::new(), lost: true });
@@ -134,8 +140,10 @@ impl Env {
         matches!(self.stage, Stage::Joining { .. })
     }
 
-    /// Whether this member is a guest. It relays nothing, so what it says of others does not count: it may reach both sides of a partition, and
-    /// neither would notice that the other one is gone.
+    /// Returns whether this member is a guest.
+    ///
+    /// A guest's gossip about other members is ignored. It may reach both sides of a partition without
+    /// relaying between them, and neither side would then notice the partition.
     pub(super) fn is_guest(&self, life: Life) -> bool {
         self.members.alive(life.node).is_some_and(Claim::is_guest)
     }
@@ -145,14 +153,15 @@ impl Env {
         self.out.push_back(Output::Dial { link, to });
     }
 
-    /// When its silence begins to matter, if it has a direct link and is not silent now. Nothing else matters until then.
+    /// Returns when a healthy peer becomes due for a redial, or `None` if it has no direct link or is already
+    /// silent.
     pub(super) fn healthy_until(&self, peer: &Peer) -> Option<Instant> {
         let after = self.config.redial_after;
         let silence = peer.any_link.silent_at(after).min(peer.direct_link.silent_at(after));
         (self.now < silence && peer.link.is_some_and(|link| !self.is_relayed(link))).then_some(silence)
     }
 
-    /// The active direct link to a node.
+    /// Returns the active direct link to a node.
     pub(super) fn direct_link_to(&self, node: NodeId) -> Option<LinkId> {
         self.link_to(node).filter(|link| !self.is_relayed(*link))
     }
@@ -161,7 +170,7 @@ impl Env {
         self.links.get(&link).is_some_and(|link: &Link| link.relayed)
     }
 
-    /// Whether there is a direct link to this node that is not silent.
+    /// Returns whether there is a healthy direct link to `node`.
     pub(super) fn hears_directly(&self, node: NodeId) -> bool {
         let now = self.now;
         let fine = |peer: &Peer| peer.direct_link.health(now, &self.config) == Health::Fine;
@@ -185,12 +194,13 @@ impl Env {
         self.out.push_back(Output::Member(Box::new(MemberChange { kind, member, version, verdict })));
     }
 
-    /// Whether this node dials a failed member as often as in a small cluster.
+    /// Returns whether this node should dial a failed member at the full rate: always in a full mesh, and
+    /// otherwise only as its observer.
     pub(super) fn is_responsible_for(&self, node: NodeId) -> bool {
         self.is_mesh() || self.is_observer_by_view(node)
     }
 
-    /// Closes the link of a peer that broke the protocol. The next dial waits for a while.
+    /// Closes a link because of a protocol violation, and backs off before redialling the peer.
     pub(super) fn close_misbehaving(&mut self, id: LinkId, how: &str) {
         let now = self.now;
         let node = self.links.get(&id).and_then(Link::peer).map(|life| life.node);
@@ -206,7 +216,7 @@ impl Env {
         self.members.me().life
     }
 
-    /// Sends a frame on a link. Control frames precede everything else.
+    /// Queues a control frame on a link. Control frames are written before any payload.
     pub(super) fn send_frame(&mut self, link: LinkId, frame: &Frame) {
         if let Some(open) = self.links.get_mut(&link).filter(|open| open.phase != Phase::Dialling) {
             self.infos.encode(self.config.checksum, frame, &mut open.control);
@@ -214,12 +224,12 @@ impl Env {
         }
     }
 
-    /// Sends a frame on all active links but one.
+    /// Sends a frame on all active links other than `except`.
     pub(super) fn broadcast(&mut self, except: Option<LinkId>, frame: &Frame) {
         self.send_where(|link| Some(link.id) != except, frame);
     }
 
-    /// Sends a frame on the active links for which `is_for` holds.
+    /// Sends a frame on the active links selected by `is_for`.
     fn send_where(&mut self, is_for: impl Fn(&mut Link) -> bool, frame: &Frame) {
         let mut bytes = Vec::new();
         self.infos.encode(self.config.checksum, frame, &mut bytes);
@@ -232,7 +242,7 @@ impl Env {
         }
     }
 
-    /// Requests a write of the link, which may have calls or events.
+    /// Requests a write on a link that may have calls or events to send.
     pub(super) fn request_write(&mut self, link: LinkId) {
         if let Some(open) = self.links.get_mut(&link) {
             open.has_payload = true;
@@ -240,24 +250,24 @@ impl Env {
         }
     }
 
-    /// Requests a write of the link, which has control frames.
+    /// Requests a write on a link that has control frames queued.
     pub(super) fn request_control_write(&mut self, link: LinkId) {
         if let Some(open) = self.links.get_mut(&link) {
             open.request_write(&mut self.out);
         }
     }
 
-    /// Whether a link is in use.
+    /// Returns whether a link has completed its handshake.
     pub(super) fn is_active(&self, link: LinkId) -> bool {
         self.links.get(&link).is_some_and(|link| link.is_active())
     }
 
-    /// The active links, ascending.
+    /// Returns the ids of the active links in ascending order.
     pub(super) fn active_links(&self) -> Vec<LinkId> {
         self.links.values().filter(|link| link.is_active()).map(|link| link.id).collect()
     }
 
-    /// The active link to a node.
+    /// Returns the active link to a node, which may be a tunnel.
     pub(super) fn link_to(&self, node: NodeId) -> Option<LinkId> {
         self.peers.get(&node).and_then(|peer| peer.link)
     }
@@ -275,7 +285,8 @@ impl Env {
         }
     }
 
-    /// Refutes a removal of this node at `incarnation`. Returns whether it raised its own, which the caller must announce.
+    /// Refutes an accusation at `incarnation`. Returns whether this node raised its incarnation number, which
+    /// the caller must then gossip.
     pub(super) fn refute(&mut self, incarnation: u32) -> bool {
         let raised = self.members.refute(incarnation);
         if raised && self.members.me().incarnation == u32::MAX {

@@ -1,5 +1,7 @@
-//! The neighbours of this node: all members in a full mesh, and otherwise its neighbours on the rings. Further links exist only while
-//! something is in flight.
+//! Selects the members to which this node keeps permanent links.
+//!
+//! In a full mesh these are all members. In a larger cluster they are this node's observers and subjects, and
+//! other links are opened on demand.
 
 use super::Env;
 use super::peer::{Backoff, Peer};
@@ -14,36 +16,35 @@ use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-/// How long an unneeded link stays open without traffic: as long as a user may pause. Only the dialling end closes it. If both could, the other
-/// end would dial again for its last message.
+/// How long an on-demand link stays open without traffic, chosen to cover pauses between a user's calls. Only
+/// the dialler closes it. If both ends could, the other end would redial to send its last message.
 const IDLE_LINK_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long this node keeps a direct link to an origin whose events did not arrive through others.
+/// How long this node keeps a direct link to an origin whose events did not arrive through the tree.
 const TEMPORARY_LINK: Duration = Duration::from_secs(30);
-/// How long a member waits for a joiner's dial before it dials itself. Of two new neighbours, one waits for the other.
+/// How long one of two new neighbours waits for the other's dial, to avoid simultaneous connections.
 pub(crate) const YIELD_DIAL: Duration = Duration::from_millis(500);
 
-/// See the module.
+/// The members to which this node keeps permanent links.
 #[derive(Debug)]
 pub(crate) struct Neighbours {
-    /// How many members had joined or gone when these neighbours were computed.
+    /// The value of [`Members::changes`] when this set was computed.
     as_of: Option<u64>,
-    /// Whether every node is linked to every other.
+    /// Whether the cluster is a full mesh.
     mesh: bool,
     /// The neighbours on the rings: this node's subjects and observers.
     nodes: BTreeSet<NodeId>,
     /// The members that this node observes.
     pub(crate) subjects: BTreeSet<NodeId>,
-    /// The members that it observes as a substitute.
+    /// The members that this node observes as a substitute.
     pub(crate) substitute_for: BTreeSet<NodeId>,
 }
 
 impl Neighbours {
     pub(crate) fn new() -> Neighbours {
-        let (nodes, subjects, instead) = Default::default();
-        Neighbours { as_of: None, mesh: true, nodes, subjects, substitute_for: instead }
+        Neighbours { as_of: None, mesh: true, nodes: BTreeSet::new(), subjects: BTreeSet::new(), substitute_for: BTreeSet::new() }
     }
 
-    /// The neighbours in this view. Up to `full_mesh` members, everybody is one.
+    /// Computes the neighbours for a view. With up to `full_mesh` members, every member is a neighbour.
     pub(crate) fn of(members: &Members, full_mesh: usize) -> Neighbours {
         let me = members.me().life.node;
         let subjects = members.subjects(me);
@@ -57,59 +58,59 @@ impl Neighbours {
         }
     }
 
-    /// The neighbours on the rings.
+    /// Returns this node's observers and subjects.
     pub(crate) fn on_rings(&self) -> impl Iterator<Item = NodeId> {
         self.nodes.iter().copied()
     }
 
-    /// Everybody is linked to everybody.
+    /// Returns whether the cluster is a full mesh.
     pub(crate) fn is_mesh(&self) -> bool {
         self.mesh
     }
 
-    /// Whether this node is a neighbour.
+    /// Returns whether `node` is a neighbour.
     pub(crate) fn contains(&self, node: NodeId) -> bool {
         self.mesh || self.nodes.contains(&node) || self.substitute_for.contains(&node)
     }
 
-    /// Whether this node observes the member.
+    /// Returns whether this node observes `node`.
     pub(crate) fn observes(&self, node: NodeId) -> bool {
         self.subjects.contains(&node) || self.substitute_for.contains(&node)
     }
 
-    /// The number of neighbours on the rings.
+    /// Returns the number of observers and subjects, including those observed as a substitute.
     pub(crate) fn count(&self) -> usize {
         self.nodes.len() + self.substitute_for.iter().filter(|node| !self.nodes.contains(node)).count()
     }
 
-    /// Adds a member that this node observes as a substitute, until the view changes or another node takes over.
+    /// Starts observing a member as a substitute, until the view changes or another node takes over.
     pub(crate) fn add(&mut self, node: NodeId) {
         self.substitute_for.insert(node);
     }
 
-    /// Removes a member that another substitute observes now.
+    /// Stops observing a member as a substitute.
     pub(crate) fn remove(&mut self, node: NodeId) {
         self.substitute_for.remove(&node);
     }
 }
 
 impl Env {
-    /// Whether every member is linked to every other.
+    /// Returns whether the cluster is a full mesh.
     pub(crate) fn is_mesh(&self) -> bool {
         self.neighbours.is_mesh()
     }
 
-    /// Whether this node keeps a permanent link to a member.
+    /// Returns whether this node keeps a permanent link to `node`.
     pub(crate) fn is_neighbour(&self, node: NodeId) -> bool {
         self.neighbours.contains(node)
     }
 
-    /// Whether the view has changed since the neighbours were computed.
+    /// Returns whether the view has changed since the neighbours were computed.
     pub(crate) fn neighbours_outdated(&self) -> bool {
         self.neighbours.as_of != Some(self.members.changes())
     }
 
-    /// Whether this node observes another by the rings, or would if that were in the view.
+    /// Returns whether the rings make this node an observer of `node`, or would if `node` were in the view.
     pub(crate) fn is_observer_by_view(&self, node: NodeId) -> bool {
         match self.neighbours_outdated() || self.members.alive(node).is_none() {
             true => self.members.observers(node, |_| false).contains(&self.own_life().node),
@@ -117,13 +118,14 @@ impl Env {
         }
     }
 
-    /// Whether this node needs a link to the member now.
+    /// Returns whether this node currently needs a link to the member.
     pub(crate) fn needs_link(&self, node: NodeId, peer: &Peer) -> bool {
         let now = self.now;
         self.is_neighbour(node) || !peer.session.is_idle() || now < peer.linked_until
     }
 
-    /// Expects normal heartbeats of a member, because something was sent to it or it is accused.
+    /// Switches a member's link from relaxed to normal heartbeats, because a response is expected or the
+    /// member is accused.
     pub(crate) fn expect_heartbeats(&mut self, node: NodeId) {
         let now = self.now;
         let Some(peer) = self.peers.get_mut(&node) else { return };
@@ -136,13 +138,14 @@ impl Env {
         if now < link.last_sent + self.config.heartbeat / 2 {
             return;
         }
-        link.add_heartbeat(now); // and it answers
+        // The peer responds to a `Heartbeat`, which gives a prompt sign of life.
+        link.add_heartbeat(now);
         let link = link.id;
         self.request_control_write(link);
     }
 }
 
-/// A member becomes a neighbour. Its silence until now means nothing.
+/// Sets up a member that has just become a neighbour. Its earlier silence is not held against it.
 pub(crate) fn added(env: &mut Env, node: NodeId) {
     let now = env.now;
     let me = env.own_life();
@@ -150,6 +153,7 @@ pub(crate) fn added(env: &mut Env, node: NodeId) {
     let Some(peer) = env.peers.get_mut(&node) else { return };
     let Some(link) = peer.link else {
         peer.begin_silence(now);
+        // The node with the lower id dials first.
         peer.redial.at = if me.node < node { now } else { now + YIELD_DIAL };
         return;
     };
@@ -157,11 +161,12 @@ pub(crate) fn added(env: &mut Env, node: NodeId) {
     if flow.synced && !flow.cursors.contains_key(&me) {
         flow.cursors.insert(me, Cursor::at(peer.acked + 1));
         peer.resume_after(peer.acked);
-        env.request_write(link); // this node may be held back, and emit nothing that would
+        // A blocked emitter would not trigger this write itself.
+        env.request_write(link);
     }
 }
 
-/// Creates the record of a member with which this node communicates.
+/// Creates the peer record of a known member if it has none.
 pub(crate) fn ensure_tracked(env: &mut Env, node: NodeId) {
     if env.peers.contains_key(&node) {
         return;
@@ -171,7 +176,7 @@ pub(crate) fn ensure_tracked(env: &mut Env, node: NodeId) {
     }
 }
 
-/// Something is sent to a member or has arrived from it. If there is no link, it is dialled at once; further tries have pauses.
+/// Dials a member immediately if its idle session is about to be used and has no link. Retries use backoff.
 pub(crate) fn link_needed(env: &mut Env, node: NodeId) {
     let idle = |peer: &&mut Peer| peer.session.is_idle();
     let Some(peer) = env.peers.get_mut(&node).filter(idle).filter(|_| !env.neighbours.mesh) else {
@@ -184,7 +189,7 @@ pub(crate) fn link_needed(env: &mut Env, node: NodeId) {
     }
 }
 
-/// Keeps a link to a member for a while. Returns since when it is needed.
+/// Keeps a link to a member for [`TEMPORARY_LINK`], and returns when that period started.
 pub(crate) fn link_temporarily(env: &mut Env, node: NodeId) -> Instant {
     let now = env.now;
     ensure_tracked(env, node);
@@ -196,7 +201,7 @@ pub(crate) fn link_temporarily(env: &mut Env, node: NodeId) -> Instant {
     peer.linked_until - TEMPORARY_LINK
 }
 
-/// Closes the unneeded links that this node dialled.
+/// Closes the on-demand links that this node dialled and that have been idle for too long.
 pub(crate) fn close_idle(env: &mut Env) {
     let now = env.now;
     if env.neighbours.mesh {
@@ -215,9 +220,11 @@ pub(crate) fn close_idle(env: &mut Env) {
     }
 }
 
+/// Creates a peer record with a new session, to be dialled at `dial_at`.
 pub(crate) fn track(env: &mut Env, claim: &Claim, dial_at: Instant) {
     let now = env.now;
-    // Higher than that of any earlier session with this life, even if the life was forgotten.
+    // Derived from the clock, so that it exceeds every earlier generation even if the peer was forgotten in
+    // between.
     let generation = now.since_origin().as_nanos() as u64 + 1;
     let session = Session::new(generation, &env.config);
     let redial = Backoff::at(dial_at, env.config.redial.0);

@@ -1,4 +1,4 @@
-//! The state that belongs to another node and outlives its links: the session, its acknowledgements, and when it is dialled.
+//! Per-peer state that outlives individual links: the session, acknowledgements, and the redial backoff.
 
 use super::link::ConnectionId;
 use super::receivers::Exclusion;
@@ -9,56 +9,58 @@ use crate::session::Session;
 use crate::time::Instant;
 use core::time::Duration;
 
-/// See the module.
+/// The state of this node's relationship with one remote process.
 #[derive(Debug)]
 pub(crate) struct Peer {
     pub(crate) life: Life,
     pub(crate) session: Session,
     /// The active link.
     pub(crate) link: Option<LinkId>,
-    /// The previous active link. A new dial names it, which tells the peer that it is lost.
+    /// The most recent active link. A new `Hello` names it, so that the peer knows that it has been lost.
     pub(crate) last_link: Option<ConnectionId>,
-    /// When frames arrived over any link.
+    /// Liveness based on frames from any link, including tunnels.
     pub(crate) any_link: Liveness,
-    /// When frames arrived over a direct link, which is what an observer reports.
+    /// Liveness based on direct links only. This is what an observer reports.
     pub(crate) direct_link: Liveness,
-    /// It refuses this node. Until its `Resume` arrives, a link to it is no sign of life: it may have removed this node long ago.
+    /// The peer has refused this node. Until it sends a `Resume`, its frames do not count as a sign of life,
+    /// since it may have removed this node long ago.
     pub(crate) refuses: bool,
-    /// It has refused a send, since it stops.
+    /// The peer has refused a send because it is stopping.
     pub(crate) is_stopping: bool,
-    /// One of the two has refused the other for what it is. While a tunnel connects them, they are not dialled directly before this time.
+    /// After an admission refusal by either side, no direct dial is attempted before this time while a tunnel
+    /// exists.
     pub(crate) tunnel_until: Instant,
     pub(crate) redial: Backoff,
-    /// The last of this node's events that it has.
+    /// The last of this node's events that the peer has acknowledged.
     pub(crate) acked: u64,
-    /// The last of this node's events that was sent to it when its last link ended.
+    /// The last of this node's events that had been sent when the previous link closed.
     sent_upto: u64,
-    /// The number of events that were sent to it again.
+    /// The number of events retransmitted to the peer.
     pub(crate) resent: u64,
-    /// A link to it is needed until then, even if it is no neighbour.
+    /// A link is kept until this time, even if the peer is not a neighbour.
     pub(crate) linked_until: Instant,
-    /// Since when an unneeded link has had no traffic.
+    /// Since when an on-demand link has been idle.
     pub(crate) idle_since: Option<Instant>,
-    /// Bytes of its events that no turn has consumed.
+    /// Event bytes from the peer that handlers have not consumed.
     pub(crate) unconsumed: usize,
-    /// When such bytes, or those of an earlier process, were last consumed.
+    /// When handlers last consumed event bytes from this node id.
     pub(crate) consumed_at: Instant,
-    /// Whether this node's emitters wait for it.
+    /// Whether this node's emitters wait for the peer.
     pub(crate) exclusion: Exclusion,
-    /// The incarnation at which this node removed it, which the node must refute.
+    /// The incarnation number at which this node removed the peer, which the peer must refute.
     pub(crate) failed_at_incarnation: Option<u32>,
-    /// Another node had it in its view while it was removed here.
+    /// Set when another node still lists the peer after this node has removed it.
     pub(crate) seen_elsewhere: Option<SeenElsewhere>,
 }
 
-/// Since when another node has had it in its view, and when that was last heard.
+/// The first and the latest time at which a removed member was seen in another node's view.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SeenElsewhere {
     pub(crate) since: Instant,
     pub(crate) last: Instant,
 }
 
-/// The next dial, and the pause after it.
+/// Exponential backoff: the time of the next dial, and the delay that follows it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Backoff {
     pub(crate) at: Instant,
@@ -66,12 +68,13 @@ pub(crate) struct Backoff {
 }
 
 impl Backoff {
-    /// Dials at `at`, and then starts with the shortest pause.
+    /// Schedules a dial at `at`, with an initial delay of `shortest` after it.
     pub(crate) fn at(at: Instant, shortest: Duration) -> Backoff {
         Backoff { at, pause: shortest }
     }
 
-    /// After a failure: waits for the pause, with a jitter of a quarter from `dice` (0..512), and doubles it.
+    /// Schedules the next dial and doubles the delay. `dice` is a random number in `0..512` that adds ±25 %
+    /// of jitter.
     pub(crate) fn back_off(&mut self, now: Instant, longest: Duration, dice: u64) {
         let pause = self.pause.min(longest);
         self.at = now + pause * (768 + dice as u32) / 1024;
@@ -105,7 +108,7 @@ impl Peer {
         }
     }
 
-    /// A link to it has come up. Unless that is `relayed`, the next dial can follow after the shortest pause.
+    /// Records that a link was established. A direct link also resets the backoff.
     pub(crate) fn linked(&mut self, now: Instant, relayed: bool, shortest: Duration) {
         self.any_link.linked(now);
         if !relayed {
@@ -120,28 +123,29 @@ impl Peer {
         self.direct_link.set_relaxed(now, relaxed);
     }
 
-    /// It has no link. Its silence until now means nothing.
+    /// Resets the liveness of a peer without a link, so that its silence is measured from `now`.
     pub(crate) fn begin_silence(&mut self, now: Instant) {
         (self.any_link, self.direct_link) = (Liveness::new(now), Liveness::new(now));
     }
 
-    /// One of the two refuses the other for what it is, and may not do so for ever.
+    /// Suspends direct dials for `longest` after an admission refusal, which may be temporary.
     pub(crate) fn unwelcome(&mut self, now: Instant, longest: Duration) {
         self.tunnel_until = now + longest;
     }
 
-    /// Another node has it in its view. After two graces without such a report the time starts again.
+    /// Records that another node still lists this peer. `since` is reset after two grace periods without a
+    /// sighting.
     pub(crate) fn note_seen_elsewhere(&mut self, now: Instant, grace: Duration) {
         let before = self.seen_elsewhere.filter(|seen| now < seen.last + grace * 2);
         self.seen_elsewhere = Some(SeenElsewhere { since: before.map_or(now, |seen| seen.since), last: now });
     }
 
-    /// Records the last event that was sent over a link that has ended.
+    /// Records the last event that was sent on a link that has closed.
     pub(crate) fn note_sent(&mut self, cursor: Option<&Cursor>) {
         self.sent_upto = cursor.map_or(self.sent_upto, |cursor| cursor.next - 1);
     }
 
-    /// Sends this node's events after `seq`, and counts those that are sent again.
+    /// Records that sending resumes after `seq`, and counts the retransmitted events.
     pub(crate) fn resume_after(&mut self, seq: u64) {
         self.resent += self.sent_upto.saturating_sub(seq);
         self.sent_upto = seq;

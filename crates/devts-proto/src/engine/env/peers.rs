@@ -1,4 +1,6 @@
-//! The records of other nodes. Most do not change between two looks at the clock, so their earliest deadline is kept.
+//! The table of peers, which caches their earliest deadline.
+//!
+//! Every mutable access marks a peer as changed, so only changed peers need their deadline recomputed.
 
 use super::peer::Peer;
 use crate::id::NodeId;
@@ -7,13 +9,13 @@ use crate::time::Instant;
 use alloc::vec::Vec;
 use core::ops::Deref;
 
-/// See the module.
+/// The peer records, with change tracking.
 #[derive(Debug, Default)]
 pub(crate) struct Peers {
     of: Table<NodeId, Peer>,
-    /// Those whose deadline may have changed since it was computed. A node can be there twice.
+    /// Peers whose deadline may have changed since it was computed. May contain duplicates.
     changed: Vec<NodeId>,
-    /// Nothing is due with the others before.
+    /// A lower bound of the deadlines of all peers that are not in `changed`.
     due: Instant,
 }
 
@@ -26,7 +28,7 @@ impl Deref for Peers {
 }
 
 impl Peers {
-    /// The record of a node, to change it.
+    /// Returns a peer mutably and marks it as changed.
     #[inline]
     pub(crate) fn get_mut(&mut self, node: &NodeId) -> Option<&mut Peer> {
         if self.changed.last() != Some(node) {
@@ -35,13 +37,13 @@ impl Peers {
         self.of.get_mut(node)
     }
 
-    /// All records, to change them.
+    /// Iterates mutably over all peers, which invalidates the cached deadline.
     pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = (&NodeId, &mut Peer)> {
         self.due = Instant::ZERO;
         self.of.iter_mut()
     }
 
-    /// As `iter_mut`.
+    /// Like [`Self::iter_mut`], without the node ids.
     pub(crate) fn values_mut(&mut self) -> impl Iterator<Item = &mut Peer> {
         self.iter_mut().map(|(_, peer)| peer)
     }
@@ -57,13 +59,14 @@ impl Peers {
 
     fn note(&mut self, node: NodeId) {
         if self.changed.len() > self.of.len() {
-            self.due = Instant::ZERO; // to look at all takes less time
+            // Recomputing all deadlines is now cheaper than working through the list.
+            self.due = Instant::ZERO;
             self.changed.clear();
         }
         self.changed.push(node);
     }
 
-    /// Takes the nodes whose deadlines must be computed, and the earliest deadline of the others.
+    /// Returns the peers whose deadline must be recomputed, and the cached deadline of the rest.
     pub(crate) fn take_changed(&mut self, now: Instant) -> (Vec<NodeId>, Instant) {
         let mut changed = core::mem::take(&mut self.changed);
         if now >= self.due {
@@ -74,7 +77,7 @@ impl Peers {
         (changed, self.due)
     }
 
-    /// Nothing is due with any node before `due`, except with those in `changed`.
+    /// Caches `due` as the earliest deadline of all peers except those in `changed`.
     pub(crate) fn keep(&mut self, changed: Vec<NodeId>, due: Instant) {
         (self.changed, self.due) = (changed, due);
     }

@@ -1,34 +1,36 @@
-//! The records that links and peers keep of the receivers of events. The part `events` decides on them.
+//! Data about event receivers that is stored in link and peer records. The logic is in `events`.
 
 use crate::time::Instant;
 
-/// The receivers of one origin's events below a node.
+/// A summary of the receivers below a node in one origin's broadcast tree.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Subtree {
-    /// The last event that all of them have, excluded ones aside.
+    /// The lowest position of the receivers that are not excluded.
     pub(crate) upto: u64,
     pub(crate) members: u32,
-    /// The number of links to the farthest one.
+    /// The number of hops to the farthest receiver.
     pub(crate) depth: u8,
 }
 
 /// Why this node's emitters do not wait for a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Reason {
-    /// It blocked them for too long, or took events much more slowly than others.
+    /// The member blocked the emitter for too long, or was much slower than the other receivers.
     Slow,
-    /// It asked for old events, which the others have had for long.
+    /// The member is replaying old events that the other receivers already have.
     Replays,
 }
 
-/// Whether this node's emitters wait for a member, and what decides that.
+/// Whether a member is excluded from backpressure, and the measurements that decide it.
 #[derive(Debug, Default)]
 pub(crate) struct Exclusion {
     pub(crate) excluded: Option<Reason>,
-    /// Since when it has blocked the emitter, and its position at the last check.
+    /// Since when the member has blocked the emitter without progress.
     pub(crate) blocking_since: Option<Instant>,
+    /// The member's position at the last check.
     pub(crate) blocked_at: u64,
-    /// How often it was slow, and since when it has kept up again.
+    /// How often the member has been excluded as slow.
     pub(crate) times: u32,
+    /// Since when the excluded member has been keeping up.
     pub(crate) kept_up_since: Option<Instant>,
 }

@@ -1,4 +1,7 @@
-//! Acknowledgements of events and calls. They travel with the writes of a link, one in 5 ms at most; [`clock`](crate::engine::clock) sends those that are due on their own.
+//! Acknowledgements of events and calls.
+//!
+//! Acknowledgements are piggybacked on other writes, at most once every 5 ms. On an idle link,
+//! [`clock`](crate::engine::clock) sends them when their maximum delay expires.
 
 use super::topology::{Topology, topology};
 use super::{EventDelivery, window};
@@ -11,27 +14,29 @@ use crate::wire;
 use crate::wire::Frame;
 use alloc::vec::Vec;
 
-/// An acknowledgement of so many received bytes is sent at once.
+/// Number of received bytes after which an acknowledgement is sent immediately.
 pub(crate) const ACK_BYTES: usize = 256 * 1024;
-/// How many origins that this node does not know one peer may name: far more than a cluster has, and a bound for one that lies.
+/// Maximum number of unknown origins tracked per peer. Far above any real cluster, it bounds the memory that
+/// a malicious peer can consume.
 pub(crate) const MAX_ORIGINS: usize = 4096;
 
 impl EventDelivery {
-    /// Acknowledges if the sender may be waiting for it.
+    /// Acknowledges immediately if so many bytes are unacknowledged that the sender may be blocked.
     pub(crate) fn ack_if_large(&mut self, env: &mut Env, id: LinkId) {
         if env.links.get(&id).is_some_and(|link| link.acks.bytes >= ACK_BYTES) {
             self.ack_now(env, id);
         }
     }
 
-    /// Acknowledges everything received over this link.
+    /// Immediately acknowledges everything received on this link.
     pub(crate) fn ack_now(&mut self, env: &mut Env, id: LinkId) {
         self.write_acks(env, id);
         env.request_control_write(id);
     }
 
-    /// Adds the acknowledgements that are due to the next write.
+    /// Adds the pending acknowledgements to the link's next write.
     pub(crate) fn write_acks(&mut self, env: &mut Env, id: LinkId) {
+        // Subtree reports must precede the `Have` that they qualify.
         self.tree.write_subtrees(env, id);
         let Some(link) = env.links.get_mut(&id).filter(|link| link.acks.any()) else { return };
         let history = &self.history;
@@ -48,7 +53,7 @@ impl EventDelivery {
         }
     }
 
-    /// Asks the other nodes to acknowledge this node's events at once, because a caller waits for that.
+    /// Requests immediate acknowledgements of this node's events, because a caller is waiting for them.
     pub(crate) fn hasten(&mut self, env: &mut Env) {
         if self.window.ack_requested == self.window.last {
             return;
@@ -60,7 +65,7 @@ impl EventDelivery {
         request_acks(env, links, me, last);
     }
 
-    /// Also asks a link that begins to carry `origin` while a caller waits.
+    /// Extends a pending acknowledgement request to a link that has just started to carry `origin`.
     pub(crate) fn request_ack_of_new(&mut self, env: &mut Env, id: LinkId, origin: Life) {
         let asked = match origin == env.own_life() {
             true => self.window.ack_requested,
@@ -72,12 +77,12 @@ impl EventDelivery {
         }
     }
 
-    /// The peer acknowledges events.
+    /// Handles a `Have` frame, which acknowledges events.
     pub(crate) fn on_have(&mut self, env: &mut Env, id: LinkId, entries: Vec<(Life, u64)>) {
         self.learn_positions(env, id, entries, false);
     }
 
-    /// The peer has these events. `asks` if it wants to know who has more.
+    /// Records the peer's positions. `asks` is true if the peer wants to know whether this node is ahead.
     pub(crate) fn learn_positions(
         &mut self,
         env: &mut Env,
@@ -107,7 +112,9 @@ impl EventDelivery {
             news |= self.own_events_acked(env, id, seq);
         }
         if !more.is_empty() {
-            // A node that has lost the origin and lacks events learns at once whom to ask. Others would answer in turn, without end.
+            // Notify a peer that is behind and has no source, so that it can start a repair right away. Peers
+            // that are making progress are not answered, or the two nodes would exchange `Have` frames
+            // forever.
             env.send_frame(id, &Frame::Have(more));
         }
         if news {
@@ -115,15 +122,18 @@ impl EventDelivery {
         }
     }
 
-    /// The peer has this node's events up to `seq`. Returns whether it gets them from now on.
+    /// Records that the peer has this node's events up to `seq`. Returns whether that starts the stream to
+    /// the peer.
     fn own_events_acked(&mut self, env: &mut Env, id: LinkId, seq: u64) -> bool {
         let me = env.own_life();
         let Some((link, life)) = env.links.get_mut(&id).and_then(Link::with_peer) else { return false };
         let begins = env.neighbours.contains(life.node) && !link.flow.cursors.contains_key(&me);
+        // A neighbour's first `Have` on a link tells this node where to resume sending.
         if begins {
             link.flow.cursors.insert(me, Cursor::at(seq + 1));
         }
-        // In a tree, the receivers below the peer may have had these events already.
+        // In a tree the subtree may already have had these events, so any acknowledgement can move the
+        // window.
         let mut matters = !Topology::of(&env.neighbours).has_direct_acks();
         if let Some(peer) = env.peers.get_mut(&life.node) {
             if begins {
@@ -141,14 +151,17 @@ impl EventDelivery {
         begins
     }
 
-    /// The peer has the events of another origin up to `seq`. Returns whether it lacks some that it gets only if it knows that this node has them.
+    /// Records the peer's position in the events of another origin. Returns whether the peer is behind and
+    /// needs to be told that this node has more.
     fn learn_position(&mut self, env: &mut Env, id: LinkId, (origin, seq): (Life, u64), asks: bool) -> bool {
         if self.is_settled(env, origin, seq) {
-            return false; // there can be thousands
+            // Fast path: there can be thousands of departed origins.
+            return false;
         }
         let has_forwarders = topology(env).has_forwarders();
         let Some(link) = env.links.get_mut(&id) else { return false };
         let known = link.flow.positions.insert(origin, seq);
+        // Positions never move backwards.
         if let Some(later) = known.filter(|known| *known > seq) {
             link.flow.positions.insert(origin, later);
         }
@@ -156,7 +169,9 @@ impl EventDelivery {
         let goes_there = has_forwarders && link.flow.cursors.contains_key(&origin);
         let position = self.history.position(origin);
         if let Some(peer) = link.peer().filter(|_| seq > position) {
-            self.ends.answered(origin, peer.node, seq); // another acknowledgement may be older than the question
+            // Only a higher position counts as a response. Any other `Have` may have been sent before our
+            // query.
+            self.ends.answered(origin, peer.node, seq);
         }
         self.start_repair(env, origin);
         if seq > position && !self.repairs.contains_key(&origin) {
@@ -168,7 +183,8 @@ impl EventDelivery {
         position > seq && !goes_there && !gets_events
     }
 
-    /// Counts an origin that the peer names and this node does not know. Returns whether to remember what the peer has of it.
+    /// Counts an unknown origin against the peer's [`MAX_ORIGINS`] quota. Returns whether to track the peer's
+    /// position in it.
     fn count_origin(&mut self, env: &mut Env, id: LinkId, origin: Life) -> bool {
         let known = self.knows(env, origin);
         let Some(link) = env.links.get_mut(&id) else { return false };
@@ -177,12 +193,12 @@ impl EventDelivery {
         !new || link.flow.unknown <= MAX_ORIGINS
     }
 
-    /// Whether this node has events of `origin`, or has it in its view.
+    /// Returns whether `origin` is in this node's event history or in its view.
     pub(crate) fn knows(&self, env: &Env, origin: Life) -> bool {
         self.history.knows(origin) || env.members.is_alive(origin)
     }
 
-    /// Drops what peers have of origins that this node does not know, unless it asks for their events.
+    /// Drops the peers' positions in unknown origins, except for origins under repair.
     pub(crate) fn forget_unknown(&mut self, env: &mut Env) {
         let knows = |origin: &Life| self.history.knows(*origin) || env.members.is_alive(*origin);
         for flow in env.links.values_mut().map(|link| &mut link.flow) {
@@ -191,7 +207,8 @@ impl EventDelivery {
         }
     }
 
-    /// Drops events of a departed origin once all nodes have them, failed members included: they can return and ask.
+    /// Drops the events of a departed origin that all peers have. Failed members count too, since they may
+    /// return and request the events.
     fn trim_departed(&mut self, env: &mut Env, origin: Life) {
         if env.members.is_alive(origin) || !topology(env).has_direct_acks() || env.members.awaits_return() {
             return;
@@ -205,7 +222,7 @@ impl EventDelivery {
     }
 }
 
-/// Asks these links to acknowledge once they have been sent the events of `origin` up to `last`.
+/// Requests an acknowledgement on each link as soon as it has sent the events of `origin` up to `last`.
 pub(crate) fn request_acks(env: &mut Env, links: Vec<LinkId>, origin: Life, last: u64) {
     for id in links {
         env.links.get_mut(&id).expect("the caller found it").ack_requests.insert(origin, last);

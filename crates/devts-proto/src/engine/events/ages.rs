@@ -1,5 +1,8 @@
-//! For how long lives have been over. A node passes that on to its next process, and to those that take its positions: else each restart and each
-//! joiner would remember them anew, and where nodes restart every day they would never be forgotten.
+//! Tracks how long ago each departed process terminated, which is called its *age*.
+//!
+//! Ages are passed to the node's next process and to peers that adopt its positions. Otherwise every restart
+//! and every join would reset the retention period, and a cluster with daily restarts would never forget a
+//! process.
 
 use super::EventDelivery;
 use crate::engine::env::Env;
@@ -10,45 +13,50 @@ use crate::wire::Hint;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-/// The most lives of which others may tell the age: far more than a cluster has, and a bound for a peer that lies.
+/// Maximum number of ages buffered from peers. Far above any real cluster, it bounds the memory that a
+/// malicious peer can consume.
 const MAX_ANNOUNCED: usize = 1 << 16;
-/// How long an age waits for the position or claim of its life, which follows with a snapshot at the latest, or not at all.
+/// How long a received age is buffered while waiting for the matching position or claim, which may never
+/// arrive.
 const POSITION_TIMEOUT: Duration = Duration::from_secs(3600);
-/// The most ended lives that are remembered: as many as a snapshot can name beside the members and those that dispatch has seen forgotten.
+/// Maximum number of departed processes to remember. A snapshot's version vector must be able to hold them,
+/// along with the members and the table of forgotten processes.
 const MAX_ENDED: usize = 1 << 15;
-/// In a vector each life takes at most so many bytes.
+/// Each entry of a version vector takes at most 26 bytes.
 const _: () = assert!((MAX_ENDED + 2000 + 4096) * 26 <= MAX_PLAIN, "a snapshot can name all lives");
 
-/// The age of a life, before its position or claim.
+/// An age received from a peer ahead of the process's position or claim.
 #[derive(Debug)]
 pub(crate) struct Announced {
-    /// When the life is forgotten.
+    /// When the process is to be forgotten.
     until: Instant,
     since: Instant,
 }
 
 impl EventDelivery {
-    /// For how long this node has known that a life is over. One that it has forgotten is old.
+    /// Returns how long ago `origin` departed. A process that is not in the history counts as old enough to
+    /// be forgotten.
     pub(crate) fn age(&self, env: &Env, origin: Life) -> Duration {
         let unnoted = if self.history.knows(origin) { Duration::ZERO } else { env.config.forget_after * 2 };
         self.noted_age(env, origin).unwrap_or(unnoted)
     }
 
-    /// For how long a life has been over, if this node has seen that or peers say so.
+    /// Returns how long ago `origin` departed, if this node saw the departure or a peer has reported it.
     pub(crate) fn noted_age(&self, env: &Env, origin: Life) -> Option<Duration> {
         let until = self.departed.get(&origin).or_else(|| Some(&self.told_ages.get(&origin)?.until))?;
         Some((env.config.forget_after * 2).saturating_sub(until.since(env.now)))
     }
 
-    /// This node knows of a life outside the view, but did not see it depart. If nobody has told its age either, it counts as too old to be announced,
-    /// unless its events have just arrived.
+    /// Records a process that is outside the view and whose departure this node did not see.
+    ///
+    /// If no peer has reported its age, the process counts as expired, unless this node holds events of it.
     pub(crate) fn note_ended(&mut self, env: &Env, origin: Life) {
         let announced = self.told_ages.remove(&origin).map(|life| life.until);
         let least = if self.holds_events(origin) { Duration::ZERO } else { env.config.forget_after };
         self.departed.entry(origin).or_insert(announced.unwrap_or(env.forget_at(least)));
     }
 
-    /// The same for all lives whose positions this node has.
+    /// Calls [`Self::note_ended`] for every origin in the history that is not in the view.
     pub(crate) fn note_all_ended(&mut self, env: &Env) {
         for origin in self.history.vector().into_keys() {
             if !env.members.is_alive(origin) {
@@ -57,8 +65,11 @@ impl EventDelivery {
         }
     }
 
-    /// Beyond [`MAX_ENDED`] the lives that ended first are forgotten, as if their time were over, and before them those without events, such as calls of a
-    /// command. So are their events beyond half of that: other nodes may have forgotten a few more, and must not get their positions.
+    /// Enforces [`MAX_ENDED`] by ageing processes prematurely: first those without events, such as CLI
+    /// invocations, then the oldest.
+    ///
+    /// Processes beyond the limit are forgotten. Those beyond half of the limit already expire, because other
+    /// nodes may have forgotten slightly more of them and must not receive their positions again.
     pub(super) fn age_excess(&mut self, env: &Env) {
         if self.departed.len() <= MAX_ENDED / 2 {
             return;
@@ -74,7 +85,8 @@ impl EventDelivery {
         }
     }
 
-    /// Tells the ages of those of `lives` that are over. Their positions or claims follow.
+    /// Sends the ages of the departed processes among `lives`. The caller sends their positions or claims
+    /// next.
     pub(crate) fn tell_ages(&self, env: &mut Env, to: LinkId, lives: impl Iterator<Item = Life>) {
         let ended = lives.filter(|origin| !env.members.is_alive(*origin));
         let ages: Vec<(Life, u64)> = ended.map(|origin| (origin, self.age(env, origin).as_secs())).collect();
@@ -84,7 +96,7 @@ impl EventDelivery {
         }
     }
 
-    /// A peer tells the ages of lives in seconds.
+    /// Buffers ages received from a peer, in seconds.
     pub(crate) fn learn_ages(&mut self, env: &Env, ages: Vec<(Life, u64)>) {
         let room = MAX_ANNOUNCED.saturating_sub(self.told_ages.len());
         for (origin, age) in ages.into_iter().take(room) {
@@ -95,7 +107,8 @@ impl EventDelivery {
         }
     }
 
-    /// Drops the ages of lives whose positions did not follow, such as those that this node has forgotten too.
+    /// Drops buffered ages whose position never arrived, for example because this node has already forgotten
+    /// the process.
     pub(super) fn drop_unused_ages(&mut self, env: &Env) {
         self.told_ages.retain(|_, life| env.now.since(life.since) < POSITION_TIMEOUT);
     }

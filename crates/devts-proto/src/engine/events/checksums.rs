@@ -1,24 +1,25 @@
-//! A cache of checksums: the same long run goes to many links, and its frame is the same each time.
+//! Caches frame checksums, since the same large run is sent as an identical frame on many links.
 
 use crate::id::Life;
 use alloc::collections::VecDeque;
 
-/// The checksum of a shorter run is computed faster than found.
+/// Minimum size of a cached run. For a shorter run, computing the checksum is faster than a lookup.
 const LONG: usize = 8 * 1024;
-/// The cache holds what one link takes at once, several times over.
+/// Number of cached checksums: several times the number of runs in one write.
 const CAPACITY: usize = 32;
 
-/// Origin, first event, number of events and bytes identify a run, since events never change.
+/// Cache key: origin, first sequence number, event count and length. This is unique because events are
+/// immutable.
 type Run = (Life, u64, u32, usize);
 
-/// See the module.
+/// A FIFO cache of the checksums of recently sent runs.
 #[derive(Debug, Default)]
 pub(crate) struct ChecksumCache {
     recent: VecDeque<(Run, u32)>,
 }
 
 impl ChecksumCache {
-    /// The checksum of the frame of this run.
+    /// Returns the checksum of the run's frame, calling `sum` on a cache miss.
     pub(crate) fn get_or_compute(&mut self, run: Run, sum: impl FnOnce() -> u32) -> u32 {
         if run.3 < LONG {
             return sum();

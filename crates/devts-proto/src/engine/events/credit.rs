@@ -1,5 +1,6 @@
-//! The receive budget: how many bytes peers may send before turns have consumed them. Events are counted for each link and calls for each
-//! session.
+//! Credit-based flow control, which limits the received bytes that handlers have not consumed yet.
+//!
+//! Credit for events is tracked per link, and credit for calls per session.
 
 use super::acks::ACK_BYTES;
 use crate::config::MAX_RUN;
@@ -9,20 +10,23 @@ use crate::engine::env::peer::Peer;
 use crate::id::{LinkId, NodeId};
 use crate::wire::Frame;
 
-/// The smallest window, which every peer has however many links there are. An event that fits into a run is sent whole, so with less than a
-/// run one of 64 KiB would wait forever.
+/// Minimum receive window of a peer, regardless of the number of links. An event that fits into a run is not
+/// fragmented, so a window smaller than a run could block it forever.
 const MIN_WINDOW: usize = 128 * 1024;
 const _: () =
     assert!(MIN_WINDOW >= MAX_RUN + MIN_WINDOW / 4, "what is kept back of used credit leaves room for a run");
 
-/// The window of one peer, for events and again for calls: its share of the budget if the full windows of all links do not fit beside what nodes
-/// without a link have left here.
+/// Returns the receive window of one peer, which applies separately to events and to calls.
+///
+/// If the configured windows of all links exceed the budget, each link gets an equal share. Unconsumed bytes
+/// from disconnected nodes are subtracted from the budget first.
 pub(crate) fn receive_window(env: &Env) -> usize {
     let budget = env.config.receive_budget.saturating_sub(env.absent_backlog);
     let share = budget / (2 * env.links.len().max(1));
     env.config.receive_window.min(share.max(MIN_WINDOW))
 }
 
+/// Recomputes the unconsumed bytes from nodes that have no link.
 fn count_absent(env: &mut Env) {
     let absent = env.peers.values().filter(|peer| peer.link.is_none());
     let absent: usize = absent.map(|peer| peer.unconsumed + peer.session.unconsumed()).sum();
@@ -30,7 +34,7 @@ fn count_absent(env: &mut Env) {
         absent + env.left_behind.values().map(|(events, calls)| events + calls).sum::<usize>();
 }
 
-/// A peer is no longer tracked. What it has sent may still wait for turns.
+/// Keeps a removed peer's unconsumed bytes on the budget until handlers have consumed them.
 pub(crate) fn leave_behind(env: &mut Env, peer: &Peer) {
     let (events, calls) = (peer.unconsumed, peer.session.unconsumed());
     if events + calls > 0 {
@@ -39,7 +43,8 @@ pub(crate) fn leave_behind(env: &mut Env, peer: &Peer) {
     }
 }
 
-/// The initial credit of a new link. It grows with the first event or call, so a silent peer holds no more.
+/// Sets the initial credit of a new link. It stays at the minimum until the first event or call, so that idle
+/// peers reserve little of the budget.
 pub(crate) fn initial_credit(env: &mut Env, id: LinkId) {
     count_absent(env);
     let window = receive_window(env).min(MIN_WINDOW);
@@ -49,13 +54,14 @@ pub(crate) fn initial_credit(env: &mut Env, id: LinkId) {
     peer.session.set_window(window);
 }
 
-/// Turns have consumed bytes that `via` sent: events, and the cost of calls. Those of its earlier processes came first.
+/// Returns credit for event and call bytes from `via` that handlers have consumed.
 pub(crate) fn consumed(env: &mut Env, via: NodeId, mut events: usize, mut calls: usize) {
     let link = env.link_to(via);
     if let Some(peer) = env.peers.get_mut(&via).filter(|_| events > 0) {
         peer.consumed_at = env.now;
     }
     let counts_absent = link.is_none() || !env.left_behind.is_empty();
+    // Bytes are consumed in arrival order, so those from the node's previous processes are settled first.
     if let Some(left) = env.left_behind.get_mut(&via) {
         let first = (events.min(left.0), calls.min(left.1));
         (events, calls) = (events - first.0, calls - first.1);
@@ -76,13 +82,14 @@ pub(crate) fn consumed(env: &mut Env, via: NodeId, mut events: usize, mut calls:
     }
 }
 
-/// Whether the peer may wait for credit, because turns here are slow.
+/// Returns whether the peer is low on credit, which means that local handlers are the bottleneck.
 pub(super) fn is_short(env: &Env, link: &Link) -> bool {
     let credit = link.flow.granted.saturating_sub(link.flow.received);
     credit < receive_window(env) as u64 / 4
 }
 
-/// Counts received event bytes against the credit. Returns `false` if that closed the link.
+/// Charges received event bytes against the credit. Closes the link and returns `false` if the peer exceeded
+/// it.
 pub(crate) fn charge_credit(env: &mut Env, id: LinkId, bytes: usize) -> bool {
     let Some(link) = env.links.get_mut(&id) else { return false };
     link.flow.received += bytes as u64;
@@ -93,16 +100,18 @@ pub(crate) fn charge_credit(env: &mut Env, id: LinkId, bytes: usize) -> bool {
     true
 }
 
-/// Admits the rest of an incomplete event whole.
+/// Grants enough credit to complete a fragmented event.
 pub(crate) fn admit_rest_of_event(env: &mut Env, id: LinkId, missing: usize) {
     let Some(link) = env.links.get_mut(&id) else { return };
+    // Handlers cannot consume a partial event, so an event larger than the window would otherwise deadlock.
     if link.flow.received + missing as u64 > link.flow.granted {
         link.flow.granted = link.flow.received + missing as u64;
         send_credit(env, id);
     }
 }
 
-/// Grants the peer more credit once that is worth a frame: a quarter of the window, and no more than an acknowledgement covers.
+/// Sends more credit once the increase is worth a frame: a quarter of the window or [`ACK_BYTES`], whichever
+/// is less.
 pub(crate) fn grant(env: &mut Env, id: LinkId) {
     let window = receive_window(env) as u64;
     let Some(link) = env.links.get_mut(&id) else { return };
@@ -117,7 +126,7 @@ pub(crate) fn grant(env: &mut Env, id: LinkId) {
     }
 }
 
-/// Sends the peer its credit.
+/// Sends the peer its current credit limits.
 pub(crate) fn send_credit(env: &mut Env, id: LinkId) {
     let Some(link) = env.links.get(&id) else { return };
     let Some(peer) = link.peer().and_then(|life| env.peers.get_mut(&life.node)) else { return };

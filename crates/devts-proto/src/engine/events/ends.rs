@@ -1,6 +1,9 @@
-//! The ends of origins. An origin's last events may still arrive from other members, so this node asks all of them, and reports the end after
-//! those events. The next process of the same node may have more of them on its disk: then the end is reported again, and precedes the events of
-//! that process.
+//! Decides when the event stream of a departed origin is complete.
+//!
+//! Other members may have events of the origin that this node has not received. This node therefore queries
+//! them, fetches those events, and only then outputs `Ended`. The node's next process may recover further
+//! events from its disk. In that case the stream is reopened with `Ending` and closed again before the events
+//! of the new process.
 
 use super::topology::topology;
 use super::{EventDelivery, credit};
@@ -13,48 +16,50 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-/// How long the others have to answer. A member that still hears the origin answers once it has lost it too. Above the full mesh, events may come
-/// over several links, so each end waits at least this long.
+/// How long members have to respond to the query. A member that is still connected to the origin responds
+/// only after losing it too. In a tree this is also the minimum wait, since events may be several hops away.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long missing events may take without any progress.
+/// How long to wait for missing events without any progress.
 const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(10);
-/// In place of a number, for a member that has not answered.
+/// Placeholder position for a member that has not responded.
 const UNANSWERED: u64 = u64::MAX;
 
-/// An end that is not reported yet.
+/// A departed origin for which `Ended` has not been output yet.
 #[derive(Debug)]
 struct End {
-    /// When the origin ended, one of its events last arrived, or turns that hold them up last made progress.
+    /// Start of the timeouts. Reset when an event arrives, or when handlers make progress on the backlog that
+    /// delays the events.
     since: Instant,
-    /// The last event that each member has, as far as this node knows. A member whose link breaks still has it.
+    /// Each member's last known position. It is kept when the member's link breaks, since the member still
+    /// has the events.
     last_at: BTreeMap<NodeId, u64>,
 }
 
-/// See the module.
+/// The departed origins whose last events may still arrive.
 #[derive(Debug, Default)]
 pub(crate) struct Ends(BTreeMap<Life, End>);
 
 impl Ends {
-    /// A member has said that it has the events of `origin` up to `last`, after it was asked or has lost the origin itself.
+    /// Records a member's response: it has the events of `origin` up to `last`.
     pub(crate) fn answered(&mut self, origin: Life, node: NodeId, last: u64) {
         if let Some(end) = self.0.get_mut(&origin) {
             end.last_at.insert(node, last);
         }
     }
 
-    /// An event of `origin` arrived, or a part of one.
+    /// Restarts the timeouts, because an event or fragment of `origin` has arrived.
     pub(crate) fn progressed(&mut self, now: Instant, origin: Life) {
         if let Some(end) = self.0.get_mut(&origin) {
             end.since = now;
         }
     }
 
-    /// This node was suspended for `late`, so nobody could answer.
+    /// Extends the timeouts by `late`, the time for which this node was suspended.
     pub(crate) fn forgive_suspension(&mut self, late: Duration) {
         self.0.values_mut().for_each(|end| end.since = end.since + late);
     }
 
-    /// When the next end is reported at the latest.
+    /// Returns when the next timeout expires.
     pub(crate) fn next_due(&self, now: Instant) -> Instant {
         let due = |end: &End| {
             let answers = end.since + ANSWER_TIMEOUT;
@@ -65,17 +70,17 @@ impl Ends {
 }
 
 impl EventDelivery {
-    /// An origin has departed. All nodes ask each other for the events that they lack.
+    /// Handles the departure of an origin by querying the other members for its last events.
     pub(crate) fn origin_departed(&mut self, env: &mut Env, origin: Life) {
         let last_at = self.ask_all(env, origin);
         self.ends.0.insert(origin, End { since: env.now, last_at });
         self.start_repair(env, origin);
     }
 
-    /// The next process of an origin that had departed joins. It may have more events of it.
+    /// Handles the restart of a departed origin, whose new process may have recovered more of its events.
     pub(crate) fn successor_joined(&mut self, env: &mut Env, origin: Life) {
         let last_at = self.ask_all(env, origin);
-        // Above the full mesh they may arrive by themselves, later than those of that process.
+        // In a tree the recovered events can arrive unrequested, possibly after those of the new process.
         let comes_unasked = topology(env).has_forwarders() && self.history.position(origin) > 0;
         if comes_unasked || self.ends.0.contains_key(&origin) || self.repairs.contains_key(&origin) {
             self.open_end(env, origin, last_at);
@@ -83,8 +88,10 @@ impl EventDelivery {
         self.start_repair(env, origin);
     }
 
-    /// A peer has more events of an origin that had departed. They precede those of its node's next process, unless some of these were delivered
-    /// before.
+    /// Reopens the stream of a departed origin because a peer has more of its events.
+    ///
+    /// This orders them before the events of the node's next process, so it is skipped once any of those have
+    /// been delivered.
     pub(crate) fn reopen_end(&mut self, env: &mut Env, origin: Life, from: LinkId) {
         let next = env.members.alive(origin.node).map(|claim| claim.life).filter(|next| *next != origin);
         let precede = next.is_some_and(|next| self.history.position(next) == 0);
@@ -102,14 +109,15 @@ impl EventDelivery {
         env.out.push_back(Output::Ending { origin });
     }
 
-    /// Asks all members for events of an origin that has departed. Returns the members that will answer.
+    /// Queries the neighbours for events of a departed origin. Returns the members whose response is
+    /// expected.
     fn ask_all(&mut self, env: &mut Env, origin: Life) -> BTreeMap<NodeId, u64> {
         self.departed.insert(origin, env.forget_at(Duration::ZERO));
         self.window_outdated = true;
         let mut last_at = BTreeMap::new();
-        // Above the full mesh only nodes with events of it ask, since most origins never emitted.
+        // In a tree, only nodes that have events of the origin send a query, since most origins never emit.
         if self.history.position(origin) > 0 || topology(env).tracks_idle_origins() {
-            // A new process of the same node may have events on its disk that the earlier one has not sent.
+            // This includes the node's new process, whose disk may hold events that were never sent.
             let others = env.members.others().map(|member| member.life.node);
             let asked = others.filter(|node| env.is_neighbour(*node));
             last_at.extend(asked.map(|node| (node, UNANSWERED)));
@@ -122,7 +130,7 @@ impl EventDelivery {
         Frame::Lacks { origin, from: self.history.position(origin) + 1, told: false }
     }
 
-    /// Asks the peer of a new link what it could not be asked, or has not answered, over the last one.
+    /// Repeats on a new link the queries that the peer has not answered yet.
     pub(crate) fn repeat_questions(&self, env: &mut Env, link: LinkId, node: NodeId) {
         let unanswered = |(_, end): &(&Life, &End)| end.last_at.get(&node) == Some(&UNANSWERED);
         for (origin, _) in self.ends.0.iter().filter(unanswered) {
@@ -130,7 +138,8 @@ impl EventDelivery {
         }
     }
 
-    /// Reports the ends of origins whose last events have arrived, as far as any member has them. Returns whether there were any.
+    /// Outputs `Ended` for each origin whose known events have all arrived or timed out. Returns whether
+    /// there were any.
     pub(crate) fn report_ends(&mut self, env: &mut Env) -> bool {
         if self.ends.0.is_empty() {
             return false;
@@ -153,8 +162,10 @@ impl EventDelivery {
         !ended.is_empty()
     }
 
-    /// Prolongs the wait for events that cannot be sent because this node's turns are still at earlier ones. If no turn consumes those either, they
-    /// may wait for this end themselves.
+    /// Extends the timeout while the missing events are blocked by flow control and handlers are making
+    /// progress.
+    ///
+    /// If handlers make no progress, the timeout still expires: they may be waiting for this very `Ended`.
     fn wait_for_turns(&mut self, env: &Env) {
         for (origin, end) in &mut self.ends.0 {
             let asked = self.repairs.get(origin).and_then(|repair| env.links.get(&repair.link?));
@@ -167,7 +178,8 @@ impl EventDelivery {
         }
     }
 
-    /// Reports the end of an origin now, if that has not happened yet. It precedes the origin's return.
+    /// Outputs `Ended` for `origin` now if it is still pending. This must precede the origin's return to the
+    /// view.
     pub(crate) fn report_end(&mut self, env: &mut Env, origin: Life) {
         if self.ends.0.remove(&origin).is_some() {
             env.out.push_back(Output::Ended { origin });

@@ -1,5 +1,7 @@
-//! The positions of origins that ended too long ago to be announced. A node that was away for days, or has founded a cluster, may lack their events. So
-//! each link carries them once, and the receiver has a gap for those that it has missed.
+//! Exchanges the positions of expired origins, which regular `Have` frames omit.
+//!
+//! A node that was offline for days, or that founded its own cluster, may have missed their events. Each link
+//! therefore carries these positions once, and the receiver reports a gap for what it has missed.
 
 use super::EventDelivery;
 use crate::engine::env::Env;
@@ -10,15 +12,17 @@ use crate::wire::Hint;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-/// The delay before a link carries the positions. A repair can begin first, and short links carry none.
+/// Delay before a new link carries the positions. It lets repairs start first and skips short-lived links.
 const TELL_AFTER: Duration = Duration::from_secs(10);
-/// The most positions in one frame. A peer on a narrow link must get a whole one before this node counts as silent.
+/// Maximum number of positions per frame. On a slow link a whole frame must arrive before the peer considers
+/// this node silent.
 const PER_FRAME: usize = 256;
-/// The most missed origins that are kept for one link. The first is enough for a snapshot, which has the others.
+/// Maximum number of missed origins stored per link. One gap is enough to trigger a snapshot, which covers
+/// the rest.
 const MAX_MISSED: usize = 1024;
 
 impl EventDelivery {
-    /// Sends the positions over the links that have not carried them yet.
+    /// Sends the positions of expired and forgotten origins on the links that have not carried them yet.
     pub(crate) fn tell_expired(&self, env: &mut Env) {
         let now = env.now;
         let is_due =
@@ -41,7 +45,7 @@ impl EventDelivery {
         }
     }
 
-    /// The peer of a link has these positions, and perhaps a state with their events. Keeps those that concern this node.
+    /// Stores those of the peer's expired positions that show that this node has missed events.
     pub(crate) fn learn_expired(
         &self,
         env: &mut Env,
@@ -52,7 +56,8 @@ impl EventDelivery {
         let me = env.members.me();
         let peer = env.links.get(&id).and_then(|link| env.members.get(link.active_peer()?.node));
         let is_donor = has_state && self.takes_states && peer.is_some_and(|peer| peer.claim.kind == me.kind);
-        // The events of an unknown origin may be from before this node's join. They concern it only as a part of a state.
+        // The events of an unknown origin may predate this node's join. They matter only if a snapshot from
+        // this peer would contain them.
         positions.retain(|(origin, _)| *origin != me.life && (is_donor || self.last_known(*origin) > 0));
         positions.retain(self.is_missed());
         if let Some(link) = env.links.get_mut(&id) {
@@ -61,10 +66,14 @@ impl EventDelivery {
         }
     }
 
-    /// Reports a gap for one missed origin whose events nobody sends. Its snapshot usually covers the other origins, as does that of a joiner.
+    /// Reports a gap for one missed origin whose events can no longer arrive.
+    ///
+    /// Only one is reported per call, because the snapshot that the gap triggers usually covers the other
+    /// origins.
     pub(crate) fn report_missed(&mut self, env: &mut Env) {
         let is_missed = self.is_missed();
         env.links.values_mut().for_each(move |link| link.flow.missed.retain(&is_missed));
+        // A joiner is about to restore a snapshot anyway.
         if self.takes_states && !env.members.me().ready {
             return;
         }
@@ -75,16 +84,18 @@ impl EventDelivery {
         self.give_up(env, origin, self.last_known(origin) + 1, last);
     }
 
-    /// Tests whether this node surely lacks events up to a position.
+    /// Returns a predicate that tests whether this node has definitely missed events up to a position.
     fn is_missed(&self) -> impl Fn(&(Life, u64)) -> bool {
         let evicted_upto = self.forgotten.evicted_upto();
         move |(origin, last)| {
             let known = self.last_known(*origin);
+            // An unknown origin proves nothing if it may have been evicted from the table of forgotten
+            // processes.
             (known + 1..=LAST_SEQUENCE).contains(last) && (known > 0 || Some(origin.boot) > evicted_upto)
         }
     }
 
-    /// This node's position of an origin, which may be forgotten.
+    /// Returns this node's position in an origin, even if the origin has been forgotten.
     fn last_known(&self, origin: Life) -> u64 {
         self.history.position(origin).max(self.forgotten.get(origin).unwrap_or(0))
     }

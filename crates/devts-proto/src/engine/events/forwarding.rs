@@ -9,14 +9,15 @@ use crate::engine::env::receivers::Subtree;
 use crate::id::{Life, LinkId, NodeId};
 
 impl EventDelivery {
-    /// The node from which this node receives the events of `origin`, if any.
+    /// Returns the node from which this node receives the events of `origin`, if any.
     pub(crate) fn source_of(&self, env: &Env, origin: Life) -> Option<NodeId> {
         let link = direct_link(env, origin).or_else(|| self.tree.parent_link(origin));
         let link = link.or_else(|| self.repairs.get(&origin)?.link)?;
         Some(env.links.get(&link)?.peer()?.node)
     }
 
-    /// Whether events of `origin` arrive without a request, from the origin itself or from the parent.
+    /// Returns whether events of `origin` are arriving unrequested, from the origin itself or from the
+    /// parent.
     pub(super) fn is_arriving(&self, env: &Env, origin: Life) -> bool {
         direct_link(env, origin).is_some() || self.tree.is_parent_delivering(env, origin)
     }

@@ -1,8 +1,8 @@
-//! Event delivery: accepts runs of other origins, and tracks what each node has.
+//! Event delivery: receives the events of other origins in order, and tracks each peer's positions.
 //!
-//! [`crate::history`] keeps the events, [`window`] limits this node's own, [`slow`] excludes receivers that
-//! hold it up, and [`repair`] requests missing events. Large clusters forward events along a broadcast
-//! [`tree`]; [`mod@topology`] lists what changes for the other parts.
+//! [`crate::history`] stores the events, [`window`] applies backpressure to local emitters, [`slow`] excludes
+//! slow receivers, and [`repair`] fetches missing events. Large clusters forward events along a broadcast
+//! [`tree`], and [`mod@topology`] lists how that affects the other modules.
 
 pub(super) mod acks;
 pub(super) mod ages;
@@ -42,28 +42,30 @@ use topology::topology;
 use tree::BroadcastTree;
 use window::SendWindow;
 
-/// The events of all origins: kept, sent and awaited.
+/// The state of event delivery for all origins.
 #[derive(Debug)]
 pub(super) struct EventDelivery {
     pub(super) history: History,
     pub(super) checksums: ChecksumCache,
     /// The event types of each origin, this node included.
     pub(super) types: Table<Life, Vec<TypeEntry>>,
-    /// Origins that are out of the view, and when they are forgotten.
+    /// Origins that are no longer in the view, with the time at which each is to be forgotten.
     pub(super) departed: BTreeMap<Life, Instant>,
-    /// The positions of origins with events that the history has forgotten.
+    /// The final positions of origins that have been removed from the history.
     pub(super) forgotten: Forgotten,
     /// See [`crate::Engine::take_states`].
     pub(super) takes_states: bool,
-    /// The lives of which this node will get the positions or claims, as peers say.
+    /// Ages received from peers for processes whose position or claim has not arrived yet.
     pub(super) told_ages: BTreeMap<Life, Announced>,
     pub(super) ends: Ends,
     pub(super) window: SendWindow,
-    /// Members were removed, perhaps many at once, so the send window must be updated.
+    /// The send window must be recomputed. Deferring this batches the work when many members are removed at
+    /// once.
     pub(super) window_outdated: bool,
     pub(super) repairs: BTreeMap<Life, Repair>,
     pub(super) tree: BroadcastTree,
-    /// Some link may carry events of other origins.
+    /// Whether any link may be forwarding another origin's events. Avoids a scan of all links for each
+    /// received run.
     pub(super) forwards_events: bool,
 }
 
@@ -86,6 +88,7 @@ impl EventDelivery {
         }
     }
 
+    /// Handles a `Run` frame.
     pub(super) fn on_run(
         &mut self,
         env: &mut Env,
@@ -95,11 +98,13 @@ impl EventDelivery {
         count: u32,
         events: &Bytes,
     ) {
+        // Charge first: the sender has spent the credit even if the events are discarded.
         if !credit::charge_credit(env, id, events.len()) {
             return;
         }
         if !self.is_expected(env, id, origin) {
-            return credit::grant(env, id); // it came for nothing, and has used credit
+            // Discard the events, but return the credit that they used.
+            return credit::grant(env, id);
         }
         match self.history.accept(origin, first, count, events) {
             Accepted::Deliver { first, count, events } => self.deliver(env, id, origin, first, count, events),
@@ -112,6 +117,7 @@ impl EventDelivery {
         credit::grant(env, id);
     }
 
+    /// Handles a `Fragment` frame.
     #[allow(clippy::too_many_arguments, reason = "they are the frame's fields")]
     pub(super) fn on_fragment(
         &mut self,
@@ -146,8 +152,10 @@ impl EventDelivery {
         credit::grant(env, id);
     }
 
-    /// Whether to accept events of `origin` here: always from itself, and from others if this node knows or repairs the origin. Above the full
-    /// mesh it is enough that the origin is a member.
+    /// Returns whether to accept events of `origin` on this link.
+    ///
+    /// They are accepted from the origin itself, and from other peers if the origin is in the history or
+    /// under repair. In a tree it is enough that the origin is a member.
     fn is_expected(&self, env: &Env, id: LinkId, origin: Life) -> bool {
         let from_itself = env.links.get(&id).and_then(|link| link.active_peer()) == Some(origin);
         let asked = self.history.knows(origin) || self.repairs.contains_key(&origin);
@@ -155,6 +163,7 @@ impl EventDelivery {
         origin != env.own_life() && (from_itself || asked)
     }
 
+    /// Outputs newly accepted events, forwards them, and schedules their acknowledgement.
     fn deliver(&mut self, env: &mut Env, id: LinkId, origin: Life, first: u64, count: u32, events: Bytes) {
         let Some((link, Life { node: via, .. })) = env.links.get_mut(&id).and_then(Link::with_peer) else {
             return;
@@ -171,12 +180,14 @@ impl EventDelivery {
             self.tree.track_receivers(env, origin);
         }
         self.repair_progressed(env, origin);
+        // `update_window` also evicts from the history.
         if self.history.is_full() {
             self.update_window(env);
         }
         self.ack_if_large(env, id);
     }
 
+    /// Handles events that this node already has.
     pub(super) fn on_duplicate(&mut self, env: &mut Env, id: LinkId, origin: Life, count: u64) {
         env.counters.events_known += count;
         // A repair requests events from a second peer on purpose, so its duplicates prune no link.
@@ -184,31 +195,35 @@ impl EventDelivery {
             self.tree.on_duplicate(env, id, origin);
         }
         if let Some(link) = env.links.get_mut(&id) {
+            // Charging `ACK_BYTES` forces an immediate acknowledgement, since the sender's idea of our
+            // position is stale.
             link.owe_ack(env.now, AckKind::Events, ACK_BYTES);
             link.acks.add_origin(origin);
         }
         self.ack_if_large(env, id);
     }
 
-    /// A run arrived while earlier events are missing. Its sender is asked to go back to the first missing one.
+    /// Handles events that arrived ahead of the position, by asking the sender to rewind to `next`.
     fn on_out_of_order(&mut self, env: &mut Env, id: LinkId, origin: Life, next: u64, last: u64) {
         env.counters.runs_early += 1;
         let Some(link) = env.links.get_mut(&id).filter(|link| !link.flow.pruned_by_us.contains(&origin))
         else {
-            return; // it was told to stop
+            // The link is pruned, and a `Want` would resubscribe it.
+            return;
         };
         if let Some(repair) = self.repairs.get_mut(&origin) {
             repair.owe_ack_after(id);
-            // The peer may have the missing events, and was not asked if it had not acknowledged any.
+            // The run proves that the peer is ahead. Record that, so that the repair considers this peer.
             let have = link.flow.positions.entry(origin).or_default();
             *have = last.max(*have);
             self.start_repair(env, origin);
         } else if link.flow.rewound_to.insert(origin, next) != Some(next) {
-            // Everything in flight arrives out of order too, so this is requested once.
+            // Everything else in flight is out of order too, so request each rewind only once.
             env.send_frame(id, &Frame::Want { origin, from: next });
         }
     }
 
+    /// Extends the type table of `origin`, ignoring entries that are already known.
     pub(super) fn on_types(
         &mut self,
         env: &mut Env,
@@ -222,7 +237,8 @@ impl EventDelivery {
         }
         let is_known = self.types.contains_key(&origin) || self.knows(env, origin);
         if !is_known && self.types.len() >= MAX_ORIGINS {
-            return; // whoever names so many makes them up
+            // Bound the memory that a peer can consume by inventing origins.
+            return;
         }
         let known = self.types.get_or_insert_with(origin, Vec::new);
         let skip = known.len().saturating_sub(usize::from(first));
@@ -237,6 +253,7 @@ impl EventDelivery {
         }
     }
 
+    /// Drops the events that all members have. Only the origin itself may declare them stable.
     pub(super) fn on_stable(&mut self, env: &mut Env, id: LinkId, origin: Life, upto: u64) {
         if env.links.get(&id).and_then(|link| link.active_peer()) == Some(origin) {
             self.history.retire(origin, upto.min(self.history.position(origin)));
@@ -244,12 +261,12 @@ impl EventDelivery {
     }
 }
 
-/// The origins whose record meets a condition.
+/// Returns the origins whose record satisfies a predicate.
 fn origins_where<T>(records: &BTreeMap<Life, T>, holds: impl Fn(&T) -> bool) -> Vec<Life> {
     records.iter().filter(|(_, record)| holds(record)).map(|(origin, _)| *origin).collect()
 }
 
-/// Requests a write on every link that carries events of this origin. Returns whether there is any.
+/// Requests a write on every link that carries events of `origin`. Returns whether there is such a link.
 fn request_event_writes(env: &mut Env, origin: Life) -> bool {
     let mut any = false;
     for link in env.links.values_mut() {

@@ -1,5 +1,8 @@
-//! A slow receiver among faster ones. While it holds the send window, the others get no more than it takes, so they look as slow as it is. In
-//! a trial the emitter runs ahead of it, as far as the history holds the events, and measures how fast the others are.
+//! Detects a receiver that makes progress, but much more slowly than the other receivers.
+//!
+//! Backpressure throttles the emitter to the speed of the slowest receiver, so all receivers appear equally
+//! slow. To tell them apart, the emitter runs a *trial*: it temporarily exceeds the send window and measures
+//! how quickly each receiver returns credit. This is done only in a full mesh.
 
 use super::EventDelivery;
 use super::acks::ACK_BYTES;
@@ -12,21 +15,27 @@ use crate::time::Instant;
 use alloc::collections::BTreeMap;
 use core::time::Duration;
 
-/// The slowest receiver is excluded if at least half of the others take events more than this many times as fast.
+/// The slowest receiver is excluded if at least half of the other receivers are faster by more than this
+/// factor.
 const MUCH_FASTER: u128 = 2;
-/// After a trial that excluded nobody, the next one comes after twice the time. The time doubles at most so often.
+/// Maximum number of times that the interval between trials doubles. It doubles after each trial without an
+/// exclusion.
 const DOUBLINGS: u32 = 6;
-/// If the emitter emits more than this between two credits of a receiver, the receiver has paused. Others return credit at least twice as often.
+/// A receiver counts as paused if more than this many bytes are emitted between two of its credit frames. An
+/// active receiver returns credit at least twice as often.
 const PAUSE_BYTES: u64 = 2 * ACK_BYTES as u64;
 
-/// A time in which the send window was always at least half full, so the slowest receiver always had events to take.
+/// Measurements for a period in which the send window stays more than half full.
+///
+/// The slowest receiver has a backlog throughout this period, so the acknowledgement rate equals its
+/// throughput.
 #[derive(Debug)]
 pub(crate) struct Hold {
     since: Instant,
-    /// The totals of acknowledged and of emitted bytes at that time.
+    /// Cumulative acknowledged and emitted bytes at the start of the period.
     acked: u64,
     emitted: u64,
-    /// The number of trials that excluded nobody.
+    /// The number of trials so far that excluded no receiver.
     trials: u32,
     trial: Option<Trial>,
     receivers: BTreeMap<LinkId, Receiver>,
@@ -35,25 +44,26 @@ pub(crate) struct Hold {
 #[derive(Debug)]
 struct Trial {
     since: Instant,
-    /// The total of emitted bytes at that time.
+    /// Cumulative emitted bytes at the start of the trial.
     emitted: u64,
-    /// How many bytes the emitter may run ahead of the send window. A batch in flight may have filled more than the window already.
+    /// How many bytes the emitter may exceed the send window by. Includes any overshoot of the last batch.
     ahead: u64,
-    /// How many bytes a receiver must consume.
+    /// The sample size: how many bytes a receiver must consume for its speed to be known.
     part: u64,
 }
 
-/// What a receiver has consumed.
+/// The consumption of one receiver, as inferred from its credit frames.
 #[derive(Debug)]
 struct Receiver {
-    /// The limit of its last credit, or of the first one in the trial, which is for events from before the trial.
+    /// The last credit limit. During a trial it is frozen at the first credit, which still covers older
+    /// events.
     limit: u64,
-    /// When that arrived, and how many bytes had been emitted then.
+    /// When that credit arrived, and the cumulative emitted bytes at that time.
     at: Instant,
     emitted: u64,
-    /// The total time of its pauses until then.
+    /// The total time for which the receiver was paused before that credit.
     paused: Duration,
-    /// How long it took to consume its part in the trial.
+    /// How long the receiver took to consume the trial's sample, once it has done so.
     took: Option<Duration>,
 }
 
@@ -63,22 +73,24 @@ impl Hold {
         Hold { since, acked, emitted, trials, trial: None, receivers: BTreeMap::new() }
     }
 
-    /// How many bytes the emitter may run ahead of the send window now.
+    /// Returns how many bytes the emitter may currently exceed the send window by.
     pub(crate) fn ahead(&self) -> u64 {
         self.trial.as_ref().map_or(0, |trial| trial.ahead)
     }
 
-    /// The peer has consumed events, so it accepts more.
+    /// Records a credit frame, which shows how many bytes the receiver has consumed.
     fn credited(&mut self, now: Instant, link: &Link, emitted: u64) {
         let (limit, trial) = (link.flow.limit, self.trial.as_ref());
         let new =
             Receiver { limit: 0, at: self.since, emitted: self.emitted, paused: Duration::ZERO, took: None };
         let receiver = self.receivers.entry(link.id).or_insert(new);
-        // Credits that arrive together count as one.
+        // The first credit of the trial is the baseline, and later ones are measured against it. The range
+        // excludes `now`, so that credits from the same read count as one and `took` is never zero.
         if let Some(trial) = trial.filter(|trial| (trial.since..now).contains(&receiver.at)) {
             let done = limit - receiver.limit >= trial.part;
             receiver.took = receiver.took.or(done.then(|| now.since(receiver.at)));
         } else if limit > receiver.limit {
+            // The burst of the trial itself must not look like a pause.
             let emitted_before = trial.map_or(emitted, |trial| trial.emitted);
             if emitted_before.saturating_sub(receiver.emitted) > PAUSE_BYTES {
                 receiver.paused += now.since(receiver.at);
@@ -87,26 +99,31 @@ impl Hold {
         }
     }
 
-    /// Whether a receiver is more than [`MUCH_FASTER`] times as fast as the slowest one, once it has consumed its part of the trial. It can do so
-    /// between two pauses, so those of the time before count, too.
+    /// Returns whether a receiver is more than [`MUCH_FASTER`] times as fast as the slowest receiver, or
+    /// `None` if it has not consumed the sample yet.
+    ///
+    /// A bursty receiver could consume the whole sample between two pauses, so its speed is scaled by the
+    /// fraction of time in which it was not paused.
     fn is_much_faster(&self, now: Instant, acked: u64, receiver: &Receiver) -> Option<bool> {
         let (part, took) = (self.trial.as_ref()?.part, receiver.took?);
         let active = now.since(self.since).saturating_sub(receiver.paused).as_nanos();
         let slowest = u128::from(acked - self.acked);
+        // part / took * (active / elapsed) > MUCH_FASTER * slowest / elapsed, rearranged to avoid division.
         Some(u128::from(part) * active > MUCH_FASTER * slowest * took.as_nanos())
     }
 }
 
 impl EventDelivery {
-    /// Starts a trial if the send window has been held for long enough.
+    /// Starts a trial if the emitter has been throttled for long enough.
     pub(crate) fn watch_pace(&mut self, env: &mut Env) {
         let now = env.now;
         let (unacked, emitted) = (self.window.unacked(), self.window.emitted());
-        // The send window is no smaller than this share. Above it, `bound` is the window.
+        // `least` is a lower bound of the window. Once `unacked` exceeds it, `bound` holds the exact size.
         let least = window::share(env, env.members.count());
         let busy = topology(env).has_direct_acks() && unacked > least / 2;
         let window = || if unacked > least { self.window.bound } else { self.window_bytes(env) };
         let Some(window) = busy.then(window).filter(|window| unacked > window / 2) else {
+            // The backlog has drained, so the acknowledgement rate no longer measures the slowest receiver.
             self.window.hold = None;
             return;
         };
@@ -117,13 +134,16 @@ impl EventDelivery {
         let Some(hold) = &mut self.window.hold else { return };
         let pause = env.config.slow_after * (1 << hold.trials.min(DOUBLINGS));
         if blocked && hold.trial.is_none() && now.since(hold.since) >= pause {
+            // Allow `unacked + window / 2` bytes in flight, so that fast receivers get twice the sample size.
             let (ahead, part) = (unacked - window / 2, window / 4);
             hold.trial = Some(Trial { since: now, emitted, ahead, part });
         }
     }
 
-    /// The peer gives credit for the events that it has consumed. The trial ends once at least half of the receivers, the slowest one aside, have
-    /// turned out to be much faster, or once all have consumed a quarter of the send window.
+    /// Handles a credit frame, and ends the trial if its result is known.
+    ///
+    /// The slowest receiver is excluded as soon as half of the other receivers have proved much faster.
+    /// Otherwise the trial ends when all receivers have consumed the sample, a quarter of the send window.
     pub(crate) fn compare_pace(&mut self, env: &mut Env, id: LinkId) {
         let (now, emitted, acked) = (env.now, self.window.emitted(), self.window.acked());
         let (Some(hold), Some(link)) = (&mut self.window.hold, env.links.get(&id)) else { return };
@@ -137,6 +157,7 @@ impl EventDelivery {
                 if let Some(is_fast) = receiver.and_then(|receiver| hold.is_much_faster(now, acked, receiver))
                 {
                     done += 1;
+                    // A receiver that is itself about to be excluded is no evidence against another one.
                     fast += usize::from(is_fast && !self.is_beyond(env, peer, window));
                 }
             }

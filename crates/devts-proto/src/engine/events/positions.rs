@@ -1,4 +1,4 @@
-//! Exchange of positions: on a new link, from time to time, and after a restored state.
+//! Anti-entropy for event positions, and garbage collection of departed origins.
 
 use super::EventDelivery;
 use super::topology::topology;
@@ -13,7 +13,7 @@ use crate::wire::Frame;
 use alloc::vec::Vec;
 
 impl EventDelivery {
-    /// The node has restored a state that contains the events up to `vector`, so they are not delivered again.
+    /// Advances the positions to those of a restored snapshot, so that its events are not delivered again.
     pub(crate) fn restored(&mut self, env: &mut Env, vector: &Vector) {
         let me = env.own_life();
         for (origin, seq) in vector.iter().filter(|(origin, _)| **origin != me) {
@@ -27,7 +27,7 @@ impl EventDelivery {
         }
     }
 
-    /// Compares vectors with a random neighbour, which finds whatever a lost frame would have told.
+    /// Sends the version vector and the view digest to a random neighbour, which recovers from lost frames.
     pub(crate) fn sync_with_one(&mut self, env: &mut Env) {
         self.retry_stale(env);
         let links = env.active_links();
@@ -40,20 +40,23 @@ impl EventDelivery {
         view_sync::send_digest(env, chosen, false);
     }
 
-    /// The positions of this node. Above the full mesh, origins without events are left out: there are many, and a node with events of them
-    /// announces that.
+    /// Returns the positions to announce to peers.
+    ///
+    /// In a tree, origins without events are omitted: there are many, and any node that has their events
+    /// announces them.
     pub(crate) fn advertised(&self, env: &Env) -> impl Iterator<Item = (Life, u64)> {
         let lists_idle = topology(env).tracks_idle_origins();
         let vector = self.history.vector().into_iter();
         vector.filter(move |(origin, seq)| (lists_idle || *seq > 0) && !self.is_expired(env, *origin))
     }
 
-    /// Whether events of this origin are kept here.
+    /// Returns whether the history retains any events of `origin`.
     pub(super) fn holds_events(&self, origin: Life) -> bool {
         self.history.floor(origin) < self.history.position(origin)
     }
 
-    /// Whether nothing follows from a peer's position of an ended origin: both have the same one, and no events are kept here.
+    /// Returns whether a peer's position in a departed origin can be ignored, because it equals ours and no
+    /// events are retained.
     pub(crate) fn is_settled(&self, env: &Env, origin: Life, seq: u64) -> bool {
         seq > 0
             && seq == self.history.position(origin)
@@ -63,19 +66,23 @@ impl EventDelivery {
             && !self.tree.is_outstanding(origin)
     }
 
-    /// Whether an origin departed longer ago than events are kept, or is unknown. Its position is not announced: nodes that have forgotten it would
-    /// take it for new, ask for its events, and report a gap.
+    /// Returns whether an origin departed more than `forget_after` ago, or is unknown.
+    ///
+    /// The position of an expired origin is not announced. A node that has already forgotten it would treat
+    /// it as new, request its events, and report a gap.
     pub(crate) fn is_expired(&self, env: &Env, origin: Life) -> bool {
         let is_old = |until: &Instant| env.now + env.config.forget_after >= *until;
         let is_old = self.departed.get(&origin).map_or(!self.holds_events(origin), is_old);
         !env.members.is_alive(origin) && is_old
     }
 
-    /// Forgets origins that departed long ago: their events after `forget_after`, and their existence after twice that. Until then a late
-    /// copy of an event is not taken for a new one.
+    /// Garbage-collects departed origins: drops their events after `forget_after`, and their positions after
+    /// twice that time.
+    ///
+    /// Keeping the position longer lets this node recognise a late duplicate.
     pub(crate) fn forget_origins(&mut self, env: &mut Env) {
         let now = env.now;
-        // Some were known from others before they were members, or have returned.
+        // An origin may have returned, or its events may have been known before it entered the view.
         self.departed.retain(|origin, _| !env.members.is_alive(*origin));
         self.note_all_ended(env);
         self.drop_partial_events();
@@ -101,7 +108,7 @@ impl EventDelivery {
         self.update_window(env);
     }
 
-    /// Drops the received part of events whose rest no longer arrives.
+    /// Drops partially received events of departed origins if no more fragments are arriving.
     fn drop_partial_events(&mut self) {
         let expected = |origin: &&Life| self.repairs.contains_key(origin);
         self.departed
@@ -110,16 +117,20 @@ impl EventDelivery {
             .for_each(|origin| self.history.drop_stalled_event(*origin));
     }
 
-    /// Of the origins that ended, events are kept for the last alone, as many as members are remembered: where nodes come and go all the time, theirs
-    /// would fill the history. The others' positions are still announced, so a member that was away learns that it lacks events. The earlier
-    /// processes of this node are not counted: nobody else may have their events.
+    /// Drops the events of all but the most recently departed origins, which would fill the history under
+    /// high churn.
+    ///
+    /// The limit is the number of remembered members. Positions are still announced, so a returning member
+    /// detects what it missed. This node's own previous processes are exempt, since it may hold the only copy
+    /// of their events.
     fn let_go(&mut self, env: &mut Env) {
         let me = env.own_life().node;
         let mut ended: Vec<_> = self
             .departed
             .iter()
             .filter(|(origin, _)| origin.node != me && !self.repairs.contains_key(origin))
-            // Many that this node has restored may have ended "now".
+            // Break ties by boot number, since many origins restored from disk can have the same departure
+            // time.
             .map(|(origin, until)| (self.holds_events(*origin), *until, origin.boot, *origin))
             .collect();
         ended.sort_unstable();
@@ -134,7 +145,7 @@ impl EventDelivery {
         self.end_read_cursors(env);
     }
 
-    /// Removes the cursors of peers that have got their gap in the events of an ended origin, and all events after it.
+    /// Removes cursors that are past the end of a departed origin whose events have been dropped.
     fn end_read_cursors(&self, env: &mut Env) {
         for link in env.links.values_mut() {
             let is_over = |(origin, cursor): &(&Life, &Cursor)| {

@@ -1,5 +1,14 @@
-//! Repair: requests missing events of an origin that died or cannot be reached, and decides when they are a gap. Events that one member has
-//! dropped may be at another, so gaps are reported late rather than wrongly.
+//! Repair: fetches missing events from other peers when their origin has failed or is unreachable.
+//!
+//! Each origin has at most one [`Repair`], which is in one of two states:
+//!
+//! - *Fetching* (`link` is set): one peer has been sent a `Want`, and this node waits for the events.
+//! - *Searching* (`link` is `None`): no peer is known to have the events. All neighbours have been sent a
+//!   `Lacks` query, and this node waits for their responses.
+//!
+//! A search that finds nothing ends in a gap, and the position skips the missing events for good. Events that
+//! one member has evicted may still be in the history of another member, so this module prefers reporting a
+//! gap late to reporting a false one.
 
 use super::acks::MAX_ORIGINS;
 use super::topology::{direct_link, topology};
@@ -18,26 +27,27 @@ use crate::wire::Frame;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-/// Above the full mesh, missing events are not a gap before this time. A node two links away may have them, and each of the two links waits
-/// for events that may arrive by themselves.
+/// Minimum duration of a search in a broadcast tree. A node two hops away may have the events, and each hop
+/// first waits for them to arrive from its parent.
 const MULTI_HOP_WAIT: Duration = Duration::from_secs(2);
-/// An unanswered request is repeated after this time.
+/// Timeout after which an unanswered request is retried.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The repair of one origin's events.
+/// State of the repair of one origin's events.
 #[derive(Debug)]
 pub(crate) struct Repair {
-    /// The link over which events were requested.
+    /// The link on which the events were requested, or `None` while searching for a peer that has them.
     pub(crate) link: Option<LinkId>,
-    /// When events were last requested, or an answer or a part of an event last arrived.
+    /// Time of the last request or progress. Timeouts are measured from here.
     since: Instant,
-    /// When the repair began.
+    /// When the repair started.
     began: Instant,
-    /// Peers that have dropped the missing events, and the first one that each still had.
+    /// Peers that responded with `Gap`, each with the oldest sequence number that it still retains.
     tried: Vec<(LinkId, u64)>,
-    /// Peers that lack the same events.
+    /// Peers that reported that they are missing the same events.
     lacking: Vec<LinkId>,
-    /// Peers that sent later events or have dropped the missing ones. Each waits for an acknowledgement once the repair is done.
+    /// Peers that sent later events, a `Gap` or a query. Their acknowledgement is deferred until the repair
+    /// completes.
     owed_acks: Vec<LinkId>,
 }
 
@@ -53,17 +63,17 @@ impl Repair {
         }
     }
 
-    /// This node was suspended for `late`, so nobody could answer.
+    /// Extends the timeouts by `late`, the time for which this node was suspended.
     pub(crate) fn forgive_suspension(&mut self, late: Duration) {
         (self.since, self.began) = (self.since + late, self.began + late);
     }
 
-    /// Whether this peer has dropped the missing events.
+    /// Returns whether this peer has responded that it evicted the missing events.
     fn has_tried(&self, link: LinkId) -> bool {
         self.tried.iter().any(|(tried, _)| *tried == link)
     }
 
-    /// Adds a peer that waits for an acknowledgement.
+    /// Defers the acknowledgement to this peer until the repair completes.
     pub(crate) fn owe_ack_after(&mut self, link: LinkId) {
         if !self.owed_acks.contains(&link) {
             self.owed_acks.push(link);
@@ -72,8 +82,10 @@ impl Repair {
 }
 
 impl EventDelivery {
-    /// Requests events of `origin` if a peer has more than this node and they do not arrive by themselves.
+    /// Requests events of `origin` from a peer that is ahead, unless they are already arriving.
     pub(crate) fn start_repair(&mut self, env: &mut Env, origin: Life) {
+        // At most one request is outstanding per origin. A searching repair falls through, because a peer may
+        // have announced a higher position since the last attempt.
         match self.repairs.get(&origin) {
             Some(Repair { link: Some(_), .. }) => return,
             None if origin == env.own_life() || self.is_arriving(env, origin) => return,
@@ -85,19 +97,21 @@ impl EventDelivery {
         }
     }
 
-    /// Requests the missing events over this link, and waits for them.
+    /// Requests the missing events on `link` and puts the repair into the fetching state.
     fn ask(&mut self, env: &mut Env, link: LinkId, origin: Life) {
         let repair = self.repairs.entry(origin).or_insert_with(|| Repair::new(env.now));
         (repair.link, repair.since) = (Some(link), env.now);
         self.request_from(env, link, origin);
     }
 
-    /// Whether requested events are still expected over this link.
+    /// Returns whether a repair is waiting for events on this link.
     pub(crate) fn awaits_events(&self, link: LinkId) -> bool {
         self.repairs.values().any(|repair| repair.link == Some(link))
     }
 
-    /// A link whose peer has more events of `origin`, except those tried. A peer that did not answer comes last.
+    /// Picks a peer that is ahead in the events of `origin` and has not evicted the missing ones.
+    ///
+    /// Peers whose last request timed out are tried last, so retries rotate among the candidates.
     fn peer_ahead(&self, env: &Env, origin: Life) -> Option<LinkId> {
         let (position, repair) = (self.history.position(origin), self.repairs.get(&origin));
         let more = |link: &&Link| {
@@ -108,18 +122,22 @@ impl EventDelivery {
         env.links.values().filter(more).min_by_key(|link| link.flow.unanswered_at).map(|link| link.id)
     }
 
+    /// Asks the peer of `link` to send all events of `origin` after this node's position.
     pub(crate) fn request_from(&mut self, env: &mut Env, link: LinkId, origin: Life) {
         let from = self.history.position(origin) + 1;
+        // A `Want` re-subscribes this node, so it also cancels an earlier prune.
         if let Some(link) = env.links.get_mut(&link) {
             link.flow.pruned_by_us.remove(&origin);
         }
         env.send_frame(link, &Frame::Want { origin, from });
+        // Switch to the normal heartbeat rate, so that a stalled link is detected quickly.
         if let Some(life) = env.links.get(&link).and_then(|link| link.peer()) {
             env.expect_heartbeats(life.node);
         }
     }
 
-    /// A part of an event arrived. A long event over a slow link takes longer than a request may stay unanswered.
+    /// Counts a received fragment as progress. A large event on a slow link can take longer than
+    /// [`REQUEST_TIMEOUT`].
     pub(crate) fn fragment_arrived(&mut self, env: &Env, link: LinkId, origin: Life) {
         self.ends.progressed(env.now, origin);
         if let Some(repair) = self.repairs.get_mut(&origin).filter(|repair| repair.link == Some(link)) {
@@ -128,7 +146,7 @@ impl EventDelivery {
         self.tree.on_fragment(env.now, link, origin);
     }
 
-    /// Events of `origin` have arrived, which may complete the repair.
+    /// Completes the repair of `origin` if this node has caught up with the peer that it asked.
     pub(crate) fn repair_progressed(&mut self, env: &mut Env, origin: Life) {
         let now = env.now;
         self.ends.progressed(now, origin);
@@ -136,9 +154,13 @@ impl EventDelivery {
             return;
         };
         repair.since = now;
-        repair.tried.retain(|(_, first)| *first > next); // the others have what is missing now
+        // A peer that had evicted the old missing events becomes a candidate again once the position reaches
+        // its oldest retained event.
+        repair.tried.retain(|(_, first)| *first > next);
         let asked = repair.link.and_then(|link| env.links.get(&link));
         let upto = asked.and_then(|link| link.flow.positions.get(&origin)).copied().unwrap_or(0);
+        // While searching, `upto` is 0, so any progress ends the search. `resume_origin` starts a new repair
+        // if events are still missing.
         if self.history.position(origin) >= upto {
             let owed = self.repairs.remove(&origin).map_or(Vec::new(), |repair| repair.owed_acks);
             self.ack_owed(env, origin, owed);
@@ -146,12 +168,13 @@ impl EventDelivery {
         }
     }
 
-    /// Acknowledges to the peers that waited for a repair, or leaves them to the next one.
+    /// Sends the deferred acknowledgements, or hands them over to the next repair if one has started.
     fn ack_owed(&mut self, env: &mut Env, origin: Life, owed: Vec<LinkId>) {
         let lacks = Frame::Lacks { origin, from: self.history.position(origin) + 1, told: true };
         for id in owed {
             match self.repairs.get_mut(&origin) {
                 Some(repair) => repair.owe_ack_after(id),
+                // The peer may be waiting for a response before it reports the end of the departed origin.
                 None if topology(env).reaches_all_members() && self.departed.contains_key(&origin) => {
                     env.send_frame(id, &lacks)
                 }
@@ -160,8 +183,10 @@ impl EventDelivery {
         }
     }
 
-    /// Continues after a repair: with the origin itself, or with another peer. Events that the origin sent meanwhile arrived out of order
-    /// and were dropped, so it must be asked again.
+    /// Resubscribes to the origin after a repair, or starts the next repair if there is no direct link.
+    ///
+    /// Events that the origin sent during the repair arrived out of order and were dropped, so the origin
+    /// must rewind its cursor.
     fn resume_origin(&mut self, env: &mut Env, origin: Life) {
         match direct_link(env, origin) {
             Some(direct) => self.request_from(env, direct, origin),
@@ -169,7 +194,7 @@ impl EventDelivery {
         }
     }
 
-    /// The peer has dropped the events of `origin` before `next`.
+    /// Handles a `Gap` frame: the peer has evicted the events of `origin` before `next`.
     pub(crate) fn on_gap(&mut self, env: &mut Env, id: LinkId, origin: Life, next: u64) {
         let now = env.now;
         if next > LAST_SEQUENCE {
@@ -179,22 +204,28 @@ impl EventDelivery {
             return;
         }
         if next <= self.history.position(origin) + 1 {
-            // Nothing is missing here. The peer waits for an acknowledgement, as if it had sent the events.
+            // No event is missing here. The peer still expects an acknowledgement, as if it had sent the
+            // events.
             return self.on_duplicate(env, id, origin, 0);
         }
         if self.repairs.len() >= MAX_ORIGINS && !self.repairs.contains_key(&origin) {
-            return; // whoever names so many makes them up
+            // Bound the memory that a peer can consume by inventing origins.
+            return;
         }
         let repair = self.repairs.entry(origin).or_insert_with(|| Repair::new(now));
         if repair.link != Some(id) && repair.has_tried(id) {
-            return; // saying it again puts off nothing
+            // Ignore a repeated, unsolicited `Gap`. It must not restart the timeout.
+            return;
         }
         repair.tried.retain(|(tried, _)| *tried != id);
         repair.tried.push((id, next));
         repair.owe_ack_after(id);
         if repair.link.is_some_and(|asked| asked != id) {
-            return; // somebody else was asked meanwhile
+            // A request to another peer is outstanding, and that peer may still deliver.
+            return;
         }
+        // Escalate step by step: try another peer that is known to be ahead, then query all neighbours, then
+        // check whether this is a gap. The last two steps do nothing once a request is outstanding.
         repair.link = None;
         repair.since = now;
         self.start_repair(env, origin);
@@ -202,8 +233,9 @@ impl EventDelivery {
         self.conclude_repair(env, origin);
     }
 
-    /// Asks all neighbours, because none is known to have the missing events. Those that have them answer, and so do those that lack them
-    /// too.
+    /// Sends a `Lacks` query to every neighbour that has not responded yet, unless a request is outstanding.
+    ///
+    /// A neighbour responds with `Have` if it has the events, and with `Lacks` if it is missing them too.
     fn query_all(&mut self, env: &mut Env, origin: Life) {
         let Some(repair) = self.repairs.get(&origin).filter(|repair| repair.link.is_none()) else { return };
         let asked = |link: &LinkId| repair.has_tried(*link) || repair.lacking.contains(link);
@@ -214,11 +246,16 @@ impl EventDelivery {
         }
     }
 
-    /// The peer lacks events of `origin` from `from` on, and waits for them. `asks` unless this is an answer.
+    /// Handles a `Lacks` frame: the peer is missing the events of `origin` starting at `from`.
+    ///
+    /// `asks` is true for a query and false for a response. Responses are never answered, which prevents an
+    /// endless exchange.
     pub(crate) fn on_lacks(&mut self, env: &mut Env, id: LinkId, origin: Life, from: u64, asks: bool) {
         let Some(has) = from.checked_sub(1) else {
             return env.close_misbehaving(id, "it lacks the event before the first");
         };
+        // If this node is ahead, `learn_positions` responds with `Have`. If the peer is ahead, it starts a
+        // repair.
         self.learn_positions(env, id, alloc::vec![(origin, has)], asks);
         let position = self.history.position(origin);
         let Some(peer) = env.links.get(&id).and_then(|link| link.peer()) else { return };
@@ -226,7 +263,7 @@ impl EventDelivery {
         let comes = self.is_arriving(env, origin);
         match self.repairs.get_mut(&origin) {
             Some(repair) if repair.link.is_some() => {
-                // The peer that was asked may have them, so the answer follows the repair.
+                // Our own request may still succeed. Responding now could make the peer report a false gap.
                 return if asks {
                     repair.owe_ack_after(id)
                 };
@@ -234,8 +271,10 @@ impl EventDelivery {
             _ if has > position => return,
             Some(repair) if repair.lacking.contains(&id) => {}
             Some(repair) => repair.lacking.push(id),
+            // Either `Have` was sent above, or more events are about to arrive from the origin or the parent.
             None if has < position || comes => return,
-            None => {} // the peer need not wait for this node either
+            // Nothing is expected here either. Respond, so that the peer does not wait for this node.
+            None => {}
         }
         if asks && !view_sync::is_congested(env, id, MAX_FRAME) {
             env.send_frame(id, &Frame::Lacks { origin, from: position + 1, told: true });
@@ -243,19 +282,26 @@ impl EventDelivery {
         self.conclude_repair(env, origin);
     }
 
-    /// Decides whether the missing events are a gap: once every member has dropped them (or lacks them, if the origin has dropped them), or
-    /// after `answer_timeout`. While the origin lives and has not dropped them, it may still send them: in a mesh the repair ends, above it the
-    /// origin is asked.
+    /// Decides whether a searching repair has found a gap.
+    ///
+    /// The missing events are a gap once every member has evicted them, or after [`answer_timeout`]. If the
+    /// origin itself has evicted them, members that are missing them too count as having responded.
+    ///
+    /// There is no gap while the origin is alive and has not sent `Gap`, because it may still deliver the
+    /// events. In a full mesh the repair is then abandoned. In a tree the origin is asked directly.
     fn conclude_repair(&mut self, env: &mut Env, origin: Life) {
         let now = env.now;
         let Some(repair) = self.repairs.get(&origin).filter(|repair| repair.link.is_none()) else { return };
         let tried = |node| env.link_to(node).is_some_and(|link| repair.has_tried(link));
         let direct = tried(origin.node);
+        // A `Lacks` response is final only if the origin has evicted the events. Otherwise that peer could
+        // still receive them.
         let lacks = |node| direct && env.link_to(node).is_some_and(|link| repair.lacking.contains(&link));
         let answered = |node: NodeId| tried(node) || lacks(node);
         let all_asked = match topology(env).reaches_all_members() {
             true => env.members.others().all(|member| answered(member.life.node)) && !others_may_return(env),
-            // A neighbour without a link will get one or be removed. A node further away may have the events and pass them to a neighbour.
+            // Wait for neighbours that have no link yet: each will either connect or be removed from the
+            // view. Also give distant nodes time to pass the events to a neighbour.
             false => {
                 let done = |(node, peer): (&NodeId, &Peer)| {
                     answered(*node) || (peer.link.is_none() && !env.is_neighbour(*node))
@@ -263,13 +309,14 @@ impl EventDelivery {
                 now >= repair.began + MULTI_HOP_WAIT && env.peers.iter().all(done)
             }
         };
-        // This looks at all members, so it is done only where it matters.
+        // Evaluated lazily, because `answer_timeout` scans all members.
         let since = repair.since;
         let late = || now >= since + answer_timeout(env);
         let has_not_said = env.members.is_alive(origin) && !direct;
         if has_not_said && topology(env).reaches_all_members() {
             self.repairs.remove(&origin);
         } else if has_not_said {
+            // Restart an expired timeout, or `next_conclusion` would keep returning a time in the past.
             if late() {
                 self.repairs.get_mut(&origin).expect("found above").since = now;
             }
@@ -279,7 +326,7 @@ impl EventDelivery {
         }
     }
 
-    /// Above the full mesh, requests events from the origin itself if no neighbour has them.
+    /// Requests the events directly from the origin, dialling it first if necessary. Used only in a tree.
     fn ask_origin(&mut self, env: &mut Env, origin: Life) {
         match env.link_to(origin.node) {
             Some(direct) => self.ask(env, direct, origin),
@@ -287,7 +334,7 @@ impl EventDelivery {
         }
     }
 
-    /// Decides the repairs that wait for answers.
+    /// Re-evaluates all searching repairs. Called on timeouts.
     pub(crate) fn conclude_due(&mut self, env: &mut Env) {
         for origin in origins_where(&self.repairs, |repair| repair.link.is_none()) {
             self.start_repair(env, origin);
@@ -295,7 +342,7 @@ impl EventDelivery {
         }
     }
 
-    /// When the next one is due.
+    /// Returns the time at which [`Self::conclude_due`] must next run.
     pub(crate) fn next_conclusion(&self, env: &Env) -> Instant {
         let mut waiting = self.repairs.values().filter(|repair| repair.link.is_none()).peekable();
         if waiting.peek().is_none() {
@@ -309,26 +356,30 @@ impl EventDelivery {
         due.min().expect("one waits")
     }
 
-    /// Reports a gap, and skips the missing events: no reachable node has them.
+    /// Reports the events that no reachable node has as a gap, and requests the events that follow it.
     fn report_gap(&mut self, env: &mut Env, origin: Life) {
         let Some(Repair { tried, owed_acks: mut owed, .. }) = self.repairs.remove(&origin) else { return };
+        // Keep the gap as small as possible by continuing with the peer whose history reaches back furthest.
         let Some((link, next)) = tried.into_iter().min_by_key(|(_, next)| *next) else { return };
         let first = self.history.position(origin) + 1;
+        // The position has advanced since that peer responded, so there is no gap after all.
         if next <= first {
             self.resume_origin(env, origin);
             return self.ack_owed(env, origin, owed);
         }
         self.give_up(env, origin, first, next - 1);
         if !self.is_expired(env, origin) {
-            // Other nodes that lack the events would otherwise learn this only from the next comparison of vectors.
+            // Announce the new position now. Other nodes that are missing these events would otherwise only
+            // notice at the next anti-entropy exchange.
             env.broadcast(None, &Frame::Have(alloc::vec![(origin, next - 1)]));
         }
         self.request_from(env, link, origin);
-        owed.retain(|waiting| *waiting != link); // it goes on
+        // The `Want` above already serves as this peer's acknowledgement.
+        owed.retain(|waiting| *waiting != link);
         self.ack_owed(env, origin, owed);
         let has_later = |link: &Link| link.flow.positions.get(&origin).is_some_and(|last| *last >= next);
-        // What the origin has sent meanwhile was dropped as out of order. An idle origin sends nothing more
-        // unless it is asked, which happens when the repair completes.
+        // Events that the origin sent during the repair were dropped as out of order, and an idle origin does
+        // not resend them unprompted. Keep a repair open, so that its completion resubscribes to the origin.
         let bypasses_origin = direct_link(env, origin).is_some_and(|direct| direct != link);
         if (bypasses_origin || !self.is_arriving(env, origin)) && env.links.get(&link).is_some_and(has_later)
         {
@@ -338,29 +389,30 @@ impl EventDelivery {
         }
     }
 
-    /// These events are a gap.
+    /// Reports `first..=last` as a gap and advances the position past it.
     pub(super) fn give_up(&mut self, env: &mut Env, origin: Life, first: u64, last: u64) {
         env.counters.events_missed = env.counters.events_missed.saturating_add(last + 1 - first);
         env.out.push_back(Output::Gap { origin, first, last });
         self.history.skip_to(origin, last);
     }
 
-    /// The peer that was asked for events of `origin` will not send them.
+    /// Abandons the current request for events of `origin` and starts over.
     fn restart_repair(&mut self, env: &mut Env, origin: Life) {
         let owed = self.repairs.remove(&origin).map_or(Vec::new(), |repair| repair.owed_acks);
         self.resume_origin(env, origin);
         self.ack_owed(env, origin, owed);
     }
 
-    /// A link closed. Events requested there are requested elsewhere.
+    /// Restarts the repairs that depend on a link that has closed.
     pub(crate) fn reassign_repairs(&mut self, env: &mut Env, link: LinkId) {
+        // `report_gap` continues on a link from `tried`, so those links must still be open as well.
         let asked = |repair: &Repair| repair.link == Some(link) || repair.has_tried(link);
         for origin in origins_where(&self.repairs, asked) {
             self.restart_repair(env, origin);
         }
     }
 
-    /// Repeats requests that were not answered in time.
+    /// Retries the requests that have timed out, preferably with another peer.
     pub(crate) fn retry_stale(&mut self, env: &mut Env) {
         let now = env.now;
         let stale = |repair: &Repair| repair.link.is_some() && now.since(repair.since) >= REQUEST_TIMEOUT;
@@ -373,7 +425,7 @@ impl EventDelivery {
         }
     }
 
-    /// The origin itself has a link now, so other peers need not send its events.
+    /// Switches a repair over to the origin, which is now connected by the link `direct`.
     pub(crate) fn origin_linked(&mut self, env: &mut Env, direct: LinkId, origin: Life) {
         if !topology(env).reaches_all_members() {
             if self.repairs.get(&origin).is_some_and(|repair| repair.link.is_none()) {
@@ -381,6 +433,8 @@ impl EventDelivery {
             }
             return;
         }
+        // In a full mesh the origin resumes from the position exchanged on the new link. Unsubscribe from the
+        // other peer to avoid duplicates.
         if let Some(link) = self.repairs.remove(&origin).and_then(|repair| repair.link)
             && link != direct
         {
@@ -389,8 +443,10 @@ impl EventDelivery {
     }
 }
 
-/// Whether another node had a removed member in its view until just now. After a partition, a node that joined meanwhile and lacks
-/// earlier events may return first, and the others follow in a moment.
+/// Returns whether a removed member was recently seen in another node's view, and may be about to return.
+///
+/// When a partition heals, the first member to return may have joined during the partition and not have the
+/// older events. Members that do have them follow shortly after.
 fn others_may_return(env: &Env) -> bool {
     let patience = answer_timeout(env);
     let recent = |at: Instant| env.now < at + patience;
@@ -400,8 +456,11 @@ fn others_may_return(env: &Env) -> bool {
     env.peers.iter().any(back)
 }
 
-/// How long others may take to find an origin dead, to be asked, and to answer: each step takes less than a member may be silent, and a
-/// verdict two graces. A neighbour without a link could not be asked yet, and gets four times as long.
+/// Returns how long a search waits for responses.
+///
+/// Other nodes must detect the origin's failure, receive the query and respond. Each of these three steps
+/// takes less than `silent_after`, and the failure verdict takes two grace periods. The timeout is quadrupled
+/// while a neighbour has no link and therefore could not be queried.
 fn answer_timeout(env: &Env) -> Duration {
     let once = env.config.silent_after * 3 + env.config.grace * 2 + env.config.heartbeat;
     let unasked =

@@ -1,6 +1,9 @@
-//! Slow receivers: all exclusions are decided and counted here. Emitters do not wait for an excluded receiver, so it may get a gap. An emitter
-//! excludes members, and a forwarder in the broadcast tree the receivers below it. Only receivers that are slow are counted: one that replays
-//! old events is merely late, and one that is silent is the failure detector's business.
+//! Excludes slow receivers from backpressure.
+//!
+//! Emitters do not wait for an excluded receiver, so it may see a gap. An emitter excludes members, and a
+//! forwarder in the broadcast tree excludes its children. Receivers that are replaying old events or are
+//! silent are excluded too, but are not counted as slow: the former are only catching up, and the latter are
+//! left to the failure detector.
 
 use super::EventDelivery;
 use super::topology::topology;
@@ -17,22 +20,25 @@ use crate::time::Instant;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-/// Further exclusions do not prolong the time in which a member must keep up before it counts again.
+/// Cap on the number of past exclusions that lengthen a member's probation.
 const MOST_EXCLUSIONS: u32 = 12;
 
 impl Exclusion {
-    /// Whether emitters do not wait for the member.
+    /// Returns whether the member is excluded from backpressure.
     pub(crate) fn is_excluded(&self) -> bool {
         self.excluded.is_some()
     }
 
-    /// Whether it is excluded, and has not caught up since.
+    /// Returns whether the member is excluded and has not caught up yet.
     pub(super) fn is_far_behind(&self) -> bool {
         self.is_excluded() && self.kept_up_since.is_none()
     }
 
-    /// The excluded member is `near` the last event, or not. Returns whether it has been for long enough to count again: `slow_after` for each
-    /// time that it was slow.
+    /// Records whether the excluded member is `near` the last event, and returns whether its probation is
+    /// over.
+    ///
+    /// The member must keep up for `slow_after` per past exclusion, so that a chronically slow member stalls
+    /// the emitter less and less often.
     fn keeps_up(&mut self, now: Instant, near: bool, slow_after: Duration) -> bool {
         if !near {
             self.kept_up_since = None;
@@ -42,11 +48,12 @@ impl Exclusion {
         now.since(since) >= slow_after * self.times.min(MOST_EXCLUSIONS)
     }
 
-    /// The member has blocked the emitter or not, and has stood still or not. Returns whether it has done both for `slow_after`.
+    /// Returns whether the member has blocked the emitter without any progress for `slow_after`.
     fn blocks(&mut self, now: Instant, blocks: bool, stands: bool, slow_after: Duration) -> bool {
         match self.blocking_since {
             _ if !blocks => self.blocking_since = None,
             Some(since) if stands => return now.since(since) >= slow_after,
+            // The member has just started blocking or has made progress, which restarts the timer.
             _ => self.blocking_since = Some(now),
         }
         false
@@ -54,19 +61,23 @@ impl Exclusion {
 }
 
 impl Link {
-    /// Whether the peer is excluded as a receiver of `origin`. Guests always are.
+    /// Returns whether the peer is excluded as a receiver of `origin`. Guests are always excluded.
     pub(crate) fn is_excluded(&self, origin: Life) -> bool {
         self.is_guest || self.flow.excluded.contains(&origin)
     }
 }
 
 impl EventDelivery {
-    /// Excludes members that have blocked the emitter for `slow_after`: the slowest one, and all that make no progress. Those that keep up
-    /// count again. Returns whether any was excluded.
+    /// Excludes members that have blocked the emitter for `slow_after`, and readmits those that have caught
+    /// up.
+    ///
+    /// `live` is the lowest position of the awaited receivers. Returns whether a member was excluded.
     pub(super) fn exclude_blocking(&mut self, env: &mut Env, live: u64) -> bool {
         let (now, slow_after) = (env.now, env.config.slow_after);
         let (me, blocked) = (env.own_life(), self.window.unacked() > self.window.bound);
-        // Without others that it waits for, the emitter would run away from a member that returns.
+        // If no other receiver is awaited, nothing throttles the emitter, and an excluded member could never
+        // catch up. In that case, and in a tree, a member that has reached `live` is readmitted without
+        // probation.
         let has_direct_acks = topology(env).has_direct_acks();
         let others = has_direct_acks && self.window.slowest.1 > 0;
         let (near, mut slow) = (self.window_bytes(env) / 2, Vec::new());
@@ -77,7 +88,7 @@ impl EventDelivery {
                 && reached < self.window.last
                 && is_awaited(&env.links, &env.members, &env.neighbours, peer);
             let exclusion = &mut peer.exclusion;
-            // Others at the same event do not count as progress.
+            // A member must advance itself. Merely being level with other stalled members is not progress.
             let moves = reached != exclusion.blocked_at || reached >= self.window.last;
             let returns = exclusion.is_excluded()
                 && (exclusion.keeps_up(now, self.history.bytes_after(me, reached) <= near, slow_after)
@@ -85,6 +96,7 @@ impl EventDelivery {
             if returns && exclusion.excluded.take() == Some(Reason::Slow) {
                 env.out.push_back(Output::Slow { node: *node, excluded: false });
             }
+            // A tree has no speed trials, so the slowest subtree is timed out even if it makes progress.
             let stands = reached == exclusion.blocked_at || (!has_direct_acks && reached == live);
             if exclusion.blocks(now, blocks, stands, slow_after) {
                 slow.push(*node);
@@ -95,12 +107,13 @@ impl EventDelivery {
         !slow.is_empty()
     }
 
-    /// Whether a receiver lacks more than the send window. Only a [trial](super::pace) lets one get so far behind.
+    /// Returns whether a receiver is behind by more than the send window, which only a [trial](super::pace)
+    /// allows.
     pub(super) fn is_beyond(&self, env: &Env, peer: &Peer, window: u64) -> bool {
         self.history.bytes_after(env.own_life(), peer.acked) > window
     }
 
-    /// Excludes the receivers that lack more than the send window.
+    /// Excludes the receivers that are behind by more than the send window.
     pub(super) fn exclude_beyond_window(&mut self, env: &mut Env) {
         let window = self.window_bytes(env);
         let beyond = env.peers.iter().filter(|(_, peer)| {
@@ -111,8 +124,10 @@ impl EventDelivery {
         slow.iter().for_each(|node| exclude(env, *node));
     }
 
-    /// Excludes the receivers of `origin` that lack much of what arrived long ago: it was at `positions` at the last looks. Returns whether there
+    /// Excludes the children that have been lagging behind `origin` for too long, and returns whether there
     /// were any.
+    ///
+    /// `positions` holds this node's position at each of the recent lag checks.
     pub(super) fn exclude_laggards(&mut self, env: &mut Env, origin: Life, positions: &Positions) -> bool {
         let (now, much) = (env.now, self.window_bytes(env) / 2);
         let mut found = false;
@@ -124,10 +139,13 @@ impl EventDelivery {
             }
             let peer = link.peer().and_then(|life| env.peers.get(&life.node));
             if peer.is_some_and(|peer| peer.any_link.health(now, &env.config) == Health::Silent) {
-                // It gets the events from another node, or turns out to have failed.
+                // A silent child will either find another parent or be removed. Stop waiting, but do not
+                // count it as slow.
                 link.flow.excluded.insert(origin);
                 continue;
             }
+            // Count only the backlog that is older than the child's allowance. A burst that has just arrived
+            // is not the child's fault.
             let depth = link.flow.subtrees.get(&origin).map_or(0, |subtree| usize::from(subtree.depth));
             let recent = self.history.bytes_after(origin, positions[looks_at_depth(depth) - 1]);
             if lacks.saturating_sub(recent) > much && link.flow.excluded.insert(origin) {
@@ -138,7 +156,8 @@ impl EventDelivery {
         found
     }
 
-    /// Excludes a receiver that replays old events until it has caught up, since the others have had them for long.
+    /// Excludes a receiver that requests a large backlog of old events, until it catches up. Applies only in
+    /// a tree, where the replay would stall receivers that already have those events.
     pub(super) fn exclude_if_replaying(&mut self, env: &mut Env, id: LinkId, origin: Life) {
         let itself = origin == env.own_life();
         let past = if itself { Some(&self.window.past) } else { self.tree.past(origin) };
@@ -156,18 +175,19 @@ impl EventDelivery {
         }
     }
 
-    /// This node was suspended for `late`. Nobody could progress meanwhile.
+    /// Extends all timeouts by `late`, the time for which this node was suspended and could not see progress.
     pub(crate) fn forgive_suspension(&mut self, env: &mut Env, late: Duration) {
         for since in env.peers.values_mut().filter_map(|peer| peer.exclusion.blocking_since.as_mut()) {
             *since = *since + late;
         }
+        // The speed measurements include the suspension, so they are useless.
         self.window.hold = None;
         self.repairs.values_mut().for_each(|repair| repair.forgive_suspension(late));
         self.ends.forgive_suspension(late);
         self.tree.forgive_suspension(late);
     }
 
-    /// The peer has progressed. If it was excluded and is close again, it counts like the others.
+    /// Readmits an excluded child once its backlog is within half of the send window.
     pub(super) fn include_if_current(&mut self, env: &mut Env, id: LinkId, origin: Life) {
         let Some(link) = env.links.get(&id).filter(|link| link.is_excluded(origin)) else {
             return;
@@ -180,7 +200,7 @@ impl EventDelivery {
     }
 }
 
-/// Excludes a slow member: this node's emitters no longer wait for it.
+/// Excludes a slow member, so that this node's emitters no longer wait for it.
 fn exclude(env: &mut Env, node: NodeId) {
     let exclusion = &mut env.peers.get_mut(&node).expect("the caller found it").exclusion;
     exclusion.excluded = Some(Reason::Slow);
@@ -190,7 +210,10 @@ fn exclude(env: &mut Env, node: NodeId) {
     env.out.push_back(Output::Slow { node, excluded: true });
 }
 
-/// For how many looks a receiver with so many links below it may lag. The emitter itself waits for `slow_after`.
+/// Returns for how many lag checks a child may lag, given the depth of its subtree.
+///
+/// The allowance is half of `slow_after` for a leaf and approaches `slow_after` for deep subtrees. The
+/// forwarder closest to a slow receiver therefore times out first, and no healthy subtree is excluded.
 fn looks_at_depth(depth: usize) -> usize {
     (LOOKS * (depth + 1)).div_ceil(depth + 2)
 }

@@ -1,4 +1,4 @@
-//! Events alone.
+//! Unit tests of event delivery, without the rest of the engine.
 
 use super::*;
 use crate::claim::{RunMark, put_event_header};
@@ -6,7 +6,7 @@ use crate::engine::Room;
 use crate::engine::env::linked::{life, link};
 use core::time::Duration;
 
-/// Events of this length, each with its header.
+/// Encodes `count` events with bodies of `len` bytes.
 fn run(count: u32, len: usize) -> Vec<u8> {
     let mut events = Vec::new();
     for _ in 0..count {
@@ -56,7 +56,7 @@ fn an_emitter_waits_for_the_slowest_member() {
     assert!(room(&mut env) && events.may_emit(&mut env));
 }
 
-/// The first fragment of a long event arrives from member 2.
+/// Delivers the first fragment of a large event from member 2.
 fn receive_fragment(env: &mut Env, events: &mut EventDelivery) {
     let event = Bytes::from(run(1, 400_000));
     events.on_fragment(env, link(2), life(2), 1, event.len() as u32, 0, &event.slice(..300_000));
@@ -98,7 +98,7 @@ fn a_peer_that_wants_events_which_were_never_emitted_is_closed() {
     assert!(!env.links.contains_key(&link(2)));
 }
 
-/// The link breaks over which the events after the gap were requested.
+/// The link on which the events after the gap were requested breaks before they arrive.
 #[test]
 fn the_end_of_an_origin_waits_for_the_events_after_a_gap() {
     let (mut env, mut events) = start(2);
@@ -129,7 +129,7 @@ fn a_peer_cannot_fill_the_memory_with_types_of_nodes_that_it_makes_up() {
     assert!(events.types.contains_key(&life(3)), "a member's own types always count");
 }
 
-/// Peers tell the ages of lives whose positions this node does not take, because it has forgotten them too.
+/// Peers can send ages of processes that this node has already forgotten, so no position ever follows.
 #[test]
 fn ages_without_positions_do_not_fill_the_memory_for_good() {
     let (mut env, mut events) = start(1);

@@ -1,4 +1,4 @@
-//! The seam between the two ways in which events travel: a full mesh, or the [broadcast tree](super::tree).
+//! Abstracts over the two event topologies: a full mesh and the [broadcast tree](super::tree).
 //!
 //! No other file of `events` tests the size of the cluster. Each depends on one of the properties below, so
 //! this file lists every way in which the two topologies differ. The topology changes with the view, so it is
@@ -22,38 +22,41 @@ impl Topology {
         if neighbours.is_mesh() { Topology::FullMesh } else { Topology::Tree }
     }
 
-    /// Whether receivers forward events. Events of an origin can then arrive unrequested from any neighbour,
-    /// even after the origin has departed. Otherwise a peer sends another origin's events only for a repair.
+    /// Returns whether receivers forward events. Events of an origin can then arrive unrequested from any
+    /// neighbour, even after the origin has departed. Otherwise a peer sends another origin's events only for
+    /// a repair.
     pub(super) fn has_forwarders(self) -> bool {
         self == Topology::Tree
     }
 
-    /// Whether every member acknowledges events directly. A node then knows each member's position, so it can
-    /// compare their speeds and drop the events that all of them have. Otherwise an acknowledgement stands
-    /// for a whole subtree, and can advance although the peer's own position does not.
+    /// Returns whether every member acknowledges events directly. A node then knows each member's position,
+    /// so it can compare their speeds and drop the events that all of them have. Otherwise an acknowledgement
+    /// stands for a whole subtree, and can advance although the peer's own position does not.
     pub(super) fn has_direct_acks(self) -> bool {
         self == Topology::FullMesh
     }
 
-    /// Whether a query to the neighbours reaches every member, including the origin of the missing events.
-    /// Otherwise a repair must allow for nodes that are two hops away, and link to the origin itself.
+    /// Returns whether a query to the neighbours reaches every member, including the origin of the missing
+    /// events. Otherwise a repair must allow for nodes that are two hops away, and connect to the origin
+    /// itself.
     pub(super) fn reaches_all_members(self) -> bool {
         self == Topology::FullMesh
     }
 
-    /// Whether positions are exchanged for origins without events. In a large cluster most members never
-    /// emit, and listing them all would be expensive.
+    /// Returns whether positions are exchanged for origins without events. In a large cluster most members
+    /// never emit, and listing them all would be expensive.
     pub(super) fn tracks_idle_origins(self) -> bool {
         self == Topology::FullMesh
     }
 }
 
-/// The current topology.
+/// Returns the current topology.
 pub(super) fn topology(env: &Env) -> Topology {
     Topology::of(&env.neighbours)
 }
 
-/// The link over which a live origin sends its events itself. `None` in a tree, where a parent sends them.
+/// Returns the link on which a live origin sends its own events, or `None` in a tree, where a parent sends
+/// them.
 pub(super) fn direct_link(env: &Env, origin: Life) -> Option<LinkId> {
     env.link_to(origin.node).filter(|_| !topology(env).has_forwarders() && env.members.is_alive(origin))
 }

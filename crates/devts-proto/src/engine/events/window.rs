@@ -1,4 +1,14 @@
-//! The send window: how much this node's emitters may have in flight, which members they wait for, and which events all members have.
+//! The send window, which applies backpressure to this node's emitters.
+//!
+//! Two watermarks follow the acknowledgements of this node's events:
+//!
+//! - The lowest position of the *awaited* receivers: live members that are not excluded as
+//!   [slow](super::slow). Emitters block while too many bytes are above it, and those bytes are never evicted
+//!   from the history.
+//! - The *stable* position, which all tracked peers have reached, including failed and excluded ones. Events
+//!   up to it can be dropped on every node.
+//!
+//! Events between the two watermarks are retained on a best-effort basis, until the history is full.
 
 use super::pace::Hold;
 use super::topology::{Topology, topology};
@@ -17,42 +27,50 @@ use crate::wire::Frame;
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
-/// After so many bytes of newly stable events, or half of the send window if that is less, this node announces them before the next heartbeat.
-/// Other nodes keep the events until then.
+/// Number of newly acknowledged bytes after which the stable position is announced without waiting for the
+/// next heartbeat. Capped at half of the send window. Other nodes retain the events until the announcement.
 const STABLE_BYTES: u64 = 256 * 1024;
 
-/// This node's events that are not acknowledged by all members yet.
+/// Accounting of this node's unacknowledged events.
 #[derive(Debug, Default)]
 pub(crate) struct SendWindow {
-    /// The last sequence number and the total of bytes after each batch that a live member lacks.
+    /// The last sequence number and the cumulative byte count of each unacknowledged batch, oldest first.
     batches: VecDeque<(u64, u64)>,
+    /// The sequence number of the last emitted event.
     pub(crate) last: u64,
-    /// The last event that a snapshot of this node contains. Dispatch counts events before they arrive here.
+    /// The last event of this node that was included in a snapshot. It can exceed `last`, because the
+    /// dispatch task numbers events before they reach the engine.
     in_snapshots: u64,
+    /// Cumulative bytes emitted.
     total: u64,
-    /// The total of bytes up to the last event that every live member has, excluded ones aside.
+    /// Cumulative bytes acknowledged by all awaited receivers. Never exceeds `total`.
     acked: u64,
-    /// The last announced `stable`, and the total of acknowledged bytes at that time.
+    /// The last stable position announced, and the value of `acked` at that time.
     announced: u64,
     announced_at: u64,
+    /// An emitter was blocked and must be woken with [`Output::Room`].
     full: bool,
+    /// The window size in bytes. Only a lower bound while the window is far from full.
     pub(super) bound: u64,
-    /// The last event for which acknowledgements were requested.
+    /// The last event for which an immediate acknowledgement was requested.
     pub(crate) ack_requested: u64,
-    /// The lowest position of a live member, excluded ones aside, and how many have that position.
+    /// The lowest position of the awaited receivers, and the number of receivers at that position.
     pub(super) slowest: (u64, usize),
     pub(crate) past: Past,
-    /// Since when the window has been held.
+    /// Speed measurements, kept while a slow receiver limits the emitter.
     pub(crate) hold: Option<Hold>,
 }
 
 impl SendWindow {
-    /// A snapshot with own events up to this one was given. Its receiver may acknowledge them before they arrive here.
+    /// Records that a snapshot contains this node's events up to `upto`.
+    ///
+    /// The snapshot's receiver may acknowledge them before they reach the engine, which must not be treated
+    /// as a protocol violation.
     pub(crate) fn covered_by_snapshot(&mut self, upto: u64) {
         self.in_snapshots = self.in_snapshots.max(upto);
     }
 
-    /// The last event that a peer may acknowledge.
+    /// Returns the highest sequence number that a peer may legitimately acknowledge.
     pub(crate) fn highest_known(&self) -> u64 {
         self.last.max(self.in_snapshots)
     }
@@ -61,22 +79,25 @@ impl SendWindow {
         self.total - self.acked
     }
 
-    /// The total of bytes that this node has emitted.
+    /// Returns the cumulative bytes that this node has emitted.
     pub(crate) fn emitted(&self) -> u64 {
         self.total
     }
 
-    /// How many bytes may be unacknowledged. In a trial that is more than the bound.
+    /// Returns how many bytes may be unacknowledged. This exceeds `bound` during a [trial](super::pace).
     fn limit(&self) -> u64 {
         self.bound + self.hold.as_ref().map_or(0, Hold::ahead)
     }
 
-    /// The total of bytes that every awaited member has acknowledged.
+    /// Returns the cumulative bytes that all awaited receivers have acknowledged.
     pub(crate) fn acked(&self) -> u64 {
         self.acked
     }
 
-    /// A member has progressed from `before` to `seq`. Returns whether it may have been the last one at the lowest position.
+    /// Records that a member advanced from `before` to `seq`, and returns whether the window may have moved.
+    ///
+    /// The window only moves when the last of the slowest receivers advances. Counting them down avoids a
+    /// scan of all peers for each acknowledgement.
     pub(crate) fn may_advance(&mut self, before: u64, seq: u64) -> bool {
         let (least, count) = &mut self.slowest;
         if seq > before && before == *least {
@@ -85,6 +106,7 @@ impl SendWindow {
         seq > before && (before < *least || *count == 0)
     }
 
+    /// Removes the batches that are fully acknowledged at position `live`.
     fn trim(&mut self, live: u64) {
         while self.batches.front().is_some_and(|(last, _)| *last <= live) {
             self.acked = self.batches.pop_front().expect("just seen").1;
@@ -93,9 +115,10 @@ impl SendWindow {
 }
 
 impl EventDelivery {
-    /// Emits whole runs of encoded events, and returns the sequence number of the last one.
+    /// Appends runs of encoded events to the history, and returns the sequence number of the last event.
     pub(crate) fn emit(&mut self, env: &mut Env, marks: &[RunMark], bytes: &mut Vec<u8>) -> u64 {
         self.window.past.record(env.now, self.window.last, env.config.slow_after);
+        // Read the length first: `append` may take the buffer.
         self.window.total += bytes.len() as u64;
         let last = self.history.append(marks, bytes);
         env.counters.events_emitted += last - self.window.last;
@@ -107,18 +130,21 @@ impl EventDelivery {
         last
     }
 
-    /// Whether the send window has room: live members lack less than history / (2 x active origins) of this node's events.
+    /// Returns whether the send window has capacity. If not, requests immediate acknowledgements.
     pub(crate) fn may_emit(&mut self, env: &mut Env) -> bool {
         let may = self.window.unacked() <= self.window.limit().max(1);
         if !may {
+            // Receivers normally delay acknowledgements, which would stall the blocked emitter.
             self.window.full = true;
             self.hasten(env);
         }
         may
     }
 
-    /// Whether everything emitted and called is acknowledged by all members that this node feeds. Other members keep the events of excluded ones that
-    /// are far behind. If there is no other, these would be lost with this node.
+    /// Returns whether all events and calls have been acknowledged by the members that this node sends to.
+    ///
+    /// An excluded member that is far behind is ignored, because it can fetch the events from another member.
+    /// If no other member has them, they would be lost with this node, so the excluded member counts.
     pub(crate) fn is_flushed(&self, env: &Env) -> bool {
         let is_fed = |peer: &Peer| is_awaited(&env.links, &env.members, &env.neighbours, peer);
         let others_keep = env.peers.values().any(|peer| is_fed(peer) && !peer.exclusion.is_excluded());
@@ -133,11 +159,14 @@ impl EventDelivery {
             && env.peers.iter().all(|(node, peer)| !lacking(*node) || is_flushed(peer))
     }
 
-    /// Updates the send window: which events can be dropped, and whether emitters may continue.
+    /// Recomputes both watermarks, drops events that are no longer needed, and wakes blocked emitters.
     pub(crate) fn update_window(&mut self, env: &mut Env) {
         let last = self.window.last;
+        // `all` is the lowest position of any tracked peer. `least` is the lowest position of an awaited
+        // receiver.
         let (mut all, mut least, mut lacking, mut held) = (last, last, 0, false);
         for peer in env.peers.values() {
+            // A peer that restored a snapshot can be ahead of `last`.
             let acked = acked_upto(env, peer).min(last);
             all = all.min(acked);
             let excluded = peer.exclusion.is_excluded();
@@ -149,15 +178,18 @@ impl EventDelivery {
             least = least.min(acked);
         }
         if !topology(env).has_direct_acks() {
-            // Nodes further away do not acknowledge to this node, so only the size of the history limits what is kept.
+            // In a tree, distant nodes do not acknowledge to this node, so no further event becomes stable.
+            // Only eviction limits the history.
             all = env.stable;
+            // Keep waiting for receivers that are between two parents.
             for has in self.tree.detached_positions(env, env.own_life()) {
                 lacking = if has < least { 1 } else { lacking + usize::from(has == least) };
                 least = least.min(has);
             }
         }
         if env.peers.is_empty() || env.members.awaits_return() {
-            all = env.stable; // these events are kept for later members
+            // Retain the events for members that join or return later.
+            all = env.stable;
         }
         self.window.slowest = (least, lacking);
         self.window.trim(least);
@@ -167,9 +199,11 @@ impl EventDelivery {
         let me = env.own_life();
         self.history.retire(me, all);
         if (held || self.window.unacked() > self.window.bound) && self.exclude_blocking(env, least) {
-            return self.update_window(env); // others are the slowest now
+            // The slowest receiver has changed. The recursion ends because each round excludes a member.
+            return self.update_window(env);
         }
         if self.history.is_full() {
+            // Never evict an own event that an awaited receiver has not acknowledged.
             let protect = Vector::from([(me, least)]);
             let (links, peers) = (&env.links, &env.peers);
             let under_way = |origin, last| links.values().any(|link| link.is_sending(origin, last, peers));
@@ -185,19 +219,21 @@ impl EventDelivery {
         }
     }
 
-    /// A lower bound of the send window. Active origins are counted only where it matters, since there are no more of them than members.
+    /// Returns the window size, or a lower bound if the unacknowledged bytes fit within that bound.
+    ///
+    /// The bound assumes that every member emits, which avoids counting the active origins on the hot path.
     fn window_lower_bound(&self, env: &Env) -> u64 {
         let least = share(env, env.members.count());
         if self.window.unacked() <= least { least } else { self.window_bytes(env) }
     }
 
-    /// The send window in bytes: history / (2 x active origins).
+    /// Returns the window size in bytes: `history / (2 * active origins)`.
     pub(crate) fn window_bytes(&self, env: &Env) -> u64 {
         let active = env.members.others().filter(|claim| self.history.position(claim.life) > 0);
         share(env, active.count() + 1)
     }
 
-    /// Announces which of this node's events every member has, if that has changed.
+    /// Broadcasts the stable position if it has changed.
     pub(crate) fn announce_stable(&mut self, env: &mut Env) {
         if env.stable == self.window.announced {
             return;
@@ -209,19 +245,21 @@ impl EventDelivery {
     }
 }
 
-/// The send window of one of so many emitters.
+/// Returns the window size of each emitter when `origins` emitters share the history.
 pub(crate) fn share(env: &Env, origins: usize) -> u64 {
     (env.config.history / (2 * origins)) as u64
 }
 
-/// Which of this node's events a peer has, and everybody behind it that is waited for.
+/// Returns the last of this node's events that a peer and all awaited receivers below it have acknowledged.
 pub(super) fn reached(links: &Table<LinkId, Link>, near: &Neighbours, me: Life, peer: &Peer) -> u64 {
     let link = peer.link.filter(|_| !Topology::of(near).has_direct_acks()).and_then(|link| links.get(&link));
     link.map_or(peer.acked, |link| link.acked_below(me, peer.acked))
 }
 
-/// Whether the send window waits for a peer: every member in a mesh, otherwise a linked member that gets this node's events over that link.
-/// Guests are never awaited.
+/// Returns whether the send window waits for a peer, ignoring exclusions.
+///
+/// In a full mesh it waits for every member. In a tree it waits only for connected neighbours and for members
+/// that receive this node's events directly. It never waits for guests.
 pub(crate) fn is_awaited(
     links: &Table<LinkId, Link>,
     members: &Members,
@@ -235,7 +273,7 @@ pub(crate) fn is_awaited(
     linked && members.alive(node).is_some_and(|claim| !claim.is_guest())
 }
 
-/// The last of this node's events that a peer and all receivers below it have.
+/// Returns the last of this node's events that a peer and its subtree have acknowledged.
 pub(crate) fn acked_upto(env: &Env, peer: &Peer) -> u64 {
     reached(&env.links, &env.neighbours, env.own_life(), peer)
 }

@@ -1,4 +1,4 @@
-//! The events in a link's next write, and the requests that set where they begin.
+//! Writes events to links, and handles the `Want` frames that move a link's cursors.
 
 use super::EventDelivery;
 use crate::engine::env::Env;
@@ -8,7 +8,7 @@ use crate::wire;
 use crate::wire::{Body, Frame, Outgoing};
 use alloc::vec::Vec;
 
-/// Why the events of an origin stop here.
+/// The reason why no more events of an origin were written.
 enum Stopped {
     NothingLeft,
     NoRoom,
@@ -16,7 +16,7 @@ enum Stopped {
 }
 
 impl EventDelivery {
-    /// Sends the event types that the peer does not know yet. `false` if there are none.
+    /// Writes the type table entries that the peer has not received yet. Returns `false` if there are none.
     pub(crate) fn write_types(
         &mut self,
         env: &mut Env,
@@ -37,8 +37,10 @@ impl EventDelivery {
         true
     }
 
-    /// Writes events from all cursors of the link until `end` or the end of the peer's credit, in parts of at most `piece`. Origins take
-    /// turns, so that a busy emitter here does not delay forwarded events.
+    /// Writes events from all cursors of the link, in frames of at most `piece` bytes, until `out` reaches
+    /// `end` or the credit is used up.
+    ///
+    /// Origins are served round-robin, so that a busy local emitter does not starve forwarded events.
     pub(crate) fn write_events(
         &mut self,
         env: &mut Env,
@@ -63,7 +65,8 @@ impl EventDelivery {
             let start = out.len();
             let turn = match self.write_events_of(env, id, *origin, out, end, piece) {
                 Stopped::NoRoom => origins[(at + 1) % origins.len()],
-                // The next credit is for this origin, whose event may need more than the others leave.
+                // Reserve the next credit for this origin. Otherwise smaller events of other origins could
+                // starve it.
                 Stopped::NoCredit if out.len() == start => *origin,
                 Stopped::NoCredit | Stopped::NothingLeft => continue,
             };
@@ -81,6 +84,7 @@ impl EventDelivery {
         end: usize,
         piece: usize,
     ) -> Stopped {
+        // Type entries must precede the events that refer to them.
         self.write_types(env, id, origin, out);
         let Some(link) = env.links.get_mut(&id) else { return Stopped::NothingLeft };
         let (checksum, encrypted) = (link.payload_checksum(), link.encrypted);
@@ -92,7 +96,9 @@ impl EventDelivery {
                 Piece::Run { first, count, events } => {
                     let run = (origin, first, count, events.len());
                     let sum = |head: &[u8], events: &[u8]| match encrypted {
-                        true => 0, // the others' checksums are kept
+                        // Bypass the cache, so that this zero is not reused on a link that verifies
+                        // checksums.
+                        true => 0,
                         false => self.checksums.get_or_compute(run, || checksum(checksum(0, head), events)),
                     };
                     let events = Body { bytes: events, memory: self.history.memory(origin, first) };
@@ -116,13 +122,15 @@ impl EventDelivery {
         Stopped::NoRoom
     }
 
-    /// The peer requests events of `origin` from `from` on, and so acknowledges those before. The greatest number ends the request.
+    /// Handles a `Want` frame, which requests the events of `origin` starting at `from` and acknowledges all
+    /// earlier ones. `u64::MAX` unsubscribes.
     pub(crate) fn on_want(&mut self, env: &mut Env, id: LinkId, origin: Life, from: u64) {
         let me = env.own_life();
         let Some(link) = env.links.get_mut(&id) else { return };
         match from {
             0 => return env.close_misbehaving(id, "it wants the event before the first"),
-            u64::MAX if origin == me => return, // the peer has a newer link to this node
+            // The origin cannot be pruned. The peer merely has a newer link to this node.
+            u64::MAX if origin == me => return,
             from if origin == me && from - 1 > self.window.highest_known() => {
                 return env.close_misbehaving(id, "it has events that were never emitted");
             }
@@ -130,7 +138,7 @@ impl EventDelivery {
                 link.flow.cursors.remove(&origin);
                 link.flow.subtrees.remove(&origin);
                 link.flow.excluded.remove(&origin);
-                // Bounded, since a peer can name any origin.
+                // Record only known origins, so that a peer cannot grow this set without bound.
                 if self.history.knows(origin) || env.members.is_alive(origin) {
                     link.flow.pruned_by_peer.insert(origin);
                 }

@@ -1,4 +1,4 @@
-//! Keeps clusters with different names apart, whatever address a node dials.
+//! Prevents clusters with different names from merging, whichever address a node dials.
 
 use super::handshake::send_refusal;
 use super::{Join, Prospect};
@@ -11,14 +11,16 @@ use alloc::format;
 use alloc::string::String;
 
 impl Join {
-    /// Refuses a peer of another cluster, with the name of this one.
+    /// Refuses a peer from another cluster, and includes this cluster's name in the refusal.
     pub(crate) fn refuse_other_cluster(&mut self, env: &mut Env, id: LinkId) {
         send_refusal(env, id, Refusal::NotThatNode, own_cluster(env), None);
         self.leads_to_other_cluster(env, id, "a cluster with another name, or with none");
     }
 
-    /// Closes a link to another cluster. If a seed address leads there, a member reports it once, and a joiner only if no other seed address
-    /// helps.
+    /// Closes a link to another cluster.
+    ///
+    /// If the link came from a seed address, a member reports that once. A joiner reports it only if no other
+    /// seed address leads to a member.
     pub(crate) fn leads_to_other_cluster(&mut self, env: &mut Env, id: LinkId, other: &str) {
         let link = env.links.get(&id).filter(|link| matches!(link.purpose, Some(DialPurpose::Seed(_))));
         let Some(link) = link else {
@@ -31,7 +33,7 @@ impl Join {
         env.close(id, CloseReason::OtherCluster(why));
     }
 
-    /// The seed address of this link leads to no member through which this node can join. `report` says why.
+    /// Records that this link's seed address cannot be used to join. `report` explains why.
     pub(crate) fn seed_is_dead_end(&mut self, env: &mut Env, id: LinkId, report: Output) {
         let Some(DialPurpose::Seed(seed)) = env.links.get(&id).and_then(|link| link.purpose) else {
             return;
@@ -44,12 +46,14 @@ impl Join {
     }
 }
 
-/// Whether the peer belongs to a cluster with another name, or with none where this one has one.
+/// Returns whether the peer's cluster name differs from this node's. An empty name matches only an empty
+/// name.
 pub(crate) fn is_of_other_cluster(env: &Env, hello: &Hello) -> bool {
     hello.cluster() != cluster_hash(&env.config.cluster)
 }
 
-/// Why this node cannot join the cluster that a refusal describes as `other`: by its name, or by the key or certificates that it needs.
+/// Explains why this node cannot join the cluster described by `other`: it has another name, or requires a
+/// key or certificates.
 fn difference(env: &Env, other: &str) -> String {
     match other.starts_with("a cluster that needs") {
         true => format!("it belongs to {other}"),

@@ -1,5 +1,7 @@
-//! Reachability check: a peer dials a node once at its advertised address and reports the result. The node cannot test this itself, because
-//! its own links may all be outgoing. Does not know the reason of a failure.
+//! Checks that a node is reachable at its advertised address, by having a peer dial it back.
+//!
+//! A node cannot test this itself, because all its links may be outgoing. The result does not include the
+//! cause of a failure.
 
 use super::Join;
 use crate::engine::env::Env;
@@ -11,18 +13,18 @@ use crate::wire::{
 };
 use core::net::SocketAddr;
 
-/// How often an address without an answer is dialled: packets may be lost.
+/// Number of attempts before an address counts as unresponsive, to tolerate packet loss.
 const TRIES: u8 = 3;
 
 impl Join {
-    /// The features in this node's hellos.
+    /// Returns the feature bits for this node's `Hello`.
     pub(crate) fn features(&self, env: &Env) -> u64 {
         let asks = if self.asks_for_dial_back { ASKS_FOR_DIAL_BACK } else { 0 };
         let encrypted = if env.config.encrypted { ENCRYPTED } else { 0 };
         cluster_hash(&env.config.cluster) | DIALS_BACK | KNOWS_NOT_ADMITTED | asks | encrypted
     }
 
-    /// Whether this node's sponsor is still to report the result of its dial-back.
+    /// Returns whether the sponsor's dial-back result is still pending.
     pub(crate) fn awaits_dial_back(&self, env: &Env) -> bool {
         let is_linked = |life: Life| {
             env.peers.get(&life.node).is_some_and(|peer| peer.life == life && peer.link.is_some())
@@ -30,14 +32,14 @@ impl Join {
         self.dial_back_by.is_some_and(is_linked)
     }
 
-    /// This node is in the cluster through this link.
+    /// Starts waiting for a dial-back result from the sponsor that has just admitted this node.
     pub(crate) fn await_dial_back(&mut self, env: &mut Env, sponsor: LinkId) {
         self.asks_for_dial_back = false;
         let dials = |link: &&Link| link.features & DIALS_BACK != 0;
         self.dial_back_by = env.links.get(&sponsor).filter(dials).and_then(Link::active_peer);
     }
 
-    /// A peer reports the result of its dial. The address may have changed since.
+    /// Handles a dial-back result. It is ignored if the advertised address has changed in the meantime.
     pub(crate) fn on_dialled_back(
         &mut self,
         env: &mut Env,
@@ -56,7 +58,7 @@ impl Join {
     }
 }
 
-/// Dials the peer of a link in use at its advertised address, if it has asked for that. A joiner does so once it is a member.
+/// Dials back the peer of an active link if it requested that. A joiner defers this until it is a member.
 pub(crate) fn dial_back_if_asked(env: &mut Env, id: LinkId) {
     if env.stage != Stage::Member {
         return;
@@ -66,7 +68,8 @@ pub(crate) fn dial_back_if_asked(env: &mut Env, id: LinkId) {
     let Some(life) = link.active_peer() else { return };
     link.features &= !ASKS_FOR_DIAL_BACK;
     match link.purpose {
-        Some(DialPurpose::Member(_)) => report_dial_back(env, life.node, DialBack::Reached), // it was dialled there
+        // This link was dialled at the advertised address, which already proves reachability.
+        Some(DialPurpose::Member(_)) => report_dial_back(env, life.node, DialBack::Reached),
         _ => dial_back(env, life.node, 1),
     }
 }
@@ -77,7 +80,7 @@ fn dial_back(env: &mut Env, node: NodeId, tries: u8) {
     }
 }
 
-/// The dial failed, or the connection closed before the handshake.
+/// Handles a dial-back that failed or was closed before the handshake.
 pub(crate) fn dial_back_failed(env: &mut Env, node: NodeId, tries: u8, why: DialFailure) {
     match why {
         DialFailure::Refused => report_dial_back(env, node, DialBack::Refused),
@@ -86,7 +89,8 @@ pub(crate) fn dial_back_failed(env: &mut Env, node: NodeId, tries: u8, why: Dial
     }
 }
 
-/// A node answered. Returns `false` if the link was dialled for another purpose; else it is closed.
+/// Completes a dial-back that node `by` answered, and closes the link. Returns `false` if the link is not a
+/// dial-back.
 pub(crate) fn dial_back_answered(env: &mut Env, id: LinkId, by: Option<NodeId>) -> bool {
     let Some(link) = env.links.get_mut(&id) else { return false };
     let Some(DialPurpose::DialBack { node, .. }) = link.purpose else { return false };
@@ -96,7 +100,7 @@ pub(crate) fn dial_back_answered(env: &mut Env, id: LinkId, by: Option<NodeId>) 
     true
 }
 
-/// As [`dial_back_answered`], for a refusal. The expected node never refuses for one of the reasons below.
+/// Like [`dial_back_answered`], for a refusal. Most refusals still prove that the expected node was reached.
 pub(crate) fn dial_back_refused(env: &mut Env, id: LinkId, refusal: Refusal) -> bool {
     use Refusal::{Elsewhere, NotThatNode, SelfConnect, Version};
     let expected = match env.links.get(&id).and_then(|link| link.purpose) {

@@ -1,8 +1,11 @@
-//! Duplicates: other processes with the id of this node. A joiner looks for one before it claims the id, and waits while that one answers. Both
-//! can still become members, when two clusters merge or the joiner runs an older version. Then the newer process stays.
+//! Handles several processes that run with the same node id.
 //!
-//! All versions of devts answer the joiner's question: they refuse a greeting with a boot number below the highest known one, and name the
-//! address of the newer process.
+//! Before a joiner claims its id, it looks for another process with that id and waits for as long as that
+//! process responds. Two such processes can still both become members, when clusters merge or when the joiner
+//! runs an older version. The newer process then wins.
+//!
+//! The lookup is a `Hello` with boot number 0. It works with all versions of devts, because they refuse a
+//! boot number below the highest known one and include the newer process's address in the refusal.
 
 use super::{Join, NOTICE_INTERVAL, handshake};
 use crate::claim::Claim;
@@ -17,28 +20,29 @@ use alloc::vec::Vec;
 use core::net::SocketAddr;
 use core::time::Duration;
 
-/// A process that has evicted another one with its id cannot be evicted itself for this time.
+/// How long a process that displaced another one is protected from being displaced itself. Without this, two
+/// supervised processes would evict each other forever.
 const TRUCE: Duration = Duration::from_secs(600);
-/// A process that does not answer is dialled so many times, since packets can be lost.
+/// Number of dials before a duplicate counts as gone, to tolerate packet loss.
 const TRIES: u8 = 2;
 
-/// What a joiner knows of other processes with its node id.
+/// A joiner's knowledge of other processes with its node id.
 #[derive(Debug, Default)]
 pub(crate) struct Duplicates {
-    /// Those with this boot number and below are gone.
+    /// All processes up to this boot number are known to be gone.
     gone: u64,
     sought: Option<Sought>,
-    /// The address of the process for which a member last refused this node.
+    /// The address of the protected process because of which a member last refused this node.
     protected: Option<SocketAddr>,
 }
 
-/// A process that a seed knows. No seed is dialled until it is gone.
+/// A possible duplicate that a seed knows of. No seed is dialled until it is gone.
 #[derive(Debug)]
 struct Sought {
     boot: u64,
-    /// It has answered there.
+    /// The address at which the duplicate has responded.
     runs_at: Option<SocketAddr>,
-    /// When it is dialled there again.
+    /// When to probe that address again.
     ask_at: Instant,
 }
 
@@ -49,31 +53,33 @@ impl Sought {
 }
 
 impl Duplicates {
-    /// While one is sought: when it is dialled again.
+    /// Returns when to probe the duplicate again, or `None` if no search is in progress.
     pub(crate) fn due(&self) -> Option<Instant> {
         self.sought.as_ref().map(|sought| sought.ask_at)
     }
 
-    /// The address of one that runs, and whose end this node waits for.
+    /// Returns the address of a running duplicate that this node is waiting for.
     pub(crate) fn running(&self) -> Option<SocketAddr> {
         self.sought.as_ref()?.runs_at
     }
 }
 
-/// Turns a greeting into the question where the newest process with this node's id is: it can only be answered by a refusal.
+/// Turns a `Hello` into a lookup of the newest process with this node's id. The response is a refusal with
+/// that process's address.
 pub(crate) fn asks_for_duplicate(hello: &mut Hello) {
     (hello.life.boot, hello.joining) = (0, false);
 }
 
 impl Join {
-    /// A dialled node has identified itself. Returns whether the joiner must first look for another process with its id, which that node knows or
-    /// is.
+    /// Checks whether a dialled node is, or knows of, another process with this joiner's id. If so, closes
+    /// the link, starts a search and returns `true`.
     pub(crate) fn looks_for_duplicate(&mut self, env: &mut Env, id: LinkId, hello: &Hello) -> bool {
         let me = env.own_life();
         let purpose = env.links.get(&id).and_then(|link| link.purpose);
         if let Some(DialPurpose::Duplicate { .. }) = purpose {
             end_question(env, id);
-            self.duplicate_is_gone(env); // nobody there knows one
+            // The lookup was accepted instead of refused, so that node knows of no duplicate.
+            self.duplicate_is_gone(env);
             return true;
         }
         if !env.stage_is_joining() {
@@ -97,8 +103,10 @@ impl Join {
         true
     }
 
-    /// A member refuses this joiner, because it would evict a process that has just evicted another one. Returns whether this node looks for that
-    /// process first, to wait while it runs. If a member refuses again for the same one, it is out of reach, and the refusal stands.
+    /// Handles a refusal that protects another process with this id, by waiting for that process to exit.
+    ///
+    /// Returns `false` if the refusal is final. That is the case when it is repeated for the same address,
+    /// since the process is then alive but unreachable from here.
     pub(crate) fn looks_for_protected(&mut self, env: &mut Env, id: LinkId, at: Option<SocketAddr>) -> bool {
         let purpose = env.links.get(&id).and_then(|link| link.purpose);
         let (Some(DialPurpose::Seed(seed)), Some(at)) = (purpose, at) else { return false };
@@ -116,7 +124,7 @@ impl Join {
         true
     }
 
-    /// The answer to the question for another process with this node's id. `false`: it is the answer to something else.
+    /// Handles a refusal that answers a duplicate lookup. Returns `false` if the link is not such a lookup.
     pub(crate) fn duplicate_refused(
         &mut self,
         env: &mut Env,
@@ -129,15 +137,20 @@ impl Join {
         };
         end_question(env, id);
         if self.duplicates.sought.is_none() {
-            return true; // this node has joined meanwhile
+            // This node has joined in the meantime.
+            return true;
         }
+        // `at` is the address that was probed, or `None` for a seed. `address` is where the refusal says that
+        // the newest process is. If this node now listens there, the previous process must be gone.
         match (at, address) {
             (_, Some(address)) if address == env.members.me().address => self.duplicate_is_gone(env),
             (Some(at), Some(address)) if at == address => self.duplicate_runs(env, at),
             (_, Some(address)) => dial_duplicate(env, address, 1),
             (Some(at), None) if refusal == Refusal::Leaving => self.duplicate_runs(env, at),
-            (Some(_), None) => self.duplicate_is_gone(env), // another node is there
-            (None, None) => self.duplicates.sought = None,  // the seeds are dialled again, and asked
+            // An unrelated node now listens at that address.
+            (Some(_), None) => self.duplicate_is_gone(env),
+            // Inconclusive. The seeds are dialled again, which repeats the lookup.
+            (None, None) => self.duplicates.sought = None,
         }
         true
     }
@@ -149,7 +162,7 @@ impl Join {
         }
     }
 
-    /// A dial brought no answer.
+    /// Handles a duplicate lookup that got no response.
     pub(crate) fn duplicate_is_silent(
         &mut self,
         env: &mut Env,
@@ -171,7 +184,7 @@ impl Join {
         }
     }
 
-    /// Dials another process with this node's id, if there is one and that is due. Returns whether the seeds wait until it is gone.
+    /// Probes a running duplicate if that is due. Returns `true` while seed dials must wait for the search.
     pub(crate) fn await_duplicate(&mut self, env: &mut Env) -> bool {
         let Some(sought) = &mut self.duplicates.sought else { return false };
         if let Some(at) = sought.runs_at
@@ -183,21 +196,25 @@ impl Join {
         true
     }
 
-    /// A newer process has this node's id. This node dials it once to notify it, and then stops whatever the result is.
+    /// Handles the discovery of a newer process with this node's id. A member dials it once to notify it, and
+    /// then stops regardless of the result.
     pub(crate) fn on_newer_process(&mut self, env: &mut Env, address: SocketAddr) {
         if env.stage != Stage::Member {
             let text = format!("it is at {address}");
             env.out.push_back(Output::Refused { refusal: Refusal::Superseded, text });
         } else if core::mem::replace(&mut self.met_newer, true) {
-            // Another member has reported it already.
+            // Already being handled, after a report from another member.
         } else if address == env.members.me().address {
-            yield_to_newer(env, address); // it was there before, and its clock ahead of this one's
+            // The "newer" process ran at this address earlier, with a clock that was ahead. There is no
+            // process to notify.
+            yield_to_newer(env, address);
         } else {
             env.dial(DialPurpose::NewerDuplicate(address), Target::Address(address));
         }
     }
 
-    /// Refuses a life that a newer one has replaced, and names the address of the newer one, which can be this node.
+    /// Refuses a process that has been superseded, and includes the address of the newer process, which may
+    /// be this node.
     pub(crate) fn refuse_older_process(&mut self, env: &mut Env, link: LinkId, older: Life, at: SocketAddr) {
         let now = env.now;
         let me = env.members.me();
@@ -213,13 +230,13 @@ impl Join {
     }
 }
 
-/// The feature [`ID_IS_FREE`] for a joiner.
+/// Returns [`ID_IS_FREE`] if no other process with the joiner's id is in the view, and 0 otherwise.
 pub(crate) fn is_free_for(env: &Env, joiner: Life) -> u64 {
     let other = env.members.alive(joiner.node).is_some_and(|claim| claim.life != joiner);
     if other || joiner.node == env.own_life().node { 0 } else { ID_IS_FREE }
 }
 
-/// Closes a link that has served its purpose.
+/// Closes a lookup link, without counting that as a failed dial.
 fn end_question(env: &mut Env, id: LinkId) {
     if let Some(link) = env.links.get_mut(&id) {
         link.purpose = None;
@@ -231,15 +248,17 @@ fn dial_duplicate(env: &mut Env, at: SocketAddr, tries: u8) {
     env.dial(DialPurpose::Duplicate { at: Some(at), tries }, Target::Address(at));
 }
 
-/// The newer process was notified, or is out of reach.
+/// Stops this node after the newer process was notified or proved unreachable.
 pub(crate) fn yield_to_newer(env: &mut Env, address: SocketAddr) {
     if env.stage == Stage::Member {
         env.out.push_back(Output::Superseded { address });
     }
 }
 
-/// The address of a member that can admit a newer process with this node's id. This node cannot, since both have one id, and may be the only
-/// one that the process knows. Each dial gets another member, since the process may not reach all of them.
+/// Returns the address of a member that can sponsor a newer process with this node's id.
+///
+/// This node cannot admit its own successor, but may be the only node that the successor knows. Successive
+/// dials get different members, in case some are unreachable.
 pub(crate) fn sponsor_for_newer(env: &Env, hello: &Hello) -> Option<SocketAddr> {
     let me = env.own_life();
     let succeeds = hello.life.node == me.node && hello.life.boot > me.boot;
@@ -251,8 +270,10 @@ pub(crate) fn sponsor_for_newer(env: &Env, hello: &Hello) -> Option<SocketAddr> 
     sponsors.get(hello.dial as usize % sponsors.len().max(1)).copied()
 }
 
-/// Whether a joiner would evict a live process that has itself just evicted another one. That happens if the two cannot reach each other, or
-/// run older versions, which do not look for each other.
+/// Returns whether a joiner would displace a live process that has itself recently displaced another one.
+///
+/// This happens if the two processes cannot reach each other, or run older versions that do not look for
+/// duplicates.
 pub(crate) fn fights(env: &Env, hello: &Hello) -> bool {
     let evictor = env.members.get(hello.life.node).filter(|known| {
         known.evicted && known.claim.life != hello.life && env.now.since(known.since) < TRUCE

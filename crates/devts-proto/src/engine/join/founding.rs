@@ -1,5 +1,8 @@
-//! Founding by a majority ([`Config::expect`]): joiners meet through their seed addresses and vote for one of them, which then founds the
-//! cluster. A vote binds its voter for [`TERM`], so two candidates have a majority at the same time only if a voter restarts in between.
+//! Founds a cluster by majority vote, when [`Config::expect`] is set.
+//!
+//! Joiners discover each other through their seed addresses and elect one of them to found the cluster. A
+//! vote is a lease that binds the voter for [`TERM`]. Votes are not persisted, so two candidates can hold a
+//! majority at the same time only if a voter restarts.
 //!
 //! [`Config::expect`]: crate::config::Config::expect
 
@@ -16,27 +19,30 @@ use alloc::vec::Vec;
 use core::net::SocketAddr;
 use core::time::Duration;
 
-/// How long a vote binds its voter. For the candidate it counts this long from the moment it asked, which is earlier.
+/// How long a vote binds its voter. The candidate counts from the time of its request, so a vote expires at
+/// the candidate before it does at the voter.
 const TERM: Duration = Duration::from_secs(5);
-/// How often a joiner counts the others and asks for votes. Also the longest pause between dials of a seed address meanwhile.
+/// Interval between election rounds. It also caps the backoff of seed dials during founding.
 pub(crate) const ROUND: Duration = Duration::from_secs(1);
-/// How long a joiner counts after its last greeting. A name of many nodes leads to each of them only now and then.
+/// How long a joiner counts as present after its last `Hello`. A DNS name with many addresses leads to each
+/// node only occasionally.
 const PRESENT: Duration = Duration::from_secs(30);
-/// How long a candidate with a lower address is preferred after its last greeting.
+/// How long a candidate with a lower address is preferred after its last `Hello`.
 const PREFERRED: Duration = Duration::from_secs(3);
-/// How many joiners are asked for their votes at the same time.
+/// Maximum number of concurrent vote requests.
 const PARALLEL_QUESTIONS: usize = 32;
 
-/// What a joiner knows of the others.
+/// A joiner's election state.
 #[derive(Debug, Default)]
 pub(crate) struct Founding {
     round_at: Instant,
     pub(crate) joiners: BTreeMap<SocketAddr, Joiner>,
-    /// They are a majority, with this node.
+    /// Whether the known joiners, including this node, formed a majority in the last round.
     sees_majority: bool,
-    /// The candidate that has this node's vote, and until when.
+    /// The candidate that holds this node's vote, and when the vote expires.
     voted_for: Option<(Life, Instant)>,
-    /// The votes for this node, and until when they count. A voter that restarts at another address has one vote.
+    /// The votes for this node and their expiry times. Keyed by node id, so that a voter that restarts at
+    /// another address counts once.
     votes: BTreeMap<NodeId, Instant>,
 }
 
@@ -49,7 +55,7 @@ pub(crate) struct Joiner {
 }
 
 impl Join {
-    /// The features in a joiner's hello.
+    /// Returns the election feature bits for this node's `Hello`.
     pub(crate) fn founding_features(&self, env: &Env) -> u64 {
         match founds_by_majority(env) {
             true if self.founding.sees_majority => FOUNDS_BY_MAJORITY | SEES_MAJORITY,
@@ -58,13 +64,15 @@ impl Join {
         }
     }
 
-    /// When the next round is due.
+    /// Returns when the next election round is due.
     pub(crate) fn next_round(&self, env: &Env) -> Instant {
         if founds_by_majority(env) { self.founding.round_at } else { Instant::NEVER }
     }
 
-    /// Counts the other joiners, and asks for their votes if a majority was there in the previous round too. Until then one with a lower
-    /// address can turn up.
+    /// Runs an election round if one is due.
+    ///
+    /// This node stands as a candidate only after seeing a majority in two consecutive rounds, which gives a
+    /// joiner with a lower address time to appear.
     pub(crate) fn hold_round(&mut self, env: &mut Env) {
         let now = env.now;
         if now < self.next_round(env) {
@@ -102,23 +110,26 @@ impl Join {
         }
     }
 
-    /// A node that was asked for its vote has identified itself. Returns `false` if the link was dialled for another purpose; else it is closed.
+    /// Handles the response to a vote request and closes the link. Returns `false` if the link is not a vote
+    /// request.
     pub(crate) fn vote_answered(&mut self, env: &mut Env, id: LinkId, hello: &Hello) -> bool {
         let Some(link) = env.links.get(&id).filter(|link| link.purpose == Some(DialPurpose::Vote)) else {
             return false;
         };
         if hello.features & VOTE != 0 {
+            // Measure from our request, which precedes the moment at which the voter started its own timer.
             self.founding.votes.insert(hello.life.node, link.since + TERM);
         }
         env.close(id, CloseReason::Unused);
         if founds_by_majority(env) && !hello.joining {
-            self.join_through(env, hello.address); // there is a cluster by now
+            // The voter is already a member, so join its cluster instead.
+            self.join_through(env, hello.address);
         }
         self.found_if_elected(env);
         true
     }
 
-    /// Founds the cluster if this node still has its own vote and those of enough others.
+    /// Founds the cluster if this node holds a majority of unexpired votes, including its own.
     fn found_if_elected(&mut self, env: &mut Env) {
         let counts = |until: &Instant| env.now < *until;
         let is_candidate =
@@ -130,7 +141,8 @@ impl Join {
         }
     }
 
-    /// Another node has dialled this joiner. It cannot be admitted, but it can get a vote.
+    /// Handles a `Hello` that arrives while this node is still joining. It cannot admit the peer, but may
+    /// vote for it.
     pub(crate) fn meet_joiner(&mut self, env: &mut Env, id: LinkId, hello: &Hello) {
         let now = env.now;
         let me = env.members.me();
@@ -155,15 +167,19 @@ impl Join {
         handshake::refuse(env, id, Refusal::Leaving);
         let may_admit = match env.config.expect {
             0 => hello.kind != GUEST,
-            _ => hello.kind == env.members.me().kind, // others do not have this kind's state
+            // A member of another kind would not have this kind's state.
+            _ => hello.kind == env.members.me().kind,
         };
         if !hello.joining && may_admit {
             self.on_member_nearby(env, hello.address);
         }
     }
 
-    /// Whether the vote is free, no cluster was found, and no candidate with a lower address is known. A candidate withdraws in favour of a lower
-    /// address: without its own vote it does not found.
+    /// Returns whether this node may vote for `candidate`: its vote is free, all seeds have been tried, and
+    /// no candidate with a lower address is known.
+    ///
+    /// A candidate may give its own vote away. That is safe because it does not found a cluster without its
+    /// own vote.
     fn may_vote_for(&self, env: &Env, candidate: Life, address: SocketAddr) -> bool {
         let now = env.now;
         let (me, founding) = (env.members.me(), &self.founding);
@@ -178,17 +194,18 @@ impl Join {
     }
 }
 
-/// Whether this node is in no cluster and founds one only with a majority.
+/// Returns whether this node is still joining and needs a majority to found a cluster.
 pub(crate) fn founds_by_majority(env: &Env) -> bool {
     env.config.expect > 0 && env.stage == (Stage::Joining { must_join: false })
 }
 
-/// Whether this member sees too few of the expected nodes. The others may be about to found a cluster.
+/// Returns whether this member sees no majority of the expected nodes. The missing nodes may be about to
+/// found a second cluster.
 pub(crate) fn is_in_minority(env: &Env) -> bool {
     env.stage == Stage::Member && !is_majority(env, others_of_kind(env))
 }
 
-/// Whether one more node of this kind gives this member a majority.
+/// Returns whether one more node of `kind` would give this member a majority.
 pub(crate) fn completes_majority(env: &Env, kind: &str) -> bool {
     kind == env.members.me().kind && is_majority(env, others_of_kind(env) + 1)
 }
@@ -197,7 +214,7 @@ fn others_of_kind(env: &Env) -> usize {
     env.members.others().filter(|claim| claim.kind == env.members.me().kind).count()
 }
 
-/// Whether this node and so many others are more than half of the expected nodes.
+/// Returns whether this node plus `others` are a majority of the expected nodes.
 fn is_majority(env: &Env, others: usize) -> bool {
     others + 1 > env.config.expect / 2
 }

@@ -1,4 +1,4 @@
-//! The handshake: hellos, refusals, which of two links between the same nodes stays, and the `Resume` that puts a link into use.
+//! The link handshake: `Hello`, refusals, tie-breaking between duplicate links, and session resumption.
 
 use super::duplicate_id::asks_for_duplicate;
 use super::{Join, NOTICE_INTERVAL, cluster_name, dial_back, duplicate_id};
@@ -16,11 +16,12 @@ use alloc::vec::Vec;
 use core::net::SocketAddr;
 use core::time::Duration;
 
-/// A link that ends sooner than this after it was opened is not dialled again at once, since the next one may end the same way.
+/// A link that closes sooner than this after opening is redialled with backoff, to avoid a tight reconnect
+/// loop.
 pub(crate) const SHORT_LIVED: Duration = Duration::from_millis(500);
 
 impl Join {
-    /// Identifies this node to the other end of a new link.
+    /// Sends the `Hello` on a link that this node has dialled.
     pub(crate) fn send_hello(&mut self, env: &mut Env, link: LinkId) {
         let Some(open) = env.links.get(&link).filter(|open| open.phase == Phase::Dialling) else { return };
         let purpose = open.purpose;
@@ -76,7 +77,9 @@ impl Join {
         }
     }
 
-    /// Whether the link leads to another cluster, or was opened for a question that this hello answers. Then it is closed.
+    /// Handles a `Hello` that does not start a regular link, and returns `true` if it closed the link.
+    ///
+    /// That covers dial-backs, other clusters, vote requests and duplicate lookups.
     pub(crate) fn answers_question(
         &mut self,
         env: &mut Env,
@@ -101,7 +104,7 @@ impl Join {
         false
     }
 
-    /// The peer of a link is known. The acceptor answers with its own hello.
+    /// Accepts the peer's `Hello` and sends this node's claim. The acceptor sends its own `Hello` first.
     pub(crate) fn identified(&mut self, env: &mut Env, id: LinkId, hello: Hello, dialled: bool) {
         let life = env.own_life();
         let highest = if joins_by_another_seed(env, &hello) { 0 } else { newest_boot(env, hello.life.node) };
@@ -125,12 +128,13 @@ impl Join {
             env.send_frame(id, &Frame::Hello(answer.into()));
         }
         debug_assert!(env.links[&id].connection.is_some_and(|(by, _)| by == hello.life || by == life));
-        // Also to a joiner that should take a newer boot number: it may have joined through another seed by now.
+        // Send the claim even to a joiner that should raise its boot number. It may have joined through
+        // another seed by now.
         let me = env.members.me().clone();
         env.send_frame(id, &Frame::Members(alloc::vec![me]));
     }
 
-    /// Reports now and then that other members refuse this node.
+    /// Reports that members refuse this node, at most once per [`NOTICE_INTERVAL`].
     pub(crate) fn report_refusal(&mut self, env: &mut Env, refusal: Refusal, text: String) {
         let now = env.now;
         if self.refusal_reported_at.is_none_or(|at| now.since(at) >= NOTICE_INTERVAL) {
@@ -140,7 +144,7 @@ impl Join {
     }
 }
 
-/// The reason to refuse this hello, if there is one.
+/// Returns the reason to refuse this `Hello`, if any.
 pub(crate) fn reason_to_refuse(env: &Env, hello: &Hello, dialled: bool) -> Option<Refusal> {
     let me = env.own_life();
     if hello.life == me {
@@ -150,9 +154,12 @@ pub(crate) fn reason_to_refuse(env: &Env, hello: &Hello, dialled: bool) -> Optio
         return Some(Refusal::Leaving);
     }
     if hello.expects.is_some_and(|node| node != me.node) {
-        return Some(Refusal::NotThatNode); // it may be of another cluster
+        // Checked before boot numbers, which are meaningless if the peer belongs to another cluster.
+        return Some(Refusal::NotThatNode);
     }
     let known = newest_boot(env, hello.life.node);
+    // An outdated joiner is not refused. It learns the highest boot number from our `Hello` and retries above
+    // it.
     if (known > hello.life.boot && (dialled || !hello.joining)) || duplicate_id::fights(env, hello) {
         return Some(Refusal::Superseded);
     }
@@ -162,7 +169,7 @@ pub(crate) fn reason_to_refuse(env: &Env, hello: &Hello, dialled: bool) -> Optio
     None
 }
 
-/// Whether the existing link to this peer stays, and the new one is refused.
+/// Returns whether to keep the existing link to this peer and refuse the new one.
 pub(crate) fn prefers_existing_link(env: &Env, id: LinkId, hello: &Hello) -> bool {
     let current = env.peers.get(&hello.life.node).filter(|peer| peer.life == hello.life);
     let current = current.and_then(|peer| peer.link).and_then(|link| env.links.get(&link));
@@ -170,18 +177,23 @@ pub(crate) fn prefers_existing_link(env: &Env, id: LinkId, hello: &Hello) -> boo
         return false;
     };
     let new = (env.is_relayed(id), (hello.life, hello.dial));
+    // If the peer names our current link as its last one, it has lost that link, and the new link wins
+    // regardless of the tie-break.
     hello.last_link != Some(connection) && !wins_over(new, (current.relayed, connection))
 }
 
-/// Whether another process of this node was in the cluster with this boot number or a higher one. Reports about this life that came
-/// through another seed do not count.
+/// Returns whether a previous process of this node used this boot number or a higher one.
+///
+/// An equal number does not count if this process has already contacted another seed, which may have gossiped
+/// it.
 pub(crate) fn boot_is_used(env: &Env, id: LinkId, highest: u64) -> bool {
     let introduced = || env.links.values().any(|link| link.id != id && link.peer().is_some());
     highest > env.own_life().boot || (highest == env.own_life().boot && !introduced())
 }
 
-/// Whether the joiner is known because another of its seeds was faster. It has never had a link to this node, which distinguishes it
-/// from a process that restarted with its clock set back.
+/// Returns whether the joiner is already known only because another of its seeds admitted it first.
+///
+/// Such a joiner has never had a link to this node, unlike a process that restarted with its clock set back.
 fn joins_by_another_seed(env: &Env, hello: &Hello) -> bool {
     let never_linked = |peer: &Peer| peer.life == hello.life && peer.last_link.is_none();
     hello.joining
@@ -189,29 +201,30 @@ fn joins_by_another_seed(env: &Env, hello: &Hello) -> bool {
         && env.peers.get(&hello.life.node).is_some_and(never_linked)
 }
 
-/// The highest known boot number of a node.
+/// Returns the highest known boot number of a node.
 fn newest_boot(env: &Env, node: NodeId) -> u64 {
     let me = env.own_life();
     let known = env.members.get(node).map_or(0, |known| known.claim.life.boot);
     if node == me.node { known.max(me.boot) } else { known }
 }
 
-/// Sends a refusal, and closes the link.
+/// Sends a refusal and closes the link.
 pub(crate) fn refuse(env: &mut Env, link: LinkId, refusal: Refusal) {
     turn_away(env, link, refusal, None);
 }
 
-/// As `refuse`, and names the address of another node.
+/// Like [`refuse`], but includes the address of another node.
 pub(crate) fn turn_away(env: &mut Env, link: LinkId, refusal: Refusal, at: Option<SocketAddr>) {
     send_refusal(env, link, refusal, refusal.to_string(), at);
     env.close(link, CloseReason::Refused(refusal));
 }
 
-/// Sends a refusal with its explanation, and closes the link.
+/// Sends a refusal with a custom explanation and closes the link.
 pub(crate) fn explain_refusal(env: &mut Env, link: LinkId, refusal: Refusal, text: String) {
     let features = env.links.get(&link).map_or(0, |link| link.features);
     let reason = match refusal {
-        // Older nodes stop joining for this reason too, and show the text.
+        // Older versions do not know `NotAdmitted`. `ClusterFull` also makes them stop joining and display
+        // the text.
         Refusal::NotAdmitted if features & KNOWS_NOT_ADMITTED == 0 => Refusal::ClusterFull,
         refusal => refusal,
     };
@@ -219,7 +232,7 @@ pub(crate) fn explain_refusal(env: &mut Env, link: LinkId, refusal: Refusal, tex
     env.close(link, CloseReason::Unwelcome(refusal, text));
 }
 
-/// Sends a refusal. The caller closes the link.
+/// Sends a refusal. The caller must close the link.
 pub(crate) fn send_refusal(
     env: &mut Env,
     link: LinkId,
@@ -232,7 +245,7 @@ pub(crate) fn send_refusal(
     env.send_frame(link, &Frame::Refuse { reason, min_version, max_version, text, at });
 }
 
-/// Sends the state of the session with this peer.
+/// Sends this node's session state to the peer.
 pub(crate) fn send_resume(env: &mut Env, id: LinkId, node: NodeId) {
     let Some(peer) = env.peers.get(&node) else { return };
     let Resume { generation, peer_generation, received } = peer.session.resume();
@@ -240,16 +253,18 @@ pub(crate) fn send_resume(env: &mut Env, id: LinkId, node: NodeId) {
     env.send_frame(id, &frame);
 }
 
-/// The peer sends its state of the session.
+/// Handles the peer's `Resume`. `down` is the incarnation number at which the peer had removed this node, if
+/// it did.
 pub(crate) fn on_resume(env: &mut Env, rpc: &mut Rpc, id: LinkId, down: Option<u32>, resume: Resume) {
     let Some(life) = env.links.get(&id).and_then(Link::active_peer) else {
         return env.close_misbehaving(id, "a resume before the link was in use");
     };
     let Some(peer) = env.peers.get_mut(&life.node) else { return };
     if peer.session.is_outdated(resume) {
-        // A stalled stream delivers an old `Resume`: the peer no longer uses that link.
+        // This is an old `Resume`, delayed on a stalled stream that the peer has since abandoned.
         return env.close(id, CloseReason::Duplicate);
     }
+    // The peer has switched to this link, so the links that it replaced can be closed.
     close_drained(env, life);
     let Some(peer) = env.peers.get_mut(&life.node) else { return };
     let mut incoming = Vec::new();
@@ -274,8 +289,10 @@ pub(crate) fn on_resume(env: &mut Env, rpc: &mut Rpc, id: LinkId, down: Option<u
     env.request_write(id);
 }
 
-/// Drains a link that a better one replaces. With high latency the peer's first frame there arrives much later than its last one here,
-/// and it must not count as silent meanwhile.
+/// Stops sending on a link that a better one replaces, but keeps it open for receiving.
+///
+/// With high latency, the peer's first frame on the new link arrives long after its last one on the old link.
+/// Closing the old link early would make the peer appear silent.
 pub(crate) fn drain(env: &mut Env, old: LinkId) {
     if let Some(link) = env.links.get_mut(&old) {
         link.draining = true;
@@ -287,7 +304,7 @@ pub(crate) fn drain(env: &mut Env, old: LinkId) {
     }
 }
 
-/// Closes the drained links to a peer that now uses the new one, or has none.
+/// Closes all draining links to a peer.
 pub(crate) fn close_drained(env: &mut Env, life: Life) {
     let retired = env.links.values().filter(|link| link.draining && link.peer() == Some(life));
     for link in retired.map(|link| link.id).collect::<Vec<_>>() {
@@ -295,8 +312,10 @@ pub(crate) fn close_drained(env: &mut Env, life: Life) {
     }
 }
 
-/// Whether the new link replaces the old one. Both ends decide the same: a stream wins over a tunnel, then the dialler with the lower
-/// id, then the later dial.
+/// Returns whether the new link replaces the old one. Each is given as `(relayed, connection)`.
+///
+/// Both ends must reach the same result, or each would close the link that the other keeps. A direct link
+/// beats a tunnel, then the dialler with the lower id wins, then the later dial.
 pub(crate) fn wins_over(new: (bool, ConnectionId), old: (bool, ConnectionId)) -> bool {
     let key = |(relayed, (by, dial)): (bool, ConnectionId)| (!relayed, core::cmp::Reverse(by.node), dial);
     key(new) > key(old)

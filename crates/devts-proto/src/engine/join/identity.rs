@@ -1,4 +1,4 @@
-//! Which peers may connect: compares their node id with their certificate, and asks the user's admission rule.
+//! Admission control: checks a peer's node id against its certificate, and applies the user's admission rule.
 
 use super::Join;
 use super::cluster_name::is_of_other_cluster;
@@ -15,10 +15,10 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::fmt;
 
-/// Returns why a peer with this claim and these names in its certificate is refused.
+/// Checks a peer's claim and certificate names, and returns the reason if the peer is refused.
 type Judge = dyn Fn(&Claim, &[String]) -> Result<(), String> + Send;
 
-/// The user's rule on peers.
+/// The user's admission rule.
 pub(crate) struct Admission(pub(crate) Box<Judge>);
 
 impl fmt::Debug for Admission {
@@ -28,7 +28,10 @@ impl fmt::Debug for Admission {
 }
 
 impl Join {
-    /// Refuses a peer that the rule does not admit. The end of a tunnel was admitted by its neighbours, which have its certificate.
+    /// Applies the admission rule, and returns `true` if it refused the peer.
+    ///
+    /// Tunnels are exempt. The remote end was admitted by its direct neighbours, which can see its
+    /// certificate.
     pub(crate) fn rule_refuses(&mut self, env: &mut Env, id: LinkId, claim: &Claim) -> bool {
         let Some(link) = env.links.get(&id).filter(|link| !link.relayed) else { return false };
         let verdict = self.rule.as_ref().map_or(Ok(()), |rule| (rule.0)(claim, &link.names));
@@ -40,7 +43,8 @@ impl Join {
         true
     }
 
-    /// Refuses a peer whose certificate is bound to other node ids than the one in its hello.
+    /// Refuses a peer whose certificate is bound to other node ids than the one in its `Hello`. Returns
+    /// `true` if it did.
     pub(crate) fn refuses_other_id(&mut self, env: &mut Env, id: LinkId, hello: &Hello) -> bool {
         let bound = env.links.get(&id).map(|link| bound_ids(&link.names)).unwrap_or_default();
         let node = hello.life.node;
@@ -54,13 +58,15 @@ impl Join {
         true
     }
 
-    /// Refuses a peer for what it is. A joiner that has dialled it cannot join through it.
+    /// Refuses a peer because of its identity. If this node dialled it as a seed, that seed is unusable for
+    /// joining.
     pub(crate) fn refuse_peer(&mut self, env: &mut Env, id: LinkId, refusal: Refusal, text: String) {
         self.seed_is_dead_end(env, id, Output::SeedRefused { refusal, text: text.clone() });
         explain_refusal(env, id, refusal, text);
     }
 
-    /// A member refuses this node for what it is. All others would do the same, and have removed it or will.
+    /// Handles a refusal of this node's identity. The other members are expected to refuse it too and remove
+    /// it.
     pub(crate) fn on_unwelcome(&mut self, env: &mut Env, id: LinkId, refusal: Refusal, text: String) {
         if !env.stage_is_joining() {
             let life = env.links.get(&id).and_then(Link::active_peer);
@@ -71,7 +77,8 @@ impl Join {
             }
             self.report_refusal(env, refusal, text);
         } else if env.links.get(&id).is_some_and(|link| link.dialled) {
-            env.stage = Stage::Joining { must_join: true }; // there is a cluster, so this node must not found another one
+            // A cluster exists, so this node must not found a second one.
+            env.stage = Stage::Joining { must_join: true };
             env.out.push_back(Output::Refused { refusal, text });
         }
     }

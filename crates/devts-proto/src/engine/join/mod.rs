@@ -1,5 +1,8 @@
-//! Joining: dials the seed addresses for as long as the node runs, and greets the nodes behind them. `welcome.rs` has the consequences of a
-//! sponsor's welcome.
+//! Joins a cluster through seed addresses.
+//!
+//! Seeds are dialled for as long as the node runs, so that separate clusters merge when they can reach each
+//! other. A joiner founds its own cluster only after every seed has been tried. The engine's `welcome` module
+//! completes the join.
 
 pub(super) mod cluster_name;
 pub(super) mod dial_back;
@@ -23,38 +26,39 @@ use duplicate_id::Duplicates;
 use founding::{Founding, ROUND};
 use identity::Admission;
 
-/// The longest pause between dials of a seed while this node is alone.
+/// Maximum backoff between dials of a seed while this node is alone.
 const MAX_PAUSE_ALONE: Duration = Duration::from_secs(5);
-/// The longest pause between lookups of a name that was never known.
+/// Maximum delay between lookups of a name that has never resolved.
 const LOOKUP_PAUSE: Duration = Duration::from_secs(1);
-/// How often a node reports that others do not readmit it yet, or that an older process has its id.
+/// Minimum interval between repeated reports that this node is refused, or that an older process has its id.
 const NOTICE_INTERVAL: Duration = Duration::from_secs(60);
-/// How many seeds are dialled at the same time.
+/// Maximum number of seeds dialled concurrently.
 const PARALLEL_DIALS: usize = 8;
-/// If nobody greets at a new address for this time, the seed address is dialled again in parallel.
+/// How long to wait for a `Hello` from a newly resolved address before dialling the same seed again in
+/// parallel.
 const GREETING_DELAY: Duration = Duration::from_millis(500);
 
-/// What a node knows while it joins, and of its seed addresses afterwards.
+/// The state of joining, and of the seed addresses after the join.
 #[derive(Debug)]
 pub(super) struct Join {
     pub(super) seeds: Vec<Seed>,
-    /// Other processes with this node's id, while it joins.
+    /// Other processes with this node's id, tracked only while joining.
     pub(super) duplicates: Duplicates,
     pub(super) founding: Founding,
-    /// A newer process has this node's id. This node notifies it and then stops.
+    /// A newer process with this node's id was discovered. This node notifies it and then stops.
     pub(super) met_newer: bool,
-    /// When it last reported an older process with this node's id.
+    /// When an older process with this node's id was last reported.
     pub(super) duplicate_reported_at: Option<Instant>,
-    /// When it last reported that other members refuse this node.
+    /// When a refusal by other members was last reported.
     pub(super) refusal_reported_at: Option<Instant>,
     pub(super) refuses_joiners: bool,
-    /// The user's rule on peers.
+    /// The user's admission rule.
     pub(super) rule: Option<Admission>,
-    /// No peer has tested this node's advertised address yet.
+    /// No peer has verified this node's advertised address yet.
     pub(super) asks_for_dial_back: bool,
-    /// The sponsor that is to report the result of its dial.
+    /// The sponsor whose dial-back result is pending.
     pub(super) dial_back_by: Option<Life>,
-    /// By link, what has arrived from a sponsor before the end of its welcome.
+    /// Incomplete welcomes, per link, since several sponsors may respond at once.
     pub(super) arriving: BTreeMap<LinkId, Arriving>,
     /// See [`Engine::was_away`].
     pub(super) was_away: bool,
@@ -79,7 +83,7 @@ impl Join {
     }
 }
 
-/// What a joiner needs from its sponsor.
+/// The data that a sponsor sends to a joiner.
 #[derive(Debug, Default)]
 pub(super) struct Welcome {
     pub(super) baseline: Vec<(Life, u64)>,
@@ -87,42 +91,46 @@ pub(super) struct Welcome {
     pub(super) remembered: Vec<Claim>,
 }
 
-/// A welcome that has arrived in part, and the claims that came with it.
+/// A partially received welcome, and the claims that arrived with it.
 #[derive(Debug, Default)]
 pub(super) struct Arriving {
     pub(super) welcome: Welcome,
     pub(super) claims: Vec<Claim>,
 }
 
-/// A seed address, or that of a member that can admit this node.
+/// A seed address from the user, or the address of a member that can admit this node.
 #[derive(Clone, Debug)]
 pub(super) struct Seed {
     to: Target,
     redial: Backoff,
     pub(super) leads_to: Option<NodeId>,
-    /// When it last led to that member. A name can stand for several nodes, in clusters that are to merge.
+    /// When the seed last led to that member. It is rechecked periodically, since a name can resolve to nodes
+    /// of several clusters that should merge.
     checked_at: Instant,
     prospect: Prospect,
-    /// The best answer of the last dials. It becomes the prospect once a dial has led to no new address, since each can lead to another node.
+    /// The highest-ranking result of the current series of dials. Each dial can reach another node, so this
+    /// becomes `prospect` only when a dial finds no new address.
     answer: Prospect,
-    /// Where the dials of this joiner have led. After each new address it dials once more.
+    /// The addresses that this seed has resolved to while joining. Each new address triggers another dial.
     led_to: BTreeSet<SocketAddr>,
-    /// When that dial is due, at the latest.
+    /// The deadline for that additional dial.
     again_at: Option<Instant>,
-    /// A dead end was reported after the join.
+    /// Whether the seed has been reported as unusable after the join.
     is_reported: bool,
 }
 
-/// Whether a joiner can get into a cluster through a seed address. Of several answers the last one in this list counts.
+/// Whether a joiner can enter a cluster through a seed. When results differ, later variants take precedence.
 #[derive(Clone, Debug)]
 pub(super) enum Prospect {
-    /// No member has answered.
+    /// No member responded.
     Nobody,
-    /// It leads to this node itself, or to one that is linked already.
+    /// The seed leads to this node itself, or to a node that is already connected.
     Linked,
-    /// The next dial decides: there was none yet, or a member has answered that did not admit this node.
+    /// Undecided: the seed has not been dialled yet, or a member responded without admitting this node.
+    /// Prevents founding a cluster.
     Open,
-    /// It leads to other clusters or to nodes that this one refuses. The report is for a joiner that no other seed address helps.
+    /// The seed leads to another cluster, or to a node that this node refuses. The output is reported if no
+    /// other seed works.
     DeadEnd(Output),
 }
 
@@ -152,14 +160,16 @@ impl Seed {
         }
     }
 
-    /// Whether it is the address of a member, and was dialled there.
+    /// Returns whether this entry is a member's address rather than a user's seed, and has already been
+    /// tried.
     fn is_dialled_member(&self) -> bool {
         matches!(self.to, Target::Address(_)) && !matches!(self.prospect, Prospect::Open)
     }
 }
 
 impl Join {
-    /// Dials the seed addresses that are due: those that lead to no member, and the others from time to time.
+    /// Dials the seeds that are due. Seeds that lead to no member are retried with backoff, and the rest are
+    /// rechecked periodically.
     pub(super) fn dial_seeds(&mut self, env: &mut Env) {
         let now = env.now;
         if matches!(env.stage, Stage::Idle | Stage::Left) {
@@ -172,7 +182,8 @@ impl Join {
         let under_way = seeds_under_way(env);
         let dials = (0..self.seeds.len()).map(|index| (self.seed_next_dial(env, index, &under_way), index));
         let mut due: Vec<(Instant, usize)> = dials.filter(|(at, _)| *at <= now).collect();
-        due.sort_unstable(); // the one that has waited longest first, or silent addresses would keep out the others
+        // Longest waiting first, so that unresponsive addresses cannot starve the other seeds.
+        due.sort_unstable();
         due.truncate(PARALLEL_DIALS.saturating_sub(under_way.len()));
         for (_, index) in due {
             match self.seed_leads_to_member(env, index) {
@@ -184,7 +195,7 @@ impl Join {
         }
     }
 
-    /// When a seed address is due. Once this node has joined, it keeps only the user's own.
+    /// Returns when a seed is next due. After the join, only the user's seeds are dialled.
     fn seed_next_dial(&self, env: &Env, index: usize, under_way: &[usize]) -> Instant {
         let seed = &self.seeds[index];
         let again_at = seed.again_at.filter(|_| env.stage_is_joining() && !is_being_admitted(env));
@@ -197,7 +208,8 @@ impl Join {
         at.min(again_at.unwrap_or(Instant::NEVER))
     }
 
-    /// A dial has succeeded. If a seed address led to a new address, a joiner dials it once more, since it can stand for several nodes.
+    /// Records the address that a seed dial connected to. If it is new, a joiner dials the seed again, since
+    /// a name can resolve to several nodes.
     pub(super) fn seed_led_somewhere(&mut self, env: &Env, id: LinkId) {
         let link = env.links.get(&id).filter(|_| env.stage_is_joining());
         let Some((DialPurpose::Seed(index), to)) = link.and_then(|link| link.purpose.zip(link.remote)) else {
@@ -209,12 +221,12 @@ impl Join {
         }
     }
 
-    /// Whether the seed address led to a member of the view.
+    /// Returns whether the seed last led to a member of the view.
     fn seed_leads_to_member(&self, env: &Env, index: usize) -> bool {
         self.seeds[index].leads_to.is_some_and(|node| env.members.alive(node).is_some())
     }
 
-    /// When the next seed address can be dialled, within the limit of parallel dials.
+    /// Returns when the next seed dial is due, respecting the limit on concurrent dials.
     pub(super) fn next_seed_dial(&self, env: &Env) -> Instant {
         if let Some(due) = self.duplicates.due() {
             return due;
@@ -230,7 +242,7 @@ impl Join {
         self.seeds[index].redial.back_off(now, longest, dice);
     }
 
-    /// A node has answered at the seed address. That counts once the link is closed.
+    /// Records the result of a seed dial. It takes effect when the link closes.
     pub(super) fn seed_answered(&mut self, index: usize, answer: Prospect) {
         let seed = &mut self.seeds[index];
         if answer.rank() > seed.answer.rank() {
@@ -238,12 +250,14 @@ impl Join {
         }
     }
 
-    /// This node was suspended, and the other end may have given up. So the dials under way prove nothing, and the next ones decide.
+    /// Marks the seed dials in progress as inconclusive after a suspension, during which their peers may have
+    /// timed out.
     pub(super) fn forgive_suspension(&mut self, env: &Env) {
         seeds_under_way(env).into_iter().for_each(|index| self.seed_answered(index, Prospect::Open));
     }
 
-    /// A dial of the seed address failed, or its link has closed. What that means for a joiner is decided with the last one.
+    /// Handles the failure or closing of a seed link. A joiner judges the seed only when its last concurrent
+    /// dial has finished.
     pub(super) fn seed_ended(&mut self, env: &mut Env, index: usize, why: DialFailure) {
         let (now, longest) = (env.now, longest_pause(env));
         let leads_to_member = self.seed_leads_to_member(env, index);
@@ -252,13 +266,15 @@ impl Join {
         if env.stage_is_joining() && (seed.again_at.is_some() || !is_last) {
             (seed.prospect, seed.again_at) = (Prospect::Open, seed.again_at.map(|_| now));
         } else if why == DialFailure::Unresolved {
-            // As while machines start. It counts as not tried, and is looked up again soon.
+            // Names often fail to resolve while machines are starting. Treat the seed as untried and retry
+            // soon.
             (seed.prospect, seed.redial.at) = (Prospect::Open, seed.redial.at.min(now + LOOKUP_PAUSE));
         } else {
             seed.prospect = core::mem::replace(&mut seed.answer, Prospect::Nobody);
             match seed.prospect {
                 Prospect::Linked if leads_to_member => {}
-                Prospect::Linked => seed.redial.at = now + longest, // a name may lead to others soon
+                // The name may soon resolve to other nodes.
+                Prospect::Linked => seed.redial.at = now + longest,
                 _ => seed.leads_to = None,
             }
         }
@@ -266,10 +282,11 @@ impl Join {
         self.found_if_alone(env);
     }
 
-    /// A member at this address can admit this node. It is dialled beside the seed addresses, at once.
+    /// Adds the address of a member that can admit this node to the seeds, and dials it immediately.
     pub(super) fn join_through(&mut self, env: &mut Env, member: SocketAddr) {
         let (to, redial) = (Target::Address(member), Backoff::at(env.now, env.config.redial.0));
-        let has_room = self.seeds.len() < env.config.max_members; // any peer can name addresses
+        // Bounded, since any peer can supply addresses.
+        let has_room = self.seeds.len() < env.config.max_members;
         match self.seeds.iter_mut().find(|seed| seed.to == to) {
             Some(known) => (known.prospect, known.redial) = (Prospect::Open, redial),
             None if has_room => self.seeds.push(Seed::new(to, redial)),
@@ -278,8 +295,10 @@ impl Join {
         self.dial_seeds(env);
     }
 
-    /// A member has dialled this joiner, and can admit it. It is dialled unless another member is about to admit this node. If it cannot be
-    /// reached, as behind a firewall, this node goes on as with a seed address that does not answer, however often the member dials it.
+    /// Dials back a member that has contacted this joiner, unless another member is already admitting it.
+    ///
+    /// Each address is added only once. A member that is unreachable, for example behind a firewall, thus
+    /// counts as an unresponsive seed and cannot block founding by dialling repeatedly.
     pub(super) fn on_member_nearby(&mut self, env: &mut Env, member: SocketAddr) {
         let to = Target::Address(member);
         if !self.seeds.iter().any(|seed| seed.to == to) && !is_being_admitted(env) {
@@ -287,27 +306,28 @@ impl Join {
         }
     }
 
-    /// The seed answered, and this node has to look for another process with its id first.
+    /// Postpones a seed that responded, until the search for a duplicate of this node's id is over.
     pub(super) fn seed_waits(&mut self, env: &mut Env, index: usize) {
         self.seeds[index].prospect = Prospect::Open;
         self.seed_answered(index, Prospect::Open);
         self.back_off_seed(env, index);
     }
 
-    /// No other process has this node's id any more: the seeds are dialled at once.
+    /// Resets the backoff and dials all seeds, after the search for a duplicate has found it gone.
     pub(super) fn seeds_go_on(&mut self, env: &mut Env) {
         self.seeds.iter_mut().for_each(|seed| seed.redial = Backoff::at(env.now, env.config.redial.0));
         self.dial_seeds(env);
     }
 
-    /// The process at the seed address has this node's id and yields to it. Another member admits this node, so it founds no cluster while that
-    /// process runs.
+    /// Follows a redirect from an older process with this node's id to a member that can admit this node.
+    ///
+    /// The seed stays undecided, so that no cluster is founded while the older process is running.
     pub(super) fn seed_redirects(&mut self, env: &mut Env, index: usize, to: SocketAddr) {
         self.seed_answered(index, Prospect::Open);
         self.join_through(env, to);
     }
 
-    /// Closes this link if the seed address leads to a node that has another one. Returns whether it did.
+    /// Closes a seed link if there is already a direct link to the same process. Returns whether it did.
     pub(super) fn close_redundant_seed_link(&mut self, env: &mut Env, id: LinkId, life: Life) -> bool {
         let Some(DialPurpose::Seed(index)) = env.links.get(&id).and_then(|link| link.purpose) else {
             return false;
@@ -315,27 +335,30 @@ impl Join {
         let same = env.peers.get(&life.node).is_some_and(|peer| peer.life == life);
         let linked = same && env.direct_link_to(life.node).is_some_and(|other| other != id);
         if linked {
-            env.links.get_mut(&id).expect("found above").purpose = None; // its end is no failed dial
+            // Clear the purpose, so that closing the link does not count as a failed dial.
+            env.links.get_mut(&id).expect("found above").purpose = None;
             env.close(id, CloseReason::Duplicate);
             self.seed_reached(env, index, life.node);
         }
         linked
     }
 
-    /// The seed address leads to this member.
+    /// Records that a seed leads to the member `node`, and resets its backoff.
     pub(super) fn seed_reached(&mut self, env: &mut Env, index: usize, node: NodeId) {
         (self.seeds[index].leads_to, self.seeds[index].checked_at) = (Some(node), env.now);
         self.seeds[index].prospect = Prospect::Linked;
         self.seeds[index].redial.pause = env.config.redial.0;
     }
 
-    /// Whether every seed address was tried, and no member is about to admit this node.
+    /// Returns whether every seed has been tried and no member is in the process of admitting this node.
     pub(super) fn seeds_are_tried(&self, env: &Env) -> bool {
         !self.seeds.iter().any(|seed| matches!(seed.prospect, Prospect::Open)) && !is_being_admitted(env)
     }
 
-    /// Founds a cluster if no seed address answered, without waiting for repeated dials. If another cluster answers, the node does not join; with
-    /// `must_join` it waits while any other seed address can still lead to a member.
+    /// Founds a cluster once every seed has been tried without reaching a member.
+    ///
+    /// If a seed led to another cluster, that is reported instead. With `must_join` no cluster is founded,
+    /// and the report is withheld while an unresponsive seed could still lead to a member.
     pub(super) fn found_if_alone(&mut self, env: &mut Env) {
         if !env.stage_is_joining() || env.config.expect > 0 || !self.seeds_are_tried(env) {
             return;
@@ -354,7 +377,7 @@ impl Join {
         }
     }
 
-    /// Repeats the handshakes that were made as the old life.
+    /// Closes all links that introduced this node with its old boot number, and redials the seeds.
     pub(super) fn restart_handshakes(&mut self, env: &mut Env) {
         let greeted = env.links.values_mut().filter(|link| link.phase != Phase::Dialling);
         let greeted: Vec<_> = greeted.map(|link| (link.id, link.purpose.take())).collect();
@@ -369,25 +392,26 @@ impl Join {
     }
 }
 
-/// The longest pause between dials of an address that leads to no member.
+/// Returns the maximum backoff between dials of a seed that leads to no member.
 fn longest_pause(env: &Env) -> Duration {
     let longest = match env.members.count() {
         _ if founding::founds_by_majority(env) || founding::is_in_minority(env) => ROUND,
-        _ if env.stage_is_joining() => MAX_PAUSE_ALONE, // also if it knows a member that can no longer admit it
+        // The view of a joiner can contain a member that is no longer able to admit it.
+        _ if env.stage_is_joining() => MAX_PAUSE_ALONE,
         1 => MAX_PAUSE_ALONE,
         _ => env.config.redial.1,
     };
     longest.min(env.config.redial.1)
 }
 
-/// Whether a member has answered at a seed address, and is about to admit this joiner.
+/// Returns whether a member has responded at a seed address and is about to admit this joiner.
 fn is_being_admitted(env: &Env) -> bool {
     let is_seed = |link: &Link| matches!(link.purpose, Some(DialPurpose::Seed(_)));
     let answers = |link: &Link| link.peer().is_some();
     env.links.values().any(|link| is_seed(link) && answers(link))
 }
 
-/// The seed addresses to which a link is being opened.
+/// Returns the seeds with a dial or handshake in progress.
 fn seeds_under_way(env: &Env) -> Vec<usize> {
     let coming = env.links.values().filter(|link| !link.is_active());
     let seed = |link: &Link| if let Some(DialPurpose::Seed(seed)) = link.purpose { Some(seed) } else { None };

@@ -1,11 +1,11 @@
-//! Joining alone.
+//! Unit tests of joining, without the rest of the engine.
 
 use super::*;
 use crate::config::Config;
 use crate::engine::env::linked::{claim, life};
 use crate::wire::{Decoder, FOUNDS_BY_MAJORITY, Frame, Hello, VOTE};
 
-/// A joiner with one seed address.
+/// Creates a joiner with one seed address.
 fn start(config: Config) -> (Env, Join) {
     let mut env = Env::linked_to(0, config);
     env.stage = Stage::Joining { must_join: false };
@@ -14,7 +14,7 @@ fn start(config: Config) -> (Env, Join) {
     (env, join)
 }
 
-/// The only dial of the seed address fails.
+/// Dials the seed and lets the connection be refused.
 fn fail_seed(env: &mut Env, join: &mut Join) {
     join.dial_seeds(env);
     let Some(Output::Dial { link, to: Target::Seed(0) }) = env.out.pop_front() else { panic!("no dial") };

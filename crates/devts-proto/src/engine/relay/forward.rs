@@ -1,14 +1,18 @@
-//! Forwards frames of tunnels. A frame names its whole path, so this node keeps only the bytes that wait for the next link
-//! ([`ForwardQueue`](crate::engine::env::forward_queue::ForwardQueue)). If it cannot forward, it answers that.
+//! Forwards frames for other nodes' tunnels.
+//!
+//! Each frame carries its whole path, so a relay keeps no per-tunnel state, only a
+//! [`ForwardQueue`](crate::engine::env::forward_queue::ForwardQueue) per link. A frame that cannot be
+//! forwarded is answered with `End`.
 
 use crate::engine::env::Env;
 use crate::id::{LinkId, NodeId};
 use crate::wire::{Frame, Hint, Piped, Route};
 use core::net::SocketAddr;
 
-/// Forwards a frame to the next node, over a direct link. No tunnel is opened over a silent one.
+/// Forwards a frame to the next hop on a direct link. A new tunnel is not opened across a silent link.
 pub(crate) fn forward(env: &mut Env, route: &Route, next: Route, what: Piped) {
     let opens = matches!(what, Piped::Bytes { offset: 0, .. });
+    // Never answer an `End` with an `End`, which could bounce forever.
     let says_more = !matches!(what, Piped::End { .. });
     let bytes = if let Piped::Bytes { bytes, .. } = &what { bytes.len() } else { 0 };
     let to = next.receiver().filter(|node| !opens || env.hears_directly(*node));
@@ -24,8 +28,10 @@ pub(crate) fn forward(env: &mut Env, route: &Route, next: Route, what: Piped) {
     }
 }
 
-/// A member relays a link because it cannot dial the other end, whose advertised address may be wrong. It learns from where that end has dialled
-/// this node. If it listens there, the two stay linked without this node.
+/// Sends the dialler of a tunnel the address from which the other end connected to this relay.
+///
+/// The other end may advertise a wrong address. If it is reachable at the observed one, the two nodes can
+/// replace the tunnel with a direct link.
 fn introduce(env: &mut Env, path: &[NodeId]) {
     let [dialler, _, dialled] = path else { return };
     let link = env.direct_link_to(*dialled).and_then(|link| env.links.get(&link));
@@ -41,17 +47,18 @@ fn introduce(env: &mut Env, path: &[NodeId]) {
     }
 }
 
-/// Answers along the path from which a frame came.
+/// Sends a frame back along the path on which another frame arrived.
 pub(crate) fn reply_backwards(env: &mut Env, route: &Route, what: Piped) {
     if let Some(back) = route.reversed()
         && let Some(to) = back.receiver()
     {
-        // If the path back is broken too, the other end notices the silence.
+        // Best effort. If the return path is broken too, the endpoint times out.
         queue_for(env, to, back, what);
     }
 }
 
-/// Queues a frame for the link to `to`. `false` if there is no link, or too much waits.
+/// Queues a tunnel frame on the direct link to `to`. Returns `false` if there is no such link or its queue is
+/// full.
 pub(crate) fn queue_for(env: &mut Env, to: NodeId, route: Route, what: Piped) -> bool {
     let Some(id) = env.direct_link_to(to) else { return false };
     let checksum = env.config.checksum;
@@ -65,7 +72,8 @@ pub(crate) fn queue_for(env: &mut Env, to: NodeId, route: Route, what: Piped) ->
     true
 }
 
-/// Moves the queue of a link to the one that replaces it. Only direct links forward.
+/// Moves a link's forwarding queue to the link that replaces it. The queue is dropped if the new link is a
+/// tunnel.
 pub(crate) fn move_queue(env: &mut Env, old: LinkId, new: LinkId) {
     let Some(old) = env.links.get_mut(&old) else { return };
     let queue = core::mem::take(&mut old.forward_queue);

@@ -1,5 +1,6 @@
-//! Tunnels: links through other members, to those that this node cannot dial. [`paths`] finds paths, [`tunnels`] holds the ends, and
-//! [`forward`] forwards for others.
+//! Tunnels, which connect two members through other members when they cannot dial each other.
+//!
+//! [`paths`] chooses routes, [`tunnels`] implements the endpoints, and [`forward`] relays for other nodes.
 
 pub(super) mod forward;
 pub(super) mod paths;
@@ -8,7 +9,7 @@ pub(super) mod tunnels;
 use paths::Paths;
 use tunnels::Tunnels;
 
-/// See the module.
+/// The tunnels that end at this node, and the state for routing them.
 #[derive(Debug, Default)]
 pub(super) struct Relay {
     pub(super) tunnels: Tunnels,

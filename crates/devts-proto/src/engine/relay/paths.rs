@@ -1,4 +1,4 @@
-//! When a member is dialled through others, and over which path. It remembers the broken hops that tunnels have met.
+//! Decides when to open a tunnel to a member and which path to use, avoiding hops that recently failed.
 
 use super::Relay;
 use super::tunnels::Tunnel;
@@ -19,36 +19,36 @@ use core::cell::OnceCell;
 use core::net::SocketAddr;
 use core::time::Duration;
 
-/// How long a hop counts as broken after a tunnel failed there.
+/// How long a hop is avoided after a tunnel failed there.
 const BROKEN_FOR: Duration = Duration::from_secs(5);
-/// The number of paths to one member that are tried in parallel.
+/// Maximum number of paths to one member that are tried in parallel.
 const PARALLEL: usize = 4;
-/// After a broken path the next one is tried at once, up to this many times. The second limit is for paths that break right before the
-/// member, which perhaps nobody reaches.
+/// Limits on immediate retries after a broken path. The lower limit applies to failures at the last hop,
+/// which suggest that the member is unreachable from anywhere.
 const MAX_FAST_RETRIES: u32 = 16;
 const MAX_FAST_RETRIES_AT_LAST_HOP: u32 = 4;
 
-/// What is known about paths.
+/// Routing state for tunnels.
 #[derive(Debug, Default)]
 pub(crate) struct Paths {
     tries: BTreeMap<NodeId, Attempts>,
-    /// Pairs of nodes between which a tunnel broke, the lower id first, and when.
+    /// When a tunnel last failed between each pair of nodes, keyed with the lower id first.
     broken_hops: BTreeMap<(NodeId, NodeId), Instant>,
     turn: u64,
 }
 
-/// The dials of one member through others.
+/// The retry state of tunnels to one member.
 #[derive(Debug)]
 struct Attempts {
     redial: Backoff,
-    /// A tunnel to it was lost, so the next dial does not wait for a silence.
+    /// A tunnel to the member was lost, so the next attempt does not wait for a silence timeout.
     lost: bool,
-    /// The number of successive broken paths, and of those that broke at the last hop.
+    /// The number of consecutive broken paths, and how many of them broke at the last hop.
     cut: (u32, u32),
 }
 
 impl Relay {
-    /// The path over which a member is dialled now.
+    /// Chooses the path for the next tunnel to a member, and advances the backoff.
     pub(crate) fn next_path(
         &mut self,
         env: &mut Env,
@@ -57,25 +57,28 @@ impl Relay {
     ) -> Option<Vec<NodeId>> {
         let (dice, longest) = (env.rng.below(512), env.config.redial_after);
         self.tries(env, node).redial.back_off(env.now, longest, dice);
+        // Vary the tie-break, so that a retry takes another path of the same length.
         self.paths.turn += 1;
         self.find_path(env, detector, node)
     }
 
-    /// The members that are due to be dialled through others.
+    /// Returns the members that are due for a tunnel.
     pub(crate) fn relayed_dials(&self, env: &Env) -> Vec<NodeId> {
         let due = |(node, peer): &(&NodeId, &Peer)| self.next_dial(env, **node, peer) <= env.now;
         env.peers.iter().filter(due).map(|(node, _)| *node).collect()
     }
 
-    /// Drops what is known of paths to forgotten nodes, and of cuts that may be over.
+    /// Drops the retry state of forgotten nodes, and broken hops that have expired.
     pub(crate) fn forget_paths(&mut self, env: &mut Env) {
         let peers = &env.peers;
         self.paths.tries.retain(|node, _| peers.contains_key(node));
         self.paths.broken_hops.retain(|_, at| env.now.since(*at) < BROKEN_FOR);
     }
 
-    /// When a member is due to be dialled through others: a little after a second direct link would be dialled beside a silent one, so that a further path can be tried in time; and not by
-    /// both ends at once.
+    /// Returns when to open a tunnel to a member.
+    ///
+    /// This is shortly after the direct redial of a silent link, which leaves time to try another path before
+    /// the member is reported. The node with the lower id goes first, so that both ends do not dial at once.
     pub(crate) fn next_dial(&self, env: &Env, node: NodeId, peer: &Peer) -> Instant {
         let member = env.stage == Member && env.members.alive(node).is_some();
         let needed = env.is_mesh() || !peer.session.is_idle() || env.now < peer.linked_until;
@@ -97,7 +100,7 @@ impl Relay {
         self.paths.tries.entry(node).or_insert(Attempts { redial, lost: false, cut: (0, 0) })
     }
 
-    /// The member has an active link, so unanswered dials through others are given up.
+    /// Resets the backoff and abandons unanswered tunnels, because the member has an active link.
     pub(crate) fn path_found(&mut self, env: &mut Env, node: NodeId) {
         let shortest = env.config.redial_after / 4;
         if let Some(tries) = self.paths.tries.get_mut(&node) {
@@ -111,7 +114,8 @@ impl Relay {
         }
     }
 
-    /// An active tunnel has closed, or the direct link to a peer that refuses this node. One of the two ends looks for another path at once.
+    /// Schedules a new tunnel after an active one closed, or after the peer refused a direct link. The node
+    /// with the lower id retries immediately.
     pub(crate) fn path_lost(&mut self, env: &mut Env, node: NodeId) {
         let patience = if env.own_life().node < node { Duration::ZERO } else { env.config.redial_after / 4 };
         let tries = self.tries(env, node);
@@ -119,7 +123,7 @@ impl Relay {
         tries.redial.at = env.now + patience;
     }
 
-    /// A tunnel met a broken hop before it was active. Another path is tried at once.
+    /// Retries immediately on another path after a tunnel hit a broken hop during its handshake.
     fn path_failed(&mut self, env: &mut Env, link: LinkId, part: (NodeId, NodeId)) {
         let dialled = env.links.get(&link).filter(|link| link.dialled && !link.is_active());
         let Some(node) = dialled.and(self.tunnels.get(link)).map(Tunnel::remote) else { return };
@@ -131,10 +135,10 @@ impl Relay {
         }
     }
 
-    /// The node at this place on the path could not forward to the next one.
+    /// Records that the relay at index `at` of the path could not forward a frame.
     pub(crate) fn hop_broken(&mut self, env: &mut Env, link: LinkId, route: &Route, at: u8) {
         let at = usize::from(at);
-        // The frame that it could not forward went in the opposite direction of this answer.
+        // The undeliverable frame travelled in the opposite direction to this notification.
         let beyond = if route.back { Some(at + 1) } else { at.checked_sub(1) };
         let ends = beyond.and_then(|beyond| Some((route.way.get(at)?, route.way.get(beyond)?)));
         if let Some((a, b)) = ends {
@@ -143,10 +147,12 @@ impl Relay {
         }
     }
 
+    /// Finds a shortest path to `to` over the links that are not known to be broken.
     fn find_path(&self, env: &Env, detector: &Detector, to: NodeId) -> Option<Vec<NodeId>> {
         let me = env.own_life().node;
         let heard: BTreeSet<NodeId> =
             env.peers.keys().copied().filter(|node| env.hears_directly(*node)).collect();
+        // Parallel attempts use different last hops, since that hop is the most likely to be broken.
         let tried: Vec<_> = self
             .tunnels
             .leading_to(to)
@@ -172,14 +178,14 @@ impl Relay {
         shortest_path(members, reached, (me, to), LONGEST_WAY, self.paths.turn)
     }
 
-    /// Whether the link between two other members is known to be broken.
+    /// Returns whether the link between two other members is known to be broken.
     fn is_broken(&self, env: &Env, detector: &Detector, a: NodeId, b: NodeId) -> bool {
         let claims = env.members.alive(a).zip(env.members.alive(b));
         self.paths.broken_hops.get(&pair(a, b)).is_some_and(|at| env.now.since(*at) < BROKEN_FOR)
             || claims.is_some_and(|(a, b)| detector.evidence.is_cut(a, b))
     }
 
-    /// The tunnels to a node that this node has opened and that are not active yet.
+    /// Returns the tunnels to `node` that this node has opened and that are not active yet.
     fn opening_tunnels(&self, env: &Env, node: NodeId) -> impl Iterator<Item = LinkId> {
         let coming =
             |link: &LinkId| env.links.get(link).is_some_and(|link| !link.is_active() && link.dialled);
@@ -187,7 +193,7 @@ impl Relay {
     }
 }
 
-/// Another member has seen this one at an address that it does not advertise. It is dialled there once for each tunnel.
+/// Dials a member at the address that a relay observed for it. This happens once per tunnel.
 pub(crate) fn dial_seen(env: &mut Env, node: NodeId, address: SocketAddr) {
     let purpose = DialPurpose::SeenAt(node);
     let is_under_way = env.links.values().any(|link| link.purpose == Some(purpose));
@@ -198,12 +204,12 @@ pub(crate) fn dial_seen(env: &mut Env, node: NodeId, address: SocketAddr) {
     }
 }
 
-/// Whether the dialler has a healthy direct link, and does not need the relayed one that was just answered.
+/// Returns whether `link` is a tunnel that is redundant because a healthy direct link exists.
 pub(crate) fn has_healthy_link(env: &Env, link: LinkId, life: Life) -> bool {
     env.is_relayed(link) && env.hears_directly(life.node)
 }
 
-/// The links between members by the rings, above the full mesh.
+/// Computes the permanent links between all members of a large cluster from the observer rings.
 fn ring_links(env: &Env) -> BTreeMap<NodeId, BTreeSet<NodeId>> {
     let mut linked: BTreeMap<NodeId, BTreeSet<NodeId>> = BTreeMap::new();
     for node in env.members.view().map(|claim| claim.life.node) {

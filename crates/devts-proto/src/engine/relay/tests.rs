@@ -1,4 +1,4 @@
-//! Tunnels alone.
+//! Unit tests of tunnels, without the rest of the engine.
 
 use super::*;
 use crate::claim::{Report, Sight};

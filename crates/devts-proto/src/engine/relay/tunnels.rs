@@ -1,5 +1,8 @@
-//! The ends of tunnels. A tunnel is a link like any other, but its bytes travel in frames over the links between all nodes on
-//! its path, within the credit that the other end has granted. This module does for it what the driver does for a stream.
+//! Tunnel endpoints.
+//!
+//! To the rest of the engine a tunnel is an ordinary link. Its byte stream is carried in `Pipe` frames along
+//! a fixed path, with end-to-end flow control. This module plays the role that the driver has for a TCP
+//! stream.
 
 use super::{Relay, forward};
 use crate::engine::env::Env;
@@ -14,11 +17,11 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use core::time::Duration;
 
-/// The receive window of one end.
+/// The receive window of a tunnel endpoint.
 pub(crate) const WINDOW: u64 = 128 * 1024;
-/// The most bytes in one frame, since several tunnels share a link.
+/// Maximum payload of one frame, so that several tunnels can share a link fairly.
 pub(crate) const MAX_CHUNK: usize = 32 * 1024;
-/// The most tunnels opened by others that are not active yet.
+/// Maximum number of tunnels in the handshake before further incoming ones are refused.
 const MAX_OPENING: usize = 64;
 
 /// All tunnels that end at this node.
@@ -26,7 +29,7 @@ const MAX_OPENING: usize = 64;
 pub(crate) struct Tunnels {
     pub(crate) of: BTreeMap<LinkId, Tunnel>,
     pub(crate) by_connection: BTreeMap<ConnectionId, LinkId>,
-    /// The tunnel that was last asked for bytes.
+    /// The tunnel that was served last, for round-robin scheduling.
     pub(crate) turn: Option<LinkId>,
 }
 
@@ -35,15 +38,15 @@ pub(crate) struct Tunnels {
 pub(crate) struct Tunnel {
     pub(crate) path: Vec<NodeId>,
     connection: ConnectionId,
-    /// This end dialled.
+    /// Whether this node opened the tunnel.
     dialled: bool,
     pub(crate) sent: u64,
     pub(crate) limit: u64,
     pub(crate) received: u64,
     pub(crate) granted: u64,
-    /// Bytes of the link that wait for credit.
+    /// Bytes taken from the link that are waiting for credit.
     pub(crate) pending: Bytes,
-    /// The link has more bytes.
+    /// The link has more bytes to send.
     pub(crate) wants: bool,
     pub(crate) heard: Instant,
 }
@@ -64,17 +67,17 @@ impl Tunnel {
         }
     }
 
-    /// The next node on the path.
+    /// Returns the neighbour through which this endpoint sends.
     pub(crate) fn next_hop(&self) -> NodeId {
         if self.dialled { self.path[1] } else { self.path[self.path.len() - 2] }
     }
 
-    /// The node at the other end.
+    /// Returns the node at the other end.
     pub(crate) fn remote(&self) -> NodeId {
         if self.dialled { self.path[self.path.len() - 1] } else { self.path[0] }
     }
 
-    /// The last hop of the path. If the other end is silent, this hop is suspected first.
+    /// Returns the hop next to the remote end, which is the first suspect if that end is silent.
     pub(crate) fn last_hop(&self) -> (NodeId, NodeId) {
         let last = self.path.len() - 1;
         if self.dialled { (self.path[last - 1], self.path[last]) } else { (self.path[0], self.path[1]) }
@@ -86,7 +89,7 @@ impl Tunnel {
         Route { way: self.path.clone(), at, back, boot: self.connection.0.boot, number: self.connection.1 }
     }
 
-    /// The next part for which there is credit.
+    /// Takes the next chunk that fits within the credit.
     pub(crate) fn next_chunk(&mut self) -> Option<Piped> {
         let credit = usize::try_from(self.limit - self.sent).unwrap_or(usize::MAX);
         let len = self.pending.len().min(MAX_CHUNK).min(credit);
@@ -102,7 +105,7 @@ impl Tunnels {
         self.of.get(&link)
     }
 
-    /// The tunnels that lead to this node.
+    /// Returns the tunnels whose other end is `node`.
     pub(crate) fn leading_to(&self, node: NodeId) -> impl Iterator<Item = (LinkId, &Tunnel)> {
         self.of
             .iter()
@@ -121,7 +124,7 @@ impl Tunnels {
         Some(tunnel)
     }
 
-    /// The tunnels through this node that have bytes to send, starting after the one that was asked last.
+    /// Returns the tunnels through `hop` that have bytes to send, in round-robin order.
     pub(crate) fn ready_via(&self, hop: NodeId) -> Vec<LinkId> {
         let busy = |tunnel: &Tunnel| tunnel.next_hop() == hop && (tunnel.wants || !tunnel.pending.is_empty());
         let mut links: Vec<LinkId> =
@@ -134,14 +137,14 @@ impl Tunnels {
 }
 
 impl Relay {
-    /// This end of a tunnel is open.
+    /// Registers a tunnel that this node has opened.
     pub(crate) fn tunnel_opened(&mut self, env: &mut Env, link: LinkId, path: Vec<NodeId>) {
         let connection = env.links[&link].connection.expect("a link that is up has one");
         env.counters.pipes += 1;
         self.tunnels.add(link, Tunnel::new(env.now, path, connection, true));
     }
 
-    /// Accepts a tunnel. `None` if too many are not active yet.
+    /// Accepts an incoming tunnel, or returns `None` if too many handshakes are in progress.
     pub(crate) fn accept_tunnel(&mut self, env: &mut Env, route: &Route) -> Option<LinkId> {
         let greeting = |link: &&LinkId| env.links.get(*link).is_some_and(|link| !link.is_active());
         if self.tunnels.of.keys().filter(greeting).count() >= MAX_OPENING {
@@ -156,13 +159,13 @@ impl Relay {
         Some(link)
     }
 
-    /// A tunnel was closed by the other end or by a broken hop.
+    /// Removes a tunnel that was closed by the other end or by a broken hop.
     pub(crate) fn tunnel_closed(&mut self, env: &mut Env, link: LinkId) {
         self.tunnels.remove(link);
         env.lose(link);
     }
 
-    /// As `tunnel_closed`, and notifies the other end.
+    /// Like [`Self::tunnel_closed`], but also notifies the other end.
     pub(crate) fn tunnel_failed(&mut self, env: &mut Env, link: LinkId) {
         env.counters.pipes_broken += 1;
         if let Some(tunnel) = self.tunnels.get(link) {
@@ -171,7 +174,7 @@ impl Relay {
         self.tunnel_closed(env, link);
     }
 
-    /// This end closes a tunnel. The last frames are sent as far as there is credit.
+    /// Closes a tunnel from this end, sending as much of `last` as the credit allows.
     pub(crate) fn close_tunnel(&mut self, env: &mut Env, link: LinkId, last: &[u8]) {
         let Some(mut tunnel) = self.tunnels.remove(link) else { return };
         tunnel.pending = [&tunnel.pending, last].concat().into();
@@ -181,7 +184,7 @@ impl Relay {
         forward::queue_for(env, tunnel.next_hop(), tunnel.route(), Piped::End { broken: None });
     }
 
-    /// The path of an active link.
+    /// Returns the route of an active link.
     pub(crate) fn path_of(&self, link: LinkId) -> Way {
         let Some(tunnel) = self.tunnels.get(link) else { return Way::Stream };
         let mut between = tunnel.path[1..tunnel.path.len() - 1].to_vec();
@@ -191,7 +194,8 @@ impl Relay {
         Way::Through(between)
     }
 
-    /// Whether this node is the one that the link must lead to. Nothing is known of a direct link.
+    /// Returns whether a `Hello` matches the endpoint named in the tunnel's path. Always true for a direct
+    /// link.
     pub(crate) fn is_expected_remote(&self, link: LinkId, life: Life, dial: u64) -> bool {
         self.tunnels.get(link).is_none_or(|tunnel| {
             tunnel.remote() == life.node && (tunnel.dialled || tunnel.connection == (life, dial))
@@ -200,23 +204,26 @@ impl Relay {
 
     pub(crate) fn on_tunnel_credit(&mut self, env: &mut Env, link: LinkId, upto: u64) {
         let Some(tunnel) = self.tunnels.of.get_mut(&link) else { return };
-        // A relaying node must not hold more than this, whatever the other end grants.
+        // Cap the bytes in flight at one window, so that a remote end cannot fill the relays' queues by
+        // granting more.
         tunnel.limit = tunnel.limit.max(upto.min(tunnel.sent + WINDOW));
         self.request_hop_write(env, link);
     }
 
-    /// Handles an output of a tunnel as the driver would for a stream. Returns `false` for others.
+    /// Handles a `Write` output for a tunnel, as the driver would for a stream. Returns `false` if the output
+    /// is for the driver.
     pub(crate) fn divert_tunnel_output(&mut self, env: &mut Env, output: &Output) -> bool {
         let Output::Write(link) = *output else { return false };
         let Some(tunnel) = self.tunnels.of.get_mut(&link) else {
-            return !env.links.contains_key(&link); // it has closed, and the driver never knew it
+            // Swallow writes for closed links. They may be tunnels, whose ids the driver does not know.
+            return !env.links.contains_key(&link);
         };
         tunnel.wants = true;
         self.request_hop_write(env, link);
         true
     }
 
-    /// Requests a write of the link to the next node on the path.
+    /// Requests a write on the link to the tunnel's next hop.
     fn request_hop_write(&mut self, env: &mut Env, link: LinkId) {
         let hop = self.tunnels.get(link).map(Tunnel::next_hop);
         if let Some(stream) = hop.and_then(|hop| env.direct_link_to(hop)) {
@@ -242,7 +249,7 @@ impl Relay {
             .unwrap_or(Instant::NEVER)
     }
 
-    /// This node was suspended, so the other ends were not silent.
+    /// Subtracts `late`, the time for which this node was suspended, from the silence of all tunnels.
     pub(crate) fn forgive_suspended_tunnels(&mut self, env: &mut Env, late: Duration) {
         for tunnel in self.tunnels.of.values_mut() {
             tunnel.heard = (tunnel.heard + late).min(env.now);
@@ -250,8 +257,10 @@ impl Relay {
     }
 }
 
-/// Until both ends have answered, a tunnel has as long as a handshake: over a slow path an answer can take longer than the allowed
-/// silence.
+/// Returns when a tunnel times out.
+///
+/// The handshake timeout applies until the session is established, because a round trip on a slow path can
+/// exceed `silent_after`.
 fn tunnel_expires_at(env: &Env, link: LinkId, tunnel: &Tunnel) -> Instant {
     if env.direct_link_to(tunnel.next_hop()).is_none() {
         return Instant::ZERO;

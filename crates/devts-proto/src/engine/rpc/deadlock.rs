@@ -1,11 +1,15 @@
-//! Finds turns that wait for each other's replies, by edge chasing (Chandy, Misra, Haas 1983).
+//! Detects turns that wait for each other's replies, using edge chasing (Chandy, Misra, Haas 1983).
 //!
-//! A turn that starts to wait sends a probe along its wait. A node that receives a probe, owes the reply it names, and waits itself,
-//! forwards it along its own wait. A probe that returns to its initiator while that still waits has followed a cycle, and the wait ends
-//! with `Deadlock`. The wait that closes a cycle always finds it, because all other edges exist by then. This holds for turns with one wait
-//! at a time. With more, probes stop here, and the request ends by its timeout.
+//! A turn that blocks on a request sends a probe to the callee. A node forwards the probe along its own
+//! request if it owes the reply named in the probe and is blocked itself. A probe that returns to its still
+//! blocked initiator has traversed a cycle, and the initiator's request fails with `Deadlock`.
 //!
-//! Probes are followed after all outputs, and after their request: the driver answers some requests itself, and these wait for no turn.
+//! The request that closes a cycle always detects it, because all other edges exist by then. This holds for
+//! turns that wait for one request at a time. A node with several outstanding requests drops probes, so such
+//! a deadlock is resolved by the request timeout.
+//!
+//! A probe is processed only after its request has arrived and all outputs are drained. The driver answers
+//! some requests itself, and those do not wait for a turn.
 
 use super::Rpc;
 use crate::engine::env::Env;
@@ -14,18 +18,20 @@ use crate::id::{Life, NodeId, RequestId};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
-/// The requests for which turns of this node wait.
+/// The outgoing edges of the wait-for graph: the requests on which this node's turns are blocked.
 #[derive(Debug, Default)]
 pub(crate) struct WaitGraph {
     next: u64,
     now: BTreeMap<(NodeId, RequestId), u64>,
-    /// The last probe forwarded for each initiator, and along which wait, so that each goes once.
+    /// For each initiator, the last forwarded probe and the local wait that it followed. Prevents probes from
+    /// looping.
     forwarded: BTreeMap<Life, (u64, u64)>,
-    /// Probes that are not followed yet: the last one from each peer for each initiator.
+    /// Unprocessed probes, at most one per peer and initiator.
     arrived: Vec<Probe>,
 }
 
-/// `from` waits for this node's reply to `request`, in a chain that began with wait number `wait` of `initiator`.
+/// States that `from` is waiting for this node's reply to `request`, in a chain that started with wait number
+/// `wait` of `initiator`.
 #[derive(Debug)]
 pub(crate) struct Probe {
     pub(crate) from: NodeId,
@@ -35,7 +41,7 @@ pub(crate) struct Probe {
 }
 
 impl WaitGraph {
-    /// The wait, if there is exactly one.
+    /// Returns the outstanding wait if there is exactly one.
     fn only_wait(&self) -> Option<(NodeId, RequestId, u64)> {
         let mut waits = self.now.iter();
         let ((node, request), wait) = waits.next()?;
@@ -66,11 +72,13 @@ impl Rpc {
         }
     }
 
-    /// Follows the probes whose requests have arrived, or cannot arrive before a turn ends. Returns whether there were any.
+    /// Processes the probes whose request has arrived or is blocked by flow control. Returns whether there
+    /// were any.
     pub(crate) fn follow_probes(&mut self, env: &mut Env) -> bool {
         if self.wait_graph.arrived.is_empty() {
             return false;
         }
+        // Probes travel in the reply lane, so they can overtake their request.
         let is_early = |probe: &Probe| {
             env.peers.get(&probe.from).is_some_and(|peer| peer.session.is_arriving(probe.request))
         };
@@ -86,6 +94,7 @@ impl Rpc {
         let owed = env.peers.get(&from).is_some_and(|peer| peer.session.owes(request));
         let Some((to, mine, number)) = self.wait_graph.only_wait().filter(|_| owed) else { return };
         if initiator == env.own_life() {
+            // A different number means that the probe is stale: the wait that sent it has already ended.
             if number == wait {
                 self.report_deadlock(env, to, mine);
             }

@@ -1,5 +1,7 @@
-//! Calls: commands of this node, and what arrives in the session with a peer. [`crate::session`] handles order, acknowledgement and credit,
-//! [`deadlock`] finds deadlocks.
+//! Point-to-point calls: connects this node's commands and outputs to the session with each peer.
+//!
+//! [`crate::session`] provides ordering, acknowledgements and flow control. [`deadlock`] detects cyclic
+//! waits.
 
 pub(super) mod deadlock;
 
@@ -17,16 +19,16 @@ use bytes::Bytes;
 use core::time::Duration;
 use deadlock::{Probe, WaitGraph};
 
-/// A request as [`Engine::request`](super::Engine::request) takes it.
+/// The arguments of [`Engine::request`](super::Engine::request).
 #[derive(Clone, Copy, Debug)]
 pub struct RequestArgs<'a> {
     /// The event's index in this node's type table.
     pub ty: u16,
     /// The encoded event.
     pub body: &'a [u8],
-    /// The timeout.
+    /// How long to wait for the reply.
     pub timeout: Duration,
-    /// The caller is a turn of this node. No other turn runs until the reply arrives.
+    /// Whether the caller is a turn of this node, which blocks all other turns until the reply arrives.
     pub in_turn: bool,
     /// Ignored.
     #[deprecated(note = "ignored; write `..RequestArgs::new(ty, body, timeout)` for it")]
@@ -34,27 +36,27 @@ pub struct RequestArgs<'a> {
 }
 
 impl<'a> RequestArgs<'a> {
-    /// A request of a caller that is no turn.
+    /// Creates the arguments for a request that is not made from a turn.
     #[allow(deprecated, reason = "`serving` needs a value")]
     pub fn new(ty: u16, body: &'a [u8], timeout: Duration) -> RequestArgs<'a> {
         RequestArgs { ty, body, timeout, in_turn: false, serving: None }
     }
 }
 
-/// Calls with all members. Their sessions are kept with the peers.
+/// Call state that is shared across peers. The sessions themselves are in the peer records.
 #[derive(Debug, Default)]
 pub(super) struct Rpc {
     pub(super) wait_graph: WaitGraph,
     pub(super) refuses_requests: bool,
     pub(super) refuses_calls: bool,
-    /// How this node encodes values that have no type entry.
+    /// The schemas of this node's values that have no type table entry, by name.
     pub(super) shapes: BTreeMap<String, String>,
-    /// Kept empty to reuse its memory.
+    /// A scratch buffer, kept to reuse its allocation.
     incoming: Vec<Incoming>,
 }
 
 impl Rpc {
-    /// Sends an event that needs a reply.
+    /// Sends a request, and records the wait if the caller is a turn.
     pub(super) fn request(
         &mut self,
         env: &mut Env,
@@ -71,7 +73,7 @@ impl Rpc {
         Ok(request)
     }
 
-    /// Cancels a request: no `Reply` follows.
+    /// Cancels a request, so that no `Reply` is output for it.
     pub(super) fn cancel(&mut self, env: &mut Env, to: NodeId, request: RequestId) {
         self.end_wait(to, request);
         if let Some(peer) = env.peers.get_mut(&to) {
@@ -79,7 +81,7 @@ impl Rpc {
         }
     }
 
-    /// Bytes of a lane have arrived. Returns the peer, unless it broke the protocol.
+    /// Handles a `Data` frame. Returns the peer, or `None` after a protocol violation.
     pub(super) fn on_data(
         &mut self,
         env: &mut Env,
@@ -130,6 +132,7 @@ impl Rpc {
         let mut incoming = Vec::new();
         let held_back = peer.session.has_unacked_refusals();
         let acked = peer.session.acked(received, &mut incoming);
+        // The acknowledgement of refused sends was withheld until the peer had the refusals. Send it now.
         if held_back && !peer.session.has_unacked_refusals() {
             link.owe_ack(env.now, AckKind::Calls, 0);
         }
@@ -140,8 +143,8 @@ impl Rpc {
         }
     }
 
-    /// The peer broke the protocol of its session. A new link would continue the same session, so it ends here, and callers of both nodes get an
-    /// error.
+    /// Handles a protocol violation within a session. A new link would resume the same session, so the
+    /// session is ended and pending calls fail on both nodes.
     pub(super) fn session_broken(&mut self, env: &mut Env, id: LinkId, node: NodeId, error: SessionError) {
         env.close_misbehaving(id, &error.to_string());
         if let Some(peer) = env.peers.get_mut(&node) {
@@ -150,7 +153,7 @@ impl Rpc {
         }
     }
 
-    /// Outputs what a session received.
+    /// Converts the messages that a session received into outputs.
     pub(super) fn take(&mut self, env: &mut Env, from: Life, incoming: &mut Vec<Incoming>) {
         for what in incoming.drain(..) {
             self.deliver_call(env, from, what);
@@ -192,7 +195,7 @@ impl Rpc {
         env.out.push_back(output);
     }
 
-    /// Ends the requests whose deadline has passed.
+    /// Fails the requests whose deadline has passed.
     pub(super) fn expire_requests(&mut self, env: &mut Env) {
         let nodes: Vec<NodeId> = env.peers.keys().copied().collect();
         for from in nodes {
@@ -205,7 +208,7 @@ impl Rpc {
         }
     }
 
-    /// A session has ended. All callers that wait for something in it get an error.
+    /// Fails all operations that were pending in a session that has ended.
     pub(super) fn session_ended(&mut self, env: &mut Env, peer: NodeId, ended: Ended, why: Undeliverable) {
         let error = match why {
             Undeliverable::PeerRestarted => RequestError::PeerRestarted,
@@ -226,6 +229,7 @@ impl Rpc {
             let (types, receipts) = (ended.types, ended.receipts);
             env.out.push_back(Output::Undeliverable { to: peer, why, types, receipts });
         }
+        // Wake callers that were blocked on the session's buffer, which is now empty.
         env.out.push_back(Output::Room(Room::Calls(peer)));
     }
 }
@@ -241,7 +245,7 @@ pub(super) fn send_with(
     call_queued(env, to, sent)
 }
 
-/// Sends on a channel.
+/// Sends a message on a channel.
 pub(super) fn channel_send(
     env: &mut Env,
     peer: NodeId,
@@ -254,7 +258,7 @@ pub(super) fn channel_send(
     sent
 }
 
-/// Ends a channel, as [`Session::channel_close`] does.
+/// Closes a channel. See [`Session::channel_close`].
 pub(super) fn channel_close(env: &mut Env, peer: NodeId, channel: ChannelId, why: ChannelEnd) {
     if let Some(open) = env.peers.get_mut(&peer) {
         open.session.channel_close(channel, why);
@@ -262,7 +266,7 @@ pub(super) fn channel_close(env: &mut Env, peer: NodeId, channel: ChannelId, why
     }
 }
 
-/// The receiver of a channel has consumed a message of `bytes`.
+/// Returns credit for a channel message of `bytes` bytes that the application has consumed.
 pub(super) fn channel_consumed(env: &mut Env, peer: NodeId, channel: ChannelId, bytes: usize) {
     if let Some(open) = env.peers.get_mut(&peer) {
         open.session.channel_consumed(channel, bytes);
@@ -270,7 +274,7 @@ pub(super) fn channel_consumed(env: &mut Env, peer: NodeId, channel: ChannelId, 
     }
 }
 
-/// Asks `donor` for its state.
+/// Requests a snapshot from `donor`.
 pub(super) fn ask_state(
     env: &mut Env,
     events: &mut EventDelivery,
@@ -292,7 +296,7 @@ fn state_refused(env: &mut Env, from: NodeId, ask: u64, why: StateRefusal) {
     env.out.push_back(Output::StateRefused { from, ask, why });
 }
 
-/// Gives the state that `to` asked for, with its vector.
+/// Sends the snapshot that `to` requested, with its version vector.
 pub(super) fn give_state(
     env: &mut Env,
     events: &mut EventDelivery,
@@ -325,7 +329,8 @@ pub(super) fn with_session(env: &mut Env, life: Life, what: impl FnOnce(&mut Ses
     }
 }
 
-/// Counts an accepted call and requests a write. If there was no room, that write requests the acknowledgement that frees some.
+/// Counts an accepted call and requests a write. If the call failed with `Full`, that write asks the peer for
+/// the acknowledgement that frees capacity.
 pub(super) fn call_queued<T>(
     env: &mut Env,
     to: NodeId,
@@ -345,8 +350,8 @@ pub(super) fn on_credit(env: &mut Env, id: LinkId, events: u64, calls: u64, bulk
     env.request_write(id);
 }
 
-/// Sends and reports what follows from an update of the session. An acknowledgement can free room here, and a reply can free credit
-/// there.
+/// Follows up on a change to the session: wakes blocked callers, sends credit and requests a write, as
+/// needed.
 pub(super) fn session_updated(env: &mut Env, id: LinkId, node: NodeId) {
     let Some(peer) = env.peers.get_mut(&node) else { return };
     if peer.session.take_room() {

@@ -1,4 +1,4 @@
-//! Calls alone.
+//! Unit tests of calls, without the rest of the engine.
 
 use super::*;
 use crate::config::Config;
@@ -34,7 +34,7 @@ fn a_request_that_was_never_sent_ends_as_unreachable() {
     assert_eq!(reply(&mut env), Some(Output::Reply { from, request, result }));
 }
 
-/// Otherwise this node would look for something to write after each reply that it receives.
+/// Otherwise every received reply would trigger a needless write.
 #[test]
 fn an_update_of_a_session_without_data_requests_no_write() {
     let mut env = Env::linked_to(1, Config::default());
@@ -47,7 +47,7 @@ fn a_probe_that_returns_ends_the_wait() {
     let (mut env, mut rpc) = (Env::linked_to(2, Config::default()), Rpc::default());
     let from = life(2).node;
     let request = rpc.request(&mut env, from, request(true)).expect("a member");
-    // Node 3 waits for a reply of this node, whose turn waits for node 2.
+    // Node 3 is waiting for a reply from this node, whose turn is waiting for node 2.
     let mut probe = |wait| {
         rpc.on_probe(&env, Probe { from: life(3).node, initiator: life(1), wait, request: RequestId(1) });
         rpc.follow_probes(&mut env);

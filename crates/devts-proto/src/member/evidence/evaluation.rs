@@ -1,4 +1,4 @@
-//! What follows from the reports: when a member is removed, and when this node refutes or confirms that it hears a member.
+//! Decides from the reports when to remove a member, when to refute, and when to vouch for an accused member.
 
 use super::{Evidence, What};
 use crate::claim::{Claim, Sight};
@@ -7,23 +7,26 @@ use crate::member::{Rule, Tally, Thresholds};
 use crate::time::Instant;
 use alloc::boxed::Box;
 
-/// For so many graces, a node that was suspected cannot remove others on its own report alone.
+/// Number of grace periods after being suspected in which an observer's accusation alone cannot remove a
+/// member.
 const UNSTABLE_FOR: u32 = 60;
 
 /// The verdict on a member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Evaluation {
-    /// No report stands against it.
+    /// No accusation counts against the member.
     Fine,
-    /// A report stands against it. It must be evaluated again at this time at the latest.
+    /// The member is accused, and must be evaluated again no later than this time.
     Accused(Instant),
     /// The member has failed.
     Down(Rule, Tally),
 }
 
 impl Evidence {
-    /// The verdict on `subject`. `heard` is when this node (`me`) last received from it over a direct link. `counts` says whether the
-    /// reports of a life count, which they do while it is in the view.
+    /// Evaluates the reports about `subject`.
+    ///
+    /// `heard` is when this node (`me`) last received a frame from it on a direct link. `counts` returns
+    /// whether the reports of a process count, which they do while it is in the view.
     pub fn evaluate(
         &mut self,
         now: Instant,
@@ -38,23 +41,29 @@ impl Evidence {
         else {
             return Evaluation::Fine;
         };
+        // A member that has just refuted was alive a moment ago, so it always gets a grace period.
         tally.at_once &= known.refuted_at.is_none_or(|at| now >= at + self.refutation_holds);
         let rule = tally.rule(now.since(since), grace);
         if let Some(rule) = rule.filter(|rule| self.is_credible(me, subject, *rule, &tally)) {
             return Evaluation::Down(rule, tally);
         }
         let known = self.subjects.get_mut(&subject.life.node).expect("just found");
+        // Record the suspicion only once per accusation.
         if tally.is_suspect() && !known.suspected {
             known.suspected = true;
             known.note(now, What::Suspected(Box::new(tally)));
         }
-        // While an observer receives from it nothing follows. Otherwise one of the two rules applies next.
+        // The verdict cannot change until the last `Ok` expires. Without an `Ok`, it can change when the next
+        // rule's grace period ends.
         let next_rule = [since + grace, since + grace * 2].into_iter().find(|at| *at > now);
         Evaluation::Accused(heard_until.or(next_rule).unwrap_or(now + grace))
     }
 
-    /// Whether enough observers support the verdict. An observer with a bad link reports all its subjects lost, and the members that
-    /// still receive from them may not know that they are asked. So such an observer alone removes nobody, except from its own view.
+    /// Returns whether the accusers are credible enough to remove the member.
+    ///
+    /// An observer with a bad network reports all its subjects as lost, and the nodes that could vouch for
+    /// them may never see those reports. A recently suspected observer therefore cannot remove a member on
+    /// its own, except from its own view.
     fn is_credible(&self, me: NodeId, subject: &Claim, rule: Rule, tally: &Tally) -> bool {
         let against = || tally.lost.iter().chain(&tally.undialable);
         rule == Rule::MostLost
@@ -62,7 +71,7 @@ impl Evidence {
             || against().any(|node| *node == me || !self.was_unstable(*node, subject))
     }
 
-    /// Whether an observer was suspected itself shortly before it wrote its report.
+    /// Returns whether an observer was itself suspected shortly before its report about `subject`.
     fn was_unstable(&self, observer: NodeId, subject: &Claim) -> bool {
         let unstable_at = self.subjects.get(&observer).and_then(|known| known.unstable_at);
         let reported_at = self.observation(observer, subject).map(|(_, at)| at);
@@ -71,9 +80,10 @@ impl Evidence {
             .is_some_and(|(report, unstable)| report < unstable + self.grace * UNSTABLE_FOR)
     }
 
-    /// When this node, whose claim is `me`, refutes. Enough observers must have lost it and too few still receive from it, after half a
-    /// grace in which they can say so. A node that has removed it gets a refutation at once, whatever others report: nothing else brings
-    /// this node back there.
+    /// Returns when this node, whose claim is `me`, should refute, or `None` if it need not.
+    ///
+    /// It refutes if enough observers have lost it and too few vouch for it within half a grace period. A
+    /// removal is refuted immediately, since only a refutation readmits this node to that view.
     pub fn refutes_at(
         &mut self,
         now: Instant,
@@ -90,8 +100,11 @@ impl Evidence {
         (tally.is_suspect() && tally.ok.len() < low).then(|| since + self.grace / 2)
     }
 
-    /// Whether this node, which received from `subject` over a direct link at `heard`, should report that. An observer does so every
-    /// `interval` graces while the member is accused. Any other node does so only if nobody else has.
+    /// Returns whether this node should report `Ok` for `subject`, from which it last received a frame at
+    /// `heard`.
+    ///
+    /// An observer does so every `interval` grace periods while the member is accused. Any other node does so
+    /// only if no recent `Ok` exists after one grace period.
     pub fn should_report_ok(
         &self,
         now: Instant,
@@ -102,6 +115,7 @@ impl Evidence {
     ) -> bool {
         let known = self.subjects.get(&subject.life.node);
         let accused_since = known.and_then(|known| known.accused_since);
+        // A frame from before the accusation does not contradict it.
         let Some(since) = accused_since.filter(|since| heard >= *since) else { return false };
         let is_recent = |(sight, at): (Sight, Instant)| {
             sight == Sight::Ok && at >= since && now < at + self.grace * interval

@@ -1,4 +1,5 @@
-//! What is recorded of one member: the latest report of each observer, since when it is accused, and what happened to it.
+//! The evidence about one member: each observer's latest report, the accusation time, and the diagnostic
+//! history.
 
 use super::{FACTS, Fact, Tally, What};
 use crate::claim::{Claim, Report, Sight};
@@ -8,22 +9,22 @@ use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-/// The most observers whose reports on one member are kept: as many as there can be members. A report that was dropped while others
-/// still forward it would arrive as new and circulate forever.
+/// Maximum number of reports stored per member, equal to the maximum cluster size. If a report were evicted
+/// while still being gossiped, it would look new on every arrival and circulate forever.
 pub(super) const MAX_OBSERVERS: usize = 2000;
 
 /// The latest report of one observer.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Latest {
     pub(super) report: Report,
-    /// When it arrived.
+    /// When the report arrived.
     pub(super) at: Instant,
-    /// The member has returned since. Only the number of the report still matters.
+    /// The member has been readmitted since. The report is kept only to reject duplicates.
     pub(super) revoked: bool,
 }
 
 impl Latest {
-    /// Whether it applies to this life at this incarnation.
+    /// Returns whether the report applies to the process and incarnation number in `subject`.
     pub(super) fn applies_to(&self, subject: &Claim) -> bool {
         let Report { subject: life, incarnation, .. } = self.report;
         !self.revoked && (life, incarnation) == (subject.life, subject.incarnation)
@@ -33,7 +34,7 @@ impl Latest {
         self.report.observer.node
     }
 
-    /// Whether it accuses the member.
+    /// Returns whether the report is an accusation that has not been revoked.
     pub(super) fn accuses(&self) -> bool {
         !self.revoked && self.report.sight != Sight::Ok
     }
@@ -41,25 +42,25 @@ impl Latest {
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Subject {
-    /// Since when the member is accused.
+    /// When the current accusation was first evaluated. Grace periods are measured from here.
     pub(super) accused_since: Option<Instant>,
     pub(super) suspected: bool,
-    /// When it was last suspected, refuted, or was readmitted.
+    /// When the member was last suspected, refuted, or was readmitted.
     pub(super) unstable_at: Option<Instant>,
-    /// When it last refuted or was readmitted.
+    /// When the member last refuted or was readmitted.
     pub(super) refuted_at: Option<Instant>,
-    /// Ascending by observer. One block of memory, since each arriving report is looked up here, once for each neighbour.
+    /// Sorted by observer. A flat vector keeps lookups fast, since every report arrives once per neighbour.
     pub(super) reports: Vec<Latest>,
     pub(super) facts: VecDeque<Fact>,
 }
 
 impl Subject {
-    /// The index of an observer's report, or where it would be inserted.
+    /// Returns the index of an observer's report, or the index at which to insert it.
     pub(super) fn find(&self, observer: NodeId) -> Result<usize, usize> {
         self.reports.binary_search_by_key(&observer, Latest::observer)
     }
 
-    /// Whether an observer has reported since then that it removed this life at this incarnation.
+    /// Returns whether a removal of the same process and incarnation number was reported at or after `since`.
     pub(super) fn was_removed_since(&self, since: Instant, report: &Report) -> bool {
         self.reports.iter().filter(|latest| !latest.revoked && latest.at >= since).any(|latest| {
             let Report { subject, incarnation, sight, .. } = latest.report;
@@ -75,16 +76,20 @@ impl Subject {
         }
     }
 
-    /// The latest reports that count. Nodes that do not observe the member count only in its favour: where many links are broken, they would be the
-    /// majority.
+    /// Returns the reports that count.
+    ///
+    /// Any member can vouch for the subject, but only its observers can accuse it. Otherwise non-observers
+    /// would form the majority when many links are broken.
     fn valid(&self, subject: &Claim, observers: &[NodeId], counts: impl Fn(Life) -> bool) -> Vec<Latest> {
         let reports = self.reports.iter().filter(|latest| latest.applies_to(subject));
         let reports = reports.filter(|latest| !latest.accuses() || observers.contains(&latest.observer()));
         reports.filter(|latest| counts(latest.report.observer)).copied().collect()
     }
 
-    /// Since when the member is accused, the reports that count, and until when a report that it is heard keeps it in the view. `None` if
-    /// no report that counts accuses it.
+    /// Tallies the reports, or returns `None` if no accusation counts.
+    ///
+    /// Also returns when the accusation started and when the last `Ok` expires. `own` is this node's id and
+    /// the time of its last frame from the member.
     pub(super) fn count(
         &mut self,
         now: Instant,
@@ -101,8 +106,9 @@ impl Subject {
         }
         let since = *self.accused_since.get_or_insert(now);
 
-        // The nodes that have heard the member since it was accused, and until when that counts. Reports of others may be a little older, since they
-        // are evaluated with a delay.
+        // Collect the nodes that have heard from the member since the accusation. Each vouches for three
+        // grace periods. Evaluation lags behind arrival, so other nodes' reports may be slightly older than
+        // `since`.
         let is_own = |node: NodeId| own.is_some_and(|(me, _)| me == node);
         let others = valid.iter().filter(|latest| !latest.accuses() && !is_own(latest.observer()));
         let others = others.filter(|latest| latest.at + grace / 8 >= since);
@@ -110,17 +116,21 @@ impl Subject {
         let heard = heard.chain(own.filter(|(_, at)| *at >= since)).map(|(node, at)| (node, at + grace * 3));
         let (ok, until): (Vec<NodeId>, Vec<Instant>) = heard.filter(|(_, until)| now < *until).unzip();
 
+        // The sets are disjoint: a fresh frame overrides this node's own earlier accusation.
         let reporting = |sights: &[Sight]| -> Vec<NodeId> {
             let reports = valid.iter().filter(|latest| sights.contains(&latest.report.sight));
             reports.map(Latest::observer).filter(|node| !ok.contains(node)).collect()
         };
         let (lost, undialable) = (reporting(&[Sight::Lost, Sight::Out]), reporting(&[Sight::Undialable]));
+        // Immediate removal requires all accusations to be recent. An observer that lost its link long ago
+        // may have reconnected without having reported that yet.
         let is_old = |latest: &Latest| latest.at + grace * 2 < now && lost.contains(&latest.observer());
         let at_once = lost.len() == observers.len() && !valid.iter().any(is_old);
         let tally = Tally { observers: observers.len(), lost, undialable, ok, at_once };
         Some((since, tally, until.into_iter().max()))
     }
 
+    /// Appends to the diagnostic history, and updates the timestamps that depend on the entry.
     pub(super) fn note(&mut self, at: Instant, what: What) {
         if matches!(what, What::Suspected(_) | What::Refuted(_)) {
             self.unstable_at = Some(at);

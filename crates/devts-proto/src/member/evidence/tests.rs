@@ -1,4 +1,5 @@
-//! The rules one by one: when a member is removed, what keeps it in the view, and which reports are void.
+//! Tests each failure detection rule: what removes a member, what keeps it in the view, and what voids a
+//! report.
 
 use super::subject::MAX_OBSERVERS;
 use super::*;
@@ -33,12 +34,12 @@ fn at(millis: u64) -> Instant {
     Instant::from_origin(Duration::from_millis(millis))
 }
 
-/// The evidence at node 1 about member 100, which nodes 1 to `observers` observe.
+/// The evidence at node 1 about member 100, which is observed by nodes 1 to `observers`.
 struct Case {
     evidence: Evidence,
     observers: Vec<NodeId>,
     number: u64,
-    /// The incarnation of the member.
+    /// The member's incarnation number.
     incarnation: u32,
 }
 
@@ -48,7 +49,7 @@ impl Case {
         Case { evidence, observers: (1..=observers).map(node).collect(), number: 0, incarnation: 0 }
     }
 
-    /// These nodes report the same observation.
+    /// Records the same observation from each of `observers`.
     fn report(&mut self, now: Instant, observers: impl IntoIterator<Item = u64>, sight: Sight) {
         for observer in observers {
             self.number += 1;
@@ -62,7 +63,7 @@ impl Case {
         self.evidence.evaluate(now, &subject(self.incarnation), &self.observers, (node(1), heard), |_| true)
     }
 
-    /// The rule that removes the member now.
+    /// Returns the rule that removes the member at `now`, if any.
     fn removed_by(&mut self, now: Instant, heard: Option<Instant>) -> Option<Rule> {
         match self.evaluate(now, heard) {
             Evaluation::Down(rule, _) => Some(rule),
@@ -99,7 +100,7 @@ fn links_that_break_one_after_the_other_remove_nobody_at_once() {
     let mut case = Case::new(3);
     case.report(at(0), [2], Sight::Lost);
     case.evaluate(at(0), Some(at(0)));
-    // Node 2 may have a link again, and has a grace to report it.
+    // Node 2 may have reconnected, and gets a grace period to report that.
     case.report(at(8000), [1, 3], Sight::Lost);
     assert_eq!(case.removed_by(at(8000), Some(at(6000))), None);
     case.report(at(8010), [2], Sight::Ok);
@@ -125,7 +126,7 @@ fn one_observer_that_hears_a_member_keeps_it() {
         case.report(at(second * 1000 + 500), [8], Sight::Ok);
         assert_eq!(case.removed_by(at(second * 1000 + 1000), None), None);
     }
-    // The last report came at 59.5 s, and counts for three graces.
+    // The last `Ok` arrived at 59.5 s and is valid for three grace periods.
     assert_eq!(case.removed_by(at(62_499), None), None);
     assert_eq!(case.removed_by(at(62_500), None), Some(Rule::MostLost));
 }
@@ -252,7 +253,8 @@ fn reports_that_a_member_is_heard_outlast_its_return() {
     let mut case = Case::new(8);
     case.report(at(0), 2..=4, Sight::Ok);
     case.evidence.readmitted(at(100), node(100));
-    case.report(at(110), 5..=8, Sight::Undialable); // old reports, from a comparison of views
+    // Old reports, delivered late by anti-entropy.
+    case.report(at(110), 5..=8, Sight::Undialable);
     assert!(case.evidence.is_reachable(&subject(0), |_| true), "so nodes 5 to 8 get substitutes");
 }
 
@@ -321,7 +323,8 @@ fn a_removal_is_refuted_at_once() {
     assert_eq!(case.refutes_at(at(200), others), None, "once is enough");
 }
 
-/// Reports can be evaluated some time after their arrival.
+/// Evaluation can lag behind the arrival of reports, so the `Ok` reports here predate the start of the
+/// accusation.
 #[test]
 fn a_report_that_arrives_with_the_accusation_counts() {
     let mut case = Case::new(8);

@@ -1,5 +1,7 @@
-//! Receivers that have just lost their link stay in the send window for a moment. Most reconnect immediately
-//! or find another parent, and would get a gap if their events were dropped meanwhile.
+//! Keeps receivers in the send window for a short time after they lose their link.
+//!
+//! Most of them reconnect immediately or find another parent. They would see a gap if their events were
+//! evicted in the meantime.
 
 use super::BroadcastTree;
 use crate::engine::env::Env;
@@ -11,31 +13,35 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-/// How long they stay. A lost link is dialled again at once, and a receiver without events asks another neighbour after a second.
+/// How long a disconnected receiver is awaited. This covers an immediate redial, or a graft onto another
+/// neighbour after one second.
 const REATTACH_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The position of a receiver without a link, for one origin.
+/// The position of a disconnected receiver in the events of one origin.
 #[derive(Debug)]
 struct Detached {
     node: NodeId,
-    /// The last event that it and all receivers below it had.
+    /// The last event that the receiver and its subtree have acknowledged.
     upto: u64,
-    /// The last event of the origin when the receiver was heard of again. It counts as reattached once it has that.
+    /// This node's position when the receiver first reported again. The receiver is reattached once it
+    /// reaches it.
     last: Option<u64>,
     until: Instant,
 }
 
-/// All receivers without a link, by origin. Each node occurs at most once.
+/// The disconnected receivers of each origin. A node occurs at most once per origin.
 #[derive(Debug, Default)]
 pub(super) struct DetachedReceivers(BTreeMap<Life, Vec<Detached>>);
 
 impl DetachedReceivers {
-    /// A node has events of an origin up to `seq`, of `position` in all.
+    /// Records that `node` has the events of `origin` up to `seq`, while this node has them up to `position`.
     fn reattach(&mut self, node: NodeId, origin: Life, seq: u64, position: u64) {
         let Some(all) = self.0.get_mut(&origin) else { return };
         if let Some(at) = all.iter().position(|receiver| receiver.node == node) {
             let receiver = &mut all[at];
             receiver.upto = receiver.upto.max(seq);
+            // The target is fixed at the first report. A receiver might never reach a target that moves with
+            // a busy origin.
             if seq >= *receiver.last.get_or_insert(position) {
                 all.swap_remove(at);
             }
@@ -45,14 +51,14 @@ impl DetachedReceivers {
         }
     }
 
-    /// When the first of them is dropped.
+    /// Returns when the next disconnected receiver times out.
     pub(super) fn next_expiry(&self) -> Instant {
         self.0.values().flatten().map(|receiver| receiver.until).min().unwrap_or(Instant::NEVER)
     }
 }
 
 impl BroadcastTree {
-    /// A link that carried events has closed.
+    /// Keeps waiting for the receivers behind a link that has closed.
     pub(crate) fn detach_receivers(&mut self, env: &Env, link: &Link) {
         let Some(life) = link.active_peer().filter(|_| topology(env).has_forwarders() && !link.draining)
         else {
@@ -68,6 +74,7 @@ impl BroadcastTree {
             };
             let all = self.detached.0.entry(origin).or_default();
             all.retain(|receiver| receiver.node != life.node);
+            // An excluded receiver must not start blocking the emitter by losing its link.
             if waited {
                 all.push(Detached { node: life.node, upto, last: None, until: env.now + REATTACH_TIMEOUT });
             }
@@ -75,7 +82,7 @@ impl BroadcastTree {
         self.detached.0.retain(|_, all| !all.is_empty());
     }
 
-    /// The positions of the receivers without a link.
+    /// Returns the positions of the disconnected receivers of `origin` that are still members.
     pub(crate) fn detached_positions(&self, env: &Env, origin: Life) -> impl Iterator<Item = u64> {
         let all = self.detached.0.get(&origin).into_iter().flatten();
         all.filter(|receiver| env.members.alive(receiver.node).is_some()).map(|receiver| receiver.upto)

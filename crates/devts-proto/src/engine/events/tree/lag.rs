@@ -1,5 +1,7 @@
-//! The progress of the receivers below this node in the broadcast tree. Each node reports it to its parent,
-//! so that an emitter waits for the slowest of all receivers and not only for its neighbours.
+//! Aggregates acknowledgements up the broadcast tree.
+//!
+//! Each node reports the lowest position in its subtree to its parent. An emitter thus waits for the slowest
+//! of all receivers, not only for its neighbours.
 
 use super::BroadcastTree;
 use crate::config::MAX_RUN;
@@ -16,15 +18,17 @@ use crate::wire::Frame;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-/// How many times within `slow_after` this node looks for lagging receivers, while any lacks events.
+/// Number of lag checks per `slow_after`, while any receiver is behind.
 pub(crate) const LOOKS: usize = 16;
-/// This node's position of an origin at the last looks, the latest one first.
+/// This node's position in one origin at the recent lag checks, newest first.
 pub(crate) type Positions = [u64; LOOKS];
 
 impl Subtree {
+    /// The empty subtree, which holds no emitter back.
     pub(crate) const NOBODY: Subtree = Subtree { upto: u64::MAX, members: 0, depth: 0 };
 
-    /// With another receiver that has events up to `upto`, and the subtree below it.
+    /// Adds a child and its subtree `beyond`. `upto` is their lowest position, or `None` if the child is
+    /// excluded.
     fn with(self, upto: Option<u64>, beyond: Subtree) -> Subtree {
         Subtree {
             upto: upto.map_or(self.upto, |upto| self.upto.min(upto)),
@@ -34,19 +38,20 @@ impl Subtree {
     }
 }
 
-/// Which events of an origin arrived some time ago.
+/// A coarse record of when an origin's events arrived, used to recognise replays of old events.
 #[derive(Debug, Default)]
 pub(crate) struct Past {
     moved: Instant,
-    /// The last event at the two most recent samples.
+    /// The position at the two most recent samples, newest first.
     noted: [u64; 2],
     noted_at: Instant,
 }
 
 impl Past {
-    /// Records that events after `last` arrive.
+    /// Records that the events after `last` are arriving now.
     pub(crate) fn record(&mut self, now: Instant, last: u64, slow_after: Duration) {
         let long = slow_after / 4;
+        // After an idle period, everything up to `last` is already old.
         if now >= self.moved + long {
             (self.noted, self.noted_at) = ([last; 2], now);
         } else if now >= self.noted_at + long {
@@ -55,33 +60,36 @@ impl Past {
         self.moved = now;
     }
 
-    /// Whether this event arrived at least a quarter of `slow_after` ago.
+    /// Returns whether this event is known to have arrived at least a quarter of `slow_after` ago.
     pub(crate) fn is_old(&self, seq: u64) -> bool {
         seq <= self.noted[1]
     }
 }
 
-/// An origin of which a receiver below this node lacks events.
+/// Lag tracking for an origin whose events have not reached this node's whole subtree.
 #[derive(Debug)]
 pub(super) struct Outstanding {
     look_at: Instant,
     positions: Positions,
-    /// The last event for which the parent requested an acknowledgement; 0 if none.
+    /// The last event for which the parent requested an acknowledgement, or 0.
     asked: u64,
 }
 
 impl Link {
-    /// The last event that the peer and all receivers below it have.
+    /// Returns the lowest position of the peer, which is at `has`, and of its subtree.
     pub(crate) fn acked_below(&self, origin: Life, has: u64) -> u64 {
         self.flow.subtrees.get(&origin).map_or(has, |subtree| subtree.upto.min(has))
     }
 
+    /// Returns the lowest position of the peer and its subtree in the events of another node.
     pub(crate) fn reached_by_others(&self, origin: Life) -> u64 {
         self.acked_below(origin, self.flow.positions.get(&origin).copied().unwrap_or(0))
     }
 
-    /// Whether events up to `last` are on their way to the peer. For an excluded one, only if a part of an event has been sent, and for a guest also
-    /// if it has room for more.
+    /// Returns whether events up to `last` are about to be sent on this link, and so should not be evicted.
+    ///
+    /// For an excluded peer this holds only in the middle of a fragmented event. For a guest it also holds
+    /// while the guest has credit for another run.
     pub(crate) fn is_sending(&self, origin: Life, last: u64, peers: &Table<NodeId, Peer>) -> bool {
         let Some(cursor) = self.flow.cursors.get(&origin).filter(|cursor| cursor.next <= last) else {
             return false;
@@ -98,13 +106,14 @@ impl Link {
         self.feeds(origin) && (cursor.offset > 0 || takes_more)
     }
 
+    /// Returns whether the peer receives the events of `origin` on this link.
     pub(crate) fn feeds(&self, origin: Life) -> bool {
         !self.draining && self.is_active() && self.flow.cursors.contains_key(&origin)
     }
 }
 
 impl BroadcastTree {
-    /// The receivers of `origin` below this node.
+    /// Summarises the receivers of `origin` below this node, including recently disconnected ones.
     pub(crate) fn subtree(&self, env: &Env, origin: Life) -> Subtree {
         let detached = self.detached_positions(env, origin);
         let detached = detached.fold(Subtree::NOBODY, |all, upto| all.with(Some(upto), Subtree::NOBODY));
@@ -115,7 +124,7 @@ impl BroadcastTree {
         })
     }
 
-    /// Tracks the receivers of new events of `origin`.
+    /// Starts lag checks for the receivers of `origin`, unless they are already running.
     pub(crate) fn track_receivers(&mut self, env: &Env, origin: Life) {
         if topology(env).has_forwarders() && !self.outstanding.contains_key(&origin) {
             let (look_at, positions) = (next_look(env), [0; LOOKS]);
@@ -123,7 +132,7 @@ impl BroadcastTree {
         }
     }
 
-    /// Whether a receiver below this node is missing events of `origin`.
+    /// Returns whether a receiver below this node is missing events of `origin`.
     pub(crate) fn is_outstanding(&self, origin: Life) -> bool {
         self.outstanding.contains_key(&origin)
     }
@@ -132,7 +141,7 @@ impl BroadcastTree {
         self.outstanding.keys().copied().collect()
     }
 
-    /// The last event of `origin` for which the parent has requested an acknowledgement, or 0.
+    /// Returns the last event of `origin` for which the parent has requested an acknowledgement, or 0.
     pub(crate) fn ack_requested(&self, origin: Life) -> u64 {
         self.outstanding.get(&origin).map_or(0, |outstanding| outstanding.asked)
     }
@@ -157,8 +166,11 @@ impl BroadcastTree {
         (asked > 0).then_some(link.id)
     }
 
-    /// Writes the changed subtrees of the origins that this link is about to acknowledge. They must precede
-    /// the acknowledgement, or the parent would take it for that of the whole subtree.
+    /// Writes a `Behind` frame for each origin that this link is about to acknowledge, if its subtree has
+    /// changed.
+    ///
+    /// These frames must precede the acknowledgement. Otherwise the parent would assume that the whole
+    /// subtree has the acknowledged events.
     pub(crate) fn write_subtrees(&mut self, env: &mut Env, id: LinkId) {
         if !topology(env).has_forwarders() {
             return;
@@ -197,7 +209,7 @@ impl BroadcastTree {
         origins
     }
 
-    /// The origins whose receivers must be checked for lag, with this node's positions at the last checks.
+    /// Returns the origins that are due for a lag check, with this node's positions at the recent checks.
     pub(crate) fn due_lag_checks(&self, now: Instant) -> Vec<(Life, Positions)> {
         let due = self.outstanding.iter().filter(|(_, outstanding)| now >= outstanding.look_at);
         due.map(|(origin, outstanding)| (*origin, outstanding.positions)).collect()
@@ -213,7 +225,7 @@ impl BroadcastTree {
         outstanding.asked = outstanding.asked.max(has_excluded.into());
     }
 
-    /// When this node next looks for lagging receivers.
+    /// Returns when the next lag check is due.
     pub(super) fn next_lag_check(&self) -> Instant {
         self.outstanding.values().map(|outstanding| outstanding.look_at).min().unwrap_or(Instant::NEVER)
     }

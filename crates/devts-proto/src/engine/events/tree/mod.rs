@@ -1,5 +1,5 @@
-//! The broadcast tree: for each origin, the link over which its events arrive and the neighbours to which
-//! this node forwards them. It is idle in a [full mesh](super::topology).
+//! The broadcast tree, which records for each origin the link on which its events arrive and the neighbours
+//! to which this node forwards them. It is unused in a [full mesh](super::topology).
 //!
 //! A node first forwards to all neighbours. A neighbour that receives an event twice prunes the slower link,
 //! and from then on only receives positions over it. This is the eager push of Plumtree (Leitao, Pereira,
@@ -49,11 +49,11 @@ struct Parent {
     link: Option<LinkId>,
     /// When its last event or fragment arrived.
     progressed_at: Instant,
-    /// Another neighbour has announced more events since then.
+    /// Another neighbour has announced a higher position since `progressed_at`.
     others_ahead: bool,
-    /// There are new events since the last announcement to pruned neighbours.
+    /// New events have arrived since the last announcement to pruned neighbours.
     unannounced: bool,
-    /// The progress below this node that was last reported to the parent.
+    /// The subtree summary that was last reported to the parent.
     reported: Subtree,
     past: Past,
 }
@@ -70,9 +70,10 @@ impl Parent {
         }
     }
 
-    /// Makes this link the parent, and prunes the previous one.
+    /// Makes this link the parent, and prunes the previous parent.
     fn switch(&mut self, env: &mut Env, origin: Life, link: LinkId) {
         if self.link != Some(link) {
+            // The new parent knows nothing about this subtree, so the next acknowledgement must report it.
             self.reported = Subtree::NOBODY;
             if let Some(before) = self.link.replace(link) {
                 prune(env, before, origin);
@@ -103,7 +104,7 @@ impl BroadcastTree {
         self.parents.remove(&origin);
     }
 
-    /// The earliest time at which a graft, an announcement, a lag check or an expiry is due.
+    /// Returns the earliest time at which a graft, an announcement, a lag check or an expiry is due.
     pub(crate) fn next_deadline(&self) -> Instant {
         self.next_graft().min(self.announce_at).min(self.next_lag_check()).min(self.detached.next_expiry())
     }
@@ -116,7 +117,7 @@ impl BroadcastTree {
         self.parents.get(&origin)?.link
     }
 
-    /// When the events of `origin` arrived here.
+    /// Returns the arrival times of the events of `origin`.
     pub(super) fn past(&self, origin: Life) -> Option<&Past> {
         self.parents.get(&origin).map(|parent| &parent.past)
     }
@@ -136,7 +137,8 @@ impl BroadcastTree {
             return false;
         }
         if !self.parents.contains_key(&origin) {
-            // Neighbours refuse the events of an unknown origin, so its announcement must go first.
+            // Neighbours drop events of an origin that they do not know, so its membership claim must be sent
+            // first.
             gossip::flush(env);
         }
         let stopped = env.links.get(&id).is_some_and(|link| link.flow.pruned_by_us.contains(&origin));
@@ -146,13 +148,15 @@ impl BroadcastTree {
         if self.announce_at == Instant::NEVER {
             self.announce_at = now + env.config.heartbeat;
         }
+        // Events can still be in flight on a link that was just pruned. That link must not become the parent
+        // again, because its peer is about to stop sending.
         if !stopped {
             parent.switch(env, origin, id);
         }
         forward_to_neighbours(env, history, id, origin, first)
     }
 
-    /// A fragment of a long event arrived, which counts as progress if it came from the parent.
+    /// Counts a fragment of a large event as progress if it came from the parent.
     pub(super) fn on_fragment(&mut self, now: Instant, link: LinkId, origin: Life) {
         if let Some(parent) = self.parents.get_mut(&origin).filter(|parent| parent.link == Some(link)) {
             parent.progressed_at = now;
@@ -164,7 +168,8 @@ impl BroadcastTree {
         let parent = self.parents.get_mut(&origin).filter(|parent| parent.link != Some(id));
         let itself = env.links.get(&id).and_then(Link::active_peer) == Some(origin);
         match parent {
-            Some(parent) if itself => parent.switch(env, origin, id), // the origin itself is never pruned
+            // The origin cannot be pruned, so make it the parent and prune the other link instead.
+            Some(parent) if itself => parent.switch(env, origin, id),
             _ if !itself && (parent.is_some() || direct_link(env, origin).is_some()) => {
                 prune(env, id, origin)
             }
@@ -172,8 +177,10 @@ impl BroadcastTree {
         }
     }
 
-    /// Whether the parent is still delivering events of `origin`. A parent that waits for credit counts too:
-    /// turns are slow here, and another parent would be no faster.
+    /// Returns whether the parent is still delivering events of `origin`.
+    ///
+    /// A parent that is waiting for credit counts as delivering: the local handlers are the bottleneck, so
+    /// another parent would be no faster.
     pub(super) fn is_parent_delivering(&self, env: &Env, origin: Life) -> bool {
         let Some(parent) = self.parents.get(&origin) else { return false };
         let Some(link) = parent.link.and_then(|link| env.links.get(&link)) else { return false };
@@ -211,13 +218,15 @@ impl BroadcastTree {
         orphaned
     }
 
-    /// Announces new positions to pruned neighbours: with each heartbeat, or equally often on busy links.
+    /// Announces new positions to the neighbours outside the tree (Plumtree's lazy push), once per heartbeat
+    /// interval.
     pub(super) fn announce_positions(&mut self, env: &mut Env, history: &History) {
         self.announce_at = Instant::NEVER;
         let news = origins_where(&self.parents, |parent| parent.unannounced);
         self.parents.values_mut().for_each(|parent| parent.unannounced = false);
         if env.members.me().is_guest() {
-            return; // no node should request events from a guest
+            // Guests forward nothing, so they must not attract requests.
+            return;
         }
         for id in env.active_links() {
             let link = &env.links[&id];
@@ -235,7 +244,7 @@ impl BroadcastTree {
     }
 }
 
-/// The neighbour with the most events of `origin`. A child of this node comes last, to avoid a cycle.
+/// Returns the neighbour with the most events of `origin`. Children of this node rank last, to avoid a cycle.
 pub(super) fn best_parent(env: &Env, origin: Life) -> Option<LinkId> {
     let is_usable = |link: &&Link| {
         link.active_peer().is_some_and(|peer| env.neighbours.contains(peer.node))
@@ -268,6 +277,8 @@ fn forward_to_neighbours(env: &mut Env, history: &History, from: LinkId, origin:
             continue;
         }
         debug_assert!(peer != origin, "an origin is not told of its own events");
+        // Start at the new events. A child that is missing older ones sees them as out of order and rewinds
+        // the cursor with `Want`.
         flow.cursors.insert(origin, Cursor { next: first.max(has + 1), offset: 0 });
         has_new_child = true;
     }
