@@ -10,7 +10,7 @@ use bytes::Bytes;
 /// `ty` is the event's index in the peer's type table, and `body` is the encoded event.
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
-#[expect(missing_docs, reason = "the text of a variant names its fields")]
+#[expect(missing_docs, reason = "the documentation of each variant describes its fields")]
 pub enum Call {
     /// A one-way event addressed to this node.
     Send { ty: u16, body: Bytes },

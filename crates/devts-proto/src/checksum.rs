@@ -35,7 +35,7 @@ mod tests {
     use alloc::vec::Vec;
 
     #[test]
-    fn agrees_with_the_standard_and_with_the_fast_one() {
+    fn crc32c_matches_the_rfc_check_value_and_the_crc32c_crate() {
         // The check value from RFC 3720, appendix B.4.
         assert_eq!(crc32c(0, b"123456789"), 0xE306_9283);
         let bytes: Vec<u8> = (0..1000u32).map(|n| (n * 7) as u8).collect();

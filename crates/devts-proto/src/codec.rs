@@ -25,8 +25,8 @@ pub enum CodecError {
 impl fmt::Display for CodecError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            CodecError::Truncated => f.write_str("the value is cut short"),
-            CodecError::Trailing => f.write_str("bytes are left over after the value"),
+            CodecError::Truncated => f.write_str("unexpected end of input"),
+            CodecError::Trailing => f.write_str("unexpected trailing bytes"),
             CodecError::Invalid(field) => write!(f, "{field} is out of range"),
         }
     }

@@ -214,7 +214,8 @@ impl Config {
 
     /// Checks the durations. Their upper limits are low enough that sums of them cannot overflow.
     fn periods(&self) -> [Rule; 9] {
-        let (ms, hour) = (Duration::from_millis(1), Duration::from_secs(3600));
+        let ms = Duration::from_millis(1);
+        let hour = Duration::from_secs(3600);
         let (shortest, longest) = self.redial;
         let redial = shortest >= ms && shortest <= longest && longest <= 24 * hour;
         let remembered = self.silent_after..=366 * 24 * hour;
@@ -230,11 +231,11 @@ impl Config {
                 "silent_after",
                 "longer than redial_after, at most 1 h",
             ),
-            ((self.heartbeat..=hour).contains(&self.grace), "grace", "heartbeat to 1 h"),
+            ((self.heartbeat..=hour).contains(&self.grace), "grace", "between heartbeat and 1 h"),
             ((100 * ms..=hour).contains(&self.handshake), "handshake", "100 ms to 1 h"),
-            (redial, "redial", "a shortest from 1 ms on, then a longest up to 24 h"),
+            (redial, "redial", "a pair (min, max) with 1 ms <= min <= max <= 24 h"),
             (self.steady_after <= hour, "steady_after", "at most 1 h"),
-            (remembered.contains(&self.forget_after), "forget_after", "silent_after to 366 days"),
+            (remembered.contains(&self.forget_after), "forget_after", "between silent_after and 366 days"),
             ((10 * ms..=hour).contains(&self.slow_after), "slow_after", "10 ms to 1 h"),
         ]
     }
@@ -303,7 +304,7 @@ mod tests {
     ];
 
     #[test]
-    fn each_profile_is_valid_and_each_field_out_of_range_is_named() {
+    fn validate_accepts_all_profiles_and_names_the_invalid_field() {
         for profile in [Config::local, Config::lan, Config::wan] {
             assert_eq!(profile().validate(), Ok(()));
             for (field, change) in WRONG {
@@ -317,12 +318,12 @@ mod tests {
         config.grace = Duration::from_millis(1);
         assert_eq!(
             config.validate().unwrap_err().to_string(),
-            "config field `grace` must be heartbeat to 1 h"
+            "config field `grace` must be between heartbeat and 1 h"
         );
     }
 
     #[test]
-    fn longer_ways_have_more_time() {
+    fn wan_profile_has_longer_timeouts() {
         let times = |config: Config| {
             [config.heartbeat, config.redial_after, config.silent_after, config.grace]
                 .map(|time| time.as_millis())

@@ -74,12 +74,12 @@ mod tests {
     }
 
     #[test]
-    fn turns_choose_different_paths() {
+    fn tie_break_seed_varies_the_chosen_path() {
         let direct = |a, b| (a, b) != (id(0), id(9));
         let turns: BTreeSet<Vec<NodeId>> = (0..50)
             .filter_map(|turn| shortest_path((0..10).map(id), neighbours(direct), (id(0), id(9)), 3, turn))
             .collect();
-        assert_eq!(turns.len(), 8, "through each of the eight other nodes");
+        assert_eq!(turns.len(), 8, "each of the eight other nodes is used as a relay");
     }
 
     proptest! {

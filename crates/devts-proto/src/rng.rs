@@ -27,7 +27,7 @@ impl Rng {
 
     /// Returns a number in `0..bound`, which must not be empty. The bias is below `bound / 2^64`.
     pub fn below(&mut self, bound: u64) -> u64 {
-        debug_assert!(bound > 0, "a choice needs at least one option");
+        debug_assert!(bound > 0, "bound must not be zero");
         ((u128::from(self.next_u64()) * u128::from(bound)) >> 64) as u64
     }
 }

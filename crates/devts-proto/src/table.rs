@@ -141,7 +141,7 @@ impl<K: Ord + Copy, V> Index<&K> for Table<K, V> {
     type Output = V;
 
     fn index(&self, key: &K) -> &V {
-        self.get(key).expect("an indexed key exists")
+        self.get(key).expect("key not found in table")
     }
 }
 
@@ -154,8 +154,9 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_table_behaves_like_a_map(steps in vec((0..4_u8, 0..12_u8), 0..200)) {
-            let (mut table, mut map) = (Table::default(), BTreeMap::new());
+        fn table_behaves_like_a_btree_map(steps in vec((0..4_u8, 0..12_u8), 0..200)) {
+            let mut table = Table::default();
+            let mut map = BTreeMap::new();
             for (number, (operation, key)) in steps.into_iter().enumerate() {
                 match operation {
                     0 => prop_assert_eq!(table.insert(key, number), map.insert(key, number)),

@@ -149,19 +149,22 @@ impl Engine {
         }
         self.relay.forget_paths(&mut self.env);
         self.events.forget_origins(&mut self.env);
-        self.events.tell_expired(&mut self.env);
+        self.events.send_expired(&mut self.env);
         self.events.report_missed(&mut self.env);
     }
 
     /// Returns when the driver must next call the engine.
     pub(super) fn next_call(&mut self) -> Instant {
-        let (now, again) = (self.env.now, self.clock.computed_at + PRECISION);
+        let now = self.env.now;
+        let again = self.clock.computed_at + PRECISION;
         if now < again.min(self.clock.due) {
             // Schedule a recomputation only if something changed. Otherwise an idle node would wake up every
             // millisecond.
             return if self.clock.outdated { again.min(self.clock.due) } else { self.clock.due };
         }
-        (self.clock.due, self.clock.computed_at, self.clock.outdated) = (self.next_deadline(), now, false);
+        self.clock.due = self.next_deadline();
+        self.clock.computed_at = now;
+        self.clock.outdated = false;
         self.clock.due
     }
 
@@ -206,7 +209,8 @@ impl Engine {
     /// Returns a lower bound of the earliest deadline of all peers.
     fn peers_deadline(&mut self) -> Instant {
         let (mut changed, mut due) = self.env.peers.take_changed(self.env.now);
-        let (under_way, mut earliest) = (OnceCell::new(), Instant::NEVER);
+        let under_way = OnceCell::new();
+        let mut earliest = Instant::NEVER;
         // Healthy peers are folded into the cached deadline. The others stay in `changed` and are recomputed
         // every time.
         changed.retain(|node| {
@@ -258,7 +262,7 @@ fn stalls_at(env: &Env, link: &Link) -> Option<Instant> {
     match link.phase {
         Phase::Active(sponsor) if env.stage_is_joining() => sponsor_silent_at(env, sponsor.node),
         Phase::Dialling | Phase::Active(_) => None,
-        Phase::Handshake | Phase::Identified(_) => Some(greeted_by(env, link)),
+        Phase::Handshake | Phase::Identified(_) => Some(handshake_deadline(env, link)),
     }
 }
 
@@ -270,7 +274,7 @@ fn sponsor_silent_at(env: &Env, sponsor: NodeId) -> Option<Instant> {
 
 /// Returns the deadline of a link's handshake. A process that holds a joiner's node id gets no more time than
 /// a silent member.
-fn greeted_by(env: &Env, link: &Link) -> Instant {
+fn handshake_deadline(env: &Env, link: &Link) -> Instant {
     let duplicate = matches!(link.purpose, Some(DialPurpose::Duplicate { .. }));
     let time =
         if duplicate { env.config.silent_after.min(env.config.handshake) } else { env.config.handshake };
@@ -314,17 +318,19 @@ mod tests {
     use proptest::prelude::*;
 
     fn engine(now: Instant) -> Engine {
-        let (address, kind) = (([127, 0, 0, 1], 1).into(), "idle".into());
+        let address = ([127, 0, 0, 1], 1).into();
+        let kind = "idle".into();
         Engine::new(now, Config::default(), Me { life: life(1), address, kind, info: bytes::Bytes::new() }, 1)
     }
 
     proptest! {
         #[test]
-        fn what_is_due_with_a_peer_is_never_missed(steps in vec((0..5_u8, 2..5_u64, 0..3000_u64), 0..60)) {
+        fn cached_peer_deadline_is_never_later_than_the_exact_one(steps in vec((0..5_u8, 2..5_u64, 0..3000_u64), 0..60)) {
             let mut engine = engine(Instant::ZERO);
             engine.env = Env::linked_to(3, Config::default());
             for (what, peer, millis) in steps {
-                let (peer, time) = (life(peer), Duration::from_millis(millis));
+                let peer = life(peer);
+                let time = Duration::from_millis(millis);
                 match what {
                     0 | 1 => engine.env.pass(time, &[]),
                     2 => engine.env.hear(peer),
@@ -338,7 +344,8 @@ mod tests {
                         peer.exclusion.blocking_since.get_or_insert(now);
                     }
                 }
-                let (known, under_way) = (engine.peers_deadline(), OnceCell::new());
+                let known = engine.peers_deadline();
+                let under_way = OnceCell::new();
                 let peers = engine.env.peers.iter();
                 let exact = peers.map(|(node, peer)| engine.peer_deadline(*node, peer, &under_way).0).min().unwrap();
                 prop_assert!(known == exact || (engine.env.now < known && known < exact));
@@ -347,9 +354,10 @@ mod tests {
     }
 
     #[test]
-    fn an_idle_node_sleeps_however_often_it_is_asked() {
+    fn idle_node_rarely_wakes_up_even_when_polled_repeatedly() {
         let mut now = Instant::ZERO + Duration::from_secs(1);
-        let (end, mut calls) = (now + Duration::from_secs(3600), 0);
+        let end = now + Duration::from_secs(3600);
+        let mut calls = 0;
         let mut engine = engine(now);
         engine.join(now, 0, false);
         while now < end {

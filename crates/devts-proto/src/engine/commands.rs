@@ -24,7 +24,7 @@ impl Engine {
     /// `must_join`.
     pub fn join(&mut self, now: Instant, seeds: usize, must_join: bool) {
         self.set_now(now);
-        debug_assert!(self.env.stage == Stage::Idle, "a node joins once");
+        debug_assert!(self.env.stage == Stage::Idle, "join must be called only once");
         self.env.stage = Stage::Joining { must_join: must_join && self.env.config.expect == 0 };
         let redial = Backoff::at(now, self.env.config.redial.0);
         self.join.seeds = (0..seeds).map(|seed| Seed::new(Target::Seed(seed), redial)).collect();
@@ -53,7 +53,7 @@ impl Engine {
     /// Changes this node's info. The caller must ensure that it is at most 4 KiB.
     pub fn set_info(&mut self, info: Bytes) {
         self.set_now(self.env.now);
-        debug_assert!(info.len() <= crate::config::MAX_INFO, "the caller checks the length");
+        debug_assert!(info.len() <= crate::config::MAX_INFO, "info exceeds MAX_INFO");
         self.env.members.change_me(|me| me.info = info);
         gossip::announce_self(&mut self.env);
     }
@@ -102,7 +102,8 @@ impl Engine {
     pub fn set_shape(&mut self, of: &str, shape: &str) {
         if of == "info" {
             let me = self.env.members.me();
-            let (node, info) = (me.life.node, (self.env.config.checksum)(0, &me.info));
+            let node = me.life.node;
+            let info = (self.env.config.checksum)(0, &me.info);
             let shape = if shape.len() <= MAX_INFO_SHAPE { shape } else { "" };
             return infos::learn(&mut self.env, node, info, shape.into());
         }

@@ -27,11 +27,17 @@ impl Engine {
             |(node, peer): &(&NodeId, &Peer)| member_next_dial(&self.env, **node, peer, &under_way) <= now;
         let due: Vec<NodeId> = self.env.peers.iter().filter(wants).map(|(node, _)| *node).collect();
         for node in due {
-            let dice = self.env.rng.below(512);
+            let jitter = self.env.rng.below(512);
             let alive = self.env.members.alive(node).is_some();
-            let longest = if alive { self.env.config.redial_after } else { self.max_dial_pause(node) };
-            self.env.peers.get_mut(&node).expect("just listed").redial.back_off(now, longest, dice);
-            let address = self.env.members.get(node).expect("a peer is known").claim.address;
+            let longest = if alive { self.env.config.redial_after } else { self.max_dial_backoff(node) };
+            self.env
+                .peers
+                .get_mut(&node)
+                .expect("the key was collected from this map above")
+                .redial
+                .back_off(now, longest, jitter);
+            let address =
+                self.env.members.get(node).expect("every peer has a membership record").claim.address;
             self.env.dial(DialPurpose::Member(node), Target::Address(address));
             if !alive {
                 self.detector.probe_sent(node);
@@ -44,26 +50,27 @@ impl Engine {
     ///
     /// Its former observers dial it as often as in a small cluster. Other nodes dial less often, to limit the
     /// traffic while half of a large cluster is down.
-    pub(super) fn max_dial_pause(&self, node: NodeId) -> Duration {
-        let most = self.env.config.redial.1;
-        let most = match self.detector.required_uptime(&self.env, node).is_zero() {
-            true => most * looked_after(&self.env).div_ceil(DIALLED).max(1),
-            false => most.min(PROBE_INTERVAL),
+    pub(super) fn max_dial_backoff(&self, node: NodeId) -> Duration {
+        let max_backoff = self.env.config.redial.1;
+        let max_backoff = match self.detector.required_uptime(&self.env, node).is_zero() {
+            true => max_backoff * failed_members_to_dial(&self.env).div_ceil(DIALLED).max(1),
+            false => max_backoff.min(PROBE_INTERVAL),
         };
         if self.env.is_responsible_for(node) {
-            most
+            max_backoff
         } else {
-            most.max(Duration::from_secs(self.env.members.count() as u64))
+            max_backoff.max(Duration::from_secs(self.env.members.count() as u64))
         }
     }
 
     /// Redials a member whose active link was lost: immediately, or after a backoff if the link was `brief`.
     pub(super) fn redial_after_loss(&mut self, node: NodeId, brief: bool) {
         let now = self.env.now;
-        let (longest, dice) = (self.env.config.redial_after, self.env.rng.below(512));
+        let longest = self.env.config.redial_after;
+        let jitter = self.env.rng.below(512);
         let Some(peer) = self.env.peers.get_mut(&node) else { return };
         if brief {
-            peer.redial.back_off(now, longest, dice);
+            peer.redial.back_off(now, longest, jitter);
         } else {
             peer.redial.at = now;
         }
@@ -107,7 +114,7 @@ impl Engine {
 }
 
 /// Estimates the number of failed members that this node is responsible for dialling.
-fn looked_after(env: &Env) -> u32 {
+fn failed_members_to_dial(env: &Env) -> u32 {
     let down = env.members.down().count();
     let mine = if env.is_mesh() { down } else { down * OBSERVERS / env.members.count() };
     mine as u32
@@ -133,10 +140,10 @@ pub(super) fn member_next_dial(env: &Env, node: NodeId, peer: &Peer, under_way: 
 
 /// Returns the members to which a direct link is being established.
 pub(super) fn dials_in_progress(env: &Env) -> Vec<NodeId> {
-    let coming = env.links.values().filter(|link| !link.is_active() && !link.relayed);
+    let opening = env.links.values().filter(|link| !link.is_active() && !link.relayed);
     let to = |link: &Link| match link.purpose {
         Some(DialPurpose::Member(node)) => [Some(node), link.peer().map(|life| life.node)],
         _ => [None, link.peer().map(|life| life.node)],
     };
-    coming.flat_map(to).flatten().collect()
+    opening.flat_map(to).flatten().collect()
 }

@@ -166,17 +166,17 @@ impl Engine {
             return self.env.close_misbehaving(id, "the tunnel leads to another node");
         }
         if !self.join.refuses_other_id(&mut self.env, id, &hello)
-            && !self.join.answers_question(&mut self.env, id, &hello, dialled)
-            && !self.turns_away(id, &hello, dialled)
+            && !self.join.handle_special_hello(&mut self.env, id, &hello, dialled)
+            && !self.refuse_if_needed(id, &hello, dialled)
         {
             self.join.identified(&mut self.env, id, hello, dialled);
         }
     }
 
     /// Closes the link and returns `true` if the peer must be refused or the link is redundant.
-    fn turns_away(&mut self, id: LinkId, hello: &Hello, dialled: bool) -> bool {
+    fn refuse_if_needed(&mut self, id: LinkId, hello: &Hello, dialled: bool) -> bool {
         if !dialled && let Some(at) = duplicate_id::sponsor_for_newer(&self.env, hello) {
-            handshake::turn_away(&mut self.env, id, Refusal::Elsewhere, Some(at));
+            handshake::refuse_with_address(&mut self.env, id, Refusal::Elsewhere, Some(at));
             return true;
         }
         match handshake::reason_to_refuse(&self.env, hello, dialled) {
@@ -237,7 +237,7 @@ impl Engine {
         at: Option<SocketAddr>,
     ) {
         if at.is_some() != matches!(refusal, Refusal::Superseded | Refusal::Elsewhere) {
-            return self.env.close_misbehaving(id, "an address belongs to two refusals");
+            return self.env.close_misbehaving(id, "sent a refusal with a missing or unexpected address");
         }
         self.env.counters.refused += 1;
         if refusal == Refusal::Version {
@@ -252,7 +252,7 @@ impl Engine {
         }
         let Some(link) = self.env.links.get(&id) else { return };
         let purpose = link.purpose;
-        let has_joined_meanwhile = link.greeted_as_joiner && self.env.stage == Member;
+        let has_joined_meanwhile = link.sent_hello_as_joiner && self.env.stage == Member;
         match refusal {
             // The refusal protects another process with this id from joiners, but this node has since joined
             // elsewhere. The next `Hello` identifies it as a member, and the newer process then wins.
@@ -298,7 +298,8 @@ impl Engine {
     /// Makes this the active link to its peer. If a better link exists, closes this one and returns `false`.
     pub(super) fn activate(&mut self, id: LinkId, life: Life) -> bool {
         let link = &self.env.links[&id];
-        let (connection, replaces) = (link.connection.expect("a greeted link has one"), link.replaces);
+        let connection = link.connection.expect("a link has a connection id after the Hello");
+        let replaces = link.replaces;
         let new = (link.relayed, connection);
         let old =
             self.env.link_to(life.node).filter(|old| *old != id).and_then(|old| self.env.links.get(&old));
@@ -318,13 +319,14 @@ impl Engine {
     }
 
     fn begin_use(&mut self, id: LinkId, life: Life, connection: ConnectionId) {
-        let link = self.env.links.get_mut(&id).expect("found above");
+        let link = self.env.links.get_mut(&id).expect("the entry was looked up above");
         link.phase = Phase::Active(life);
         // Tunnel frames may already be waiting for this link.
         link.has_payload = true;
         self.env.counters.links_up += 1;
-        let (purpose, relayed) = (link.purpose, link.relayed);
-        let peer = self.env.peers.get_mut(&life.node).expect("the caller admitted it");
+        let purpose = link.purpose;
+        let relayed = link.relayed;
+        let peer = self.env.peers.get_mut(&life.node).expect("the caller has admitted the peer");
         peer.link = Some(id);
         peer.last_link = Some(connection);
         if !peer.refuses {
@@ -368,9 +370,9 @@ impl Engine {
         for (of, shape) in &self.rpc.shapes {
             link.push_hint(&Hint::Shape { of: of.clone(), shape: shape.clone() });
         }
-        let keepers: Vec<NodeId> = self.env.members.keepers().collect();
-        if !keepers.is_empty() {
-            link.push_hint(&Hint::KeepData(keepers));
+        let persistent: Vec<NodeId> = self.env.members.keepers().collect();
+        if !persistent.is_empty() {
+            link.push_hint(&Hint::KeepData(persistent));
         }
         credit::initial_credit(&mut self.env, id);
         if needs_all {
@@ -378,12 +380,12 @@ impl Engine {
         }
         let (remembered, last) = match welcome {
             Some(Welcome { baseline, donors, remembered }) => {
-                self.events.tell_ages(&mut self.env, id, baseline.iter().map(|(origin, _)| *origin));
+                self.events.send_ages(&mut self.env, id, baseline.iter().map(|(origin, _)| *origin));
                 (remembered, Some(Frame::Welcome { baseline, donors, last: true }))
             }
             None => (self.detector.failed_meanwhile(&self.env, life.node), None),
         };
-        self.events.tell_ages(&mut self.env, id, remembered.iter().map(|claim| claim.life));
+        self.events.send_ages(&mut self.env, id, remembered.iter().map(|claim| claim.life));
         let remembered = (!remembered.is_empty()).then_some(Frame::Remembered(remembered));
         for frame in remembered.into_iter().chain(last) {
             self.env.send_frame(id, &frame);
@@ -401,7 +403,7 @@ impl Engine {
         self.env.send_frame(id, &Frame::Have(alloc::vec![direct]));
         let have = self.events.advertised(&self.env).filter(|(origin, _)| *origin != life).collect();
         self.env.send_frame(id, &Frame::Have(have));
-        self.events.repeat_questions(&mut self.env, id, life.node);
+        self.events.repeat_queries(&mut self.env, id, life.node);
         credit::send_credit(&mut self.env, id);
         self.events.origin_linked(&mut self.env, id, life);
         self.events.update_window(&mut self.env);

@@ -21,25 +21,25 @@ impl Engine {
         match link.phase {
             Phase::Identified(life) => match claims.into_iter().find(|claim| claim.life == life) {
                 Some(claim) => self.admit_peer(id, claim),
-                None => self.env.close_misbehaving(id, "it does not speak of itself"),
+                None => self.env.close_misbehaving(id, "did not send its own claim in the handshake"),
             },
             Phase::Active(_) if self.env.stage_is_joining() => {
                 // A joiner buffers claims until its welcome is complete, up to one view per link.
                 let early = &mut self.join.arriving.entry(id).or_default().claims;
-                let room = self.env.config.max_members.saturating_sub(early.len());
-                early.extend(claims.into_iter().take(room));
+                let capacity = self.env.config.max_members.saturating_sub(early.len());
+                early.extend(claims.into_iter().take(capacity));
             }
             Phase::Active(peer) if self.env.is_guest(peer) => {
                 // A guest is trusted only about itself.
-                let own = claims.iter().filter(|claim| claim.life == peer);
-                own.for_each(|claim| self.learn_claim(Some(id), claim, false));
+                let own_claims = claims.iter().filter(|claim| claim.life == peer);
+                own_claims.for_each(|claim| self.learn_claim(Some(id), claim, false));
                 view_sync::correct_claims(&mut self.env, &mut self.detector, id, &claims);
             }
             Phase::Active(_) => {
                 self.learn_claims(id, &claims, false);
                 view_sync::correct_claims(&mut self.env, &mut self.detector, id, &claims);
             }
-            _ => self.env.close_misbehaving(id, "claims before the hello"),
+            _ => self.env.close_misbehaving(id, "sent membership claims before Hello"),
         }
     }
 
@@ -135,7 +135,7 @@ impl Engine {
                 }
                 match answered || !self.env.is_mesh() || !self.is_from_its_subject(via, claim) {
                     true => gossip::add_claim(&mut self.env, via, claim),
-                    false => self.tell_those_cut_off(claim),
+                    false => self.forward_to_disconnected(claim),
                 }
             }
             Learnt::Left => {
@@ -165,7 +165,7 @@ impl Engine {
 
     /// Forwards a member's update only to peers that have no link to it. In a full mesh the member has sent
     /// it to all other peers itself.
-    fn tell_those_cut_off(&mut self, claim: &Claim) {
+    fn forward_to_disconnected(&mut self, claim: &Claim) {
         let is_cut_off = |link: &&Link| {
             let to = link.active_peer().and_then(|life| self.env.members.alive(life.node));
             to.is_some_and(|to| self.detector.evidence.is_cut(to, claim))
@@ -182,15 +182,15 @@ impl Engine {
         neighbours::ensure_tracked(&mut self.env, node);
         let Some(claim) = self.env.members.fail(node, now) else { return };
         self.detector.evidence.removed(now, node, verdict.clone());
-        let dice = self.env.rng.below(512);
-        let longest = self.max_dial_pause(node);
+        let jitter = self.env.rng.below(512);
+        let longest = self.max_dial_backoff(node);
         // Only the responsible nodes redial early, to avoid a thundering herd on a process that is
         // restarting.
         let first = if self.env.is_responsible_for(node) { self.env.config.redial.0 } else { longest };
         if let Some(peer) = self.env.peers.get_mut(&node) {
             peer.failed_at_incarnation = Some(claim.incarnation);
             peer.redial.pause = first;
-            peer.redial.back_off(now, longest, dice);
+            peer.redial.back_off(now, longest, jitter);
             let link = peer.link.take();
             let ended = peer.session.end();
             if let Some(link) = link {
@@ -239,7 +239,7 @@ impl Engine {
             resend_types(&mut self.env, life);
             let shortest = self.env.config.redial.0;
             neighbours::ensure_tracked(&mut self.env, life.node);
-            let peer = self.env.peers.get_mut(&life.node).expect("it was just made sure of");
+            let peer = self.env.peers.get_mut(&life.node).expect("ensure_tracked has created the peer");
             peer.failed_at_incarnation = None;
             if peer.link.is_none() {
                 peer.begin_silence(now);
@@ -274,10 +274,10 @@ impl Engine {
     pub(super) fn on_leave(&mut self, id: LinkId) {
         let Some(life) = self.env.links.get(&id).and_then(Link::active_peer) else { return };
         if let Some(claim) = self.env.members.leave(life.node, self.env.now) {
-            let mut told = claim.clone();
-            told.left = true;
+            let mut departure = claim.clone();
+            departure.left = true;
             self.member_left(claim);
-            gossip::add_claim(&mut self.env, None, &told);
+            gossip::add_claim(&mut self.env, None, &departure);
         }
     }
 
@@ -286,9 +286,9 @@ impl Engine {
         if !self.env.neighbours_outdated() || self.env.stage != Stage::Member {
             return;
         }
-        let near = Neighbours::of(&self.env.members, self.env.config.full_mesh);
-        let mesh = near.is_mesh();
-        let before = core::mem::replace(&mut self.env.neighbours, near);
+        let neighbours_now = Neighbours::of(&self.env.members, self.env.config.full_mesh);
+        let mesh = neighbours_now.is_mesh();
+        let before = core::mem::replace(&mut self.env.neighbours, neighbours_now);
         let is_new = |node: &NodeId| !before.contains(*node) || !self.env.peers.contains_key(node);
         let new: Vec<NodeId> = match mesh {
             true => self.env.members.others().map(|claim| claim.life.node).filter(is_new).collect(),
@@ -352,14 +352,14 @@ impl Engine {
         if self.env.peers.get(&life.node).is_none_or(|peer| peer.life != life) {
             return;
         }
-        let mut peer = self.env.peers.remove(&life.node).expect("just found");
+        let mut peer = self.env.peers.remove(&life.node).expect("the entry was looked up above");
         let links: Vec<LinkId> =
             self.env.links.values().filter(|link| link.peer() == Some(life)).map(|link| link.id).collect();
         for link in links {
             self.env.close(link, CloseReason::Gone);
         }
         self.detector.flaps.remove(&life.node);
-        credit::leave_behind(&mut self.env, &peer);
+        credit::keep_orphaned_backlog(&mut self.env, &peer);
         let ended = peer.session.end();
         self.rpc.session_ended(&mut self.env, life.node, ended, why);
     }

@@ -127,7 +127,7 @@ impl Engine {
         if core::mem::take(&mut self.events.window_outdated) {
             self.events.update_window(&mut self.env);
         }
-        if core::mem::take(&mut self.env.lacks_link) {
+        if core::mem::take(&mut self.env.needs_dial) {
             self.dial_members();
         }
         if now >= self.env.gossip.batch.next_flush() {

@@ -17,7 +17,7 @@ use core::net::SocketAddr;
 /// An instruction or notification for the driver. Each sequence of outputs ends with [`Output::Wait`].
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
-#[expect(missing_docs, reason = "the text of a variant names its fields")]
+#[expect(missing_docs, reason = "the documentation of each variant describes its fields")]
 pub enum Output {
     /// Open a byte stream, then call `handle_link_up` or `handle_dial_failed` with this id.
     Dial { link: LinkId, to: Target },

@@ -56,7 +56,8 @@ impl Engine {
     fn heard(&mut self, id: LinkId) {
         let now = self.env.now;
         let Some(link) = self.env.links.get_mut(&id) else { return };
-        let (life, relayed) = (link.active_peer(), link.relayed);
+        let life = link.active_peer();
+        let relayed = link.relayed;
         let Some(node) = life.map(|life| life.node) else { return };
         if let Some(peer) = self.env.peers.get_mut(&node) {
             if peer.refuses {
@@ -83,11 +84,11 @@ impl Engine {
         }
         match frame {
             Frame::Hello(hello) if phase == Phase::Handshake => self.on_hello(id, *hello),
-            Frame::Hello(_) => self.env.close_misbehaving(id, "a second hello"),
+            Frame::Hello(_) => self.env.close_misbehaving(id, "sent a second Hello"),
             // A refusal can abort a join or stop this node, so it is not accepted from an unidentified
             // dialler, which might belong to another cluster.
             Frame::Refuse { .. } if phase == Phase::Handshake && !link.dialled => {
-                self.env.close_misbehaving(id, "a refusal before the hello");
+                self.env.close_misbehaving(id, "sent a refusal before Hello");
             }
             Frame::Refuse { reason, min_version, max_version, text, at } => {
                 self.on_refuse(id, reason, (min_version, max_version), text, at);
@@ -100,7 +101,7 @@ impl Engine {
                 handshake::on_resume(&mut self.env, &mut self.rpc, id, down, resume);
             }
             frame if link.is_active() => self.on_active(id, frame),
-            _ => self.env.close_misbehaving(id, "a frame before the link was in use"),
+            _ => self.env.close_misbehaving(id, "sent a frame before the handshake was complete"),
         }
     }
 
@@ -121,7 +122,7 @@ impl Engine {
                         rpc::session_updated(env, id, peer);
                     }
                 }
-                None => env.close_misbehaving(id, "data on a lane that does not exist"),
+                None => env.close_misbehaving(id, "sent data on an unknown lane"),
             },
             Frame::Have(entries) => self.events.on_have(env, id, entries),
             Frame::Behind { origin, upto, members, depth } => {
@@ -138,7 +139,12 @@ impl Engine {
             }
             Frame::Ack { received } => self.rpc.on_ack(env, id, received),
             Frame::Heartbeat => on_heartbeat(env, &mut self.events, id),
-            Frame::Alive => env.links.get_mut(&id).expect("the frame came over it").peer_is_relaxed = true,
+            Frame::Alive => {
+                env.links
+                    .get_mut(&id)
+                    .expect("the link that delivered the frame is still open")
+                    .peer_is_relaxed = true
+            }
             Frame::Reports(reports) => {
                 let due = self.detector.on_reports(env, id, &reports);
                 self.evaluate(due);
@@ -163,10 +169,12 @@ impl Engine {
         let Some(link) = self.env.links.get(&id) else { return };
         let peer = link.active_peer().map(|life| life.node);
         if link.relayed {
-            return self.env.close_misbehaving(id, "a tunnel inside a tunnel");
+            return self.env.close_misbehaving(id, "sent a tunnel frame inside a tunnel");
         }
         if route.receiver() != Some(self.env.own_life().node) || route.sender() != peer {
-            return self.env.close_misbehaving(id, "a tunnel frame whose path does not go over this stream");
+            return self
+                .env
+                .close_misbehaving(id, "sent a tunnel frame whose path does not include this link");
         }
         match route.next() {
             None => self.on_tunnel_frame(route, what),
@@ -177,7 +185,7 @@ impl Engine {
     /// Handles a frame for a tunnel that ends at this node.
     pub(super) fn on_tunnel_frame(&mut self, route: &Route, what: Piped) {
         let known = self.relay.tunnels.by_connection.get(&(route.dialler(), route.number)).copied();
-        let known = known.filter(|link| self.relay.tunnels.of[link].path == route.way);
+        let known = known.filter(|link| self.relay.tunnels.by_link[link].path == route.way);
         match (known, what) {
             (Some(link), Piped::Bytes { offset, bytes }) => self.on_chunk(link, offset, bytes),
             (Some(link), Piped::Credit { upto }) => self.relay.on_tunnel_credit(&mut self.env, link, upto),
@@ -202,7 +210,7 @@ impl Engine {
 
     fn on_chunk(&mut self, link: LinkId, offset: u64, bytes: Bytes) {
         let now = self.env.now;
-        let Some(tunnel) = self.relay.tunnels.of.get_mut(&link) else { return };
+        let Some(tunnel) = self.relay.tunnels.by_link.get_mut(&link) else { return };
         let end = tunnel.received + bytes.len() as u64;
         if offset != tunnel.received {
             // Bytes were dropped or reordered when a link on the path was replaced. Tunnels do not
@@ -210,12 +218,13 @@ impl Engine {
             return self.relay.tunnel_failed(&mut self.env, link);
         }
         if end > tunnel.granted {
-            return self.env.close_misbehaving(link, "more bytes in a tunnel than it had credit for");
+            return self.env.close_misbehaving(link, "exceeded its flow control credit in a tunnel");
         }
         tunnel.received = end;
         tunnel.heard = now;
         if end + WINDOW / 2 >= tunnel.granted {
-            let (hop, route) = (tunnel.next_hop(), tunnel.route());
+            let hop = tunnel.next_hop();
+            let route = tunnel.route();
             // If the queue is full, the next chunk retries the grant.
             if forward::queue_for(&mut self.env, hop, route, Piped::Credit { upto: end + WINDOW }) {
                 tunnel.granted = end + WINDOW;
@@ -227,7 +236,7 @@ impl Engine {
 
 /// Handles the hint that the link's decoder has just read.
 fn on_hint(env: &mut Env, events: &mut EventDelivery, join: &mut Join, id: LinkId) {
-    let link = env.links.get_mut(&id).expect("the frame came over it");
+    let link = env.links.get_mut(&id).expect("the link that delivered the frame is still open");
     let hint = link.decoder.take_hint();
     let may_be_early = |hint: &Hint| match hint {
         Hint::Padding { .. } => true,
@@ -256,7 +265,7 @@ fn on_hint(env: &mut Env, events: &mut EventDelivery, join: &mut Join, id: LinkI
 fn on_heartbeat(env: &mut Env, events: &mut EventDelivery, id: LinkId) {
     let now = env.now;
     events.forward_ack_request(env, id);
-    let link = env.links.get_mut(&id).expect("the frame came over it");
+    let link = env.links.get_mut(&id).expect("the link that delivered the frame is still open");
     link.peer_is_relaxed = false;
     if link.acks.any() {
         events.ack_now(env, id);

@@ -55,8 +55,8 @@ impl Engine {
         // A standalone node has no peer that could be missing events.
         let is_alone = env.members.known().next().is_none() && self.join.seeds.is_empty();
         let logs = self.events.history.vector().into_keys().filter(move |_| !is_alone);
-        let own = logs.filter(|origin| *origin == env.own_life() || !env.members.is_alive(*origin));
-        own.flat_map(move |origin| {
+        let unreplicated = logs.filter(|origin| *origin == env.own_life() || !env.members.is_alive(*origin));
+        unreplicated.flat_map(move |origin| {
             let has = |link: &Link| {
                 let peer = env.peers.get(&link.active_peer()?.node)?;
                 if origin == env.own_life() {
@@ -75,7 +75,7 @@ impl Engine {
 
     /// Returns whether this joiner continues from its disk because no member can donate a snapshot. It then
     /// fetches the missed events as it would after a partition.
-    pub(super) fn goes_on_from_disk(&self, arriving: &Arriving) -> bool {
+    pub(super) fn resumes_from_disk(&self, arriving: &Arriving) -> bool {
         let kind = &self.env.members.me().kind;
         let is_donor =
             |claim: &Claim| claim.kind == *kind && arriving.welcome.donors.contains(&claim.life.node);
@@ -116,8 +116,8 @@ impl Engine {
             .filter_map(|link| Some((link, self.env.members.alive(link.active_peer()?.node)?)));
         let met =
             peers.filter(|(link, claim)| claim.kind == *kind && !link.flow.positions.is_empty()).count();
-        let lacks = |(origin, last): (&Life, &u64)| self.events.history.position(*origin) < *last;
-        met >= others && !self.env.links.values().any(|link| link.flow.positions.iter().any(lacks))
+        let is_behind = |(origin, last): (&Life, &u64)| self.events.history.position(*origin) < *last;
+        met >= others && !self.env.links.values().any(|link| link.flow.positions.iter().any(is_behind))
     }
 
     /// Restores the type table of an origin.

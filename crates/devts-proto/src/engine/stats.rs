@@ -6,7 +6,7 @@ use super::env::peer::Peer;
 use super::events::credit;
 use crate::id::NodeId;
 use crate::member::Health;
-use crate::session::{LEAST_WINDOW, MAX_ASKS};
+use crate::session::{MAX_SNAPSHOT_REQUESTS, MIN_CHANNEL_WINDOW};
 use crate::time::Instant;
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -133,10 +133,10 @@ impl Queue {
         held: impl IntoIterator<Item = usize>,
     ) -> Queue {
         let empty = Queue { name, unit, count: 0, held: 0, fullest: 0, bound, refused: 0, dropped: 0 };
-        held.into_iter().fold(empty, |all, one| Queue {
+        held.into_iter().fold(empty, |all, len| Queue {
             count: all.count + 1,
-            held: all.held + one,
-            fullest: all.fullest.max(one),
+            held: all.held + len,
+            fullest: all.fullest.max(len),
             ..all
         })
     }
@@ -199,25 +199,26 @@ impl Feed {
 impl Engine {
     /// Returns statistics on the engine's queues. The driver's own queues are not included.
     pub fn queues(&self) -> Vec<Queue> {
-        let (config, counters) = (&self.env.config, &self.env.counters);
-        let one = |name, bound, held| Queue::new(name, Unit::Bytes, Some(bound), [held]);
-        let each = |name, unit, bound, held: fn(&Peer) -> usize| {
+        let config = &self.env.config;
+        let counters = &self.env.counters;
+        let single = |name, bound, held| Queue::new(name, Unit::Bytes, Some(bound), [held]);
+        let per_peer = |name, unit, bound, held: fn(&Peer) -> usize| {
             Queue::new(name, unit, Some(bound), self.env.peers.values().map(held))
         };
         let unread = self.env.peers.values().flat_map(|peer| peer.session.channels_unread());
         let streams = self.env.links.values().filter(|link| !link.relayed);
-        let (window, channel) =
-            (credit::receive_window(&self.env), config.channel_window.max(LEAST_WINDOW as usize));
+        let window = credit::receive_window(&self.env);
+        let channel = config.channel_window.max(MIN_CHANNEL_WINDOW as usize);
         alloc::vec![
-            one(
+            single(
                 "unacknowledged",
                 self.events.window_bytes(&self.env) as usize,
                 self.events.window.unacked() as usize
             ),
-            one("history", config.history, self.events.history.bytes()).dropped(counters.events_evicted),
-            each("session", Unit::Bytes, config.session, |peer| peer.session.held()),
-            each("replies", Unit::Bytes, config.session, |peer| peer.session.replies_held()),
-            each("states", Unit::Items, MAX_ASKS, |peer| peer.session.states_open())
+            single("history", config.history, self.events.history.bytes()).dropped(counters.events_evicted),
+            per_peer("session", Unit::Bytes, config.session, |peer| peer.session.held()),
+            per_peer("replies", Unit::Bytes, config.session, |peer| peer.session.replies_held()),
+            per_peer("states", Unit::Items, MAX_SNAPSHOT_REQUESTS, |peer| peer.session.states_open())
                 .refused(counters.states_refused),
             Queue::new(
                 "relayed",
@@ -226,9 +227,9 @@ impl Engine {
                 streams.map(|link| link.forward_queue.bytes())
             )
             .dropped(counters.frames_dropped),
-            each("events received", Unit::Bytes, window, |peer| peer.unconsumed),
-            each("calls received", Unit::Bytes, window, |peer| peer.session.unconsumed()),
-            each("requests", Unit::Items, config.requests, |peer| peer.session.requests_open())
+            per_peer("events received", Unit::Bytes, window, |peer| peer.unconsumed),
+            per_peer("calls received", Unit::Bytes, window, |peer| peer.session.unconsumed()),
+            per_peer("requests", Unit::Items, config.requests, |peer| peer.session.requests_open())
                 .refused(counters.requests_busy),
             Queue::new("channels received", Unit::Bytes, Some(channel), unread)
                 .refused(counters.channels_refused),

@@ -21,7 +21,7 @@ use alloc::vec::Vec;
 pub(super) const LANE_SHARE: usize = MAX_FRAME;
 
 /// Capacity that the control frame buffer retains. More is rarely needed twice.
-const MUCH: usize = 4 * 1024;
+const RETAINED_CAPACITY: usize = 4 * 1024;
 
 impl EventDelivery {
     fn write_lane(&mut self, env: &mut Env, id: LinkId, lane: Lane, out: &mut Outgoing, room: usize) {
@@ -33,7 +33,7 @@ impl EventDelivery {
         if lane != Lane::Bulk {
             self.write_types(env, id, env.own_life(), out);
         }
-        let peer = env.peers.get_mut(&life.node).expect("found above");
+        let peer = env.peers.get_mut(&life.node).expect("the entry was looked up above");
         let checksum = env.links[&id].payload_checksum();
         let mut left = room;
         while left > 0 {
@@ -56,7 +56,7 @@ impl Engine {
         let Some(link) = self.env.links.get_mut(&id) else { return false };
         let buffered = out.buffer().len();
         out.buffer().append(&mut link.control);
-        link.control.shrink_to(MUCH);
+        link.control.shrink_to(RETAINED_CAPACITY);
         link.fill_first_packet(out.buffer(), buffered);
         let loaded = link.has_payload && link.is_active() && link.flow.synced;
         if loaded {
@@ -99,7 +99,7 @@ impl Engine {
 
     /// Piggybacks pending acknowledgements on a write, unless some were sent very recently.
     fn write_acks(&mut self, id: LinkId, out: &mut Vec<u8>) {
-        if self.env.links.get(&id).is_some_and(|link| link.acks.may_travel(self.env.now)) {
+        if self.env.links.get(&id).is_some_and(|link| link.acks.may_piggyback(self.env.now)) {
             self.events.write_acks(&mut self.env, id);
         }
         if let Some(link) = self.env.links.get_mut(&id) {
@@ -145,7 +145,7 @@ impl Engine {
     fn write_chunk(&mut self, link: LinkId, out: &mut Vec<u8>) -> bool {
         self.relay.tunnels.turn = Some(link);
         self.fill_tunnel(link);
-        let Some(tunnel) = self.relay.tunnels.of.get_mut(&link) else { return false };
+        let Some(tunnel) = self.relay.tunnels.by_link.get_mut(&link) else { return false };
         let Some(what) = tunnel.next_chunk() else { return false };
         let route = tunnel.route();
         Frame::Pipe { route, what }.encode(self.env.config.checksum, out);
@@ -154,14 +154,14 @@ impl Engine {
 
     /// Pulls more bytes from a tunnel's link once the previous ones have been sent.
     fn fill_tunnel(&mut self, link: LinkId) {
-        let Some(tunnel) = self.relay.tunnels.of.get(&link) else { return };
+        let Some(tunnel) = self.relay.tunnels.by_link.get(&link) else { return };
         let room = MAX_CHUNK.min(usize::try_from(tunnel.limit - tunnel.sent).unwrap_or(MAX_CHUNK));
         if !tunnel.wants || !tunnel.pending.is_empty() || room == 0 {
             return;
         }
         let mut out = Outgoing::default();
         let more = self.transmit(self.env.now, link, &mut out, room);
-        if let Some(tunnel) = self.relay.tunnels.of.get_mut(&link) {
+        if let Some(tunnel) = self.relay.tunnels.by_link.get_mut(&link) {
             tunnel.wants = more;
             tunnel.pending = out.copy_rest(0).into();
         }

@@ -31,17 +31,18 @@ impl Engine {
         welcome.baseline.extend(baseline);
         welcome.donors.extend(donors);
         if welcome.baseline.len() + welcome.donors.len() > MAX_WELCOME {
-            return self.env.close_misbehaving(id, "its welcome is too long");
+            return self.env.close_misbehaving(id, "sent a Welcome with too many entries");
         }
         if !last {
             return;
         }
         let arriving = core::mem::take(&mut self.join.arriving);
-        let (welcome, me) = (&arriving[&id].welcome, self.env.own_life());
+        let welcome = &arriving[&id].welcome;
+        let me = self.env.own_life();
         let is_earlier = |claim: &Claim| claim.life.node == me.node && claim.life != me;
         self.join.was_away = !welcome.remembered.iter().any(is_earlier);
         // Events up to the baseline are not sent to a joiner. Their effects arrive with a snapshot.
-        if !self.goes_on_from_disk(&arriving[&id]) {
+        if !self.resumes_from_disk(&arriving[&id]) {
             for (origin, seq) in welcome.baseline.iter().filter(|(origin, _)| *origin != me) {
                 self.events.history.skip_to(*origin, *seq);
             }
@@ -74,8 +75,8 @@ impl Engine {
         if self.env.stage_is_joining() && self.env.is_active(id) {
             // Bounded, since any peer can send these claims.
             let remembered = &mut self.join.arriving.entry(id).or_default().welcome.remembered;
-            let room = self.env.config.max_members.saturating_sub(remembered.len());
-            remembered.extend(claims.into_iter().take(room));
+            let capacity = self.env.config.max_members.saturating_sub(remembered.len());
+            remembered.extend(claims.into_iter().take(capacity));
         }
     }
 
@@ -83,15 +84,15 @@ impl Engine {
     /// them, and they are dialled.
     pub(super) fn remember_failed(&mut self, claims: &[Claim]) {
         let now = self.env.now;
-        let mut many = 0;
+        let mut failed_count = 0;
         for claim in claims {
             let out_before = self.events.noted_age(&self.env, claim.life).unwrap_or_default();
             if self.env.members.remember(claim, now, out_before) {
-                many += 1;
+                failed_count += 1;
                 // Dial the first few soon, and spread the rest randomly over the maximum backoff.
-                let pause = match many <= DIALLED {
+                let pause = match failed_count <= DIALLED {
                     true => self.env.config.redial.0,
-                    false => self.max_dial_pause(claim.life.node) * self.env.rng.below(512) as u32 / 512,
+                    false => self.max_dial_backoff(claim.life.node) * self.env.rng.below(512) as u32 / 512,
                 };
                 track(&mut self.env, claim, now + pause);
                 self.events.note_ended(&self.env, claim.life);
@@ -104,7 +105,7 @@ impl Engine {
     pub(super) fn raise_boot(&mut self, id: LinkId, highest: u64) {
         let old = self.env.own_life();
         let Some(boot) = highest.checked_add(1) else {
-            let text = String::from("the boot numbers of this node id are used up: take another id");
+            let text = String::from("the boot numbers of this node id are exhausted; use another node id");
             self.env.out.push_back(Output::Refused { refusal: Refusal::Superseded, text });
             return self.env.close(id, CloseReason::Refused(Refusal::Superseded));
         };

@@ -63,8 +63,9 @@ impl Assembly {
     /// Reserves `by` more bytes. Doubling keeps the total copying linear, and capping at the event's length
     /// avoids a final reallocation.
     fn grow(&mut self, pool: &mut Pool, by: usize) {
-        let (len, before) = (self.bytes.len(), self.bytes.capacity());
-        debug_assert!(len + by <= self.total, "the part ends within the total");
+        let len = self.bytes.len();
+        let before = self.bytes.capacity();
+        debug_assert!(len + by <= self.total, "fragment extends past the end of its event");
         if len + by > before {
             let capacity = (len + by).max(2 * before).min(self.total);
             self.bytes.reserve_exact(capacity - len);

@@ -121,7 +121,8 @@ impl Chunk {
 }
 
 fn read_fragment<'a>(event: &'a [u8], cursor: &mut Cursor, room: usize) -> Piece<'a> {
-    let (seq, offset) = (cursor.next, if (cursor.offset as usize) < event.len() { cursor.offset } else { 0 });
+    let seq = cursor.next;
+    let offset = if (cursor.offset as usize) < event.len() { cursor.offset } else { 0 };
     let rest = &event[offset as usize..];
     let bytes = &rest[..rest.len().min(room).min(MAX_FRAGMENT)];
     if bytes.is_empty() {

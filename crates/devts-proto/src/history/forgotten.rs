@@ -81,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_forgotten_life_is_evicted_first() {
+    fn oldest_forgotten_process_is_evicted_first() {
         let mut forgotten = Forgotten::default();
         (1..=MAX + 1).rev().for_each(|boot| _ = forgotten.insert(life(boot), boot));
         assert_eq!((forgotten.get(life(MAX + 1)), forgotten.get(life(1))), (None, Some(1)));
@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn lives_without_events_displace_no_emitter() {
+    fn processes_without_events_are_evicted_before_emitters() {
         let mut forgotten = Forgotten::default();
         forgotten.insert(life(0), 7);
         (1..=MAX).for_each(|boot| _ = forgotten.insert(life(boot), 0));

@@ -71,13 +71,16 @@ impl Log {
 
     /// Appends a copy of the next events, which the caller has validated.
     pub(super) fn push(&mut self, pool: &mut Pool, count: u32, events: &[u8]) {
-        debug_assert!(count > 0 && u64::from(count) <= self.numbers_left(), "the caller has checked");
+        debug_assert!(
+            count > 0 && u64::from(count) <= self.numbers_left(),
+            "event count is zero or exceeds the remaining sequence numbers"
+        );
         if events.len() > MAX_RUN {
             debug_assert_eq!(count, 1, "a run longer than MAX_RUN is one event");
             return self.push_shared(pool, count, Bytes::copy_from_slice(events));
         }
-        if !matches!(self.chunks.back(), Some(Chunk::Segment(tail)) if tail.room() >= events.len()) {
-            self.make_room(pool, events.len());
+        if !matches!(self.chunks.back(), Some(Chunk::Segment(tail)) if tail.free_space() >= events.len()) {
+            self.reserve(pool, events.len());
         }
         if let Some(Chunk::Segment(tail)) = self.chunks.back_mut() {
             tail.push(count, events);
@@ -102,8 +105,10 @@ impl Log {
 
     /// Grows the last segment or adds a new one, so that `bytes` more bytes fit. An origin starts with a
     /// small segment.
-    fn make_room(&mut self, pool: &mut Pool, bytes: usize) {
-        let (first, base, full) = (self.position + 1, self.written, pool.full_grown());
+    fn reserve(&mut self, pool: &mut Pool, bytes: usize) {
+        let first = self.position + 1;
+        let base = self.written;
+        let full = pool.full_segment_size();
         let capacity = match self.chunks.back_mut() {
             Some(Chunk::Segment(tail)) if tail.len() + bytes <= full => {
                 let capacity = capacity_for(tail.len() + bytes).min(full);
@@ -165,10 +170,10 @@ impl Log {
             return false;
         }
         let known = (next - first).min(count.into());
-        let mut rest = &events[walk(events, known).expect("all events are whole")..];
+        let mut rest = &events[walk(events, known).expect("the events were validated above")..];
         while !rest.is_empty() {
             let (count, len) = match fit(rest, MAX_RUN) {
-                (0, _) => (1, walk(rest, 1).expect("all events are whole")),
+                (0, _) => (1, walk(rest, 1).expect("the events were validated above")),
                 run => run,
             };
             self.push(pool, count, &rest[..len]);
@@ -202,7 +207,8 @@ impl Log {
 
     /// Adds a fragment of the next event. Returns `false` if an earlier fragment is missing.
     fn assemble(&mut self, pool: &mut Pool, part: FragmentRef<'_>) -> bool {
-        let (total, offset) = (part.total as usize, part.offset as usize);
+        let total = part.total as usize;
+        let offset = part.offset as usize;
         if offset == 0 && !self.assembly.as_ref().is_some_and(|assembly| assembly.is_of(part.seq, total)) {
             self.drop_assembly(pool);
             self.assembly = Some(Assembly::new(part.seq, total));

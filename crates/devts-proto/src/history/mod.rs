@@ -166,7 +166,7 @@ impl History {
     /// Replaces the local process after a change of boot number. Only valid before the first event is
     /// emitted.
     pub fn reboot(&mut self, me: Life) {
-        debug_assert!(self.position(self.me) == 0, "a joiner emits nothing");
+        debug_assert!(self.position(self.me) == 0, "cannot change the boot number after emitting events");
         self.logs.remove(&self.me);
         self.logs.insert(me, Log::at(0));
         self.me = me;
@@ -179,7 +179,7 @@ impl History {
     /// possible.
     pub fn append(&mut self, marks: &[RunMark], bytes: &mut Vec<u8>) -> u64 {
         let events: u64 = marks.iter().map(|mark| u64::from(mark.count)).sum();
-        let log = self.logs.get_mut(&self.me).expect("the own log is never removed");
+        let log = self.logs.get_mut(&self.me).expect("the local log is never removed");
         if events > log.numbers_left() {
             return log.position();
         }
@@ -218,7 +218,7 @@ impl History {
     /// Returns `false` and stores nothing if earlier events are missing or `events` does not contain exactly
     /// `count` events.
     pub fn restore(&mut self, origin: Life, first: u64, count: u32, events: &[u8]) -> bool {
-        debug_assert!(origin != self.me, "this life has emitted nothing yet");
+        debug_assert!(origin != self.me, "cannot restore events of the current process");
         self.accept_with(origin, |log, pool| log.restore(pool, first, count, events))
     }
 
@@ -311,7 +311,7 @@ impl History {
         let before = log.cost();
         log.skip_to(&mut self.pool, seq);
         // Checked only if memory changed, since the check scans all logs.
-        debug_assert!(before == 0 || self.adds_up());
+        debug_assert!(before == 0 || self.accounting_is_consistent());
     }
 
     /// Removes `origin` from the history, unless it is this node.
@@ -321,7 +321,7 @@ impl History {
             && log.cost() > 0
         {
             log.clear(&mut self.pool);
-            debug_assert!(self.adds_up());
+            debug_assert!(self.accounting_is_consistent());
         }
     }
 
@@ -332,7 +332,7 @@ impl History {
             && log.cost() > 0
         {
             log.clear(&mut self.pool);
-            debug_assert!(self.adds_up());
+            debug_assert!(self.accounting_is_consistent());
         }
     }
 
@@ -353,7 +353,7 @@ impl History {
             && log.retire(&mut self.pool, upto, kept)
         {
             // Checked only if something was dropped, since the check scans all logs.
-            debug_assert!(self.adds_up());
+            debug_assert!(self.accounting_is_consistent());
         }
     }
 
@@ -372,7 +372,8 @@ impl History {
     /// - A chunk that makes up most of its log, while `under_way` reports that it is still being sent.
     ///   Otherwise an event larger than its origin's share could never be forwarded.
     pub fn evict(&mut self, protect: &Vector, under_way: impl Fn(Life, u64) -> bool) -> usize {
-        let (mut dropped, mut kept) = (0, Vec::new());
+        let mut dropped = 0;
+        let mut kept = Vec::new();
         while self.is_full() {
             // Free unused pool memory before evicting events, but keep one spare segment for the next append.
             if self.pool.release(1) {
@@ -390,7 +391,7 @@ impl History {
                 None => break,
             }
         }
-        debug_assert!(self.adds_up());
+        debug_assert!(self.accounting_is_consistent());
         dropped
     }
 
@@ -408,7 +409,7 @@ impl History {
     }
 
     /// Checks that the pool's accounting matches the logs.
-    fn adds_up(&self) -> bool {
+    fn accounting_is_consistent(&self) -> bool {
         let logs: usize = self.logs.values().map(Log::cost).sum();
         let origins = self.logs.values().filter(|log| log.holds_chunks()).count();
         logs + self.pool.free_bytes() == self.pool.bytes() && origins == self.pool.origins()

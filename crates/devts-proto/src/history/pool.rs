@@ -46,7 +46,7 @@ impl Pool {
     }
 
     /// Returns the capacity of a full-size segment, which shrinks as more origins share the bound.
-    pub(super) fn full_grown(&self) -> usize {
+    pub(super) fn full_segment_size(&self) -> usize {
         (1 << self.kept().max(SMALLEST).ilog2()).min(SEGMENT)
     }
 
@@ -57,7 +57,7 @@ impl Pool {
 
     /// Returns an empty segment, reusing a free one if `capacity` is the full size.
     pub(super) fn take(&mut self, capacity: usize, first: u64, base: u64) -> Segment {
-        let full = self.full_grown();
+        let full = self.full_segment_size();
         while capacity == full
             && let Some(mut segment) = self.free.pop()
         {
@@ -76,7 +76,7 @@ impl Pool {
     /// Returns a segment to the pool. Full-size segments are reused in LIFO order, since the latest one is
     /// still in the CPU cache.
     pub(super) fn give(&mut self, segment: Segment) {
-        if segment.capacity() == self.full_grown() && self.free.len() < MAX_FREE {
+        if segment.capacity() == self.full_segment_size() && self.free.len() < MAX_FREE {
             self.free.push(segment);
         } else {
             self.bytes -= segment.cost();
@@ -115,7 +115,7 @@ impl Pool {
 
     /// Reverses a [`Pool::charge`].
     pub(super) fn discharge(&mut self, bytes: usize) {
-        debug_assert!(bytes <= self.bytes, "only what was charged");
+        debug_assert!(bytes <= self.bytes, "discharged more bytes than were charged");
         self.bytes -= bytes;
     }
 
@@ -126,7 +126,7 @@ impl Pool {
 
     /// Returns whether the bound is exceeded, or would be by allocating one more segment.
     pub(super) fn is_tight(&self) -> bool {
-        self.is_over() || (self.free.is_empty() && self.bytes + self.full_grown() > self.bound)
+        self.is_over() || (self.free.is_empty() && self.bytes + self.full_segment_size() > self.bound)
     }
 
     /// Returns whether the bound is exceeded.
@@ -150,7 +150,7 @@ impl Pool {
         if self.free.len() <= keep {
             return false;
         }
-        let segment = self.free.pop().expect("there are more than `keep`");
+        let segment = self.free.pop().expect("the free list is longer than `keep`");
         self.bytes -= segment.cost();
         true
     }

@@ -33,7 +33,8 @@ pub(super) fn walk(bytes: &[u8], count: u64) -> Option<usize> {
 
 /// Returns the count and byte length of the leading events of `bytes` that fit into `limit`.
 pub(super) fn fit(bytes: &[u8], limit: usize) -> (u32, usize) {
-    let (mut count, mut at) = (0, 0);
+    let mut count = 0;
+    let mut at = 0;
     while let Some((len, _)) = event_at(&bytes[at..]) {
         if at + EVENT_HEADER + len > limit {
             break;
@@ -76,7 +77,9 @@ impl Segment {
     pub(super) fn restart(&mut self, first: u64, base: u64) {
         self.bytes.clear();
         self.marks.clear();
-        (self.first, self.base, self.count) = (first, base, 0);
+        self.first = first;
+        self.base = base;
+        self.count = 0;
         self.latest = Mark::default();
     }
 
@@ -85,13 +88,18 @@ impl Segment {
         self.restart(smaller.first, smaller.base);
         self.bytes.extend_from_slice(&smaller.bytes);
         self.marks.extend_from_slice(&smaller.marks);
-        (self.count, self.latest) = (smaller.count, smaller.latest);
+        self.count = smaller.count;
+        self.latest = smaller.latest;
     }
 
     /// Appends whole events. The caller has checked the free space and the event count.
     pub(super) fn push(&mut self, count: u32, events: &[u8]) {
-        debug_assert!(events.len() <= self.room(), "the room was checked");
-        debug_assert_eq!(walk(events, u64::from(count)), Some(events.len()), "the events were checked");
+        debug_assert!(events.len() <= self.free_space(), "events do not fit into the segment");
+        debug_assert_eq!(
+            walk(events, u64::from(count)),
+            Some(events.len()),
+            "events do not match their count"
+        );
         let offset = self.bytes.len();
         let last = self.marks.last().map_or(0, |mark| mark.offset as usize);
         self.latest = Mark { events: self.count, offset: offset as u32 };
@@ -103,7 +111,7 @@ impl Segment {
     }
 
     /// Returns the free space in bytes.
-    pub(super) fn room(&self) -> usize {
+    pub(super) fn free_space(&self) -> usize {
         self.bytes.capacity() - self.bytes.len()
     }
 
@@ -144,7 +152,7 @@ impl Segment {
 
     /// Returns the count and bytes of the whole events from `next` on that fit into `limit` bytes.
     pub(super) fn piece(&self, next: u64, limit: usize) -> (u32, &[u8]) {
-        debug_assert!((self.first..=self.last()).contains(&next), "the log found this segment for it");
+        debug_assert!((self.first..=self.last()).contains(&next), "event is not in this segment");
         let start = self.place(next);
         let rest = &self.bytes[start.offset as usize..];
         let (count, len) = if rest.len() <= limit {
@@ -170,7 +178,8 @@ impl Segment {
         let within = self.marks.partition_point(|mark| mark.offset as usize <= end);
         let mark = self.marks[..within].last().copied().filter(|mark| mark.offset > start.offset);
         let mark = mark.unwrap_or(start);
-        let (count, len) = (mark.events - start.events, (mark.offset - start.offset) as usize);
+        let count = mark.events - start.events;
+        let len = (mark.offset - start.offset) as usize;
         if len > 0 && len >= limit / 2 {
             return (count, len);
         }

@@ -24,6 +24,8 @@ impl<'de> Deserialize<'de> for NodeId {
             Some(u64::deserialize(deserializer)?)
         };
         let id = number.and_then(NodeId::new);
-        id.ok_or_else(|| D::Error::custom("a node id has up to 16 hexadecimal digits, and is not zero"))
+        id.ok_or_else(|| {
+            D::Error::custom("invalid node id: expected a non-zero number of up to 16 hexadecimal digits")
+        })
     }
 }

@@ -48,7 +48,7 @@ impl Members {
     /// joined have had time to restart, and are omitted unless they keep data on disk.
     pub fn departed(&self) -> Vec<Claim> {
         let left = |known: &Known| match known.state {
-            State::Left(at) if known.seen || self.keepers.contains(&known.claim.life.node) => {
+            State::Left(at) if known.seen || self.persistent_nodes.contains(&known.claim.life.node) => {
                 Some((at, Claim { left: true, ..known.claim.clone() }))
             }
             _ => None,
@@ -81,25 +81,25 @@ impl Members {
 
     /// Records that these nodes keep data on disk.
     pub fn keep_data(&mut self, nodes: impl IntoIterator<Item = NodeId>) {
-        let room = self.max.saturating_sub(self.keepers.len());
-        self.keepers.extend(nodes.into_iter().take(room));
+        let capacity = self.max.saturating_sub(self.persistent_nodes.len());
+        self.persistent_nodes.extend(nodes.into_iter().take(capacity));
     }
 
     /// Returns the nodes that keep data on disk.
     pub fn keepers(&self) -> impl Iterator<Item = NodeId> {
-        self.keepers.iter().copied()
+        self.persistent_nodes.iter().copied()
     }
 
     /// Returns whether a node with data on disk has left. It will resume from its disk, so events are
     /// retained for it as for a failed member.
     pub fn awaits_return(&self) -> bool {
-        self.keepers.iter().any(|node| self.known.get(node).is_some_and(Known::has_left))
+        self.persistent_nodes.iter().any(|node| self.known.get(node).is_some_and(Known::has_left))
     }
 
     /// Returns how many former members are remembered: the largest view size so far, which a partition cannot
     /// exceed, but at least 64.
     pub fn remembered(&self) -> usize {
-        self.most.max(MIN_REMEMBERED)
+        self.peak_size.max(MIN_REMEMBERED)
     }
 
     fn absent(&self) -> impl Iterator<Item = &Known> {
@@ -124,7 +124,7 @@ impl Members {
             absent.into_iter().enumerate().filter(|(place, (expired, ..))| *expired || *place < excess);
         let forgotten: Vec<Life> = forgotten.map(|(_, (.., life))| life).collect();
         forgotten.iter().for_each(|life| _ = self.known.remove(&life.node));
-        self.keepers.retain(|node| *node == self.me.life.node || self.known.contains_key(node));
+        self.persistent_nodes.retain(|node| *node == self.me.life.node || self.known.contains_key(node));
         forgotten
     }
 }

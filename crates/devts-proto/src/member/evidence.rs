@@ -101,7 +101,8 @@ impl Evidence {
     /// Records an observation by this node, and returns the report to gossip.
     pub fn report(&mut self, now: Instant, me: Life, subject: &Claim, sight: Sight) -> Report {
         self.last += 1;
-        let (number, incarnation) = (self.last, subject.incarnation);
+        let number = self.last;
+        let incarnation = subject.incarnation;
         let report = Report { observer: me, number, subject: subject.life, incarnation, sight };
         self.record(now, report);
         report
@@ -275,15 +276,18 @@ impl Evidence {
     pub fn removed(&mut self, now: Instant, node: NodeId, (rule, tally): (Rule, Tally)) {
         let subject = self.subjects.get_or_insert_with(node, Subject::default);
         subject.note(now, What::Down(rule, Box::new(tally)));
-        (subject.accused_since, subject.suspected) = (None, false);
+        subject.accused_since = None;
+        subject.suspected = false;
     }
 
     /// Records that the caller has readmitted a member, which voids all accusations against it. `Ok` reports
     /// are kept for the next accusation.
     pub fn readmitted(&mut self, now: Instant, node: NodeId) {
         let subject = self.subjects.get_or_insert_with(node, Subject::default);
-        (subject.unstable_at, subject.refuted_at) = (Some(now), Some(now));
-        (subject.accused_since, subject.suspected) = (None, false);
+        subject.unstable_at = Some(now);
+        subject.refuted_at = Some(now);
+        subject.accused_since = None;
+        subject.suspected = false;
         // Mark the accusations instead of deleting them. Their numbers are still needed to reject duplicates.
         subject.reports.iter_mut().for_each(|latest| latest.revoked |= latest.accuses());
     }

@@ -45,7 +45,10 @@ pub enum Health {
 impl Liveness {
     /// Creates the state for a member that this node has just learned of.
     pub fn new(now: Instant) -> Liveness {
-        let (relaxed, had_link, gone, closed) = (false, false, false, false);
+        let relaxed = false;
+        let had_link = false;
+        let gone = false;
+        let closed = false;
         Liveness { heard: now, since: now, relaxed, had_link, refused: 0, gone, closed }
     }
 
@@ -53,7 +56,8 @@ impl Liveness {
     pub fn heard(&mut self, now: Instant) {
         self.heard = self.heard.max(now);
         self.refused = 0;
-        (self.gone, self.closed) = (false, false);
+        self.gone = false;
+        self.closed = false;
     }
 
     /// Switches between relaxed and normal heartbeats.
@@ -70,7 +74,8 @@ impl Liveness {
 
     /// Records that a link was established.
     pub fn linked(&mut self, now: Instant) {
-        (self.had_link, self.relaxed) = (true, false);
+        self.had_link = true;
+        self.relaxed = false;
         self.heard(now);
     }
 

@@ -99,21 +99,30 @@ pub struct Members {
     version: u64,
     max: usize,
     /// The largest size that the view has had.
-    most: usize,
+    peak_size: usize,
     /// The nodes that keep data on disk, possibly including this node.
-    keepers: BTreeSet<NodeId>,
+    persistent_nodes: BTreeSet<NodeId>,
 }
 
 impl Members {
     /// Creates a view that contains only `me`, for a cluster of at most `max` members.
     pub fn new(me: Claim, max: usize) -> Members {
-        let (mut rings, node) = (Rings::default(), me.life.node);
+        let mut rings = Rings::default();
+        let node = me.life.node;
         if me.is_guest() {
             rings.insert_guest(node)
         } else {
             rings.insert(node)
         }
-        Members { me, known: Table::default(), rings, version: 0, max, most: 1, keepers: BTreeSet::new() }
+        Members {
+            me,
+            known: Table::default(),
+            rings,
+            version: 0,
+            max,
+            peak_size: 1,
+            persistent_nodes: BTreeSet::new(),
+        }
     }
 
     /// Returns this node's own claim.
@@ -304,13 +313,14 @@ impl Members {
             true => self.rings.insert_guest(claim.life.node),
             false => self.rings.insert(claim.life.node),
         }
-        self.most = self.most.max(self.count());
+        self.peak_size = self.peak_size.max(self.count());
         self.version += 1;
     }
 
     /// Merges a claim about a known process.
     fn refresh(&mut self, claim: &Claim, now: Instant) -> Learnt {
-        let known = self.known.get_mut(&claim.life.node).expect("the caller found it");
+        let known =
+            self.known.get_mut(&claim.life.node).expect("the caller has checked that the entry exists");
         let newer = (claim.incarnation, claim.revision) > (known.claim.incarnation, known.claim.revision);
         let raised = claim.incarnation > known.claim.incarnation;
         match known.state {
@@ -354,7 +364,8 @@ impl Members {
 
     fn end(&mut self, node: NodeId, state: State) -> Option<Claim> {
         let known = self.known.get_mut(&node).filter(|known| known.state == State::Alive)?;
-        (known.state, known.out_before) = (state, Duration::ZERO);
+        known.state = state;
+        known.out_before = Duration::ZERO;
         self.rings.remove(node);
         self.version += 1;
         Some(known.claim.clone())

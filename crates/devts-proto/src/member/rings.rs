@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn up_to_nine_everybody_observes_everybody() {
+    fn all_members_observe_each_other_in_clusters_of_up_to_nine() {
         for count in 1..=9 {
             let rings = rings(1..=count);
             for subject in 1..=count {
@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unfit_observer_is_replaced() {
+    fn skipped_observer_is_replaced_by_the_next_node() {
         let rings = rings(1..=40);
         let observers = rings.observers(node(7), |_| false);
         let unfit = observers[2];
@@ -152,9 +152,10 @@ mod tests {
     }
 
     #[test]
-    fn guests_are_observed_and_observe_nobody() {
+    fn guests_are_observed_but_do_not_observe() {
         for count in [1, 5, 9, 40] {
-            let (alone, mut rings) = (rings(1..=count), rings(1..=count));
+            let alone = rings(1..=count);
+            let mut rings = rings(1..=count);
             let guest = node(1000);
             rings.insert_guest(guest);
             assert_eq!((rings.count(), rings.guests()), (count as usize, 1));
@@ -172,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn the_load_is_spread() {
+    fn subjects_are_distributed_evenly_among_observers() {
         let rings = rings(1..=1000);
         let mut load = alloc::collections::BTreeMap::new();
         for subject in 1..=1000 {
@@ -199,7 +200,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn observers_follow_from_the_view_alone(
+        fn observers_depend_only_on_the_view(
             mut nodes in proptest::collection::btree_set(1..500u64, 2..60),
             extra in proptest::collection::vec(500..600u64, 0..20),
         ) {

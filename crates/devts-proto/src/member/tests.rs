@@ -26,7 +26,7 @@ fn members() -> Members {
 }
 
 #[test]
-fn a_newer_life_replaces_the_older() {
+fn higher_boot_number_replaces_the_older_process() {
     let mut members = members();
     assert_eq!(members.learn(&claim(1, 5, 0, 0), Instant::ZERO), Learnt::Joined);
     assert_eq!(members.learn(&claim(1, 4, 9, 9), Instant::ZERO), Learnt::Old);
@@ -38,7 +38,7 @@ fn a_newer_life_replaces_the_older() {
 }
 
 #[test]
-fn a_failed_life_can_return() {
+fn failed_process_can_rejoin() {
     let mut members = members();
     members.learn(&claim(1, 5, 0, 0), Instant::ZERO);
     assert!(members.fail(claim(1, 5, 0, 0).life.node, Instant::ZERO).is_some());
@@ -51,7 +51,7 @@ fn a_failed_life_can_return() {
 }
 
 #[test]
-fn a_full_cluster_accepts_only_newer_lives_of_its_members() {
+fn full_cluster_accepts_only_restarts_of_its_members() {
     let mut members = members();
     for node in 1..=3 {
         assert_eq!(members.learn(&claim(node, 1, 0, 0), Instant::ZERO), Learnt::Joined);
@@ -68,7 +68,7 @@ fn a_full_cluster_accepts_only_newer_lives_of_its_members() {
 
 /// This node cannot know how long such a member had been running, so it assumes a long membership.
 #[test]
-fn members_that_failed_before_this_node_joined_are_remembered_longer_than_short_lived_ones() {
+fn short_lived_members_are_forgotten_before_members_that_failed_before_the_join() {
     let at = |minutes| Instant::from_origin(Duration::from_secs(60 * minutes));
     let mut members = Members::new(claim(1000, 1, 0, 0), 2000);
     // The process with the lowest boot number has been running the longest.

@@ -50,7 +50,7 @@ impl<K: Ord, V> Ascending<K, V> {
         if self.0.back().is_none_or(|(last, _)| *last < key) {
             return self.0.push_back((key, value));
         }
-        let at = self.find(&key).expect_err("the key is new");
+        let at = self.find(&key).expect_err("the key must not be in the map yet");
         self.0.insert(at, (key, value));
     }
 
@@ -82,8 +82,9 @@ mod tests {
 
     proptest! {
         #[test]
-        fn it_behaves_like_a_map(steps in vec((0..3_u8, 0..20_u8), 0..200)) {
-            let (mut entries, mut map) = (Ascending::default(), BTreeMap::new());
+        fn ascending_map_behaves_like_a_btree_map(steps in vec((0..3_u8, 0..20_u8), 0..200)) {
+            let mut entries = Ascending::default();
+            let mut map = BTreeMap::new();
             for (number, (operation, key)) in steps.into_iter().enumerate() {
                 match operation {
                     0 if !map.contains_key(&key) => {

@@ -11,7 +11,7 @@ use alloc::vec::Vec;
 /// The weight that each message adds to its body length.
 const OVERHEAD: u64 = 32;
 /// The minimum window, which the opener may use before it learns the peer's actual window.
-pub(crate) const LEAST_WINDOW: u64 = 16 << 10;
+pub(crate) const MIN_CHANNEL_WINDOW: u64 = 16 << 10;
 /// Maximum number of channels that a peer may have open at once.
 pub(super) const MAX_OPENED: usize = 1024;
 
@@ -38,7 +38,7 @@ struct Channel {
 impl Channel {
     fn new(window: u64, peer_window: Option<u64>) -> Channel {
         Channel {
-            limit: peer_window.unwrap_or(LEAST_WINDOW),
+            limit: peer_window.unwrap_or(MIN_CHANNEL_WINDOW),
             peer_window,
             sending: true,
             granted: window,
@@ -49,7 +49,7 @@ impl Channel {
 
     /// Returns the most credit that a single message can require.
     fn max_weight(&self) -> u64 {
-        self.peer_window.unwrap_or(LEAST_WINDOW) / 2
+        self.peer_window.unwrap_or(MIN_CHANNEL_WINDOW) / 2
     }
 
     fn fits(&self, len: usize) -> bool {
@@ -124,7 +124,7 @@ pub(super) struct Channels {
 
 impl Channels {
     pub(super) fn new(window: u64, opened: u64) -> Channels {
-        Channels { window: window.max(LEAST_WINDOW), opened, ..Channels::default() }
+        Channels { window: window.max(MIN_CHANNEL_WINDOW), opened, ..Channels::default() }
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -164,7 +164,7 @@ impl Channels {
             return Opening::Refused;
         }
         self.peer_count += 1;
-        self.map.insert(id, Channel::new(self.window, Some(peer_window.max(LEAST_WINDOW))));
+        self.map.insert(id, Channel::new(self.window, Some(peer_window.max(MIN_CHANNEL_WINDOW))));
         Opening::Accepted
     }
 
@@ -206,7 +206,7 @@ impl Channels {
     /// Applies a credit limit from the peer. The first limit also reveals the peer's window.
     pub(super) fn credited(&mut self, id: ChannelId, limit: u64) {
         let Some(channel) = self.map.get_mut(&id) else { return };
-        channel.peer_window.get_or_insert(limit.max(LEAST_WINDOW));
+        channel.peer_window.get_or_insert(limit.max(MIN_CHANNEL_WINDOW));
         channel.limit = channel.limit.max(limit);
     }
 

@@ -214,7 +214,8 @@ impl Session {
     /// Checks the size limits for a call. While half of the buffer is free, a message of any valid size is
     /// accepted, so a large message cannot be blocked forever.
     fn check_call(&self, body: &[u8]) -> Result<(), CallError> {
-        let (len, max) = (body.len(), self.limits.max_message);
+        let len = body.len();
+        let max = self.limits.max_message;
         if len > max {
             return Err(CallError::TooLarge { len, max });
         }

@@ -18,7 +18,8 @@ impl Session {
     /// Grants and returns the current offset limits of [`Lane::Calls`] and [`Lane::Bulk`], to be sent to the
     /// peer.
     pub fn take_credit(&mut self) -> (u64, u64) {
-        let (calls, bulk) = (self.calls_limit(), self.bulk_limit());
+        let calls = self.calls_limit();
+        let bulk = self.bulk_limit();
         self.inbound[Lane::Calls as usize].granted = calls;
         self.inbound[Lane::Bulk as usize].granted = bulk;
         self.credit_sent |= self.agreement.established;

@@ -116,7 +116,8 @@ impl SendBuffer {
 
     /// Appends a message, consisting of a length prefix, `fields` and `body`.
     pub(super) fn push(&mut self, fields: &[u8], body: &[u8]) {
-        let (len, chunk) = (fields.len() + body.len(), self.writable());
+        let len = fields.len() + body.len();
+        let chunk = self.writable();
         if len + MAX_PREFIX > CHUNK - chunk.len() {
             let mut prefix = Vec::with_capacity(MAX_PREFIX);
             put_varint(&mut prefix, len as u64);
@@ -158,7 +159,7 @@ impl SendBuffer {
         }
         match self.chunks.back_mut() {
             Some(Chunk::Owned(chunk)) => chunk,
-            _ => unreachable!("a chunk without room was just followed by an owned one"),
+            _ => unreachable!("the last chunk is owned, since one was added above if needed"),
         }
     }
 
@@ -197,7 +198,7 @@ impl SendBuffer {
             if next > self.base {
                 break;
             }
-            let chunk = self.chunks.pop_front().expect("just found");
+            let chunk = self.chunks.pop_front().expect("the entry was looked up above");
             self.first = next;
             self.at = if self.at.0 == 0 { (0, next) } else { (self.at.0 - 1, self.at.1) };
             self.recycle(chunk);

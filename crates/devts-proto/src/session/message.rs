@@ -71,12 +71,15 @@ fn read_call(tag: u8, mut reader: Reader) -> Result<Message, CodecError> {
     Ok(match tag {
         0 => Message::Send { ty: reader.u16()?, body: reader.rest() },
         1 => {
-            let (id, ty) = (RequestId(reader.varint()?), reader.u16()?);
+            let id = RequestId(reader.varint()?);
+            let ty = reader.u16()?;
             let remaining = Duration::from_micros(reader.varint()?);
             Message::Request { id, ty, remaining, body: reader.rest() }
         }
         2 => {
-            let (channel, ty, window) = (channel(&mut reader)?, reader.u16()?, reader.varint()?);
+            let channel = channel(&mut reader)?;
+            let ty = reader.u16()?;
+            let window = reader.varint()?;
             Message::Open { channel, ty, window, body: reader.rest() }
         }
         3 => Message::ChannelData { channel: channel(&mut reader)?, body: reader.rest() },
@@ -89,7 +92,8 @@ fn read_call(tag: u8, mut reader: Reader) -> Result<Message, CodecError> {
 fn read_reply(tag: u8, mut reader: Reader) -> Result<Message, CodecError> {
     let message = match tag {
         16 => {
-            let (id, outcome) = (RequestId(reader.varint()?), outcome(&mut reader)?);
+            let id = RequestId(reader.varint()?);
+            let outcome = outcome(&mut reader)?;
             return Ok(Message::Reply { id, outcome, body: reader.rest() });
         }
         17 => Message::Probe {
@@ -114,7 +118,9 @@ fn read_reply(tag: u8, mut reader: Reader) -> Result<Message, CodecError> {
 fn read_bulk(tag: u8, mut reader: Reader) -> Result<Message, CodecError> {
     match tag {
         32 => {
-            let (ask, len, vector) = (reader.varint()?, reader.varint()?, read_vector(&mut reader)?);
+            let ask = reader.varint()?;
+            let len = reader.varint()?;
+            let vector = read_vector(&mut reader)?;
             whole(Message::StateHead { ask, len, vector }, reader)
         }
         33 => Ok(Message::StatePiece { bytes: reader.rest() }),
@@ -155,7 +161,8 @@ fn read_vector(reader: &mut Reader) -> Result<Vector, CodecError> {
     let count = reader.count(MAX_PLAIN, 17, "vector")?;
     let mut vector = Vector::new();
     for _ in 0..count {
-        let (life, last) = (reader.life()?, reader.varint()?);
+        let life = reader.life()?;
+        let last = reader.varint()?;
         if vector.last_key_value().is_some_and(|(before, _)| *before >= life) {
             return Err(CodecError::Invalid("order of a vector"));
         }

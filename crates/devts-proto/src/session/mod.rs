@@ -22,12 +22,12 @@ mod requests;
 mod resume;
 mod state;
 
-pub(crate) use channels::LEAST_WINDOW;
+pub(crate) use channels::MIN_CHANNEL_WINDOW;
 pub use lane::Lane;
 pub(crate) use message::MAX_PLAIN;
 pub use receive::{Incoming, SessionError};
 pub use resume::{Ended, Resume, Resumed};
-pub(crate) use state::MAX_ASKS;
+pub(crate) use state::MAX_SNAPSHOT_REQUESTS;
 
 use crate::config::Config;
 use crate::id::RequestId;

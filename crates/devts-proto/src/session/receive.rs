@@ -18,7 +18,7 @@ use core::fmt;
 
 /// A message from the peer, or a notification caused by one.
 #[derive(Clone, Debug, PartialEq)]
-#[expect(missing_docs, reason = "the text of a variant names its fields")]
+#[expect(missing_docs, reason = "the documentation of each variant describes its fields")]
 pub enum Incoming {
     /// The next call. Pass `cost` to [`Session::consumed`] after handling it.
     Call { call: Call, cost: usize },
@@ -93,14 +93,14 @@ impl From<CodecError> for SessionError {
 impl fmt::Display for SessionError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            SessionError::Message(error) => write!(f, "a session message is wrong: {error}"),
+            SessionError::Message(error) => write!(f, "invalid session message: {error}"),
             SessionError::TooLarge { len, max } => {
-                write!(f, "a session message has {len} bytes, more than {max}")
+                write!(f, "session message of {len} bytes exceeds the limit of {max} bytes")
             }
-            SessionError::Gap => f.write_str("session bytes are missing"),
-            SessionError::Credit => f.write_str("more session bytes than credit"),
+            SessionError::Gap => f.write_str("session data arrived with a gap in its offsets"),
+            SessionError::Credit => f.write_str("session data exceeded the flow control credit"),
             SessionError::Acknowledgement => f.write_str("bytes were acknowledged that were never sent"),
-            SessionError::Resume => f.write_str("a session is resumed without a generation"),
+            SessionError::Resume => f.write_str("cannot resume a session with generation 0"),
         }
     }
 }
@@ -223,7 +223,7 @@ impl Session {
                 let left = || Incoming::ChannelClosed { channel, why: ChannelEnd::PeerGone };
                 self.on_channel_message(arrival, left, out)?;
             }
-            _ => unreachable!("the lane of calls reads calls only"),
+            _ => unreachable!("the call lane decodes only call messages"),
         }
         Ok(())
     }
@@ -277,7 +277,7 @@ impl Session {
                 self.states.refused(ask)?;
                 out.push(Incoming::StateRefused { ask, why });
             }
-            _ => unreachable!("the lane of replies reads replies only"),
+            _ => unreachable!("the reply lane decodes only reply messages"),
         }
         Ok(())
     }
@@ -286,7 +286,7 @@ impl Session {
         let complete = match message {
             Message::StateHead { ask, len, vector } => self.states.on_head(ask, len, vector)?,
             Message::StatePiece { bytes } => self.states.on_chunk(&bytes)?,
-            _ => unreachable!("the lane of states reads states only"),
+            _ => unreachable!("the bulk lane decodes only snapshot messages"),
         };
         if let Some(Received { ask, vector, state }) = complete {
             out.push(Incoming::StateGiven { ask, vector, state });

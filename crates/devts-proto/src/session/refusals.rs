@@ -62,7 +62,8 @@ impl Session {
     /// Refuses all further calls, including sends, which the peer reports as undeliverable. Open channels are
     /// unaffected.
     pub fn refuse_calls(&mut self) {
-        (self.refusals.requests, self.refusals.sends) = (true, true);
+        self.refusals.requests = true;
+        self.refusals.sends = true;
     }
 
     /// Returns whether the refusal of a send is unacknowledged. Once it is acknowledged, this node must send

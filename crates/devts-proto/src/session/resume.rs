@@ -66,7 +66,7 @@ pub struct Ended {
 /// The generations of both ends.
 #[derive(Debug)]
 pub(super) struct Agreement {
-    own: u64,
+    local: u64,
     /// The peer's generation, or zero if unknown.
     peer: u64,
     /// The peer has confirmed both generations on the current link.
@@ -77,15 +77,15 @@ pub(super) struct Agreement {
 
 impl Agreement {
     pub(super) fn new(generation: u64) -> Agreement {
-        Agreement { own: generation, peer: 0, established: false, was_established: false }
+        Agreement { local: generation, peer: 0, established: false, was_established: false }
     }
 }
 
 impl Session {
     /// Returns the `Resume` to send at the start of a link.
     pub fn resume(&self) -> Resume {
-        let Agreement { own, peer, .. } = self.agreement;
-        Resume { generation: own, peer_generation: peer, received: self.received() }
+        let Agreement { local, peer, .. } = self.agreement;
+        Resume { generation: local, peer_generation: peer, received: self.received() }
     }
 
     /// Returns whether the session is established on the current link.
@@ -111,17 +111,17 @@ impl Session {
         }
         self.agreement.established = false;
         let is_new = peer.generation != self.agreement.peer;
-        let knows_own = peer.peer_generation == self.agreement.own;
-        if is_new && knows_own && peer.received != [0; 3] {
+        let knows_local = peer.peer_generation == self.agreement.local;
+        if is_new && knows_local && peer.received != [0; 3] {
             // Nothing can have been received in a session that starts with this `Resume`. Fail before
             // `adopt`, so that the old session's pending operations are not lost.
             return Err(SessionError::Acknowledgement);
         }
         let ended = if is_new { self.adopt(peer.generation) } else { None };
-        if knows_own {
+        if knows_local {
             self.establish(peer.received, out)?;
         }
-        Ok(Resumed { ended, say_again: is_new || !knows_own })
+        Ok(Resumed { ended, say_again: is_new || !knows_local })
     }
 
     /// Adopts a new generation of the peer (rule 1).
@@ -136,7 +136,8 @@ impl Session {
         for (lane, from) in self.outgoing.iter_mut().zip(received) {
             lane.seek(from);
         }
-        (self.agreement.established, self.agreement.was_established) = (true, true);
+        self.agreement.established = true;
+        self.agreement.was_established = true;
         // Credit sent on the previous link may have been lost.
         self.credit_sent = false;
         Ok(())
@@ -148,7 +149,7 @@ impl Session {
     /// once the peer responds. If the link stays open, [`Session::resume`] must be sent on it.
     pub fn end(&mut self) -> Ended {
         // Skip zero on overflow, since it means "unknown".
-        self.agreement.own = self.agreement.own.checked_add(1).unwrap_or(1);
+        self.agreement.local = self.agreement.local.checked_add(1).unwrap_or(1);
         self.agreement.established = false;
         self.reset()
     }
@@ -160,7 +161,8 @@ impl Session {
         self.inbound = <[Inbound; 3]>::default();
         self.credit_sent = false;
         self.channels_full = false;
-        (self.awaited, self.requested) = (0, 0);
+        self.awaited = 0;
+        self.requested = 0;
         self.broken = None;
         self.received_requests = ReceivedRequests::default();
         self.refusals.reset();

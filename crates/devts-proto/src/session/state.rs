@@ -15,7 +15,7 @@ const MAX_CHUNK: usize = 256 << 10;
 const MAX_IN_FLIGHT: usize = 768 << 10;
 /// Maximum number of concurrent snapshot requests per peer, since each may hold a snapshot in memory. Further
 /// requests are refused.
-pub(crate) const MAX_ASKS: usize = 4;
+pub(crate) const MAX_SNAPSHOT_REQUESTS: usize = 4;
 
 #[derive(Debug)]
 struct Sending {
@@ -36,10 +36,10 @@ struct Receiving {
 #[derive(Debug, Default)]
 pub(super) struct States {
     /// This node's unanswered snapshot requests.
-    own_asks: BTreeSet<u64>,
+    local_requests: BTreeSet<u64>,
     receiving: Option<Receiving>,
     /// The peer's unanswered snapshot requests.
-    peer_asks: BTreeSet<u64>,
+    peer_requests: BTreeSet<u64>,
     sending: VecDeque<Sending>,
 }
 
@@ -53,38 +53,38 @@ pub(super) struct Received {
 
 impl States {
     pub(super) fn is_empty(&self) -> bool {
-        self.own_asks.is_empty() && self.open() == 0 && self.receiving.is_none()
+        self.local_requests.is_empty() && self.open() == 0 && self.receiving.is_none()
     }
 
     pub(super) fn ask(&mut self, ask: u64) {
-        self.own_asks.insert(ask);
+        self.local_requests.insert(ask);
     }
 
     /// Returns the number of snapshots that the peer has requested and that are not fully written to the
     /// lane.
     pub(super) fn open(&self) -> usize {
-        self.peer_asks.len() + self.sending.len()
+        self.peer_requests.len() + self.sending.len()
     }
 
     /// Registers a snapshot request from the peer. Returns `false` if it has too many outstanding.
     pub(super) fn asked(&mut self, ask: u64) -> Result<bool, SessionError> {
-        if self.peer_asks.contains(&ask) {
+        if self.peer_requests.contains(&ask) {
             return Err(CodecError::Invalid("state ask").into());
         }
-        Ok(self.open() < MAX_ASKS && self.peer_asks.insert(ask))
+        Ok(self.open() < MAX_SNAPSHOT_REQUESTS && self.peer_requests.insert(ask))
     }
 
     /// Removes a request that is being answered. Returns `false` if it was already answered or belongs to an
     /// earlier session.
     pub(super) fn answer(&mut self, ask: u64) -> bool {
-        self.peer_asks.remove(&ask)
+        self.peer_requests.remove(&ask)
     }
 
     /// Handles the peer's refusal of a request. Refusing an unknown or partly answered request violates the
     /// protocol.
     pub(super) fn refused(&mut self, ask: u64) -> Result<(), SessionError> {
         let begun = self.receiving.as_ref().is_some_and(|receiving| receiving.ask == ask);
-        if begun || !self.own_asks.remove(&ask) {
+        if begun || !self.local_requests.remove(&ask) {
             Err(CodecError::Invalid("state ask").into())
         } else {
             Ok(())
@@ -135,7 +135,7 @@ impl States {
     ) -> Result<Option<Received>, SessionError> {
         let len = usize::try_from(len).ok().filter(|len| *len <= isize::MAX as usize);
         match len {
-            Some(len) if self.receiving.is_none() && self.own_asks.contains(&ask) => {
+            Some(len) if self.receiving.is_none() && self.local_requests.contains(&ask) => {
                 self.receiving = Some(Receiving { ask, vector, len, state: Vec::new() });
                 Ok(self.take_complete())
             }
@@ -162,12 +162,12 @@ impl States {
     fn take_complete(&mut self) -> Option<Received> {
         let Receiving { ask, vector, state, .. } =
             self.receiving.take_if(|receiving| receiving.state.len() == receiving.len)?;
-        self.own_asks.remove(&ask);
+        self.local_requests.remove(&ask);
         Some(Received { ask, vector, state: state.into() })
     }
 
     /// Clears all transfers, and returns this node's unanswered requests in ascending order.
     pub(super) fn take_all(&mut self) -> Vec<u64> {
-        core::mem::take(self).own_asks.into_iter().collect()
+        core::mem::take(self).local_requests.into_iter().collect()
     }
 }

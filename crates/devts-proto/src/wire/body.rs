@@ -69,7 +69,8 @@ fn whole(
 /// and discarding its address.
 fn refuse(r: &mut Reader) -> Result<Frame, CodecError> {
     let known = RefuseCode::from_number(r.u8()?);
-    let (min_version, max_version) = (r.u16()?, r.u16()?);
+    let min_version = r.u16()?;
+    let max_version = r.u16()?;
     let text = r.string(MAX_NAME, "refusal text")?;
     let at = parts::optional_address(r)?.filter(|_| known.is_some());
     Ok(Frame::Refuse { reason: known.unwrap_or(RefuseCode::NotAdmitted), min_version, max_version, text, at })
@@ -77,7 +78,8 @@ fn refuse(r: &mut Reader) -> Result<Frame, CodecError> {
 
 fn resume(r: &mut Reader) -> Result<Frame, CodecError> {
     let down = parts::option(r, "down")?;
-    let (generation, peer_generation) = (r.u64()?, r.u64()?);
+    let generation = r.u64()?;
+    let peer_generation = r.u64()?;
     Ok(Frame::Resume { down, generation, peer_generation, received: parts::u64s(r)? })
 }
 
@@ -102,14 +104,17 @@ fn digest(r: &mut Reader) -> Result<Frame, CodecError> {
 }
 
 fn types(r: &mut Reader) -> Result<Frame, CodecError> {
-    let (origin, first) = (r.life()?, r.u16()?);
+    let origin = r.life()?;
+    let first = r.u16()?;
     let most = (1 << 16) - usize::from(first);
     Ok(Frame::Types { origin, first, entries: parts::entries(r, most)? })
 }
 
 /// Decodes a run. Its events are validated later, when the history accepts them.
 fn run(r: &mut Reader) -> Result<Frame, CodecError> {
-    let (origin, first, count) = (r.life()?, r.u64()?, r.u32()?);
+    let origin = r.life()?;
+    let first = r.u64()?;
+    let count = r.u32()?;
     if first == 0 || first.checked_add(u64::from(count)).is_none() {
         return Err(CodecError::Invalid("first event"));
     }
@@ -121,7 +126,10 @@ fn run(r: &mut Reader) -> Result<Frame, CodecError> {
 }
 
 fn fragment(r: &mut Reader) -> Result<Frame, CodecError> {
-    let (origin, seq, total, offset) = (r.life()?, r.u64()?, r.u32()?, r.u32()?);
+    let origin = r.life()?;
+    let seq = r.u64()?;
+    let total = r.u32()?;
+    let offset = r.u32()?;
     if seq == 0 {
         return Err(CodecError::Invalid("sequence number"));
     }
@@ -138,7 +146,8 @@ fn credit(r: &mut Reader) -> Result<Frame, CodecError> {
 }
 
 fn data(r: &mut Reader) -> Result<Frame, CodecError> {
-    let (lane, offset) = (r.u8()?, r.u64()?);
+    let lane = r.u8()?;
+    let offset = r.u64()?;
     if usize::from(lane) >= LANES {
         return Err(CodecError::Invalid("lane"));
     }

@@ -80,7 +80,7 @@ impl Decoder {
     /// the same error.
     #[allow(
         clippy::should_implement_trait,
-        reason = "an iterator that has ended would not continue after the next push"
+        reason = "unlike an iterator, this can return more frames after `None`"
     )]
     pub fn next(&mut self) -> Result<Option<Frame>, DecodeError> {
         if let Some(error) = self.failed {

@@ -15,7 +15,7 @@ const SHORT: usize = 128;
 
 /// A frame whose body is being appended to a buffer. Nothing else may be appended until it is finished.
 #[derive(Debug)]
-#[must_use = "a frame that is not finished is no frame"]
+#[must_use = "the frame is invalid until `finish` is called"]
 pub struct OpenFrame {
     start: usize,
 }
@@ -33,7 +33,7 @@ impl OpenFrame {
     pub fn finish(self, checksum: Checksum, out: &mut Vec<u8>) {
         // The length excludes its own 4 bytes and includes the 4-byte checksum, so the two cancel out.
         let len = out.len() - self.start;
-        debug_assert!(len <= MAX_FRAME, "a frame of {len} bytes: peers refuse it");
+        debug_assert!(len <= MAX_FRAME, "frame of {len} bytes exceeds MAX_FRAME");
         out[self.start..self.start + 4].copy_from_slice(&(len as u32).to_le_bytes());
         let crc = checksum(0, &out[self.start..]);
         out.extend_from_slice(&crc.to_le_bytes());
@@ -43,7 +43,7 @@ impl OpenFrame {
     fn finish_with_body(self, out: &mut Outgoing, body: Body<'_>, sum: impl FnOnce(&[u8], &[u8]) -> u32) {
         let head = &mut out.buffer()[self.start..];
         let len = head.len() + body.bytes.len();
-        debug_assert!(len <= MAX_FRAME, "a frame of {len} bytes: peers refuse it");
+        debug_assert!(len <= MAX_FRAME, "frame of {len} bytes exceeds MAX_FRAME");
         head[..4].copy_from_slice(&(len as u32).to_le_bytes());
         let crc = sum(head, body.bytes);
         out.append(body);
@@ -53,7 +53,7 @@ impl OpenFrame {
 
 /// A run whose events are being appended. The event count is filled in when it is finished.
 #[derive(Debug)]
-#[must_use = "a run that is not finished is no frame"]
+#[must_use = "the run is invalid until `finish` is called"]
 pub struct OpenRun {
     frame: OpenFrame,
     count: usize,

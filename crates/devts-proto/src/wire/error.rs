@@ -55,16 +55,16 @@ impl fmt::Display for DecodeError {
                 "the peer speaks protocol versions {min} to {max}, this node {MIN_VERSION} to {MAX_VERSION}"
             ),
             DecodeError::FrameTooLarge { len, max } => {
-                write!(f, "a frame of {len} bytes was announced, {max} are allowed here")
+                write!(f, "frame length {len} exceeds the limit of {max} bytes")
             }
             DecodeError::FrameTooShort { len } => {
-                write!(f, "a frame of {len} bytes was announced, too few for a type and a checksum")
+                write!(f, "frame length {len} is too short for a type and a checksum")
             }
             DecodeError::GreetingTooLong => {
-                f.write_str("the peer sent too much before its hello was accepted")
+                f.write_str("the peer sent too much data before its Hello was accepted")
             }
             DecodeError::Checksum => {
-                f.write_str("a frame was damaged on its way: its checksum does not match")
+                f.write_str("a frame was damaged in transit: its checksum does not match")
             }
             DecodeError::UnknownFrame(frame) => {
                 write!(f, "frame type {frame:#04x} is unknown (does the peer run a newer version?)")

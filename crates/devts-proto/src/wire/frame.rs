@@ -317,7 +317,8 @@ impl RefuseCode {
 }
 
 impl Frame {
-    /// Appends the frame to `out`. A long list is split into several frames. Nothing is appended for [`Frame::Skipped`].
+    /// Appends the frame to `out`. A long list is split into several frames. Nothing is appended for
+    /// [`Frame::Skipped`].
     pub fn encode(&self, checksum: Checksum, out: &mut Vec<u8>) {
         match self {
             Frame::Welcome { baseline, donors, last } => {

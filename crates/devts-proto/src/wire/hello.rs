@@ -38,7 +38,8 @@ pub const ASKS_FOR_DIAL_BACK: u64 = 2;
 /// Bit of [`Hello::features`], set by the acceptor: its view contains no other process with the dialler's
 /// node id.
 pub const ID_IS_FREE: u64 = 4;
-/// Bit of [`Hello::features`]: the sender is joining, and founds a cluster only with a majority of the expected nodes.
+/// Bit of [`Hello::features`]: the sender is joining, and founds a cluster only with a majority of the
+/// expected nodes.
 pub const FOUNDS_BY_MAJORITY: u64 = 8;
 /// Bit of [`Hello::features`]: the sender and the joiners that have contacted it form a majority.
 pub const SEES_MAJORITY: u64 = 16;
@@ -97,7 +98,7 @@ impl Hello {
 
     /// Appends the frame body to `out`.
     pub(super) fn put(&self, out: &mut Vec<u8>) {
-        debug_assert!(self.kind.len() <= MAX_NAME, "peers refuse longer kinds");
+        debug_assert!(self.kind.len() <= MAX_NAME, "kind exceeds MAX_NAME");
         out.extend_from_slice(MAGIC);
         out.extend_from_slice(&self.min_version.to_le_bytes());
         out.extend_from_slice(&self.max_version.to_le_bytes());
@@ -132,12 +133,16 @@ fn versions(r: &mut Reader) -> Result<(u16, u16), CodecError> {
     if r.take(MAGIC.len())? != MAGIC[..] {
         return Err(CodecError::Invalid("magic"));
     }
-    let (min, max) = (r.u16()?, r.u16()?);
+    let min = r.u16()?;
+    let max = r.u16()?;
     if min <= max { Ok((min, max)) } else { Err(CodecError::Invalid("version range")) }
 }
 
 fn rest(r: &mut Reader, min_version: u16, max_version: u16) -> Result<Hello, CodecError> {
-    let (features, life, incarnation, revision) = (r.u64()?, r.life()?, r.u32()?, r.u32()?);
+    let features = r.u64()?;
+    let life = r.life()?;
+    let incarnation = r.u32()?;
+    let revision = r.u32()?;
     let flags = parts::flags(r, JOINING | READY, "hello flags")?;
     Ok(Hello {
         min_version,

@@ -20,7 +20,7 @@ use core::net::SocketAddr;
 /// The content of an optional frame.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-#[expect(missing_docs, reason = "the text of a variant names its fields")]
+#[expect(missing_docs, reason = "the documentation of each variant describes its fields")]
 pub enum Hint {
     /// The result of dialling the receiver at its advertised address. Sent only if the receiver requested it
     /// in its [`Hello`].
@@ -132,7 +132,8 @@ impl Hint {
                 Hint::Shape { of: text(&mut reader, MAX_NAME)?, shape: text(&mut reader, MAX_SHAPE)? }
             }
             HintTag::Info => {
-                let (of, info) = (reader.node().ok()?, reader.u32().ok()?);
+                let of = reader.node().ok()?;
+                let info = reader.u32().ok()?;
                 Hint::Info { of, info, shape: text(&mut reader, MAX_INFO_SHAPE)? }
             }
             HintTag::SeenAt => {

@@ -12,13 +12,13 @@ use crate::id::{Life, NodeId};
 use alloc::vec::Vec;
 
 /// The space available for list items in one frame.
-const ROOM: usize = MAX_FRAME - 64;
+const LIST_CAPACITY: usize = MAX_FRAME - 64;
 /// Maximum number of positions per `Have` frame.
-const MAX_HAVE: usize = ROOM / POSITION;
+const MAX_HAVE: usize = LIST_CAPACITY / POSITION;
 /// Maximum number of positions per `Welcome` frame, which take three quarters of the space.
-const MAX_BASELINE: usize = ROOM / 4 * 3 / POSITION;
+const MAX_BASELINE: usize = LIST_CAPACITY / 4 * 3 / POSITION;
 /// Maximum number of donors per `Welcome` frame, which take the remaining quarter.
-const MAX_DONORS: usize = ROOM / 4 / 8;
+const MAX_DONORS: usize = LIST_CAPACITY / 4 / 8;
 
 /// Appends `Have` frames with all of `positions`.
 pub fn encode_have<I>(checksum: Checksum, out: &mut Vec<u8>, positions: I)
@@ -109,7 +109,7 @@ pub(super) fn encode_reports(checksum: Checksum, out: &mut Vec<u8>, mut reports:
 
 /// Appends `Types` frames with all of `entries`, the first of which has the index `first`.
 pub fn encode_types(checksum: Checksum, out: &mut Vec<u8>, origin: Life, first: u16, entries: &[TypeEntry]) {
-    debug_assert!(usize::from(first) + entries.len() <= 1 << 16, "an index has 16 bits");
+    debug_assert!(usize::from(first) + entries.len() <= 1 << 16, "type index exceeds 16 bits");
     let mut next = usize::from(first);
     split(entries, usize::MAX, put_entry, |count, entries| {
         put_frame(checksum, out, Tag::Types, |out| {
@@ -130,11 +130,12 @@ fn split<T>(
     put: impl Fn(&mut Vec<u8>, T),
     mut write: impl FnMut(usize, &[u8]),
 ) {
-    let (mut gathered, mut count) = (Vec::with_capacity(256), 0);
+    let mut gathered = Vec::with_capacity(256);
+    let mut count = 0;
     for item in items {
         let before = gathered.len();
         put(&mut gathered, item);
-        if count == most || gathered.len() > ROOM {
+        if count == most || gathered.len() > LIST_CAPACITY {
             write(count, &gathered[..before]);
             gathered.drain(..before);
             count = 0;

@@ -81,7 +81,8 @@ impl Outgoing {
     /// Returns the content after the first `written` bytes, as non-empty slices.
     pub fn rest(&self, written: usize) -> impl Iterator<Item = &[u8]> {
         let last = self.shared.last().map_or(0, |(at, _)| *at);
-        let (mut from, mut skip) = (0, written);
+        let mut from = 0;
+        let mut skip = written;
         let parts = self.shared.iter().flat_map(move |(at, shared)| {
             let before = &self.bytes[from..*at];
             from = *at;
@@ -122,7 +123,11 @@ mod tests {
         for (len, memory) in [(LONG, Some(&memory)), (LONG - 1, Some(&memory)), (LONG, None)] {
             out.append(Body { bytes: &memory.map_or(&[7; 2 * LONG][..], |memory| memory)[..len], memory });
         }
-        assert_eq!((out.len(), out.bytes.len()), (3 * LONG - 1, 2 * LONG - 1), "one is shared");
+        assert_eq!(
+            (out.len(), out.bytes.len()),
+            (3 * LONG - 1, 2 * LONG - 1),
+            "only the first body is shared"
+        );
         assert!(out.copy_rest(0).iter().all(|byte| *byte == 7));
         out.reset(0);
         assert!(out.is_empty() && out.rest(0).next().is_none());
@@ -139,7 +144,7 @@ mod tests {
         let full = write(100_000);
         for _ in 0..2 {
             assert!((1..SHRINK_AFTER).all(|_| write(10) == full));
-            assert_eq!(write(full), full, "a long one begins the count again");
+            assert_eq!(write(full), full, "a long write resets the count");
         }
         assert!((1..SHRINK_AFTER).all(|_| write(10) == full));
         assert_eq!(write(10), full / 2);

@@ -13,9 +13,9 @@ pub(super) const POSITION: usize = 24;
 /// Maximum length of an event type name.
 const MAX_TYPE_NAME: usize = 64;
 /// Minimum size of a claim: `Life`, incarnation, revision, flags, IPv4 address and two empty strings.
-const LEAST_CLAIM: usize = 16 + 4 + 4 + 1 + 7 + 1 + 1;
+const MIN_CLAIM_LEN: usize = 16 + 4 + 4 + 1 + 7 + 1 + 1;
 /// Minimum size of a type entry: a one-letter name, version, schema fingerprint and codec.
-const LEAST_ENTRY: usize = 2 + 2 + 8 + 1;
+const MIN_ENTRY_LEN: usize = 2 + 2 + 8 + 1;
 
 const LEFT: u8 = 1;
 const READY: u8 = 2;
@@ -154,7 +154,10 @@ fn octets<const N: usize>(r: &mut Reader) -> Result<[u8; N], CodecError> {
 }
 
 pub(super) fn put_claim(out: &mut Vec<u8>, claim: &Claim) {
-    debug_assert!(claim.kind.len() <= MAX_NAME && claim.info.len() <= MAX_INFO, "peers refuse longer claims");
+    debug_assert!(
+        claim.kind.len() <= MAX_NAME && claim.info.len() <= MAX_INFO,
+        "kind or info of the claim is too long"
+    );
     put_life(out, claim.life);
     out.extend_from_slice(&claim.incarnation.to_le_bytes());
     out.extend_from_slice(&claim.revision.to_le_bytes());
@@ -165,7 +168,9 @@ pub(super) fn put_claim(out: &mut Vec<u8>, claim: &Claim) {
 }
 
 fn claim(r: &mut Reader) -> Result<Claim, CodecError> {
-    let (life, incarnation, revision) = (r.life()?, r.u32()?, r.u32()?);
+    let life = r.life()?;
+    let incarnation = r.u32()?;
+    let revision = r.u32()?;
     let flags = flags(r, LEFT | READY, "claim flags")?;
     Ok(Claim {
         life,
@@ -181,13 +186,13 @@ fn claim(r: &mut Reader) -> Result<Claim, CodecError> {
 }
 
 pub(super) fn claims(r: &mut Reader, most: usize) -> Result<Vec<Claim>, CodecError> {
-    let count = r.count(most, LEAST_CLAIM, "claim count")?;
+    let count = r.count(most, MIN_CLAIM_LEN, "claim count")?;
     many(r, count, claim)
 }
 
 /// Minimum size of a report: flags, one `Life` and a number, with the other `Life` taken from the previous
 /// report.
-const LEAST_REPORT: usize = 1 + 16 + 1;
+const MIN_REPORT_LEN: usize = 1 + 16 + 1;
 
 const SIGHT: u8 = 3;
 /// Flag: the observer is the same as in the previous report.
@@ -239,7 +244,7 @@ fn report(r: &mut Reader, before: Option<&Report>) -> Result<Report, CodecError>
 }
 
 pub(super) fn reports(r: &mut Reader, most: usize) -> Result<Vec<Report>, CodecError> {
-    let count = r.count(most, LEAST_REPORT, "report count")?;
+    let count = r.count(most, MIN_REPORT_LEN, "report count")?;
     let mut reports: Vec<Report> = Vec::with_capacity(count);
     for _ in 0..count {
         reports.push(report(r, reports.last())?);
@@ -248,7 +253,7 @@ pub(super) fn reports(r: &mut Reader, most: usize) -> Result<Vec<Report>, CodecE
 }
 
 pub(super) fn put_entry(out: &mut Vec<u8>, entry: &TypeEntry) {
-    debug_assert!(is_type_name(entry.name.as_bytes()), "peers refuse the type name {:?}", entry.name);
+    debug_assert!(is_type_name(entry.name.as_bytes()), "invalid type name {:?}", entry.name);
     put_bytes(out, entry.name.as_bytes());
     out.extend_from_slice(&entry.version.to_le_bytes());
     put_u64s(out, &[entry.shape]);
@@ -264,7 +269,7 @@ fn entry(r: &mut Reader) -> Result<TypeEntry, CodecError> {
 }
 
 pub(super) fn entries(r: &mut Reader, most: usize) -> Result<Vec<TypeEntry>, CodecError> {
-    let count = r.count(most, LEAST_ENTRY, "type count")?;
+    let count = r.count(most, MIN_ENTRY_LEN, "type count")?;
     many(r, count, entry)
 }
 

@@ -87,7 +87,7 @@ impl Route {
     }
 
     fn put(&self, out: &mut Vec<u8>) {
-        debug_assert!(self.is_sound(), "peers refuse the path {:?}", self.way);
+        debug_assert!(self.is_valid(), "invalid tunnel path {:?}", self.way);
         put_varint(out, self.way.len() as u64);
         self.way.iter().for_each(|node| out.extend_from_slice(&node.get().to_le_bytes()));
         out.push(self.at | if self.back { BACK } else { 0 });
@@ -101,15 +101,16 @@ impl Route {
         for _ in 0..count {
             way.push(r.node()?);
         }
-        let at = r.u8()?;
-        let (at, back) = (at & !BACK, at & BACK != 0);
+        let index = r.u8()?;
+        let at = index & !BACK;
+        let back = index & BACK != 0;
         let route = Route { way, at, back, boot: r.u64()?, number: r.varint()? };
-        if route.is_sound() { Ok(route) } else { Err(CodecError::Invalid("path")) }
+        if route.is_valid() { Ok(route) } else { Err(CodecError::Invalid("path")) }
     }
 
     /// Returns whether the path has a valid length and no repeated node, and contains the sender and
     /// receiver.
-    fn is_sound(&self) -> bool {
+    fn is_valid(&self) -> bool {
         let twice = |(at, node)| self.way[..at].contains(node);
         (SHORTEST_PATH..=LONGEST_WAY).contains(&self.way.len())
             && !self.way.iter().enumerate().any(twice)

@@ -105,10 +105,10 @@ impl Detector {
     /// affects few nodes.
     fn failed_with_many(&self, env: &Env, when: Instant) -> bool {
         let near = |other: &&Flaps| other.at.since(when).max(when.since(other.at)) < SIMULTANEOUS;
-        let fallen = self.flaps.values().filter(near).count();
+        let failed = self.flaps.values().filter(near).count();
         // Members that failed long ago do not count towards the cluster size.
-        let all = env.members.count() + fallen;
-        all <= OBSERVERS + 1 || (fallen - 1) * 8 >= all
+        let all = env.members.count() + failed;
+        all <= OBSERVERS + 1 || (failed - 1) * 8 >= all
     }
 
     /// Records a dial of a failed member. If the previous probe went unanswered, the member's uptime is
@@ -164,24 +164,24 @@ impl Detector {
 
     /// Returns whether it is useful to report a member's removal: either its refutation would readmit it, or
     /// its silence would prove to other nodes that it is dead.
-    pub(crate) fn is_worth_notifying(&self, env: &Env, node: NodeId) -> bool {
+    pub(crate) fn is_worth_reporting(&self, env: &Env, node: NodeId) -> bool {
         let long_out = |flaps: &Flaps| env.now.since(flaps.at) >= self.required_uptime(env, node);
         self.may_return_by_gossip(env, node) || (!env.is_mesh() && self.flaps.get(&node).is_none_or(long_out))
     }
 
     /// Returns whether this node recently reported a member that is still damped. Used for rate limiting,
     /// since every report and every refutation is gossiped to all nodes.
-    pub(crate) fn was_just_notified(&self, env: &Env, node: NodeId) -> bool {
-        let spoke_at = self.evidence.reported_at(env.own_life().node, node);
+    pub(crate) fn was_recently_reported(&self, env: &Env, node: NodeId) -> bool {
+        let reported_at = self.evidence.reported_at(env.own_life().node, node);
         let just = |at: Instant| env.now < at + env.config.grace * REMIND_AFTER;
-        !self.may_return_by_gossip(env, node) && spoke_at.is_some_and(just)
+        !self.may_return_by_gossip(env, node) && reported_at.is_some_and(just)
     }
 
     /// Returns whether a failed member has been reachable for long enough, or has been removed for long
     /// enough.
     ///
     /// The latter takes `unseen` on nodes that do not probe the member, and the maximum damping period on
-    /// nodes that do. That fallback is needed because the member may be reachable for everyone but this node.
+    /// nodes that do. That fallback is needed because the member may be reachable for all other nodes.
     fn has_proven_uptime(&self, env: &Env, node: NodeId, unseen: Duration) -> bool {
         let now = env.now;
         let wait = self.required_uptime(env, node);
@@ -194,8 +194,9 @@ impl Detector {
 
     /// Removes the last failure from a returning member's count if it was part of a mass failure.
     pub(crate) fn forgive_mass_failure(&mut self, env: &Env, node: NodeId) {
-        let cut = self.flaps.get(&node).is_some_and(|flaps| self.failed_with_many(env, flaps.at));
-        if let Some(flaps) = self.flaps.get_mut(&node).filter(|_| cut) {
+        let was_mass_failure =
+            self.flaps.get(&node).is_some_and(|flaps| self.failed_with_many(env, flaps.at));
+        if let Some(flaps) = self.flaps.get_mut(&node).filter(|_| was_mass_failure) {
             flaps.count -= u32::from(core::mem::take(&mut flaps.counts));
         }
     }

@@ -24,10 +24,10 @@ use alloc::vec::Vec;
 use damping::Flaps;
 use observations::OK_INTERVAL;
 
-/// Number of simultaneous accusations that indicates a partition. Their verdicts are then batched.
+/// More simultaneous accusations than this indicate a partition, and their verdicts are batched.
 const MASS_FAILURE: usize = 3;
 /// Maximum number of accused members for which this node still dials a member before removing it.
-const MOST_DIALLED: usize = 64;
+const MAX_DIALLED: usize = 64;
 
 /// The state of the failure detector.
 #[derive(Debug)]
@@ -67,7 +67,8 @@ impl Detector {
             return Vec::new();
         }
         let me = env.own_life().node;
-        let (members, evidence) = (&env.members, &mut self.evidence);
+        let members = &env.members;
+        let evidence = &mut self.evidence;
         let known = |node: NodeId| node == me || members.get(node).is_some();
         // Ignore echoes of our own reports, and reports about unknown nodes, which would take unbounded
         // memory.
@@ -75,7 +76,8 @@ impl Detector {
             report.observer.node != me && known(report.observer.node) && known(report.subject.node)
         };
         let mut subjects = BTreeSet::new();
-        let (mut news, mut past) = (Vec::new(), Vec::new());
+        let mut news = Vec::new();
+        let mut outdated = Vec::new();
         let mesh = env.neighbours.is_mesh();
         for report in reports {
             if evidence.has(report) {
@@ -83,14 +85,14 @@ impl Detector {
             }
             // An old report of ours is still circulating, so the sender has missed the newer one.
             if report.observer.node == me {
-                past.push(*report);
+                outdated.push(*report);
             }
             if !concern(report) {
                 continue;
             }
             let heard = evidence.record(now, *report);
             match heard {
-                Novelty::Old => past.push(*report),
+                Novelty::Old => outdated.push(*report),
                 Novelty::RepeatedRemoval if !mesh => {}
                 _ => news.push(*report),
             }
@@ -98,7 +100,7 @@ impl Detector {
                 subjects.insert(report.subject.node);
             }
         }
-        view_sync::correct_reports(env, self, id, &past);
+        view_sync::correct_reports(env, self, id, &outdated);
         if news.is_empty() && subjects.is_empty() {
             return Vec::new();
         }
@@ -177,6 +179,7 @@ impl Detector {
     /// The delay is slightly longer than a grace period, since the accusations do not all arrive at once.
     fn batched_until(&mut self, env: &Env) -> Option<Instant> {
         let now = env.now;
+        // The member under evaluation has been taken out of `accused`, so this counts only the other ones.
         if self.batch_at.is_none() && self.has_accused(env, MASS_FAILURE) {
             self.batch_at = Some(now + env.config.grace * 9 / 8);
         }
@@ -206,22 +209,24 @@ impl Detector {
         with_substitutes: Option<Vec<NodeId>>,
     ) -> Vec<NodeId> {
         let is_heard = || {
-            let claim = env.members.alive(subject).expect("others take a place in a view");
+            let claim = env.members.alive(subject).expect("substitutes exist only for members of the view");
             self.evidence.is_reachable(claim, |life| env.members.is_alive(life))
         };
-        let with_substitutes = with_substitutes.filter(|fit| is_heard() && can_hear_any(env, fit));
+        let with_substitutes =
+            with_substitutes.filter(|candidates| is_heard() && can_hear_any(env, candidates));
         with_substitutes.unwrap_or_else(|| env.members.observers(subject, |_| false))
     }
 
     /// Returns a member's observers with substitutes for those that never reached it. Returns `None` if no
     /// substitute is needed or there are too few candidates.
     fn substitutes(&self, env: &Env, subject: NodeId) -> Option<Vec<NodeId>> {
-        let unfit = self.evidence.undialable(env.members.alive(subject)?);
-        if unfit.is_empty() {
+        let unreachable_from = self.evidence.undialable(env.members.alive(subject)?);
+        if unreachable_from.is_empty() {
             return None;
         }
-        let fit = env.members.observers(subject, |observer| unfit.binary_search(&observer).is_ok());
-        (fit.len() == OBSERVERS.min(env.members.count() - 1)).then_some(fit)
+        let candidates =
+            env.members.observers(subject, |observer| unreachable_from.binary_search(&observer).is_ok());
+        (candidates.len() == OBSERVERS.min(env.members.count() - 1)).then_some(candidates)
     }
 
     /// Evaluates the reports about a node, which may be this node. Returns the verdict if the node has
@@ -247,8 +252,8 @@ impl Detector {
         let later = self.verdict_waits_until(env, node);
         // Only a direct link is evidence of life. A refused dial overrides earlier frames, since it shows
         // that the process is gone.
-        let edge = env.peers.get(&node).map(|peer| &peer.direct_link);
-        let heard = edge.filter(|edge| !edge.is_gone()).and_then(|edge| edge.heard_at());
+        let liveness = env.peers.get(&node).map(|peer| &peer.direct_link);
+        let heard = liveness.filter(|liveness| !liveness.is_gone()).and_then(|liveness| liveness.heard_at());
         let members = &env.members;
         let before = self.evidence.is_suspected(node);
         let evaluation =
@@ -280,7 +285,8 @@ impl Detector {
     fn update_substitutes(&mut self, env: &mut Env, subject: &Claim) -> Vec<NodeId> {
         let node = subject.life.node;
         let with_substitutes = self.substitutes(env, node);
-        let takes_a_place = with_substitutes.as_ref().is_some_and(|fit| fit.contains(&env.own_life().node));
+        let takes_a_place =
+            with_substitutes.as_ref().is_some_and(|candidates| candidates.contains(&env.own_life().node));
         let observers = self.counting_observers(env, node, with_substitutes);
         match takes_a_place {
             true if !env.neighbours.observes(node) => becomes_substitute(env, node),
@@ -308,8 +314,8 @@ impl Detector {
     /// This node may be the last to learn that some observers never reached the member, so it checks for
     /// itself. Returns when to evaluate again, or `None` if the member can be removed now.
     fn dials_before_removal(&mut self, env: &mut Env, node: NodeId, tally: &Tally) -> Option<Instant> {
-        let hearsay = tally.lost.is_empty() && !tally.undialable.contains(&env.own_life().node);
-        let may_be_alone = hearsay && !env.is_mesh() && self.accused.len() <= MOST_DIALLED;
+        let is_second_hand = tally.lost.is_empty() && !tally.undialable.contains(&env.own_life().node);
+        let may_be_alone = is_second_hand && !env.is_mesh() && self.accused.len() <= MAX_DIALLED;
         let until = may_be_alone.then(|| neighbours::link_temporarily(env, node) + env.config.grace);
         until.filter(|at| env.now < *at)
     }

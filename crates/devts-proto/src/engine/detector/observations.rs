@@ -31,7 +31,7 @@ impl Detector {
             sights = env.peers.iter().filter_map(more).collect();
         }
         for (node, sight) in sights {
-            let claim = env.members.alive(node).expect("it was just looked at");
+            let claim = env.members.alive(node).expect("observations exist only for members of the view");
             news.push(self.evidence.report(now, me, claim, sight));
             if sight == Sight::Lost {
                 self.evidence.explain_loss(me.node, node, env.peers[&node].direct_link.loss(now));

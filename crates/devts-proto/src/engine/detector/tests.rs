@@ -25,7 +25,7 @@ fn a_silent_member_is_reported_to_all_others() {
 }
 
 #[test]
-fn a_member_that_this_node_hears_is_not_removed() {
+fn accused_member_is_kept_while_its_frames_arrive_locally() {
     let (mut env, mut detector) = start();
     let accused = life(4).node;
     let reports = [lost(2, life(4), 1), lost(3, life(4), 1)];
@@ -35,16 +35,20 @@ fn a_member_that_this_node_hears_is_not_removed() {
     assert_eq!(detector.evaluate_member(&mut env, accused), None);
     env.pass(env.config.grace * 3, &[]);
     let verdict = detector.evaluate_member(&mut env, accused);
-    assert_eq!(verdict.map(|(rule, _)| rule), Some(Rule::MostLost), "once its last frame is old");
+    assert_eq!(
+        verdict.map(|(rule, _)| rule),
+        Some(Rule::MostLost),
+        "removed once its last frame has expired"
+    );
 }
 
 #[test]
-fn a_suspected_node_raises_its_incarnation() {
+fn suspected_node_raises_its_incarnation_number() {
     let (mut env, mut detector) = start();
     let me = life(1);
     detector.on_reports(&mut env, link(2), &[lost(2, me, 1)]);
     detector.evaluate_member(&mut env, me.node);
-    assert_eq!(env.members.me().incarnation, 0, "others have half a grace to contradict");
+    assert_eq!(env.members.me().incarnation, 0, "other members get half a grace period to vouch for it");
     env.pass(env.config.grace / 2, &[]);
     detector.evaluate_member(&mut env, me.node);
     assert_eq!(env.members.me().incarnation, 1);

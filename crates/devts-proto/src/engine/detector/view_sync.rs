@@ -34,7 +34,7 @@ fn view_hash(env: &Env) -> u64 {
 /// Comparisons are staggered. When many links come up at once, the first exchange usually makes the remaining
 /// digests match.
 pub(crate) fn schedule_view_check(env: &mut Env, id: LinkId) {
-    env.links.get_mut(&id).expect("the caller put it in use").needs_view_check = true;
+    env.links.get_mut(&id).expect("the caller has just activated the link").needs_view_check = true;
     if env.gossip.view_check_at == Instant::NEVER {
         env.gossip.view_check_at = env.now + env.config.grace * env.rng.below(256) as u32 / 1024;
     }
@@ -111,7 +111,8 @@ pub(crate) fn resend_from(env: &Env) -> Instant {
 /// In a large cluster, reports about removed members are sent only once the peer turns out to still list
 /// them.
 pub(crate) fn send_standing_reports(env: &mut Env, detector: &mut Detector, id: LinkId, since: Instant) {
-    let (mesh, me) = (env.is_mesh(), env.own_life().node);
+    let mesh = env.is_mesh();
+    let me = env.own_life().node;
     let concerns = |node: NodeId| mesh || node == me || env.members.alive(node).is_some();
     send_unrefuted(env, id, detector.evidence.standing(since, concerns));
 }
@@ -141,13 +142,13 @@ pub(crate) fn resume_suppressed(env: &mut Env, detector: &mut Detector, id: Link
 
 /// Sends the suppressed reports. After a long congestion the peer is treated like a new neighbour instead.
 fn send_suppressed(env: &mut Env, detector: &mut Detector, id: LinkId, since: Instant) {
-    let lately = resend_from(env);
+    let recent_since = resend_from(env);
     // After a short congestion the peer is still in all views. The digests would match even though it missed
     // reports, so they must be resent explicitly.
-    if env.is_mesh() || since >= lately - env.config.silent_after {
+    if env.is_mesh() || since >= recent_since - env.config.silent_after {
         return send_reports(env, id, detector.evidence.reports_since(since));
     }
-    send_recent_reports(env, detector, id, lately);
+    send_recent_reports(env, detector, id, recent_since);
     schedule_view_check(env, id);
 }
 
@@ -187,13 +188,14 @@ pub(crate) fn correct_claims(env: &mut Env, detector: &mut Detector, id: LinkId,
         if let Some(peer) = env.peers.get_mut(&claim.life.node) {
             peer.note_seen_elsewhere(env.now, env.config.grace);
         }
-        if !detector.is_worth_notifying(env, known.life.node)
-            || detector.was_just_notified(env, known.life.node)
+        if !detector.is_worth_reporting(env, known.life.node)
+            || detector.was_recently_reported(env, known.life.node)
         {
             // The member is damped, so a refutation would not readmit it.
             continue;
         }
-        let (node, removal) = (claim.life.node, detector.evidence.removal_report(known));
+        let node = claim.life.node;
+        let removal = detector.evidence.removal_report(known);
         if env.is_mesh() {
             out.extend(accusations(env, detector, node));
         }
@@ -225,7 +227,7 @@ pub(crate) fn repeat_removal(env: &mut Env, detector: &mut Detector, node: NodeI
     let seen = seen.filter(|seen| !env.is_mesh() && now < seen.last + grace * 2);
     let (Some(known), Some(seen)) = (down, seen) else { return };
     let unreported = detector.evidence.removal_report(&known.claim).is_none();
-    if !detector.is_worth_notifying(env, node) || (unreported && detector.was_just_notified(env, node)) {
+    if !detector.is_worth_reporting(env, node) || (unreported && detector.was_recently_reported(env, node)) {
         return;
     }
     let due = seen.since + if unreported { grace / 4 } else { grace };
@@ -240,31 +242,32 @@ pub(crate) fn repeat_removal(env: &mut Env, detector: &mut Detector, node: NodeI
     let reports = accusations(env, detector, node);
     gossip::add_reports(env, None, &reports);
     // Rate-limit the accusations to once per grace period.
-    let told = SeenElsewhere { since: now, ..seen };
-    env.peers.get_mut(&node).expect("just found").seen_elsewhere = Some(told);
+    let restarted = SeenElsewhere { since: now, ..seen };
+    env.peers.get_mut(&node).expect("the entry was looked up above").seen_elsewhere = Some(restarted);
 }
 
 /// Returns just enough accusations to make a removed member suspected. If it is dead, its other observers
 /// then add their own reports.
 fn accusations(env: &Env, detector: &Detector, node: NodeId) -> Vec<Report> {
-    let claim = &env.members.get(node).expect("the caller found it").claim;
+    let claim = &env.members.get(node).expect("the caller has checked that the entry exists").claim;
     let observers = env.members.observers(node, |_| false);
     detector.evidence.accusations(claim, &observers, Thresholds::of(observers.len()).low)
 }
 
 /// Returns this node's `Out` report about a removed member, creating it if necessary.
 fn report_removal(env: &mut Env, detector: &mut Detector, node: NodeId) -> Report {
-    let (me, known) = (env.own_life(), env.members.get(node).expect("the caller found it").claim.clone());
+    let me = env.own_life();
+    let known = env.members.get(node).expect("the caller has checked that the entry exists").claim.clone();
     if detector.evidence.observation(me.node, &known).is_some_and(|(sight, _)| sight == Sight::Out) {
-        return detector.evidence.last_report(me.node, node).expect("just found");
+        return detector.evidence.last_report(me.node, node).expect("the entry was looked up above");
     }
     env.counters.reports_told += 1;
     detector.evidence.report(env.now, me, &known, Sight::Out)
 }
 
 /// Responds to outdated reports with the same observers' latest ones, which usually withdraw the accusation.
-pub(crate) fn correct_reports(env: &mut Env, detector: &mut Detector, id: LinkId, past: &[Report]) {
-    let newer = past.iter().filter_map(|report| detector.evidence.newer_report(env.now, report));
+pub(crate) fn correct_reports(env: &mut Env, detector: &mut Detector, id: LinkId, outdated: &[Report]) {
+    let newer = outdated.iter().filter_map(|report| detector.evidence.newer_report(env.now, report));
     let (newer, at): (Vec<Report>, Vec<Instant>) = newer.unzip();
     let (Some(first), Some(link)) = (at.into_iter().min(), env.links.get_mut(&id)) else { return };
     // Prefer to send these even while reports are suppressed. They are few, and too old to be resent with the

@@ -63,8 +63,10 @@ mod tests {
 
     /// The queue never runs empty here, so `push` has to compact the buffer.
     #[test]
-    fn what_waits_goes_in_order_however_much_went_before() {
-        let (mut queue, mut said, mut out) = (ForwardQueue::default(), Vec::new(), Vec::new());
+    fn forward_queue_preserves_order_across_compactions() {
+        let mut queue = ForwardQueue::default();
+        let mut said = Vec::new();
+        let mut out = Vec::new();
         for number in 0..400 {
             let frame =
                 Frame::Data { lane: 0, offset: number, bytes: alloc::vec![number as u8; 10_000].into() };

@@ -34,7 +34,8 @@ impl Infos {
 
     /// Returns a claim's node id, info checksum and info schema, if the schema is known.
     fn of(&self, checksum: Checksum, claim: &Claim) -> Option<(NodeId, u32, String)> {
-        let (of, info) = (claim.life.node, checksum(0, &claim.info));
+        let of = claim.life.node;
+        let info = checksum(0, &claim.info);
         Some((of, info, self.0.get(&(of, info))?.clone()))
     }
 }
@@ -42,7 +43,9 @@ impl Infos {
 /// Stores the schema of a node's info ahead of its claim. The table is bounded, since a peer can name any
 /// node.
 pub(crate) fn learn(env: &mut Env, of: NodeId, info: u32, shape: String) {
-    let (known, most, key) = (&mut env.infos.0, 2 * env.config.max_members, (of, info));
+    let known = &mut env.infos.0;
+    let most = 2 * env.config.max_members;
+    let key = (of, info);
     if known.get(&key) == Some(&shape) {
         return;
     }

@@ -92,7 +92,7 @@ pub(crate) struct Link {
     /// The peer is a guest, so emitters do not wait for it.
     pub(crate) is_guest: bool,
     /// This node was still joining when it sent its `Hello`.
-    pub(crate) greeted_as_joiner: bool,
+    pub(crate) sent_hello_as_joiner: bool,
     /// The feature bits in the peer's `Hello`.
     pub(crate) features: u64,
     /// The names in the peer's verified certificate, if any.
@@ -133,7 +133,7 @@ pub(crate) struct EventPeer {
     /// This node has sent its positions on the link.
     pub(crate) synced: bool,
     /// This node has sent the positions of expired origins.
-    pub(crate) told_expired: bool,
+    pub(crate) sent_expired: bool,
     /// The peer's positions in expired origins whose events this node has missed.
     pub(crate) missed: Vec<(Life, u64)>,
     pub(crate) positions: Vector,
@@ -184,7 +184,7 @@ impl AckKind {
 
 /// Minimum interval between piggybacked acknowledgements. Attaching one to every reply would cost as much as
 /// the reply.
-const GATHER: Duration = Duration::from_millis(5);
+const PIGGYBACK_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Delayed acknowledgements, waiting to be batched or piggybacked on another frame.
 #[derive(Debug, Default)]
@@ -212,8 +212,8 @@ impl OwedAcks {
     }
 
     /// Returns whether the acknowledgements may be piggybacked on a write at `now`.
-    pub(crate) fn may_travel(&self, now: Instant) -> bool {
-        self.any() && now >= self.written + GATHER
+    pub(crate) fn may_piggyback(&self, now: Instant) -> bool {
+        self.any() && now >= self.written + PIGGYBACK_INTERVAL
     }
 
     /// Returns when acknowledgements of this kind must be sent even without other frames.
@@ -260,7 +260,7 @@ impl Link {
             owes_view_check: false,
             joining: false,
             is_guest: false,
-            greeted_as_joiner: false,
+            sent_hello_as_joiner: false,
             features: 0,
             names: Vec::new(),
             decoder: Decoder::new(checksum),

@@ -20,7 +20,8 @@ pub(crate) fn life(number: u64) -> Life {
 
 pub(crate) fn claim(number: u64) -> Claim {
     let address = core::net::SocketAddr::from(([127, 0, 0, 1], number as u16));
-    let (kind, info) = (String::new(), Bytes::new());
+    let kind = String::new();
+    let info = Bytes::new();
     Claim { life: life(number), incarnation: 0, revision: 0, left: false, ready: true, address, kind, info }
 }
 
@@ -39,8 +40,9 @@ impl Env {
             env.members.learn(&other, now);
             track(&mut env, &other, now);
             let link = env.open_link(None, Phase::Active(other.life));
-            (link.flow.synced, link.flow.granted) = (true, 1 << 30);
-            env.peers.get_mut(&other.life.node).expect("just added").link = Some(link.id);
+            link.flow.synced = true;
+            link.flow.granted = 1 << 30;
+            env.peers.get_mut(&other.life.node).expect("the peer was added above").link = Some(link.id);
             env.hear(other.life);
         }
         env.neighbours = Neighbours::of(&env.members, env.config.full_mesh);

@@ -50,7 +50,7 @@ pub(super) struct Env {
     pub(super) links: Table<LinkId, Link>,
     pub(super) peers: Peers,
     /// Unconsumed event and call bytes from nodes whose peer record has been removed.
-    pub(super) left_behind: BTreeMap<NodeId, (usize, usize)>,
+    pub(super) orphaned_backlog: BTreeMap<NodeId, (usize, usize)>,
     /// Total unconsumed bytes from all nodes without a link.
     pub(super) absent_backlog: usize,
     pub(super) next_link: u64,
@@ -66,7 +66,7 @@ pub(super) struct Env {
     /// Closed links that the engine has not cleaned up after yet.
     pub(super) closed: VecDeque<Closed>,
     /// Data is queued for a member without a link, which must be dialled before the next output.
-    pub(super) lacks_link: bool,
+    pub(super) needs_dial: bool,
 }
 
 /// A closed link that is waiting for cleanup.
@@ -89,7 +89,7 @@ impl Env {
             neighbours: Neighbours::new(),
             links: Table::default(),
             peers: Peers::default(),
-            left_behind: BTreeMap::new(),
+            orphaned_backlog: BTreeMap::new(),
             absent_backlog: 0,
             next_link: 1,
             gossip: Gossip::new(),
@@ -99,7 +99,7 @@ impl Env {
             counters: Counters::default(),
             out: VecDeque::new(),
             closed: VecDeque::new(),
-            lacks_link: false,
+            needs_dial: false,
             config,
         }
     }
@@ -207,8 +207,9 @@ impl Env {
         self.close(id, CloseReason::Misbehaved(String::from(how)));
         if let Some(peer) = node.and_then(|node| self.peers.get_mut(&node)) {
             peer.redial.pause = peer.redial.pause.max(Duration::from_secs(1));
-            let (longest, dice) = (self.config.redial.1, self.rng.below(512));
-            peer.redial.back_off(now, longest, dice);
+            let longest = self.config.redial.1;
+            let jitter = self.rng.below(512);
+            peer.redial.back_off(now, longest, jitter);
         }
     }
 
@@ -275,7 +276,8 @@ impl Env {
     pub(super) fn open_link(&mut self, purpose: Option<DialPurpose>, phase: Phase) -> &mut Link {
         let id = LinkId(self.next_link);
         self.next_link += 1;
-        let (now, checksum) = (self.now, self.config.checksum);
+        let now = self.now;
+        let checksum = self.config.checksum;
         self.links.get_or_insert_with(id, || Link::new(id, purpose, phase, now, checksum))
     }
 

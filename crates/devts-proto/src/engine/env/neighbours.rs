@@ -41,7 +41,13 @@ pub(crate) struct Neighbours {
 
 impl Neighbours {
     pub(crate) fn new() -> Neighbours {
-        Neighbours { as_of: None, mesh: true, nodes: BTreeSet::new(), subjects: BTreeSet::new(), substitute_for: BTreeSet::new() }
+        Neighbours {
+            as_of: None,
+            mesh: true,
+            nodes: BTreeSet::new(),
+            subjects: BTreeSet::new(),
+            substitute_for: BTreeSet::new(),
+        }
     }
 
     /// Computes the neighbours for a view. With up to `full_mesh` members, every member is a neighbour.
@@ -157,7 +163,7 @@ pub(crate) fn added(env: &mut Env, node: NodeId) {
         peer.redial.at = if me.node < node { now } else { now + YIELD_DIAL };
         return;
     };
-    let flow = &mut env.links.get_mut(&link).expect("a peer's link is there").flow;
+    let flow = &mut env.links.get_mut(&link).expect("a peer's active link is in the link table").flow;
     if flow.synced && !flow.cursors.contains_key(&me) {
         flow.cursors.insert(me, Cursor::at(peer.acked + 1));
         peer.resume_after(peer.acked);
@@ -185,7 +191,7 @@ pub(crate) fn link_needed(env: &mut Env, node: NodeId) {
     peer.idle_since = None;
     if peer.link.is_none() {
         peer.redial.at = peer.redial.at.min(env.now);
-        env.lacks_link = true;
+        env.needs_dial = true;
     }
 }
 
@@ -213,7 +219,7 @@ pub(crate) fn close_idle(env: &mut Env) {
         let Some(peer) = env.peers.get(&node).filter(|peer| peer.link == Some(link)) else { continue };
         let used = env.members.alive(node).is_none() || env.needs_link(node, peer);
         let since = (!used).then(|| peer.idle_since.unwrap_or(now));
-        env.peers.get_mut(&node).expect("just found").idle_since = since;
+        env.peers.get_mut(&node).expect("the entry was looked up above").idle_since = since;
         if since.is_some_and(|since| now.since(since) >= IDLE_LINK_TIMEOUT) {
             env.close(link, CloseReason::Unused);
         }

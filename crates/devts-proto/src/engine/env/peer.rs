@@ -73,11 +73,11 @@ impl Backoff {
         Backoff { at, pause: shortest }
     }
 
-    /// Schedules the next dial and doubles the delay. `dice` is a random number in `0..512` that adds ±25 %
+    /// Schedules the next dial and doubles the delay. `jitter` is a random number in `0..512` that adds ±25 %
     /// of jitter.
-    pub(crate) fn back_off(&mut self, now: Instant, longest: Duration, dice: u64) {
+    pub(crate) fn back_off(&mut self, now: Instant, longest: Duration, jitter: u64) {
         let pause = self.pause.min(longest);
-        self.at = now + pause * (768 + dice as u32) / 1024;
+        self.at = now + pause * (768 + jitter as u32) / 1024;
         self.pause = (pause * 2).min(longest);
     }
 }
@@ -125,7 +125,8 @@ impl Peer {
 
     /// Resets the liveness of a peer without a link, so that its silence is measured from `now`.
     pub(crate) fn begin_silence(&mut self, now: Instant) {
-        (self.any_link, self.direct_link) = (Liveness::new(now), Liveness::new(now));
+        self.any_link = Liveness::new(now);
+        self.direct_link = Liveness::new(now);
     }
 
     /// Suspends direct dials for `longest` after an admission refusal, which may be temporary.

@@ -12,7 +12,7 @@ use core::ops::Deref;
 /// The peer records, with change tracking.
 #[derive(Debug, Default)]
 pub(crate) struct Peers {
-    of: Table<NodeId, Peer>,
+    records: Table<NodeId, Peer>,
     /// Peers whose deadline may have changed since it was computed. May contain duplicates.
     changed: Vec<NodeId>,
     /// A lower bound of the deadlines of all peers that are not in `changed`.
@@ -23,7 +23,7 @@ impl Deref for Peers {
     type Target = Table<NodeId, Peer>;
 
     fn deref(&self) -> &Table<NodeId, Peer> {
-        &self.of
+        &self.records
     }
 }
 
@@ -34,13 +34,13 @@ impl Peers {
         if self.changed.last() != Some(node) {
             self.note(*node);
         }
-        self.of.get_mut(node)
+        self.records.get_mut(node)
     }
 
     /// Iterates mutably over all peers, which invalidates the cached deadline.
     pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = (&NodeId, &mut Peer)> {
         self.due = Instant::ZERO;
-        self.of.iter_mut()
+        self.records.iter_mut()
     }
 
     /// Like [`Self::iter_mut`], without the node ids.
@@ -50,15 +50,15 @@ impl Peers {
 
     pub(crate) fn insert(&mut self, node: NodeId, peer: Peer) {
         self.note(node);
-        self.of.insert(node, peer);
+        self.records.insert(node, peer);
     }
 
     pub(crate) fn remove(&mut self, node: &NodeId) -> Option<Peer> {
-        self.of.remove(node)
+        self.records.remove(node)
     }
 
     fn note(&mut self, node: NodeId) {
-        if self.changed.len() > self.of.len() {
+        if self.changed.len() > self.records.len() {
             // Recomputing all deadlines is now cheaper than working through the list.
             self.due = Instant::ZERO;
             self.changed.clear();
@@ -71,7 +71,7 @@ impl Peers {
         let mut changed = core::mem::take(&mut self.changed);
         if now >= self.due {
             changed.clear();
-            changed.extend(self.of.keys());
+            changed.extend(self.records.keys());
             self.due = Instant::NEVER;
         }
         (changed, self.due)
@@ -79,6 +79,7 @@ impl Peers {
 
     /// Caches `due` as the earliest deadline of all peers except those in `changed`.
     pub(crate) fn keep(&mut self, changed: Vec<NodeId>, due: Instant) {
-        (self.changed, self.due) = (changed, due);
+        self.changed = changed;
+        self.due = due;
     }
 }

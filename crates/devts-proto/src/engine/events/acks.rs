@@ -45,7 +45,8 @@ impl EventDelivery {
             wire::encode_have(env.config.checksum, &mut link.control, have);
         }
         let since = core::mem::take(&mut link.acks.since);
-        (link.acks.bytes, link.acks.written) = (0, env.now);
+        link.acks.bytes = 0;
+        link.acks.written = env.now;
         let calls = link.peer().filter(|_| since[AckKind::Calls as usize].is_some());
         if let Some(peer) = calls.and_then(|life| env.peers.get(&life.node)) {
             let received = peer.session.received();
@@ -58,10 +59,11 @@ impl EventDelivery {
         if self.window.ack_requested == self.window.last {
             return;
         }
-        let (me, last) = (env.own_life(), self.window.last);
+        let me = env.own_life();
+        let last = self.window.last;
         self.window.ack_requested = last;
-        let lacking = env.peers.values().filter(|peer| window::acked_upto(env, peer) < last);
-        let links = lacking.filter_map(|peer| peer.link).collect();
+        let behind = env.peers.values().filter(|peer| window::acked_upto(env, peer) < last);
+        let links = behind.filter_map(|peer| peer.link).collect();
         request_acks(env, links, me, last);
     }
 
@@ -90,34 +92,37 @@ impl EventDelivery {
         entries: Vec<(Life, u64)>,
         asks: bool,
     ) {
-        let (me, mut own, mut news, mut more) = (env.own_life(), None, false, Vec::new());
+        let me = env.own_life();
+        let mut own_position = None;
+        let mut needs_write = false;
+        let mut ahead = Vec::new();
         for (origin, seq) in entries {
             let emitted = if origin == me { self.window.highest_known() } else { LAST_SEQUENCE };
             if seq > emitted {
-                return env.close_misbehaving(id, "it has events that were never emitted");
+                return env.close_misbehaving(id, "acknowledged events that were never emitted");
             }
             let Some(peer) = env.links.get(&id).and_then(Link::active_peer) else { return };
             let position = self.history.position(origin);
             self.tree.reattach(peer.node, origin, seq, position);
             if origin == me {
-                own = Some(seq);
+                own_position = Some(seq);
             } else if self.count_origin(env, id, origin) {
-                news = true;
+                needs_write = true;
                 if self.learn_position(env, id, (origin, seq), asks) {
-                    more.push((origin, position));
+                    ahead.push((origin, position));
                 }
             }
         }
-        if let Some(seq) = own {
-            news |= self.own_events_acked(env, id, seq);
+        if let Some(seq) = own_position {
+            needs_write |= self.own_events_acked(env, id, seq);
         }
-        if !more.is_empty() {
+        if !ahead.is_empty() {
             // Notify a peer that is behind and has no source, so that it can start a repair right away. Peers
             // that are making progress are not answered, or the two nodes would exchange `Have` frames
             // forever.
-            env.send_frame(id, &Frame::Have(more));
+            env.send_frame(id, &Frame::Have(ahead));
         }
-        if news {
+        if needs_write {
             env.request_write(id);
         }
     }
@@ -134,25 +139,26 @@ impl EventDelivery {
         }
         // In a tree the subtree may already have had these events, so any acknowledgement can move the
         // window.
-        let mut matters = !Topology::of(&env.neighbours).has_direct_acks();
+        let mut may_move_window = !Topology::of(&env.neighbours).has_direct_acks();
         if let Some(peer) = env.peers.get_mut(&life.node) {
             if begins {
                 peer.resume_after(seq);
             }
-            matters |= self.window.may_advance(peer.acked, seq) || peer.exclusion.is_excluded() || seq == 0;
+            may_move_window |=
+                self.window.may_advance(peer.acked, seq) || peer.exclusion.is_excluded() || seq == 0;
             peer.acked = peer.acked.max(seq);
         }
         if begins {
             self.request_ack_of_new(env, id, me);
         }
-        if matters {
+        if may_move_window {
             self.update_window(env);
         }
         begins
     }
 
     /// Records the peer's position in the events of another origin. Returns whether the peer is behind and
-    /// needs to be told that this node has more.
+    /// must be notified that this node has more.
     fn learn_position(&mut self, env: &mut Env, id: LinkId, (origin, seq): (Life, u64), asks: bool) -> bool {
         if self.is_settled(env, origin, seq) {
             // Fast path: there can be thousands of departed origins.
@@ -166,7 +172,7 @@ impl EventDelivery {
             link.flow.positions.insert(origin, later);
         }
         let gets_events = !asks && known.is_some_and(|known| seq > known);
-        let goes_there = has_forwarders && link.flow.cursors.contains_key(&origin);
+        let is_forwarded = has_forwarders && link.flow.cursors.contains_key(&origin);
         let position = self.history.position(origin);
         if let Some(peer) = link.peer().filter(|_| seq > position) {
             // Only a higher position counts as a response. Any other `Have` may have been sent before our
@@ -180,7 +186,7 @@ impl EventDelivery {
         self.trim_departed(env, origin);
         self.include_if_current(env, id, origin);
         self.subtree_changed(env, origin);
-        position > seq && !goes_there && !gets_events
+        position > seq && !is_forwarded && !gets_events
     }
 
     /// Counts an unknown origin against the peer's [`MAX_ORIGINS`] quota. Returns whether to track the peer's
@@ -225,7 +231,11 @@ impl EventDelivery {
 /// Requests an acknowledgement on each link as soon as it has sent the events of `origin` up to `last`.
 pub(crate) fn request_acks(env: &mut Env, links: Vec<LinkId>, origin: Life, last: u64) {
     for id in links {
-        env.links.get_mut(&id).expect("the caller found it").ack_requests.insert(origin, last);
+        env.links
+            .get_mut(&id)
+            .expect("the caller has checked that the entry exists")
+            .ack_requests
+            .insert(origin, last);
         env.request_control_write(id);
     }
 }

@@ -23,7 +23,10 @@ const POSITION_TIMEOUT: Duration = Duration::from_secs(3600);
 /// along with the members and the table of forgotten processes.
 const MAX_ENDED: usize = 1 << 15;
 /// Each entry of a version vector takes at most 26 bytes.
-const _: () = assert!((MAX_ENDED + 2000 + 4096) * 26 <= MAX_PLAIN, "a snapshot can name all lives");
+const _: () = assert!(
+    (MAX_ENDED + 2000 + 4096) * 26 <= MAX_PLAIN,
+    "the version vector of a snapshot must fit into one message"
+);
 
 /// An age received from a peer ahead of the process's position or claim.
 #[derive(Debug)]
@@ -43,7 +46,7 @@ impl EventDelivery {
 
     /// Returns how long ago `origin` departed, if this node saw the departure or a peer has reported it.
     pub(crate) fn noted_age(&self, env: &Env, origin: Life) -> Option<Duration> {
-        let until = self.departed.get(&origin).or_else(|| Some(&self.told_ages.get(&origin)?.until))?;
+        let until = self.departed.get(&origin).or_else(|| Some(&self.received_ages.get(&origin)?.until))?;
         Some((env.config.forget_after * 2).saturating_sub(until.since(env.now)))
     }
 
@@ -51,7 +54,7 @@ impl EventDelivery {
     ///
     /// If no peer has reported its age, the process counts as expired, unless this node holds events of it.
     pub(crate) fn note_ended(&mut self, env: &Env, origin: Life) {
-        let announced = self.told_ages.remove(&origin).map(|life| life.until);
+        let announced = self.received_ages.remove(&origin).map(|life| life.until);
         let least = if self.holds_events(origin) { Duration::ZERO } else { env.config.forget_after };
         self.departed.entry(origin).or_insert(announced.unwrap_or(env.forget_at(least)));
     }
@@ -87,7 +90,7 @@ impl EventDelivery {
 
     /// Sends the ages of the departed processes among `lives`. The caller sends their positions or claims
     /// next.
-    pub(crate) fn tell_ages(&self, env: &mut Env, to: LinkId, lives: impl Iterator<Item = Life>) {
+    pub(crate) fn send_ages(&self, env: &mut Env, to: LinkId, lives: impl Iterator<Item = Life>) {
         let ended = lives.filter(|origin| !env.members.is_alive(*origin));
         let ages: Vec<(Life, u64)> = ended.map(|origin| (origin, self.age(env, origin).as_secs())).collect();
         if let Some(link) = env.links.get_mut(&to).filter(|_| !ages.is_empty()) {
@@ -98,11 +101,11 @@ impl EventDelivery {
 
     /// Buffers ages received from a peer, in seconds.
     pub(crate) fn learn_ages(&mut self, env: &Env, ages: Vec<(Life, u64)>) {
-        let room = MAX_ANNOUNCED.saturating_sub(self.told_ages.len());
-        for (origin, age) in ages.into_iter().take(room) {
+        let capacity = MAX_ANNOUNCED.saturating_sub(self.received_ages.len());
+        for (origin, age) in ages.into_iter().take(capacity) {
             if !self.departed.contains_key(&origin) {
                 let until = env.forget_at(Duration::from_secs(age));
-                self.told_ages.insert(origin, Announced { until, since: env.now });
+                self.received_ages.insert(origin, Announced { until, since: env.now });
             }
         }
     }
@@ -110,6 +113,6 @@ impl EventDelivery {
     /// Drops buffered ages whose position never arrived, for example because this node has already forgotten
     /// the process.
     pub(super) fn drop_unused_ages(&mut self, env: &Env) {
-        self.told_ages.retain(|_, life| env.now.since(life.since) < POSITION_TIMEOUT);
+        self.received_ages.retain(|_, life| env.now.since(life.since) < POSITION_TIMEOUT);
     }
 }

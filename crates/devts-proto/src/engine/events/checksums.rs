@@ -43,17 +43,27 @@ mod tests {
     use crate::id::NodeId;
 
     #[test]
-    fn a_long_run_is_summed_once_until_others_have_come() {
+    fn checksum_of_a_long_run_is_cached_until_evicted() {
         let life = Life { node: NodeId::new(1).unwrap(), boot: 1 };
-        let (mut sums, frame, other) = (ChecksumCache::default(), [1; 9], [2; 9]);
-        let mut of = |first: u64, len: usize, frame: &[u8]| {
+        let mut sums = ChecksumCache::default();
+        let frame = [1; 9];
+        let other = [2; 9];
+        let mut checksum_of = |first: u64, len: usize, frame: &[u8]| {
             sums.get_or_compute((life, first, 1, len), || crc32c(0, frame))
         };
         let sum = crc32c(0, &frame);
-        assert_eq!([of(1, LONG, &frame), of(1, LONG, &other)], [sum; 2], "it is taken as known");
-        assert_ne!(of(1, LONG + 1, &other), sum);
-        assert_eq!([of(1, 9, &frame), of(1, 9, &other)], [sum, crc32c(0, &other)], "short ones are not kept");
-        (2..=CAPACITY as u64 + 1).for_each(|first| assert_eq!(of(first, LONG, &frame), sum));
-        assert_ne!(of(1, LONG, &other), sum);
+        assert_eq!(
+            [checksum_of(1, LONG, &frame), checksum_of(1, LONG, &other)],
+            [sum; 2],
+            "the second lookup is a cache hit"
+        );
+        assert_ne!(checksum_of(1, LONG + 1, &other), sum);
+        assert_eq!(
+            [checksum_of(1, 9, &frame), checksum_of(1, 9, &other)],
+            [sum, crc32c(0, &other)],
+            "short runs are not cached"
+        );
+        (2..=CAPACITY as u64 + 1).for_each(|first| assert_eq!(checksum_of(first, LONG, &frame), sum));
+        assert_ne!(checksum_of(1, LONG, &other), sum);
     }
 }

@@ -13,8 +13,10 @@ use crate::wire::Frame;
 /// Minimum receive window of a peer, regardless of the number of links. An event that fits into a run is not
 /// fragmented, so a window smaller than a run could block it forever.
 const MIN_WINDOW: usize = 128 * 1024;
-const _: () =
-    assert!(MIN_WINDOW >= MAX_RUN + MIN_WINDOW / 4, "what is kept back of used credit leaves room for a run");
+const _: () = assert!(
+    MIN_WINDOW >= MAX_RUN + MIN_WINDOW / 4,
+    "a run must fit even while a quarter of the window is withheld"
+);
 
 /// Returns the receive window of one peer, which applies separately to events and to calls.
 ///
@@ -31,14 +33,15 @@ fn count_absent(env: &mut Env) {
     let absent = env.peers.values().filter(|peer| peer.link.is_none());
     let absent: usize = absent.map(|peer| peer.unconsumed + peer.session.unconsumed()).sum();
     env.absent_backlog =
-        absent + env.left_behind.values().map(|(events, calls)| events + calls).sum::<usize>();
+        absent + env.orphaned_backlog.values().map(|(events, calls)| events + calls).sum::<usize>();
 }
 
 /// Keeps a removed peer's unconsumed bytes on the budget until handlers have consumed them.
-pub(crate) fn leave_behind(env: &mut Env, peer: &Peer) {
-    let (events, calls) = (peer.unconsumed, peer.session.unconsumed());
+pub(crate) fn keep_orphaned_backlog(env: &mut Env, peer: &Peer) {
+    let events = peer.unconsumed;
+    let calls = peer.session.unconsumed();
     if events + calls > 0 {
-        let left = env.left_behind.entry(peer.life.node).or_default();
+        let left = env.orphaned_backlog.entry(peer.life.node).or_default();
         *left = (left.0 + events, left.1 + calls);
     }
 }
@@ -60,14 +63,14 @@ pub(crate) fn consumed(env: &mut Env, via: NodeId, mut events: usize, mut calls:
     if let Some(peer) = env.peers.get_mut(&via).filter(|_| events > 0) {
         peer.consumed_at = env.now;
     }
-    let counts_absent = link.is_none() || !env.left_behind.is_empty();
+    let counts_absent = link.is_none() || !env.orphaned_backlog.is_empty();
     // Bytes are consumed in arrival order, so those from the node's previous processes are settled first.
-    if let Some(left) = env.left_behind.get_mut(&via) {
+    if let Some(left) = env.orphaned_backlog.get_mut(&via) {
         let first = (events.min(left.0), calls.min(left.1));
         (events, calls) = (events - first.0, calls - first.1);
         *left = (left.0 - first.0, left.1 - first.1);
         if *left == (0, 0) {
-            env.left_behind.remove(&via);
+            env.orphaned_backlog.remove(&via);
         }
     }
     if let Some(peer) = env.peers.get_mut(&via) {
@@ -94,7 +97,7 @@ pub(crate) fn charge_credit(env: &mut Env, id: LinkId, bytes: usize) -> bool {
     let Some(link) = env.links.get_mut(&id) else { return false };
     link.flow.received += bytes as u64;
     if link.flow.received > link.flow.granted {
-        env.close_misbehaving(id, "more event bytes than it had credit for");
+        env.close_misbehaving(id, "exceeded its flow control credit for events");
         return false;
     }
     true

@@ -72,17 +72,17 @@ impl Ends {
 impl EventDelivery {
     /// Handles the departure of an origin by querying the other members for its last events.
     pub(crate) fn origin_departed(&mut self, env: &mut Env, origin: Life) {
-        let last_at = self.ask_all(env, origin);
+        let last_at = self.query_neighbours(env, origin);
         self.ends.0.insert(origin, End { since: env.now, last_at });
         self.start_repair(env, origin);
     }
 
     /// Handles the restart of a departed origin, whose new process may have recovered more of its events.
     pub(crate) fn successor_joined(&mut self, env: &mut Env, origin: Life) {
-        let last_at = self.ask_all(env, origin);
+        let last_at = self.query_neighbours(env, origin);
         // In a tree the recovered events can arrive unrequested, possibly after those of the new process.
-        let comes_unasked = topology(env).has_forwarders() && self.history.position(origin) > 0;
-        if comes_unasked || self.ends.0.contains_key(&origin) || self.repairs.contains_key(&origin) {
+        let arrives_unrequested = topology(env).has_forwarders() && self.history.position(origin) > 0;
+        if arrives_unrequested || self.ends.0.contains_key(&origin) || self.repairs.contains_key(&origin) {
             self.open_end(env, origin, last_at);
         }
         self.start_repair(env, origin);
@@ -111,7 +111,7 @@ impl EventDelivery {
 
     /// Queries the neighbours for events of a departed origin. Returns the members whose response is
     /// expected.
-    fn ask_all(&mut self, env: &mut Env, origin: Life) -> BTreeMap<NodeId, u64> {
+    fn query_neighbours(&mut self, env: &mut Env, origin: Life) -> BTreeMap<NodeId, u64> {
         self.departed.insert(origin, env.forget_at(Duration::ZERO));
         self.window_outdated = true;
         let mut last_at = BTreeMap::new();
@@ -121,20 +121,20 @@ impl EventDelivery {
             let others = env.members.others().map(|member| member.life.node);
             let asked = others.filter(|node| env.is_neighbour(*node));
             last_at.extend(asked.map(|node| (node, UNANSWERED)));
-            env.broadcast(None, &self.question(origin));
+            env.broadcast(None, &self.query(origin));
         }
         last_at
     }
 
-    fn question(&self, origin: Life) -> Frame {
+    fn query(&self, origin: Life) -> Frame {
         Frame::Lacks { origin, from: self.history.position(origin) + 1, told: false }
     }
 
     /// Repeats on a new link the queries that the peer has not answered yet.
-    pub(crate) fn repeat_questions(&self, env: &mut Env, link: LinkId, node: NodeId) {
+    pub(crate) fn repeat_queries(&self, env: &mut Env, link: LinkId, node: NodeId) {
         let unanswered = |(_, end): &(&Life, &End)| end.last_at.get(&node) == Some(&UNANSWERED);
         for (origin, _) in self.ends.0.iter().filter(unanswered) {
-            env.send_frame(link, &self.question(*origin));
+            env.send_frame(link, &self.query(*origin));
         }
     }
 
@@ -149,12 +149,12 @@ impl EventDelivery {
             let age = env.now.since(end.since);
             let may_answer = age < ANSWER_TIMEOUT;
             let position = self.history.position(**origin);
-            let lacks = |(node, last): (&NodeId, &u64)| {
+            let is_ahead = |(node, last): (&NodeId, &u64)| {
                 *last > position && (*last != UNANSWERED || may_answer) && env.members.alive(*node).is_some()
             };
             let waits = (may_answer && topology(env).has_forwarders())
                 || self.repairs.contains_key(*origin)
-                || end.last_at.iter().any(lacks);
+                || end.last_at.iter().any(is_ahead);
             !waits || age >= ARRIVAL_TIMEOUT
         };
         let ended: Vec<Life> = self.ends.0.iter().filter(is_complete).map(|(origin, _)| *origin).collect();

@@ -13,7 +13,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 /// Delay before a new link carries the positions. It lets repairs start first and skips short-lived links.
-const TELL_AFTER: Duration = Duration::from_secs(10);
+const SEND_AFTER: Duration = Duration::from_secs(10);
 /// Maximum number of positions per frame. On a slow link a whole frame must arrive before the peer considers
 /// this node silent.
 const PER_FRAME: usize = 256;
@@ -23,10 +23,10 @@ const MAX_MISSED: usize = 1024;
 
 impl EventDelivery {
     /// Sends the positions of expired and forgotten origins on the links that have not carried them yet.
-    pub(crate) fn tell_expired(&self, env: &mut Env) {
+    pub(crate) fn send_expired(&self, env: &mut Env) {
         let now = env.now;
         let is_due =
-            |link: &Link| link.flow.synced && !link.flow.told_expired && now >= link.since + TELL_AFTER;
+            |link: &Link| link.flow.synced && !link.flow.sent_expired && now >= link.since + SEND_AFTER;
         if !env.links.values().any(is_due) {
             return;
         }
@@ -34,7 +34,7 @@ impl EventDelivery {
         let listed = self.history.vector().into_iter().filter(is_expired);
         let expired: Vec<(Life, u64)> = listed.chain(self.forgotten.in_order().rev()).collect();
         for link in env.links.values_mut().filter(|link| is_due(link)) {
-            link.flow.told_expired = true;
+            link.flow.sent_expired = true;
             for positions in expired.chunks(PER_FRAME) {
                 link.push_hint(&Hint::Expired {
                     has_state: self.takes_states,
@@ -81,7 +81,7 @@ impl EventDelivery {
         let next =
             env.links.values().flat_map(|link| &link.flow.missed).find(|(origin, _)| !may_arrive(origin));
         let Some(&(origin, last)) = next else { return };
-        self.give_up(env, origin, self.last_known(origin) + 1, last);
+        self.skip_as_gap(env, origin, self.last_known(origin) + 1, last);
     }
 
     /// Returns a predicate that tests whether this node has definitely missed events up to a position.

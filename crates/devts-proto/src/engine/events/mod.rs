@@ -56,7 +56,7 @@ pub(super) struct EventDelivery {
     /// See [`crate::Engine::take_states`].
     pub(super) takes_states: bool,
     /// Ages received from peers for processes whose position or claim has not arrived yet.
-    pub(super) told_ages: BTreeMap<Life, Announced>,
+    pub(super) received_ages: BTreeMap<Life, Announced>,
     pub(super) ends: Ends,
     pub(super) window: SendWindow,
     /// The send window must be recomputed. Deferring this batches the work when many members are removed at
@@ -78,7 +78,7 @@ impl EventDelivery {
             departed: BTreeMap::new(),
             forgotten: Forgotten::default(),
             takes_states: false,
-            told_ages: BTreeMap::new(),
+            received_ages: BTreeMap::new(),
             ends: Ends::default(),
             window: SendWindow::default(),
             window_outdated: false,
@@ -112,13 +112,15 @@ impl EventDelivery {
             Accepted::Early { next } => {
                 self.on_out_of_order(env, id, origin, next, first.saturating_add(u64::from(count) - 1))
             }
-            Accepted::Malformed => env.close_misbehaving(id, "a run whose events do not add up"),
+            Accepted::Malformed => {
+                env.close_misbehaving(id, "sent a run whose events do not match its header")
+            }
         }
         credit::grant(env, id);
     }
 
     /// Handles a `Fragment` frame.
-    #[allow(clippy::too_many_arguments, reason = "they are the frame's fields")]
+    #[allow(clippy::too_many_arguments, reason = "the arguments are the fields of the frame")]
     pub(super) fn on_fragment(
         &mut self,
         env: &mut Env,
@@ -146,7 +148,7 @@ impl EventDelivery {
             FragmentAccepted::Known => self.on_duplicate(env, id, origin, 1),
             FragmentAccepted::Early { next } => self.on_out_of_order(env, id, origin, next, seq),
             FragmentAccepted::Malformed => {
-                env.close_misbehaving(id, "a fragment that does not fit its event")
+                env.close_misbehaving(id, "sent a fragment that does not fit its event")
             }
         }
         credit::grant(env, id);
@@ -243,7 +245,7 @@ impl EventDelivery {
         let known = self.types.get_or_insert_with(origin, Vec::new);
         let skip = known.len().saturating_sub(usize::from(first));
         if usize::from(first) > known.len() {
-            return env.close_misbehaving(id, "types that do not follow those before");
+            return env.close_misbehaving(id, "skipped entries of a type table");
         }
         let new: Vec<TypeEntry> = entries.into_iter().skip(skip).collect();
         if !new.is_empty() {

@@ -69,7 +69,8 @@ struct Receiver {
 
 impl Hold {
     fn new(since: Instant, window: &SendWindow, trials: u32) -> Hold {
-        let (acked, emitted) = (window.acked(), window.emitted());
+        let acked = window.acked();
+        let emitted = window.emitted();
         Hold { since, acked, emitted, trials, trial: None, receivers: BTreeMap::new() }
     }
 
@@ -80,7 +81,8 @@ impl Hold {
 
     /// Records a credit frame, which shows how many bytes the receiver has consumed.
     fn credited(&mut self, now: Instant, link: &Link, emitted: u64) {
-        let (limit, trial) = (link.flow.limit, self.trial.as_ref());
+        let limit = link.flow.limit;
+        let trial = self.trial.as_ref();
         let new =
             Receiver { limit: 0, at: self.since, emitted: self.emitted, paused: Duration::ZERO, took: None };
         let receiver = self.receivers.entry(link.id).or_insert(new);
@@ -95,7 +97,9 @@ impl Hold {
             if emitted_before.saturating_sub(receiver.emitted) > PAUSE_BYTES {
                 receiver.paused += now.since(receiver.at);
             }
-            (receiver.limit, receiver.at, receiver.emitted) = (limit, now, emitted);
+            receiver.limit = limit;
+            receiver.at = now;
+            receiver.emitted = emitted;
         }
     }
 
@@ -105,7 +109,8 @@ impl Hold {
     /// A bursty receiver could consume the whole sample between two pauses, so its speed is scaled by the
     /// fraction of time in which it was not paused.
     fn is_much_faster(&self, now: Instant, acked: u64, receiver: &Receiver) -> Option<bool> {
-        let (part, took) = (self.trial.as_ref()?.part, receiver.took?);
+        let part = self.trial.as_ref()?.part;
+        let took = receiver.took?;
         let active = now.since(self.since).saturating_sub(receiver.paused).as_nanos();
         let slowest = u128::from(acked - self.acked);
         // part / took * (active / elapsed) > MUCH_FASTER * slowest / elapsed, rearranged to avoid division.
@@ -117,7 +122,8 @@ impl EventDelivery {
     /// Starts a trial if the emitter has been throttled for long enough.
     pub(crate) fn watch_pace(&mut self, env: &mut Env) {
         let now = env.now;
-        let (unacked, emitted) = (self.window.unacked(), self.window.emitted());
+        let unacked = self.window.unacked();
+        let emitted = self.window.emitted();
         // `least` is a lower bound of the window. Once `unacked` exceeds it, `bound` holds the exact size.
         let least = window::share(env, env.members.count());
         let busy = topology(env).has_direct_acks() && unacked > least / 2;
@@ -135,7 +141,8 @@ impl EventDelivery {
         let pause = env.config.slow_after * (1 << hold.trials.min(DOUBLINGS));
         if blocked && hold.trial.is_none() && now.since(hold.since) >= pause {
             // Allow `unacked + window / 2` bytes in flight, so that fast receivers get twice the sample size.
-            let (ahead, part) = (unacked - window / 2, window / 4);
+            let ahead = unacked - window / 2;
+            let part = window / 4;
             hold.trial = Some(Trial { since: now, emitted, ahead, part });
         }
     }
@@ -145,11 +152,16 @@ impl EventDelivery {
     /// The slowest receiver is excluded as soon as half of the other receivers have proved much faster.
     /// Otherwise the trial ends when all receivers have consumed the sample, a quarter of the send window.
     pub(crate) fn compare_pace(&mut self, env: &mut Env, id: LinkId) {
-        let (now, emitted, acked) = (env.now, self.window.emitted(), self.window.acked());
+        let now = env.now;
+        let emitted = self.window.emitted();
+        let acked = self.window.acked();
         let (Some(hold), Some(link)) = (&mut self.window.hold, env.links.get(&id)) else { return };
         hold.credited(now, link, emitted);
         let Some(hold) = self.window.hold.as_ref().filter(|hold| hold.trial.is_some()) else { return };
-        let (window, mut receivers, mut done, mut fast) = (self.window_bytes(env), 0, 0, 0);
+        let window = self.window_bytes(env);
+        let mut receivers = 0;
+        let mut done = 0;
+        let mut fast = 0;
         for peer in env.peers.values().filter(|peer| !peer.exclusion.is_excluded()) {
             if is_awaited(&env.links, &env.members, &env.neighbours, peer) {
                 receivers += 1;

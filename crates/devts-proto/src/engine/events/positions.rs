@@ -86,7 +86,7 @@ impl EventDelivery {
         self.departed.retain(|origin, _| !env.members.is_alive(*origin));
         self.note_all_ended(env);
         self.drop_partial_events();
-        self.let_go(env);
+        self.drop_excess_origins(env);
         self.age_excess(env);
         self.drop_unused_ages(env);
         for (origin, until) in &self.departed {
@@ -123,7 +123,7 @@ impl EventDelivery {
     /// The limit is the number of remembered members. Positions are still announced, so a returning member
     /// detects what it missed. This node's own previous processes are exempt, since it may hold the only copy
     /// of their events.
-    fn let_go(&mut self, env: &mut Env) {
+    fn drop_excess_origins(&mut self, env: &mut Env) {
         let me = env.own_life().node;
         let mut ended: Vec<_> = self
             .departed

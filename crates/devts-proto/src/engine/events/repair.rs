@@ -45,7 +45,7 @@ pub(crate) struct Repair {
     /// Peers that responded with `Gap`, each with the oldest sequence number that it still retains.
     tried: Vec<(LinkId, u64)>,
     /// Peers that reported that they are missing the same events.
-    lacking: Vec<LinkId>,
+    missing_too: Vec<LinkId>,
     /// Peers that sent later events, a `Gap` or a query. Their acknowledgement is deferred until the repair
     /// completes.
     owed_acks: Vec<LinkId>,
@@ -58,14 +58,15 @@ impl Repair {
             since: now,
             began: now,
             tried: Vec::new(),
-            lacking: Vec::new(),
+            missing_too: Vec::new(),
             owed_acks: Vec::new(),
         }
     }
 
     /// Extends the timeouts by `late`, the time for which this node was suspended.
     pub(crate) fn forgive_suspension(&mut self, late: Duration) {
-        (self.since, self.began) = (self.since + late, self.began + late);
+        self.since = self.since + late;
+        self.began = self.began + late;
     }
 
     /// Returns whether this peer has responded that it evicted the missing events.
@@ -92,15 +93,16 @@ impl EventDelivery {
             _ => {}
         }
         if let Some(link) = self.peer_ahead(env, origin) {
-            self.ask(env, link, origin);
+            self.start_request(env, link, origin);
             self.reopen_end(env, origin, link);
         }
     }
 
     /// Requests the missing events on `link` and puts the repair into the fetching state.
-    fn ask(&mut self, env: &mut Env, link: LinkId, origin: Life) {
+    fn start_request(&mut self, env: &mut Env, link: LinkId, origin: Life) {
         let repair = self.repairs.entry(origin).or_insert_with(|| Repair::new(env.now));
-        (repair.link, repair.since) = (Some(link), env.now);
+        repair.link = Some(link);
+        repair.since = env.now;
         self.request_from(env, link, origin);
     }
 
@@ -113,13 +115,14 @@ impl EventDelivery {
     ///
     /// Peers whose last request timed out are tried last, so retries rotate among the candidates.
     fn peer_ahead(&self, env: &Env, origin: Life) -> Option<LinkId> {
-        let (position, repair) = (self.history.position(origin), self.repairs.get(&origin));
-        let more = |link: &&Link| {
+        let position = self.history.position(origin);
+        let repair = self.repairs.get(&origin);
+        let is_ahead = |link: &&Link| {
             link.active_peer().is_some()
                 && !repair.is_some_and(|repair| repair.has_tried(link.id))
                 && link.flow.positions.get(&origin).is_some_and(|have| *have > position)
         };
-        env.links.values().filter(more).min_by_key(|link| link.flow.unanswered_at).map(|link| link.id)
+        env.links.values().filter(is_ahead).min_by_key(|link| link.flow.unanswered_at).map(|link| link.id)
     }
 
     /// Asks the peer of `link` to send all events of `origin` after this node's position.
@@ -198,7 +201,7 @@ impl EventDelivery {
     pub(crate) fn on_gap(&mut self, env: &mut Env, id: LinkId, origin: Life, next: u64) {
         let now = env.now;
         if next > LAST_SEQUENCE {
-            return env.close_misbehaving(id, "a gap up to a number that no event has");
+            return env.close_misbehaving(id, "sent a gap with an invalid sequence number");
         }
         if origin == env.own_life() {
             return;
@@ -238,7 +241,7 @@ impl EventDelivery {
     /// A neighbour responds with `Have` if it has the events, and with `Lacks` if it is missing them too.
     fn query_all(&mut self, env: &mut Env, origin: Life) {
         let Some(repair) = self.repairs.get(&origin).filter(|repair| repair.link.is_none()) else { return };
-        let asked = |link: &LinkId| repair.has_tried(*link) || repair.lacking.contains(link);
+        let asked = |link: &LinkId| repair.has_tried(*link) || repair.missing_too.contains(link);
         let unasked: Vec<LinkId> = env.active_links().into_iter().filter(|link| !asked(link)).collect();
         let lacks = Frame::Lacks { origin, from: self.history.position(origin) + 1, told: false };
         for link in unasked {
@@ -252,7 +255,7 @@ impl EventDelivery {
     /// endless exchange.
     pub(crate) fn on_lacks(&mut self, env: &mut Env, id: LinkId, origin: Life, from: u64, asks: bool) {
         let Some(has) = from.checked_sub(1) else {
-            return env.close_misbehaving(id, "it lacks the event before the first");
+            return env.close_misbehaving(id, "reported the invalid sequence number 0 as missing");
         };
         // If this node is ahead, `learn_positions` responds with `Have`. If the peer is ahead, it starts a
         // repair.
@@ -260,7 +263,7 @@ impl EventDelivery {
         let position = self.history.position(origin);
         let Some(peer) = env.links.get(&id).and_then(|link| link.peer()) else { return };
         self.ends.answered(origin, peer.node, has);
-        let comes = self.is_arriving(env, origin);
+        let is_arriving = self.is_arriving(env, origin);
         match self.repairs.get_mut(&origin) {
             Some(repair) if repair.link.is_some() => {
                 // Our own request may still succeed. Responding now could make the peer report a false gap.
@@ -269,10 +272,10 @@ impl EventDelivery {
                 };
             }
             _ if has > position => return,
-            Some(repair) if repair.lacking.contains(&id) => {}
-            Some(repair) => repair.lacking.push(id),
+            Some(repair) if repair.missing_too.contains(&id) => {}
+            Some(repair) => repair.missing_too.push(id),
             // Either `Have` was sent above, or more events are about to arrive from the origin or the parent.
-            None if has < position || comes => return,
+            None if has < position || is_arriving => return,
             // Nothing is expected here either. Respond, so that the peer does not wait for this node.
             None => {}
         }
@@ -296,7 +299,7 @@ impl EventDelivery {
         let direct = tried(origin.node);
         // A `Lacks` response is final only if the origin has evicted the events. Otherwise that peer could
         // still receive them.
-        let lacks = |node| direct && env.link_to(node).is_some_and(|link| repair.lacking.contains(&link));
+        let lacks = |node| direct && env.link_to(node).is_some_and(|link| repair.missing_too.contains(&link));
         let answered = |node: NodeId| tried(node) || lacks(node);
         let all_asked = match topology(env).reaches_all_members() {
             true => env.members.others().all(|member| answered(member.life.node)) && !others_may_return(env),
@@ -312,24 +315,24 @@ impl EventDelivery {
         // Evaluated lazily, because `answer_timeout` scans all members.
         let since = repair.since;
         let late = || now >= since + answer_timeout(env);
-        let has_not_said = env.members.is_alive(origin) && !direct;
-        if has_not_said && topology(env).reaches_all_members() {
+        let origin_may_deliver = env.members.is_alive(origin) && !direct;
+        if origin_may_deliver && topology(env).reaches_all_members() {
             self.repairs.remove(&origin);
-        } else if has_not_said {
+        } else if origin_may_deliver {
             // Restart an expired timeout, or `next_conclusion` would keep returning a time in the past.
             if late() {
-                self.repairs.get_mut(&origin).expect("found above").since = now;
+                self.repairs.get_mut(&origin).expect("the entry was looked up above").since = now;
             }
-            self.ask_origin(env, origin);
+            self.request_from_origin(env, origin);
         } else if all_asked || late() {
             self.report_gap(env, origin);
         }
     }
 
     /// Requests the events directly from the origin, dialling it first if necessary. Used only in a tree.
-    fn ask_origin(&mut self, env: &mut Env, origin: Life) {
+    fn request_from_origin(&mut self, env: &mut Env, origin: Life) {
         match env.link_to(origin.node) {
-            Some(direct) => self.ask(env, direct, origin),
+            Some(direct) => self.start_request(env, direct, origin),
             None => _ = neighbours::link_temporarily(env, origin.node),
         }
     }
@@ -350,10 +353,10 @@ impl EventDelivery {
         }
         let is_multi_hop = !topology(env).reaches_all_members();
         let timeout = answer_timeout(env);
-        let further =
+        let multi_hop_deadline =
             |began: Instant| Some(began + MULTI_HOP_WAIT).filter(|at| is_multi_hop && env.now < *at);
-        let due = waiting.map(|repair| further(repair.began).unwrap_or(repair.since + timeout));
-        due.min().expect("one waits")
+        let due = waiting.map(|repair| multi_hop_deadline(repair.began).unwrap_or(repair.since + timeout));
+        due.min().expect("at least one repair is searching")
     }
 
     /// Reports the events that no reachable node has as a gap, and requests the events that follow it.
@@ -367,7 +370,7 @@ impl EventDelivery {
             self.resume_origin(env, origin);
             return self.ack_owed(env, origin, owed);
         }
-        self.give_up(env, origin, first, next - 1);
+        self.skip_as_gap(env, origin, first, next - 1);
         if !self.is_expired(env, origin) {
             // Announce the new position now. Other nodes that are missing these events would otherwise only
             // notice at the next anti-entropy exchange.
@@ -390,7 +393,7 @@ impl EventDelivery {
     }
 
     /// Reports `first..=last` as a gap and advances the position past it.
-    pub(super) fn give_up(&mut self, env: &mut Env, origin: Life, first: u64, last: u64) {
+    pub(super) fn skip_as_gap(&mut self, env: &mut Env, origin: Life, first: u64, last: u64) {
         env.counters.events_missed = env.counters.events_missed.saturating_add(last + 1 - first);
         env.out.push_back(Output::Gap { origin, first, last });
         self.history.skip_to(origin, last);
@@ -429,7 +432,7 @@ impl EventDelivery {
     pub(crate) fn origin_linked(&mut self, env: &mut Env, direct: LinkId, origin: Life) {
         if !topology(env).reaches_all_members() {
             if self.repairs.get(&origin).is_some_and(|repair| repair.link.is_none()) {
-                self.ask_origin(env, origin);
+                self.request_from_origin(env, origin);
             }
             return;
         }
@@ -448,12 +451,12 @@ impl EventDelivery {
 /// When a partition heals, the first member to return may have joined during the partition and not have the
 /// older events. Members that do have them follow shortly after.
 fn others_may_return(env: &Env) -> bool {
-    let patience = answer_timeout(env);
-    let recent = |at: Instant| env.now < at + patience;
-    let back = |(node, peer): (&NodeId, &Peer)| {
+    let timeout = answer_timeout(env);
+    let recent = |at: Instant| env.now < at + timeout;
+    let was_seen_recently = |(node, peer): (&NodeId, &Peer)| {
         peer.seen_elsewhere.is_some_and(|seen| recent(seen.last)) && env.members.alive(*node).is_none()
     };
-    env.peers.iter().any(back)
+    env.peers.iter().any(was_seen_recently)
 }
 
 /// Returns how long a search waits for responses.
@@ -462,8 +465,8 @@ fn others_may_return(env: &Env) -> bool {
 /// takes less than `silent_after`, and the failure verdict takes two grace periods. The timeout is quadrupled
 /// while a neighbour has no link and therefore could not be queried.
 fn answer_timeout(env: &Env) -> Duration {
-    let once = env.config.silent_after * 3 + env.config.grace * 2 + env.config.heartbeat;
+    let base = env.config.silent_after * 3 + env.config.grace * 2 + env.config.heartbeat;
     let unasked =
         |member: &Claim| env.is_neighbour(member.life.node) && env.link_to(member.life.node).is_none();
-    if env.members.others().any(unasked) { once * 4 } else { once }
+    if env.members.others().any(unasked) { base * 4 } else { base }
 }

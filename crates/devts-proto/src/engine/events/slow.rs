@@ -7,7 +7,7 @@
 
 use super::EventDelivery;
 use super::topology::topology;
-use super::tree::lag::{LOOKS, Positions};
+use super::tree::lag::{LAG_CHECKS, Positions};
 use super::window::{is_awaited, reached};
 use crate::engine::Output;
 use crate::engine::env::Env;
@@ -21,7 +21,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 /// Cap on the number of past exclusions that lengthen a member's probation.
-const MOST_EXCLUSIONS: u32 = 12;
+const MAX_EXCLUSIONS: u32 = 12;
 
 impl Exclusion {
     /// Returns whether the member is excluded from backpressure.
@@ -45,14 +45,14 @@ impl Exclusion {
             return false;
         }
         let since = *self.kept_up_since.get_or_insert(now);
-        now.since(since) >= slow_after * self.times.min(MOST_EXCLUSIONS)
+        now.since(since) >= slow_after * self.times.min(MAX_EXCLUSIONS)
     }
 
     /// Returns whether the member has blocked the emitter without any progress for `slow_after`.
-    fn blocks(&mut self, now: Instant, blocks: bool, stands: bool, slow_after: Duration) -> bool {
+    fn blocks(&mut self, now: Instant, blocks: bool, is_stalled: bool, slow_after: Duration) -> bool {
         match self.blocking_since {
             _ if !blocks => self.blocking_since = None,
-            Some(since) if stands => return now.since(since) >= slow_after,
+            Some(since) if is_stalled => return now.since(since) >= slow_after,
             // The member has just started blocking or has made progress, which restarts the timer.
             _ => self.blocking_since = Some(now),
         }
@@ -73,14 +73,17 @@ impl EventDelivery {
     ///
     /// `live` is the lowest position of the awaited receivers. Returns whether a member was excluded.
     pub(super) fn exclude_blocking(&mut self, env: &mut Env, live: u64) -> bool {
-        let (now, slow_after) = (env.now, env.config.slow_after);
-        let (me, blocked) = (env.own_life(), self.window.unacked() > self.window.bound);
+        let now = env.now;
+        let slow_after = env.config.slow_after;
+        let me = env.own_life();
+        let blocked = self.window.unacked() > self.window.bound;
         // If no other receiver is awaited, nothing throttles the emitter, and an excluded member could never
         // catch up. In that case, and in a tree, a member that has reached `live` is readmitted without
         // probation.
         let has_direct_acks = topology(env).has_direct_acks();
         let others = has_direct_acks && self.window.slowest.1 > 0;
-        let (near, mut slow) = (self.window_bytes(env) / 2, Vec::new());
+        let near = self.window_bytes(env) / 2;
+        let mut slow = Vec::new();
         for (node, peer) in env.peers.iter_mut() {
             let reached = reached(&env.links, &env.neighbours, me, peer);
             let blocks = blocked
@@ -89,16 +92,16 @@ impl EventDelivery {
                 && is_awaited(&env.links, &env.members, &env.neighbours, peer);
             let exclusion = &mut peer.exclusion;
             // A member must advance itself. Merely being level with other stalled members is not progress.
-            let moves = reached != exclusion.blocked_at || reached >= self.window.last;
+            let has_advanced = reached != exclusion.blocked_at || reached >= self.window.last;
             let returns = exclusion.is_excluded()
                 && (exclusion.keeps_up(now, self.history.bytes_after(me, reached) <= near, slow_after)
-                    || (!others && reached >= live && moves));
+                    || (!others && reached >= live && has_advanced));
             if returns && exclusion.excluded.take() == Some(Reason::Slow) {
                 env.out.push_back(Output::Slow { node: *node, excluded: false });
             }
             // A tree has no speed trials, so the slowest subtree is timed out even if it makes progress.
-            let stands = reached == exclusion.blocked_at || (!has_direct_acks && reached == live);
-            if exclusion.blocks(now, blocks, stands, slow_after) {
+            let is_stalled = reached == exclusion.blocked_at || (!has_direct_acks && reached == live);
+            if exclusion.blocks(now, blocks, is_stalled, slow_after) {
                 slow.push(*node);
             }
             exclusion.blocked_at = reached;
@@ -129,11 +132,12 @@ impl EventDelivery {
     ///
     /// `positions` holds this node's position at each of the recent lag checks.
     pub(super) fn exclude_laggards(&mut self, env: &mut Env, origin: Life, positions: &Positions) -> bool {
-        let (now, much) = (env.now, self.window_bytes(env) / 2);
+        let now = env.now;
+        let threshold = self.window_bytes(env) / 2;
         let mut found = false;
         for link in env.links.values_mut().filter(|link| link.feeds(origin) && !link.is_guest) {
-            let lacks = self.history.bytes_after(origin, link.reached_by_others(origin));
-            if lacks <= much {
+            let backlog = self.history.bytes_after(origin, link.reached_by_others(origin));
+            if backlog <= threshold {
                 link.flow.excluded.remove(&origin);
                 continue;
             }
@@ -147,8 +151,8 @@ impl EventDelivery {
             // Count only the backlog that is older than the child's allowance. A burst that has just arrived
             // is not the child's fault.
             let depth = link.flow.subtrees.get(&origin).map_or(0, |subtree| usize::from(subtree.depth));
-            let recent = self.history.bytes_after(origin, positions[looks_at_depth(depth) - 1]);
-            if lacks.saturating_sub(recent) > much && link.flow.excluded.insert(origin) {
+            let recent = self.history.bytes_after(origin, positions[allowed_lag_checks(depth) - 1]);
+            if backlog.saturating_sub(recent) > threshold && link.flow.excluded.insert(origin) {
                 found = true;
                 env.counters.slow += 1;
             }
@@ -159,16 +163,16 @@ impl EventDelivery {
     /// Excludes a receiver that requests a large backlog of old events, until it catches up. Applies only in
     /// a tree, where the replay would stall receivers that already have those events.
     pub(super) fn exclude_if_replaying(&mut self, env: &mut Env, id: LinkId, origin: Life) {
-        let itself = origin == env.own_life();
-        let past = if itself { Some(&self.window.past) } else { self.tree.past(origin) };
+        let is_own_origin = origin == env.own_life();
+        let past = if is_own_origin { Some(&self.window.past) } else { self.tree.past(origin) };
         let Some(past) = past.filter(|_| topology(env).has_forwarders()) else { return };
         let Some(link) = env.links.get(&id).filter(|link| link.feeds(origin)) else { return };
         let next = link.flow.cursors.get(&origin).map_or(1, |cursor| cursor.next);
         if !past.is_old(next) || self.history.bytes_after(origin, next - 1) <= self.window_bytes(env) / 2 {
             return;
         }
-        let link = env.links.get_mut(&id).expect("just found");
-        if !itself {
+        let link = env.links.get_mut(&id).expect("the entry was looked up above");
+        if !is_own_origin {
             link.flow.excluded.insert(origin);
         } else if let Some(peer) = link.peer().and_then(|life| env.peers.get_mut(&life.node)) {
             peer.exclusion.excluded.get_or_insert(Reason::Replays);
@@ -194,7 +198,9 @@ impl EventDelivery {
         };
         let is_current =
             self.history.bytes_after(origin, link.reached_by_others(origin)) <= self.window_bytes(env) / 2;
-        if is_current && env.links.get_mut(&id).expect("just found").flow.excluded.remove(&origin) {
+        if is_current
+            && env.links.get_mut(&id).expect("the entry was looked up above").flow.excluded.remove(&origin)
+        {
             self.tree.track_receivers(env, origin);
         }
     }
@@ -202,10 +208,12 @@ impl EventDelivery {
 
 /// Excludes a slow member, so that this node's emitters no longer wait for it.
 fn exclude(env: &mut Env, node: NodeId) {
-    let exclusion = &mut env.peers.get_mut(&node).expect("the caller found it").exclusion;
+    let exclusion =
+        &mut env.peers.get_mut(&node).expect("the caller has checked that the entry exists").exclusion;
     exclusion.excluded = Some(Reason::Slow);
     exclusion.times += 1;
-    (exclusion.blocking_since, exclusion.kept_up_since) = (None, None);
+    exclusion.blocking_since = None;
+    exclusion.kept_up_since = None;
     env.counters.slow += 1;
     env.out.push_back(Output::Slow { node, excluded: true });
 }
@@ -214,6 +222,6 @@ fn exclude(env: &mut Env, node: NodeId) {
 ///
 /// The allowance is half of `slow_after` for a leaf and approaches `slow_after` for deep subtrees. The
 /// forwarder closest to a slow receiver therefore times out first, and no healthy subtree is excluded.
-fn looks_at_depth(depth: usize) -> usize {
-    (LOOKS * (depth + 1)).div_ceil(depth + 2)
+fn allowed_lag_checks(depth: usize) -> usize {
+    (LAG_CHECKS * (depth + 1)).div_ceil(depth + 2)
 }

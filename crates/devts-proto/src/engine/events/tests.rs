@@ -35,7 +35,7 @@ fn events_are_delivered_once_and_in_order() {
         (delivered.collect::<Vec<_>>(), env.take_sent(2))
     };
     assert_eq!(receive(1, 2).0, [(1, 2)]);
-    assert_eq!(receive(1, 3).0, [(3, 1)], "only the new end of the run");
+    assert_eq!(receive(1, 3).0, [(3, 1)], "only the new suffix of the run is delivered");
     let (delivered, sent) = receive(6, 1);
     assert_eq!((delivered, sent), (Vec::new(), alloc::vec![Frame::Want { origin: life(2), from: 4 }]));
 }
@@ -48,7 +48,7 @@ fn an_emitter_waits_for_the_slowest_member() {
         let mut batch = run(1, 60_000);
         last = events.emit(&mut env, &[RunMark { start: 0, count: 1 }], &mut batch);
     }
-    assert!((8..=10).contains(&last), "half of the history: {last}");
+    assert!((8..=10).contains(&last), "the window should be half of the history, but ended at event {last}");
     let room = |env: &mut Env| env.out.drain(..).any(|output| output == Output::Room(Room::Events));
     events.on_have(&mut env, link(2), alloc::vec![(life(1), last)]);
     assert!(!room(&mut env) && !events.may_emit(&mut env));
@@ -76,7 +76,7 @@ fn fragments_of_a_dead_emitter_are_dropped_once_no_more_arrive() {
 }
 
 #[test]
-fn links_keep_nothing_of_an_origin_that_ended_long_ago() {
+fn forgetting_an_origin_clears_its_link_state() {
     let (mut env, mut events) = start(2);
     events.on_run(&mut env, link(2), life(2), 1, 1, &run(1, 10).into());
     events.on_want(&mut env, link(3), life(2), 1);
@@ -90,17 +90,17 @@ fn links_keep_nothing_of_an_origin_that_ended_long_ago() {
 }
 
 #[test]
-fn a_peer_that_wants_events_which_were_never_emitted_is_closed() {
+fn requesting_events_that_were_never_emitted_closes_the_link() {
     let (mut env, mut events) = start(1);
     events.on_want(&mut env, link(2), life(1), u64::MAX);
-    assert!(env.links.contains_key(&link(2)), "it only ends the request");
+    assert!(env.links.contains_key(&link(2)), "u64::MAX unsubscribes and is not a violation");
     events.on_want(&mut env, link(2), life(1), 9);
     assert!(!env.links.contains_key(&link(2)));
 }
 
 /// The link on which the events after the gap were requested breaks before they arrive.
 #[test]
-fn the_end_of_an_origin_waits_for_the_events_after_a_gap() {
+fn ended_output_waits_for_the_events_after_a_gap() {
     let (mut env, mut events) = start(2);
     env.members.fail(life(2).node, env.now);
     events.origin_departed(&mut env, life(2));
@@ -114,11 +114,11 @@ fn the_end_of_an_origin_waits_for_the_events_after_a_gap() {
     events.reassign_repairs(&mut env, link(3));
     assert!(!events.report_ends(&mut env));
     env.now = env.now + Duration::from_secs(10);
-    assert!(events.report_ends(&mut env), "it does not wait for ever");
+    assert!(events.report_ends(&mut env), "the wait for the events times out");
 }
 
 #[test]
-fn a_peer_cannot_fill_the_memory_with_types_of_nodes_that_it_makes_up() {
+fn type_tables_of_unknown_origins_are_bounded() {
     let (mut env, mut events) = start(2);
     let entry = TypeEntry { name: "n".into(), version: 1, shape: 0, codec: 0 };
     for made_up in (100..).take(2 * acks::MAX_ORIGINS) {
@@ -126,12 +126,12 @@ fn a_peer_cannot_fill_the_memory_with_types_of_nodes_that_it_makes_up() {
     }
     assert_eq!(events.types.len(), acks::MAX_ORIGINS);
     events.on_types(&mut env, link(3), life(3), 0, alloc::vec![entry]);
-    assert!(events.types.contains_key(&life(3)), "a member's own types always count");
+    assert!(events.types.contains_key(&life(3)), "a member's own types are always accepted");
 }
 
 /// Peers can send ages of processes that this node has already forgotten, so no position ever follows.
 #[test]
-fn ages_without_positions_do_not_fill_the_memory_for_good() {
+fn buffered_ages_expire_when_no_position_follows() {
     let (mut env, mut events) = start(1);
     let hour = Duration::from_secs(3600);
     let age_of = |number, env: &Env, events: &mut EventDelivery| {
@@ -140,7 +140,11 @@ fn ages_without_positions_do_not_fill_the_memory_for_good() {
         events.age(env, life(number))
     };
     events.learn_ages(&env, (100..100 + (1 << 16)).map(|number| (life(number), 0)).collect());
-    assert_eq!(age_of(10, &env, &mut events), env.config.forget_after, "there is no room");
+    assert_eq!(
+        age_of(10, &env, &mut events),
+        env.config.forget_after,
+        "the age is dropped because the buffer is full"
+    );
     env.now = env.now + hour;
     events.forget_origins(&mut env);
     assert_eq!(age_of(11, &env, &mut events), 2 * hour);

@@ -109,7 +109,7 @@ impl SendWindow {
     /// Removes the batches that are fully acknowledged at position `live`.
     fn trim(&mut self, live: u64) {
         while self.batches.front().is_some_and(|(last, _)| *last <= live) {
-            self.acked = self.batches.pop_front().expect("just seen").1;
+            self.acked = self.batches.pop_front().expect("the front batch was checked above").1;
         }
     }
 }
@@ -132,13 +132,13 @@ impl EventDelivery {
 
     /// Returns whether the send window has capacity. If not, requests immediate acknowledgements.
     pub(crate) fn may_emit(&mut self, env: &mut Env) -> bool {
-        let may = self.window.unacked() <= self.window.limit().max(1);
-        if !may {
+        let has_capacity = self.window.unacked() <= self.window.limit().max(1);
+        if !has_capacity {
             // Receivers normally delay acknowledgements, which would stall the blocked emitter.
             self.window.full = true;
             self.hasten(env);
         }
-        may
+        has_capacity
     }
 
     /// Returns whether all events and calls have been acknowledged by the members that this node sends to.
@@ -154,50 +154,53 @@ impl EventDelivery {
                 || others_keep && peer.exclusion.is_far_behind()
         };
         let is_flushed = |peer: &Peer| peer.session.is_flushed() && has_all(peer);
-        let lacking = |node: NodeId| env.members.alive(node).is_some();
+        let is_member = |node: NodeId| env.members.alive(node).is_some();
         self.window.batches.is_empty()
-            && env.peers.iter().all(|(node, peer)| !lacking(*node) || is_flushed(peer))
+            && env.peers.iter().all(|(node, peer)| !is_member(*node) || is_flushed(peer))
     }
 
     /// Recomputes both watermarks, drops events that are no longer needed, and wakes blocked emitters.
     pub(crate) fn update_window(&mut self, env: &mut Env) {
         let last = self.window.last;
-        // `all` is the lowest position of any tracked peer. `least` is the lowest position of an awaited
-        // receiver.
-        let (mut all, mut least, mut lacking, mut held) = (last, last, 0, false);
+        // `lowest_tracked` is the lowest position of any tracked peer. `least` is the lowest position of an
+        // awaited receiver.
+        let mut lowest_tracked = last;
+        let mut least = last;
+        let mut slowest_count = 0;
+        let mut held = false;
         for peer in env.peers.values() {
             // A peer that restored a snapshot can be ahead of `last`.
             let acked = acked_upto(env, peer).min(last);
-            all = all.min(acked);
+            lowest_tracked = lowest_tracked.min(acked);
             let excluded = peer.exclusion.is_excluded();
             held |= excluded || peer.exclusion.blocking_since.is_some();
             if excluded || !is_awaited(&env.links, &env.members, &env.neighbours, peer) {
                 continue;
             }
-            lacking = if acked < least { 1 } else { lacking + usize::from(acked == least) };
+            slowest_count = if acked < least { 1 } else { slowest_count + usize::from(acked == least) };
             least = least.min(acked);
         }
         if !topology(env).has_direct_acks() {
             // In a tree, distant nodes do not acknowledge to this node, so no further event becomes stable.
             // Only eviction limits the history.
-            all = env.stable;
+            lowest_tracked = env.stable;
             // Keep waiting for receivers that are between two parents.
             for has in self.tree.detached_positions(env, env.own_life()) {
-                lacking = if has < least { 1 } else { lacking + usize::from(has == least) };
+                slowest_count = if has < least { 1 } else { slowest_count + usize::from(has == least) };
                 least = least.min(has);
             }
         }
         if env.peers.is_empty() || env.members.awaits_return() {
             // Retain the events for members that join or return later.
-            all = env.stable;
+            lowest_tracked = env.stable;
         }
-        self.window.slowest = (least, lacking);
+        self.window.slowest = (least, slowest_count);
         self.window.trim(least);
-        env.stable = env.stable.max(all);
+        env.stable = env.stable.max(lowest_tracked);
         self.window.bound = self.window_lower_bound(env);
         self.watch_pace(env);
         let me = env.own_life();
-        self.history.retire(me, all);
+        self.history.retire(me, lowest_tracked);
         if (held || self.window.unacked() > self.window.bound) && self.exclude_blocking(env, least) {
             // The slowest receiver has changed. The recursion ends because each round excludes a member.
             return self.update_window(env);
@@ -205,7 +208,8 @@ impl EventDelivery {
         if self.history.is_full() {
             // Never evict an own event that an awaited receiver has not acknowledged.
             let protect = Vector::from([(me, least)]);
-            let (links, peers) = (&env.links, &env.peers);
+            let links = &env.links;
+            let peers = &env.peers;
             let under_way = |origin, last| links.values().any(|link| link.is_sending(origin, last, peers));
             env.counters.events_evicted += self.history.evict(&protect, under_way) as u64;
         }
@@ -251,8 +255,9 @@ pub(crate) fn share(env: &Env, origins: usize) -> u64 {
 }
 
 /// Returns the last of this node's events that a peer and all awaited receivers below it have acknowledged.
-pub(super) fn reached(links: &Table<LinkId, Link>, near: &Neighbours, me: Life, peer: &Peer) -> u64 {
-    let link = peer.link.filter(|_| !Topology::of(near).has_direct_acks()).and_then(|link| links.get(&link));
+pub(super) fn reached(links: &Table<LinkId, Link>, neighbours: &Neighbours, me: Life, peer: &Peer) -> u64 {
+    let link =
+        peer.link.filter(|_| !Topology::of(neighbours).has_direct_acks()).and_then(|link| links.get(&link));
     link.map_or(peer.acked, |link| link.acked_below(me, peer.acked))
 }
 
@@ -263,13 +268,13 @@ pub(super) fn reached(links: &Table<LinkId, Link>, near: &Neighbours, me: Life, 
 pub(crate) fn is_awaited(
     links: &Table<LinkId, Link>,
     members: &Members,
-    near: &Neighbours,
+    neighbours: &Neighbours,
     peer: &Peer,
 ) -> bool {
     let node = peer.life.node;
-    let fed = |link: &Link| near.contains(node) || link.feeds(members.me().life);
-    let linked =
-        Topology::of(near).has_direct_acks() || peer.link.and_then(|link| links.get(&link)).is_some_and(fed);
+    let fed = |link: &Link| neighbours.contains(node) || link.feeds(members.me().life);
+    let linked = Topology::of(neighbours).has_direct_acks()
+        || peer.link.and_then(|link| links.get(&link)).is_some_and(fed);
     linked && members.alive(node).is_some_and(|claim| !claim.is_guest())
 }
 

@@ -70,7 +70,7 @@ impl EventDelivery {
                 Stopped::NoCredit if out.len() == start => *origin,
                 Stopped::NoCredit | Stopped::NothingLeft => continue,
             };
-            env.links.get_mut(&id).expect("found above").flow.next_origin = Some(turn);
+            env.links.get_mut(&id).expect("the entry was looked up above").flow.next_origin = Some(turn);
             return;
         }
     }
@@ -87,7 +87,8 @@ impl EventDelivery {
         // Type entries must precede the events that refer to them.
         self.write_types(env, id, origin, out);
         let Some(link) = env.links.get_mut(&id) else { return Stopped::NothingLeft };
-        let (checksum, encrypted) = (link.payload_checksum(), link.encrypted);
+        let checksum = link.payload_checksum();
+        let encrypted = link.encrypted;
         let flow = &mut link.flow;
         let Some(cursor) = flow.cursors.get_mut(&origin) else { return Stopped::NothingLeft };
         while out.len() < end {
@@ -128,11 +129,11 @@ impl EventDelivery {
         let me = env.own_life();
         let Some(link) = env.links.get_mut(&id) else { return };
         match from {
-            0 => return env.close_misbehaving(id, "it wants the event before the first"),
+            0 => return env.close_misbehaving(id, "requested the invalid sequence number 0"),
             // The origin cannot be pruned. The peer merely has a newer link to this node.
             u64::MAX if origin == me => return,
             from if origin == me && from - 1 > self.window.highest_known() => {
-                return env.close_misbehaving(id, "it has events that were never emitted");
+                return env.close_misbehaving(id, "acknowledged events that were never emitted");
             }
             u64::MAX => {
                 link.flow.cursors.remove(&origin);

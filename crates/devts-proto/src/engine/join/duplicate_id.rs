@@ -22,7 +22,7 @@ use core::time::Duration;
 
 /// How long a process that displaced another one is protected from being displaced itself. Without this, two
 /// supervised processes would evict each other forever.
-const TRUCE: Duration = Duration::from_secs(600);
+const DISPLACEMENT_PROTECTION: Duration = Duration::from_secs(600);
 /// Number of dials before a duplicate counts as gone, to tolerate packet loss.
 const TRIES: u8 = 2;
 
@@ -43,19 +43,19 @@ struct Sought {
     /// The address at which the duplicate has responded.
     runs_at: Option<SocketAddr>,
     /// When to probe that address again.
-    ask_at: Instant,
+    probe_at: Instant,
 }
 
 impl Sought {
     fn new(boot: u64) -> Sought {
-        Sought { boot, runs_at: None, ask_at: Instant::NEVER }
+        Sought { boot, runs_at: None, probe_at: Instant::NEVER }
     }
 }
 
 impl Duplicates {
     /// Returns when to probe the duplicate again, or `None` if no search is in progress.
     pub(crate) fn due(&self) -> Option<Instant> {
-        self.sought.as_ref().map(|sought| sought.ask_at)
+        self.sought.as_ref().map(|sought| sought.probe_at)
     }
 
     /// Returns the address of a running duplicate that this node is waiting for.
@@ -66,8 +66,9 @@ impl Duplicates {
 
 /// Turns a `Hello` into a lookup of the newest process with this node's id. The response is a refusal with
 /// that process's address.
-pub(crate) fn asks_for_duplicate(hello: &mut Hello) {
-    (hello.life.boot, hello.joining) = (0, false);
+pub(crate) fn make_lookup_hello(hello: &mut Hello) {
+    hello.life.boot = 0;
+    hello.joining = false;
 }
 
 impl Join {
@@ -77,7 +78,7 @@ impl Join {
         let me = env.own_life();
         let purpose = env.links.get(&id).and_then(|link| link.purpose);
         if let Some(DialPurpose::Duplicate { .. }) = purpose {
-            end_question(env, id);
+            close_lookup(env, id);
             // The lookup was accepted instead of refused, so that node knows of no duplicate.
             self.duplicate_is_gone(env);
             return true;
@@ -85,20 +86,20 @@ impl Join {
         if !env.stage_is_joining() {
             return false;
         }
-        let is_it = hello.life.node == me.node && hello.life != me;
-        let boot = if is_it { hello.life.boot } else { hello.highest_boot };
-        let is_other = is_it || boot != me.boot || handshake::boot_is_used(env, id, boot);
+        let is_duplicate = hello.life.node == me.node && hello.life != me;
+        let boot = if is_duplicate { hello.life.boot } else { hello.highest_boot };
+        let is_other = is_duplicate || boot != me.boot || handshake::boot_is_used(env, id, boot);
         let is_free = hello.features & ID_IS_FREE != 0;
         let Some(DialPurpose::Seed(seed)) = purpose else { return false };
         if self.duplicates.sought.is_none() && (is_free || !is_other || boot <= self.duplicates.gone) {
             return false;
         }
-        let there = env.links[&id].remote.map_or(self.seeds[seed].to, Target::Address);
+        let target = env.links[&id].remote.map_or(self.seeds[seed].to, Target::Address);
         self.seed_waits(env, seed);
-        end_question(env, id);
+        close_lookup(env, id);
         if self.duplicates.sought.is_none() {
             self.duplicates.sought = Some(Sought::new(boot));
-            env.dial(DialPurpose::Duplicate { at: None, tries: 1 }, there);
+            env.dial(DialPurpose::Duplicate { at: None, tries: 1 }, target);
         }
         true
     }
@@ -116,9 +117,10 @@ impl Join {
             return false;
         }
         self.seed_waits(env, seed);
-        end_question(env, id);
+        close_lookup(env, id);
         if !is_looking {
-            (self.duplicates.protected, self.duplicates.sought) = (Some(at), Some(Sought::new(0)));
+            self.duplicates.protected = Some(at);
+            self.duplicates.sought = Some(Sought::new(0));
             dial_duplicate(env, at, 1);
         }
         true
@@ -135,7 +137,7 @@ impl Join {
         let Some(DialPurpose::Duplicate { at, .. }) = env.links.get(&id).and_then(|link| link.purpose) else {
             return false;
         };
-        end_question(env, id);
+        close_lookup(env, id);
         if self.duplicates.sought.is_none() {
             // This node has joined in the meantime.
             return true;
@@ -157,7 +159,8 @@ impl Join {
 
     fn duplicate_runs(&mut self, env: &mut Env, at: SocketAddr) {
         if let Some(sought) = &mut self.duplicates.sought {
-            (sought.runs_at, sought.ask_at) = (Some(at), env.now + env.config.redial_after);
+            sought.runs_at = Some(at);
+            sought.probe_at = env.now + env.config.redial_after;
             env.out.push_back(Output::IdInUse { address: at });
         }
     }
@@ -180,7 +183,7 @@ impl Join {
     fn duplicate_is_gone(&mut self, env: &mut Env) {
         if let Some(sought) = self.duplicates.sought.take() {
             self.duplicates.gone = self.duplicates.gone.max(sought.boot);
-            self.seeds_go_on(env);
+            self.resume_seeds(env);
         }
     }
 
@@ -188,9 +191,9 @@ impl Join {
     pub(crate) fn await_duplicate(&mut self, env: &mut Env) -> bool {
         let Some(sought) = &mut self.duplicates.sought else { return false };
         if let Some(at) = sought.runs_at
-            && sought.ask_at <= env.now
+            && sought.probe_at <= env.now
         {
-            sought.ask_at = Instant::NEVER;
+            sought.probe_at = Instant::NEVER;
             dial_duplicate(env, at, 1);
         }
         true
@@ -226,7 +229,7 @@ impl Join {
             self.duplicate_reported_at = Some(now);
             env.out.push_back(Output::Supersedes { older, address: at });
         }
-        handshake::turn_away(env, link, Refusal::Superseded, younger);
+        handshake::refuse_with_address(env, link, Refusal::Superseded, younger);
     }
 }
 
@@ -237,7 +240,7 @@ pub(crate) fn is_free_for(env: &Env, joiner: Life) -> u64 {
 }
 
 /// Closes a lookup link, without counting that as a failed dial.
-fn end_question(env: &mut Env, id: LinkId) {
+fn close_lookup(env: &mut Env, id: LinkId) {
     if let Some(link) = env.links.get_mut(&id) {
         link.purpose = None;
     }
@@ -274,9 +277,11 @@ pub(crate) fn sponsor_for_newer(env: &Env, hello: &Hello) -> Option<SocketAddr> 
 ///
 /// This happens if the two processes cannot reach each other, or run older versions that do not look for
 /// duplicates.
-pub(crate) fn fights(env: &Env, hello: &Hello) -> bool {
+pub(crate) fn would_displace_protected(env: &Env, hello: &Hello) -> bool {
     let evictor = env.members.get(hello.life.node).filter(|known| {
-        known.evicted && known.claim.life != hello.life && env.now.since(known.since) < TRUCE
+        known.evicted
+            && known.claim.life != hello.life
+            && env.now.since(known.since) < DISPLACEMENT_PROTECTION
     });
     let elsewhere = evictor.is_some_and(|known| known.claim.address != hello.address);
     hello.joining && elsewhere && env.hears_directly(hello.life.node)

@@ -30,7 +30,7 @@ const PRESENT: Duration = Duration::from_secs(30);
 /// How long a candidate with a lower address is preferred after its last `Hello`.
 const PREFERRED: Duration = Duration::from_secs(3);
 /// Maximum number of concurrent vote requests.
-const PARALLEL_QUESTIONS: usize = 32;
+const PARALLEL_VOTE_REQUESTS: usize = 32;
 
 /// A joiner's election state.
 #[derive(Debug, Default)]
@@ -82,7 +82,8 @@ impl Join {
         self.founding.joiners.retain(|_, joiner| now < joiner.met_at + PRESENT);
         let sees_majority = is_majority(env, self.founding.joiners.len());
         let before = core::mem::replace(&mut self.founding.sees_majority, sees_majority);
-        let (life, address) = (env.own_life(), env.members.me().address);
+        let life = env.own_life();
+        let address = env.members.me().address;
         if before && sees_majority && self.may_vote_for(env, life, address) {
             self.founding.voted_for = Some((life, now + TERM));
             self.ask_for_votes(env);
@@ -93,7 +94,7 @@ impl Join {
     fn ask_for_votes(&mut self, env: &mut Env) {
         let now = env.now;
         let is_vote = |link: &&Link| matches!(link.purpose, Some(DialPurpose::Vote));
-        let free = PARALLEL_QUESTIONS.saturating_sub(env.links.values().filter(is_vote).count());
+        let free = PARALLEL_VOTE_REQUESTS.saturating_sub(env.links.values().filter(is_vote).count());
         let Founding { joiners, votes, .. } = &mut self.founding;
         let due = joiners.iter_mut().filter(|(_, joiner)| {
             joiner.asked_at + ROUND <= now && votes.get(&joiner.node).is_none_or(|until| *until <= now)
@@ -182,7 +183,8 @@ impl Join {
     /// own vote.
     fn may_vote_for(&self, env: &Env, candidate: Life, address: SocketAddr) -> bool {
         let now = env.now;
-        let (me, founding) = (env.members.me(), &self.founding);
+        let me = env.members.me();
+        let founding = &self.founding;
         let is_free = founding
             .voted_for
             .is_none_or(|(life, until)| now >= until || life == candidate || life == me.life);

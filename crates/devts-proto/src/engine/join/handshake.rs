@@ -1,6 +1,6 @@
 //! The link handshake: `Hello`, refusals, tie-breaking between duplicate links, and session resumption.
 
-use super::duplicate_id::asks_for_duplicate;
+use super::duplicate_id::make_lookup_hello;
 use super::{Join, NOTICE_INTERVAL, cluster_name, dial_back, duplicate_id};
 use crate::claim::GUEST;
 use crate::engine::env::link::{ConnectionId, DialPurpose, Link, Phase};
@@ -38,16 +38,19 @@ impl Join {
         env.next_dial += 1;
         let mut hello = self.own_hello(env, expects, dial, 0);
         match purpose {
-            Some(DialPurpose::Duplicate { .. }) => asks_for_duplicate(&mut hello),
+            Some(DialPurpose::Duplicate { .. }) => make_lookup_hello(&mut hello),
             Some(DialPurpose::Vote) => hello.features |= VOTE,
             _ => {}
         }
-        let (now, life) = (env.now, env.own_life());
-        let open = env.links.get_mut(&link).expect("it was just found");
+        let now = env.now;
+        let life = env.own_life();
+        let open = env.links.get_mut(&link).expect("the link was looked up above");
         open.phase = Phase::Handshake;
-        (open.since, open.last_sent) = (now, now);
-        (open.connection, open.replaces) = (Some((life, dial)), hello.last_link);
-        open.greeted_as_joiner = hello.joining;
+        open.since = now;
+        open.last_sent = now;
+        open.connection = Some((life, dial));
+        open.replaces = hello.last_link;
+        open.sent_hello_as_joiner = hello.joining;
         env.send_frame(link, &Frame::Hello(hello.into()));
     }
 
@@ -80,7 +83,7 @@ impl Join {
     /// Handles a `Hello` that does not start a regular link, and returns `true` if it closed the link.
     ///
     /// That covers dial-backs, other clusters, vote requests and duplicate lookups.
-    pub(crate) fn answers_question(
+    pub(crate) fn handle_special_hello(
         &mut self,
         env: &mut Env,
         id: LinkId,
@@ -108,7 +111,7 @@ impl Join {
     pub(crate) fn identified(&mut self, env: &mut Env, id: LinkId, hello: Hello, dialled: bool) {
         let life = env.own_life();
         let highest = if joins_by_another_seed(env, &hello) { 0 } else { newest_boot(env, hello.life.node) };
-        let link = env.links.get_mut(&id).expect("the caller found it");
+        let link = env.links.get_mut(&id).expect("the caller has checked that the entry exists");
         link.decoder.greeted();
         link.phase = Phase::Identified(hello.life);
         link.joining = hello.joining;
@@ -160,7 +163,9 @@ pub(crate) fn reason_to_refuse(env: &Env, hello: &Hello, dialled: bool) -> Optio
     let known = newest_boot(env, hello.life.node);
     // An outdated joiner is not refused. It learns the highest boot number from our `Hello` and retries above
     // it.
-    if (known > hello.life.boot && (dialled || !hello.joining)) || duplicate_id::fights(env, hello) {
+    if (known > hello.life.boot && (dialled || !hello.joining))
+        || duplicate_id::would_displace_protected(env, hello)
+    {
         return Some(Refusal::Superseded);
     }
     if env.members.alive(hello.life.node).is_none() && !env.members.has_room() {
@@ -210,11 +215,11 @@ fn newest_boot(env: &Env, node: NodeId) -> u64 {
 
 /// Sends a refusal and closes the link.
 pub(crate) fn refuse(env: &mut Env, link: LinkId, refusal: Refusal) {
-    turn_away(env, link, refusal, None);
+    refuse_with_address(env, link, refusal, None);
 }
 
 /// Like [`refuse`], but includes the address of another node.
-pub(crate) fn turn_away(env: &mut Env, link: LinkId, refusal: Refusal, at: Option<SocketAddr>) {
+pub(crate) fn refuse_with_address(env: &mut Env, link: LinkId, refusal: Refusal, at: Option<SocketAddr>) {
     send_refusal(env, link, refusal, refusal.to_string(), at);
     env.close(link, CloseReason::Refused(refusal));
 }
@@ -241,7 +246,8 @@ pub(crate) fn send_refusal(
     at: Option<SocketAddr>,
 ) {
     env.counters.refused += 1;
-    let (min_version, max_version) = (MIN_VERSION, MAX_VERSION);
+    let min_version = MIN_VERSION;
+    let max_version = MAX_VERSION;
     env.send_frame(link, &Frame::Refuse { reason, min_version, max_version, text, at });
 }
 
@@ -257,7 +263,7 @@ pub(crate) fn send_resume(env: &mut Env, id: LinkId, node: NodeId) {
 /// it did.
 pub(crate) fn on_resume(env: &mut Env, rpc: &mut Rpc, id: LinkId, down: Option<u32>, resume: Resume) {
     let Some(life) = env.links.get(&id).and_then(Link::active_peer) else {
-        return env.close_misbehaving(id, "a resume before the link was in use");
+        return env.close_misbehaving(id, "sent Resume before the handshake was complete");
     };
     let Some(peer) = env.peers.get_mut(&life.node) else { return };
     if peer.session.is_outdated(resume) {

@@ -16,10 +16,10 @@ use alloc::vec::Vec;
 use core::fmt;
 
 /// Checks a peer's claim and certificate names, and returns the reason if the peer is refused.
-type Judge = dyn Fn(&Claim, &[String]) -> Result<(), String> + Send;
+type AdmissionRule = dyn Fn(&Claim, &[String]) -> Result<(), String> + Send;
 
 /// The user's admission rule.
-pub(crate) struct Admission(pub(crate) Box<Judge>);
+pub(crate) struct Admission(pub(crate) Box<AdmissionRule>);
 
 impl fmt::Debug for Admission {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

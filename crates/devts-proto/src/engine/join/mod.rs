@@ -27,16 +27,16 @@ use founding::{Founding, ROUND};
 use identity::Admission;
 
 /// Maximum backoff between dials of a seed while this node is alone.
-const MAX_PAUSE_ALONE: Duration = Duration::from_secs(5);
+const MAX_BACKOFF_ALONE: Duration = Duration::from_secs(5);
 /// Maximum delay between lookups of a name that has never resolved.
-const LOOKUP_PAUSE: Duration = Duration::from_secs(1);
+const LOOKUP_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Minimum interval between repeated reports that this node is refused, or that an older process has its id.
 const NOTICE_INTERVAL: Duration = Duration::from_secs(60);
 /// Maximum number of seeds dialled concurrently.
 const PARALLEL_DIALS: usize = 8;
 /// How long to wait for a `Hello` from a newly resolved address before dialling the same seed again in
 /// parallel.
-const GREETING_DELAY: Duration = Duration::from_millis(500);
+const HELLO_DELAY: Duration = Duration::from_millis(500);
 
 /// The state of joining, and of the seed addresses after the join.
 #[derive(Debug)]
@@ -179,7 +179,7 @@ impl Join {
             return;
         }
         self.hold_round(env);
-        let under_way = seeds_under_way(env);
+        let under_way = seeds_in_progress(env);
         let dials = (0..self.seeds.len()).map(|index| (self.seed_next_dial(env, index, &under_way), index));
         let mut due: Vec<(Instant, usize)> = dials.filter(|(at, _)| *at <= now).collect();
         // Longest waiting first, so that unresponsive addresses cannot starve the other seeds.
@@ -217,7 +217,7 @@ impl Join {
         };
         let seed = &mut self.seeds[index];
         if seed.led_to.len() < env.config.max_members && seed.led_to.insert(to) {
-            seed.again_at = Some(env.now + GREETING_DELAY);
+            seed.again_at = Some(env.now + HELLO_DELAY);
         }
     }
 
@@ -231,15 +231,17 @@ impl Join {
         if let Some(due) = self.duplicates.due() {
             return due;
         }
-        let under_way = seeds_under_way(env);
+        let under_way = seeds_in_progress(env);
         let seeds = if under_way.len() < PARALLEL_DIALS { self.seeds.len() } else { 0 };
         let dials = (0..seeds).map(|seed| self.seed_next_dial(env, seed, &under_way));
         dials.fold(self.next_round(env), Instant::min)
     }
 
     fn back_off_seed(&mut self, env: &mut Env, index: usize) {
-        let (now, longest, dice) = (env.now, longest_pause(env), env.rng.below(512));
-        self.seeds[index].redial.back_off(now, longest, dice);
+        let now = env.now;
+        let longest = max_seed_backoff(env);
+        let jitter = env.rng.below(512);
+        self.seeds[index].redial.back_off(now, longest, jitter);
     }
 
     /// Records the result of a seed dial. It takes effect when the link closes.
@@ -253,22 +255,25 @@ impl Join {
     /// Marks the seed dials in progress as inconclusive after a suspension, during which their peers may have
     /// timed out.
     pub(super) fn forgive_suspension(&mut self, env: &Env) {
-        seeds_under_way(env).into_iter().for_each(|index| self.seed_answered(index, Prospect::Open));
+        seeds_in_progress(env).into_iter().for_each(|index| self.seed_answered(index, Prospect::Open));
     }
 
     /// Handles the failure or closing of a seed link. A joiner judges the seed only when its last concurrent
     /// dial has finished.
     pub(super) fn seed_ended(&mut self, env: &mut Env, index: usize, why: DialFailure) {
-        let (now, longest) = (env.now, longest_pause(env));
+        let now = env.now;
+        let longest = max_seed_backoff(env);
         let leads_to_member = self.seed_leads_to_member(env, index);
         let is_last = env.links.values().all(|link| link.purpose != Some(DialPurpose::Seed(index)));
         let seed = &mut self.seeds[index];
         if env.stage_is_joining() && (seed.again_at.is_some() || !is_last) {
-            (seed.prospect, seed.again_at) = (Prospect::Open, seed.again_at.map(|_| now));
+            seed.prospect = Prospect::Open;
+            seed.again_at = seed.again_at.map(|_| now);
         } else if why == DialFailure::Unresolved {
             // Names often fail to resolve while machines are starting. Treat the seed as untried and retry
             // soon.
-            (seed.prospect, seed.redial.at) = (Prospect::Open, seed.redial.at.min(now + LOOKUP_PAUSE));
+            seed.prospect = Prospect::Open;
+            seed.redial.at = seed.redial.at.min(now + LOOKUP_RETRY_DELAY);
         } else {
             seed.prospect = core::mem::replace(&mut seed.answer, Prospect::Nobody);
             match seed.prospect {
@@ -284,7 +289,8 @@ impl Join {
 
     /// Adds the address of a member that can admit this node to the seeds, and dials it immediately.
     pub(super) fn join_through(&mut self, env: &mut Env, member: SocketAddr) {
-        let (to, redial) = (Target::Address(member), Backoff::at(env.now, env.config.redial.0));
+        let to = Target::Address(member);
+        let redial = Backoff::at(env.now, env.config.redial.0);
         // Bounded, since any peer can supply addresses.
         let has_room = self.seeds.len() < env.config.max_members;
         match self.seeds.iter_mut().find(|seed| seed.to == to) {
@@ -314,7 +320,7 @@ impl Join {
     }
 
     /// Resets the backoff and dials all seeds, after the search for a duplicate has found it gone.
-    pub(super) fn seeds_go_on(&mut self, env: &mut Env) {
+    pub(super) fn resume_seeds(&mut self, env: &mut Env) {
         self.seeds.iter_mut().for_each(|seed| seed.redial = Backoff::at(env.now, env.config.redial.0));
         self.dial_seeds(env);
     }
@@ -336,7 +342,7 @@ impl Join {
         let linked = same && env.direct_link_to(life.node).is_some_and(|other| other != id);
         if linked {
             // Clear the purpose, so that closing the link does not count as a failed dial.
-            env.links.get_mut(&id).expect("found above").purpose = None;
+            env.links.get_mut(&id).expect("the entry was looked up above").purpose = None;
             env.close(id, CloseReason::Duplicate);
             self.seed_reached(env, index, life.node);
         }
@@ -345,7 +351,8 @@ impl Join {
 
     /// Records that a seed leads to the member `node`, and resets its backoff.
     pub(super) fn seed_reached(&mut self, env: &mut Env, index: usize, node: NodeId) {
-        (self.seeds[index].leads_to, self.seeds[index].checked_at) = (Some(node), env.now);
+        self.seeds[index].leads_to = Some(node);
+        self.seeds[index].checked_at = env.now;
         self.seeds[index].prospect = Prospect::Linked;
         self.seeds[index].redial.pause = env.config.redial.0;
     }
@@ -379,9 +386,9 @@ impl Join {
 
     /// Closes all links that introduced this node with its old boot number, and redials the seeds.
     pub(super) fn restart_handshakes(&mut self, env: &mut Env) {
-        let greeted = env.links.values_mut().filter(|link| link.phase != Phase::Dialling);
-        let greeted: Vec<_> = greeted.map(|link| (link.id, link.purpose.take())).collect();
-        for (link, purpose) in greeted {
+        let introduced = env.links.values_mut().filter(|link| link.phase != Phase::Dialling);
+        let introduced: Vec<_> = introduced.map(|link| (link.id, link.purpose.take())).collect();
+        for (link, purpose) in introduced {
             if let Some(DialPurpose::Seed(seed)) = purpose {
                 self.seeds[seed].prospect = Prospect::Open;
                 self.seeds[seed].redial.at = env.now;
@@ -393,12 +400,12 @@ impl Join {
 }
 
 /// Returns the maximum backoff between dials of a seed that leads to no member.
-fn longest_pause(env: &Env) -> Duration {
+fn max_seed_backoff(env: &Env) -> Duration {
     let longest = match env.members.count() {
         _ if founding::founds_by_majority(env) || founding::is_in_minority(env) => ROUND,
         // The view of a joiner can contain a member that is no longer able to admit it.
-        _ if env.stage_is_joining() => MAX_PAUSE_ALONE,
-        1 => MAX_PAUSE_ALONE,
+        _ if env.stage_is_joining() => MAX_BACKOFF_ALONE,
+        1 => MAX_BACKOFF_ALONE,
         _ => env.config.redial.1,
     };
     longest.min(env.config.redial.1)
@@ -412,10 +419,10 @@ fn is_being_admitted(env: &Env) -> bool {
 }
 
 /// Returns the seeds with a dial or handshake in progress.
-fn seeds_under_way(env: &Env) -> Vec<usize> {
-    let coming = env.links.values().filter(|link| !link.is_active());
+fn seeds_in_progress(env: &Env) -> Vec<usize> {
+    let opening = env.links.values().filter(|link| !link.is_active());
     let seed = |link: &Link| if let Some(DialPurpose::Seed(seed)) = link.purpose { Some(seed) } else { None };
-    coming.filter_map(seed).collect()
+    opening.filter_map(seed).collect()
 }
 
 #[cfg(test)]

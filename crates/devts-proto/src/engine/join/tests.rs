@@ -30,7 +30,7 @@ fn a_node_whose_seeds_fail_founds_a_cluster() {
 }
 
 #[test]
-fn a_node_that_expects_others_founds_no_cluster_alone() {
+fn node_with_expect_does_not_found_a_cluster_alone() {
     let (mut env, mut join) = start(Config { expect: 3, ..Config::default() });
     fail_seed(&mut env, &mut join);
     assert_eq!((env.out.pop_front(), env.stage), (None, Stage::Joining { must_join: false }));
@@ -60,7 +60,7 @@ fn a_joiner_votes_for_one_candidate_at_a_time() {
 }
 
 #[test]
-fn silent_seeds_do_not_keep_the_others_from_being_dialled() {
+fn unresponsive_seeds_do_not_starve_other_seeds() {
     let (mut env, mut join) = start(Config { expect: 20, ..Config::default() });
     let redial = join.seeds[0].redial;
     join.seeds = (0..20).map(|seed| Seed::new(Target::Seed(seed), redial)).collect();

@@ -13,7 +13,7 @@ use core::net::SocketAddr;
 pub(crate) fn forward(env: &mut Env, route: &Route, next: Route, what: Piped) {
     let opens = matches!(what, Piped::Bytes { offset: 0, .. });
     // Never answer an `End` with an `End`, which could bounce forever.
-    let says_more = !matches!(what, Piped::End { .. });
+    let is_answerable = !matches!(what, Piped::End { .. });
     let bytes = if let Piped::Bytes { bytes, .. } = &what { bytes.len() } else { 0 };
     let to = next.receiver().filter(|node| !opens || env.hears_directly(*node));
     if to.is_some_and(|to| queue_for(env, to, next, what)) {
@@ -22,7 +22,7 @@ pub(crate) fn forward(env: &mut Env, route: &Route, next: Route, what: Piped) {
         if opens {
             introduce(env, &route.way);
         }
-    } else if says_more {
+    } else if is_answerable {
         env.counters.pipes_broken += 1;
         reply_backwards(env, route, Piped::End { broken: Some(route.at) });
     }

@@ -44,7 +44,7 @@ struct Attempts {
     /// A tunnel to the member was lost, so the next attempt does not wait for a silence timeout.
     lost: bool,
     /// The number of consecutive broken paths, and how many of them broke at the last hop.
-    cut: (u32, u32),
+    broken_paths: (u32, u32),
 }
 
 impl Relay {
@@ -55,8 +55,9 @@ impl Relay {
         detector: &mut Detector,
         node: NodeId,
     ) -> Option<Vec<NodeId>> {
-        let (dice, longest) = (env.rng.below(512), env.config.redial_after);
-        self.tries(env, node).redial.back_off(env.now, longest, dice);
+        let jitter = env.rng.below(512);
+        let longest = env.config.redial_after;
+        self.tries(env, node).redial.back_off(env.now, longest, jitter);
         // Vary the tie-break, so that a retry takes another path of the same length.
         self.paths.turn += 1;
         self.find_path(env, detector, node)
@@ -86,8 +87,8 @@ impl Relay {
             return Instant::NEVER;
         }
         let quarter = env.config.redial_after / 4;
-        let patience = if env.own_life().node < node { quarter } else { quarter * 2 };
-        let silent = peer.any_link.silent_at(env.config.redial_after + patience);
+        let delay = if env.own_life().node < node { quarter } else { quarter * 2 };
+        let silent = peer.any_link.silent_at(env.config.redial_after + delay);
         match self.paths.tries.get(&node) {
             Some(tries) if tries.lost && peer.link.is_none() => tries.redial.at,
             Some(tries) => tries.redial.at.max(silent),
@@ -97,18 +98,22 @@ impl Relay {
 
     fn tries(&mut self, env: &mut Env, node: NodeId) -> &mut Attempts {
         let redial = Backoff::at(env.now, env.config.redial_after / 4);
-        self.paths.tries.entry(node).or_insert(Attempts { redial, lost: false, cut: (0, 0) })
+        self.paths.tries.entry(node).or_insert(Attempts { redial, lost: false, broken_paths: (0, 0) })
     }
 
     /// Resets the backoff and abandons unanswered tunnels, because the member has an active link.
     pub(crate) fn path_found(&mut self, env: &mut Env, node: NodeId) {
         let shortest = env.config.redial_after / 4;
         if let Some(tries) = self.paths.tries.get_mut(&node) {
-            *tries =
-                Attempts { redial: Backoff { pause: shortest, ..tries.redial }, lost: false, cut: (0, 0) };
+            *tries = Attempts {
+                redial: Backoff { pause: shortest, ..tries.redial },
+                lost: false,
+                broken_paths: (0, 0),
+            };
         }
-        let greeting = |link: &LinkId| env.links.get(link).is_some_and(|link| link.phase == Phase::Handshake);
-        let unanswered: Vec<LinkId> = self.opening_tunnels(env, node).filter(greeting).collect();
+        let is_in_handshake =
+            |link: &LinkId| env.links.get(link).is_some_and(|link| link.phase == Phase::Handshake);
+        let unanswered: Vec<LinkId> = self.opening_tunnels(env, node).filter(is_in_handshake).collect();
         for link in unanswered {
             env.close(link, Duplicate);
         }
@@ -117,10 +122,10 @@ impl Relay {
     /// Schedules a new tunnel after an active one closed, or after the peer refused a direct link. The node
     /// with the lower id retries immediately.
     pub(crate) fn path_lost(&mut self, env: &mut Env, node: NodeId) {
-        let patience = if env.own_life().node < node { Duration::ZERO } else { env.config.redial_after / 4 };
+        let delay = if env.own_life().node < node { Duration::ZERO } else { env.config.redial_after / 4 };
         let tries = self.tries(env, node);
         tries.lost = true;
-        tries.redial.at = env.now + patience;
+        tries.redial.at = env.now + delay;
     }
 
     /// Retries immediately on another path after a tunnel hit a broken hop during its handshake.
@@ -128,9 +133,9 @@ impl Relay {
         let dialled = env.links.get(&link).filter(|link| link.dialled && !link.is_active());
         let Some(node) = dialled.and(self.tunnels.get(link)).map(Tunnel::remote) else { return };
         let tries = self.tries(env, node);
-        tries.cut.0 += 1;
-        tries.cut.1 += u32::from(part.0 == node || part.1 == node);
-        if tries.cut.0 < MAX_FAST_RETRIES && tries.cut.1 < MAX_FAST_RETRIES_AT_LAST_HOP {
+        tries.broken_paths.0 += 1;
+        tries.broken_paths.1 += u32::from(part.0 == node || part.1 == node);
+        if tries.broken_paths.0 < MAX_FAST_RETRIES && tries.broken_paths.1 < MAX_FAST_RETRIES_AT_LAST_HOP {
             tries.redial.at = env.now;
         }
     }
@@ -187,18 +192,21 @@ impl Relay {
 
     /// Returns the tunnels to `node` that this node has opened and that are not active yet.
     fn opening_tunnels(&self, env: &Env, node: NodeId) -> impl Iterator<Item = LinkId> {
-        let coming =
+        let is_opening =
             |link: &LinkId| env.links.get(link).is_some_and(|link| !link.is_active() && link.dialled);
-        self.tunnels.leading_to(node).map(|(link, _)| link).filter(coming)
+        self.tunnels.leading_to(node).map(|(link, _)| link).filter(is_opening)
     }
 }
 
 /// Dials a member at the address that a relay observed for it. This happens once per tunnel.
 pub(crate) fn dial_seen(env: &mut Env, node: NodeId, address: SocketAddr) {
     let purpose = DialPurpose::SeenAt(node);
-    let is_under_way = env.links.values().any(|link| link.purpose == Some(purpose));
+    let is_in_progress = env.links.values().any(|link| link.purpose == Some(purpose));
     let is_refused = env.peers.get(&node).is_some_and(|peer| env.now < peer.tunnel_until);
-    if env.members.alive(node).is_some() && env.direct_link_to(node).is_none() && !is_under_way && !is_refused
+    if env.members.alive(node).is_some()
+        && env.direct_link_to(node).is_none()
+        && !is_in_progress
+        && !is_refused
     {
         env.dial(purpose, Target::Address(address));
     }

@@ -28,7 +28,7 @@ fn a_path_avoids_links_that_are_reported_lost() {
 }
 
 #[test]
-fn a_frame_that_cannot_be_forwarded_is_answered() {
+fn relay_notifies_the_sender_when_it_cannot_forward() {
     let mut env = Env::linked_to(2, Config::default());
     let forward = |env: &mut Env, way| {
         let route = Route { way, at: 1, back: false, boot: 1, number: 1 };

@@ -27,7 +27,7 @@ const MAX_OPENING: usize = 64;
 /// All tunnels that end at this node.
 #[derive(Debug, Default)]
 pub(crate) struct Tunnels {
-    pub(crate) of: BTreeMap<LinkId, Tunnel>,
+    pub(crate) by_link: BTreeMap<LinkId, Tunnel>,
     pub(crate) by_connection: BTreeMap<ConnectionId, LinkId>,
     /// The tunnel that was served last, for round-robin scheduling.
     pub(crate) turn: Option<LinkId>,
@@ -102,12 +102,12 @@ impl Tunnel {
 
 impl Tunnels {
     pub(crate) fn get(&self, link: LinkId) -> Option<&Tunnel> {
-        self.of.get(&link)
+        self.by_link.get(&link)
     }
 
     /// Returns the tunnels whose other end is `node`.
     pub(crate) fn leading_to(&self, node: NodeId) -> impl Iterator<Item = (LinkId, &Tunnel)> {
-        self.of
+        self.by_link
             .iter()
             .filter(move |(_, tunnel)| tunnel.remote() == node)
             .map(|(link, tunnel)| (*link, tunnel))
@@ -115,11 +115,11 @@ impl Tunnels {
 
     fn add(&mut self, link: LinkId, tunnel: Tunnel) {
         self.by_connection.insert(tunnel.connection, link);
-        self.of.insert(link, tunnel);
+        self.by_link.insert(link, tunnel);
     }
 
     fn remove(&mut self, link: LinkId) -> Option<Tunnel> {
-        let tunnel = self.of.remove(&link)?;
+        let tunnel = self.by_link.remove(&link)?;
         self.by_connection.remove(&tunnel.connection);
         Some(tunnel)
     }
@@ -128,7 +128,7 @@ impl Tunnels {
     pub(crate) fn ready_via(&self, hop: NodeId) -> Vec<LinkId> {
         let busy = |tunnel: &Tunnel| tunnel.next_hop() == hop && (tunnel.wants || !tunnel.pending.is_empty());
         let mut links: Vec<LinkId> =
-            self.of.iter().filter(|(_, tunnel)| busy(tunnel)).map(|(link, _)| *link).collect();
+            self.by_link.iter().filter(|(_, tunnel)| busy(tunnel)).map(|(link, _)| *link).collect();
         let first = links.partition_point(|link| Some(*link) <= self.turn);
         let count = links.len().max(1);
         links.rotate_left(first % count);
@@ -139,15 +139,15 @@ impl Tunnels {
 impl Relay {
     /// Registers a tunnel that this node has opened.
     pub(crate) fn tunnel_opened(&mut self, env: &mut Env, link: LinkId, path: Vec<NodeId>) {
-        let connection = env.links[&link].connection.expect("a link that is up has one");
+        let connection = env.links[&link].connection.expect("a link has a connection id after the Hello");
         env.counters.pipes += 1;
         self.tunnels.add(link, Tunnel::new(env.now, path, connection, true));
     }
 
     /// Accepts an incoming tunnel, or returns `None` if too many handshakes are in progress.
     pub(crate) fn accept_tunnel(&mut self, env: &mut Env, route: &Route) -> Option<LinkId> {
-        let greeting = |link: &&LinkId| env.links.get(*link).is_some_and(|link| !link.is_active());
-        if self.tunnels.of.keys().filter(greeting).count() >= MAX_OPENING {
+        let is_opening = |link: &&LinkId| env.links.get(*link).is_some_and(|link| !link.is_active());
+        if self.tunnels.by_link.keys().filter(is_opening).count() >= MAX_OPENING {
             return None;
         }
         let link = env.open_link(None, Phase::Handshake);
@@ -203,7 +203,7 @@ impl Relay {
     }
 
     pub(crate) fn on_tunnel_credit(&mut self, env: &mut Env, link: LinkId, upto: u64) {
-        let Some(tunnel) = self.tunnels.of.get_mut(&link) else { return };
+        let Some(tunnel) = self.tunnels.by_link.get_mut(&link) else { return };
         // Cap the bytes in flight at one window, so that a remote end cannot fill the relays' queues by
         // granting more.
         tunnel.limit = tunnel.limit.max(upto.min(tunnel.sent + WINDOW));
@@ -214,7 +214,7 @@ impl Relay {
     /// is for the driver.
     pub(crate) fn divert_tunnel_output(&mut self, env: &mut Env, output: &Output) -> bool {
         let Output::Write(link) = *output else { return false };
-        let Some(tunnel) = self.tunnels.of.get_mut(&link) else {
+        let Some(tunnel) = self.tunnels.by_link.get_mut(&link) else {
             // Swallow writes for closed links. They may be tunnels, whose ids the driver does not know.
             return !env.links.contains_key(&link);
         };
@@ -233,8 +233,8 @@ impl Relay {
 
     /// Closes tunnels that are silent or have lost their next hop.
     pub(crate) fn expire_tunnels(&mut self, env: &mut Env) {
-        let over = |link: &LinkId| tunnel_expires_at(env, *link, &self.tunnels.of[link]) <= env.now;
-        let links: Vec<LinkId> = self.tunnels.of.keys().copied().filter(over).collect();
+        let over = |link: &LinkId| tunnel_expires_at(env, *link, &self.tunnels.by_link[link]) <= env.now;
+        let links: Vec<LinkId> = self.tunnels.by_link.keys().copied().filter(over).collect();
         for link in links {
             self.tunnel_failed(env, link);
         }
@@ -242,7 +242,7 @@ impl Relay {
 
     pub(crate) fn next_tunnel_expiry(&self, env: &Env) -> Instant {
         self.tunnels
-            .of
+            .by_link
             .iter()
             .map(|(link, tunnel)| tunnel_expires_at(env, *link, tunnel))
             .min()
@@ -251,7 +251,7 @@ impl Relay {
 
     /// Subtracts `late`, the time for which this node was suspended, from the silence of all tunnels.
     pub(crate) fn forgive_suspended_tunnels(&mut self, env: &mut Env, late: Duration) {
-        for tunnel in self.tunnels.of.values_mut() {
+        for tunnel in self.tunnels.by_link.values_mut() {
             tunnel.heard = (tunnel.heard + late).min(env.now);
         }
     }
@@ -266,6 +266,6 @@ fn tunnel_expires_at(env: &Env, link: LinkId, tunnel: &Tunnel) -> Instant {
         return Instant::ZERO;
     }
     let is_in_use = |peer: &Peer| peer.link == Some(link) && peer.session.is_established();
-    let both_speak = env.peers.get(&tunnel.remote()).is_some_and(is_in_use);
-    tunnel.heard + if both_speak { env.config.silent_after } else { env.config.handshake }
+    let is_established = env.peers.get(&tunnel.remote()).is_some_and(is_in_use);
+    tunnel.heard + if is_established { env.config.silent_after } else { env.config.handshake }
 }

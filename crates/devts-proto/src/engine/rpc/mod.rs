@@ -31,7 +31,7 @@ pub struct RequestArgs<'a> {
     /// Whether the caller is a turn of this node, which blocks all other turns until the reply arrives.
     pub in_turn: bool,
     /// Ignored.
-    #[deprecated(note = "ignored; write `..RequestArgs::new(ty, body, timeout)` for it")]
+    #[deprecated(note = "this field is ignored; fill it with `..RequestArgs::new(ty, body, timeout)`")]
     pub serving: Option<(NodeId, RequestId)>,
 }
 
@@ -226,7 +226,8 @@ impl Rpc {
         }
         if !ended.types.is_empty() || !ended.receipts.is_empty() {
             env.counters.calls_undeliverable += ended.types.len() as u64;
-            let (types, receipts) = (ended.types, ended.receipts);
+            let types = ended.types;
+            let receipts = ended.receipts;
             env.out.push_back(Output::Undeliverable { to: peer, why, types, receipts });
         }
         // Wake callers that were blocked on the session's buffer, which is now empty.
@@ -306,7 +307,7 @@ pub(super) fn give_state(
     state: Bytes,
 ) {
     if let Some(link) = env.link_to(to.node) {
-        events.tell_ages(env, link, vector.keys().copied());
+        events.send_ages(env, link, vector.keys().copied());
     }
     events.window.covered_by_snapshot(vector.get(&env.own_life()).copied().unwrap_or(0));
     with_session(env, to, |session| session.give_state(ask, vector, state));

@@ -15,14 +15,16 @@ fn reply(env: &mut Env) -> Option<Output> {
 
 #[test]
 fn only_members_can_be_called() {
-    let (mut env, mut rpc) = (Env::linked_to(1, Config::default()), Rpc::default());
+    let mut env = Env::linked_to(1, Config::default());
+    let mut rpc = Rpc::default();
     assert_eq!(rpc.request(&mut env, life(3).node, request(false)), Err(CallError::NotMember));
     assert!(rpc.request(&mut env, life(2).node, request(false)).is_ok());
 }
 
 #[test]
-fn a_request_that_was_never_sent_ends_as_unreachable() {
-    let (mut env, mut rpc) = (Env::linked_to(1, Config::default()), Rpc::default());
+fn unsent_request_times_out_as_unreachable() {
+    let mut env = Env::linked_to(1, Config::default());
+    let mut rpc = Rpc::default();
     let from = life(2).node;
     let request = rpc.request(&mut env, from, request(false)).expect("a member");
     env.pass(Duration::from_millis(999), &[]);
@@ -36,15 +38,16 @@ fn a_request_that_was_never_sent_ends_as_unreachable() {
 
 /// Otherwise every received reply would trigger a needless write.
 #[test]
-fn an_update_of_a_session_without_data_requests_no_write() {
+fn session_update_without_data_does_not_request_a_write() {
     let mut env = Env::linked_to(1, Config::default());
     session_updated(&mut env, link(2), life(2).node);
     assert!(env.out.is_empty(), "{:?}", env.out);
 }
 
 #[test]
-fn a_probe_that_returns_ends_the_wait() {
-    let (mut env, mut rpc) = (Env::linked_to(2, Config::default()), Rpc::default());
+fn probe_returning_to_its_initiator_fails_the_request_with_deadlock() {
+    let mut env = Env::linked_to(2, Config::default());
+    let mut rpc = Rpc::default();
     let from = life(2).node;
     let request = rpc.request(&mut env, from, request(true)).expect("a member");
     // Node 3 is waiting for a reply from this node, whose turn is waiting for node 2.

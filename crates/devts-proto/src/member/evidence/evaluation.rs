@@ -35,9 +35,11 @@ impl Evidence {
         (me, heard): (NodeId, Option<Instant>),
         counts: impl Fn(Life) -> bool,
     ) -> Evaluation {
-        let (grace, own) = (self.grace, heard.map(|at| (me, at)));
+        let grace = self.grace;
+        let local_contact = heard.map(|at| (me, at));
         let Some(known) = self.subjects.get_mut(&subject.life.node) else { return Evaluation::Fine };
-        let Some((since, mut tally, heard_until)) = known.count(now, subject, observers, own, grace, counts)
+        let Some((since, mut tally, heard_until)) =
+            known.count(now, subject, observers, local_contact, grace, counts)
         else {
             return Evaluation::Fine;
         };
@@ -47,7 +49,7 @@ impl Evidence {
         if let Some(rule) = rule.filter(|rule| self.is_credible(me, subject, *rule, &tally)) {
             return Evaluation::Down(rule, tally);
         }
-        let known = self.subjects.get_mut(&subject.life.node).expect("just found");
+        let known = self.subjects.get_mut(&subject.life.node).expect("the entry was looked up above");
         // Record the suspicion only once per accusation.
         if tally.is_suspect() && !known.suspected {
             known.suspected = true;

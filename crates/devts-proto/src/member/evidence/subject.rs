@@ -71,7 +71,7 @@ impl Subject {
     pub(super) fn drop_oldest_report(&mut self) {
         if self.reports.len() > MAX_OBSERVERS {
             let oldest = self.reports.iter().enumerate().min_by_key(|(_, latest)| latest.at);
-            let (at, _) = oldest.expect("it is full");
+            let (at, _) = oldest.expect("the report list is not empty");
             self.reports.remove(at);
         }
     }
@@ -88,20 +88,21 @@ impl Subject {
 
     /// Tallies the reports, or returns `None` if no accusation counts.
     ///
-    /// Also returns when the accusation started and when the last `Ok` expires. `own` is this node's id and
-    /// the time of its last frame from the member.
+    /// Also returns when the accusation started and when the last `Ok` expires. `local_contact` is this
+    /// node's id and the time of its last frame from the member.
     pub(super) fn count(
         &mut self,
         now: Instant,
         subject: &Claim,
         observers: &[NodeId],
-        own: Option<(NodeId, Instant)>,
+        local_contact: Option<(NodeId, Instant)>,
         grace: Duration,
         counts: impl Fn(Life) -> bool,
     ) -> Option<(Instant, Tally, Option<Instant>)> {
         let valid = self.valid(subject, observers, counts);
         if !valid.iter().any(Latest::accuses) {
-            (self.accused_since, self.suspected) = (None, false);
+            self.accused_since = None;
+            self.suspected = false;
             return None;
         }
         let since = *self.accused_since.get_or_insert(now);
@@ -109,11 +110,13 @@ impl Subject {
         // Collect the nodes that have heard from the member since the accusation. Each vouches for three
         // grace periods. Evaluation lags behind arrival, so other nodes' reports may be slightly older than
         // `since`.
-        let is_own = |node: NodeId| own.is_some_and(|(me, _)| me == node);
-        let others = valid.iter().filter(|latest| !latest.accuses() && !is_own(latest.observer()));
+        let is_local = |node: NodeId| local_contact.is_some_and(|(me, _)| me == node);
+        let others = valid.iter().filter(|latest| !latest.accuses() && !is_local(latest.observer()));
         let others = others.filter(|latest| latest.at + grace / 8 >= since);
         let heard = others.map(|latest| (latest.observer(), latest.at));
-        let heard = heard.chain(own.filter(|(_, at)| *at >= since)).map(|(node, at)| (node, at + grace * 3));
+        let heard = heard
+            .chain(local_contact.filter(|(_, at)| *at >= since))
+            .map(|(node, at)| (node, at + grace * 3));
         let (ok, until): (Vec<NodeId>, Vec<Instant>) = heard.filter(|(_, until)| now < *until).unzip();
 
         // The sets are disjoint: a fresh frame overrides this node's own earlier accusation.
@@ -121,7 +124,8 @@ impl Subject {
             let reports = valid.iter().filter(|latest| sights.contains(&latest.report.sight));
             reports.map(Latest::observer).filter(|node| !ok.contains(node)).collect()
         };
-        let (lost, undialable) = (reporting(&[Sight::Lost, Sight::Out]), reporting(&[Sight::Undialable]));
+        let lost = reporting(&[Sight::Lost, Sight::Out]);
+        let undialable = reporting(&[Sight::Undialable]);
         // Immediate removal requires all accusations to be recent. An observer that lost its link long ago
         // may have reconnected without having reported that yet.
         let is_old = |latest: &Latest| latest.at + grace * 2 < now && lost.contains(&latest.observer());
@@ -137,7 +141,8 @@ impl Subject {
         }
         if matches!(what, What::Refuted(_)) {
             self.refuted_at = Some(at);
-            (self.accused_since, self.suspected) = (None, false);
+            self.accused_since = None;
+            self.suspected = false;
         }
         if self.facts.len() == FACTS {
             self.facts.pop_front();

@@ -53,7 +53,9 @@ impl Case {
     fn report(&mut self, now: Instant, observers: impl IntoIterator<Item = u64>, sight: Sight) {
         for observer in observers {
             self.number += 1;
-            let (observer, subject, incarnation) = (life(observer), life(100), self.incarnation);
+            let observer = life(observer);
+            let subject = life(100);
+            let incarnation = self.incarnation;
             let report = Report { observer, number: self.number, subject, incarnation, sight };
             assert_ne!(self.evidence.record(now, report), Novelty::Old);
         }
@@ -85,18 +87,18 @@ fn thresholds_are_a_majority_and_a_quarter() {
 }
 
 #[test]
-fn a_member_that_all_observers_lost_is_removed_at_once() {
+fn member_lost_by_all_observers_is_removed_immediately() {
     for observers in 1..=8 {
         let mut case = Case::new(observers);
         case.report(at(0), 1..observers, Sight::Lost);
-        assert_eq!(case.removed_by(at(0), None), None, "of {observers}");
+        assert_eq!(case.removed_by(at(0), None), None, "with {observers} observers");
         case.report(at(1), [observers], Sight::Lost);
-        assert_eq!(case.removed_by(at(1), None), Some(Rule::MostLost), "of {observers}");
+        assert_eq!(case.removed_by(at(1), None), Some(Rule::MostLost), "with {observers} observers");
     }
 }
 
 #[test]
-fn links_that_break_one_after_the_other_remove_nobody_at_once() {
+fn staggered_link_failures_do_not_cause_immediate_removal() {
     let mut case = Case::new(3);
     case.report(at(0), [2], Sight::Lost);
     case.evaluate(at(0), Some(at(0)));
@@ -108,17 +110,21 @@ fn links_that_break_one_after_the_other_remove_nobody_at_once() {
 }
 
 #[test]
-fn a_majority_removes_a_member_after_a_grace() {
+fn majority_of_observers_removes_a_member_after_one_grace_period() {
     let mut case = Case::new(8);
     case.report(at(0), 1..=5, Sight::Lost);
     assert_eq!(case.evaluate(at(0), None), Evaluation::Accused(at(1000)));
-    assert_eq!(case.evaluate(at(0), Some(at(0))), Evaluation::Accused(at(3000)), "it was heard here");
+    assert_eq!(
+        case.evaluate(at(0), Some(at(0))),
+        Evaluation::Accused(at(3000)),
+        "a frame received locally extends the deadline"
+    );
     assert_eq!(case.removed_by(at(999), None), None);
     assert_eq!(case.removed_by(at(1000), None), Some(Rule::MostLost));
 }
 
 #[test]
-fn one_observer_that_hears_a_member_keeps_it() {
+fn single_ok_report_prevents_removal() {
     let mut case = Case::new(8);
     case.report(at(0), 1..=7, Sight::Lost);
     case.evaluate(at(0), None);
@@ -132,17 +138,17 @@ fn one_observer_that_hears_a_member_keeps_it() {
 }
 
 #[test]
-fn one_of_two_observers_that_hears_a_member_keeps_it() {
+fn ok_report_from_one_of_two_observers_prevents_removal_until_it_expires() {
     let mut case = Case::new(2);
     case.report(at(0), [1], Sight::Lost);
     case.evaluate(at(0), None);
     case.report(at(400), [2], Sight::Ok);
     assert_eq!(case.removed_by(at(2000), None), None);
-    assert_eq!(case.removed_by(at(3400), None), Some(Rule::NobodyHears), "the report is old");
+    assert_eq!(case.removed_by(at(3400), None), Some(Rule::NobodyHears), "the Ok report has expired");
 }
 
 #[test]
-fn a_minority_removes_a_member_that_nobody_hears() {
+fn uncontradicted_accusation_removes_a_member_after_two_grace_periods() {
     let mut case = Case::new(8);
     case.report(at(0), [1], Sight::Lost);
     case.evaluate(at(0), None);
@@ -151,7 +157,7 @@ fn a_minority_removes_a_member_that_nobody_hears() {
 }
 
 #[test]
-fn an_observer_that_was_suspected_removes_nobody_alone() {
+fn recently_suspected_observer_cannot_remove_a_member_alone() {
     let suspicions: [fn(&mut Case); 2] = [
         |case| case.evidence.note(at(0), node(2), What::Refuted(1)),
         |case| case.evidence.readmitted(at(0), node(2)),
@@ -161,14 +167,26 @@ fn an_observer_that_was_suspected_removes_nobody_alone() {
         suspect(&mut case);
         case.report(at(59_999), [2], Sight::Lost);
         case.evaluate(at(59_999), None);
-        assert_eq!(case.removed_by(at(3_600_000), None), None, "the age of its report changes nothing");
+        assert_eq!(
+            case.removed_by(at(3_600_000), None),
+            None,
+            "the report does not become credible with time"
+        );
         case.report(at(3_600_000), [3], Sight::Lost);
-        assert_eq!(case.removed_by(at(3_600_000), None), Some(Rule::NobodyHears), "there is a second one");
+        assert_eq!(
+            case.removed_by(at(3_600_000), None),
+            Some(Rule::NobodyHears),
+            "a second accuser makes it credible"
+        );
         let mut case = Case::new(8);
         suspect(&mut case);
         case.report(at(60_000), [2], Sight::Lost);
         case.evaluate(at(60_000), None);
-        assert_eq!(case.removed_by(at(62_000), None), Some(Rule::NobodyHears), "60 graces have passed");
+        assert_eq!(
+            case.removed_by(at(62_000), None),
+            Some(Rule::NobodyHears),
+            "the observer is credible again after 60 grace periods"
+        );
     }
     let mut case = Case::new(8);
     case.evidence.note(at(0), node(1), What::Refuted(1));
@@ -190,7 +208,7 @@ fn reports_count_while_their_sender_is_an_observer() {
 }
 
 #[test]
-fn frames_that_this_node_receives_count_without_a_report() {
+fn locally_received_frames_count_like_an_ok_report() {
     let mut case = Case::new(8);
     case.report(at(0), [2], Sight::Lost);
     case.evaluate(at(0), None);
@@ -198,11 +216,15 @@ fn frames_that_this_node_receives_count_without_a_report() {
     let mut case = Case::new(8);
     case.report(at(100), [2], Sight::Lost);
     case.evaluate(at(100), Some(at(50)));
-    assert_eq!(case.removed_by(at(2100), Some(at(50))), Some(Rule::NobodyHears), "older than the accusation");
+    assert_eq!(
+        case.removed_by(at(2100), Some(at(50))),
+        Some(Rule::NobodyHears),
+        "a frame from before the accusation does not count"
+    );
 }
 
 #[test]
-fn an_undialable_member_stays_while_somebody_hears_it() {
+fn undialable_member_stays_while_one_observer_reaches_it() {
     let mut case = Case::new(8);
     case.report(at(0), 1..=7, Sight::Undialable);
     case.evaluate(at(0), None);
@@ -213,7 +235,7 @@ fn an_undialable_member_stays_while_somebody_hears_it() {
 }
 
 #[test]
-fn nodes_that_are_no_observers_count_only_in_favour() {
+fn non_observers_can_vouch_for_a_member_but_not_accuse_it() {
     let mut case = Case::new(8);
     case.report(at(0), 11..=30, Sight::Lost);
     case.evaluate(at(0), None);
@@ -237,11 +259,15 @@ fn a_refutation_voids_earlier_reports() {
 }
 
 #[test]
-fn a_return_voids_the_reports_that_removed_the_member() {
+fn readmission_voids_earlier_accusations() {
     let mut case = Case::new(3);
     case.report(at(0), 1..=3, Sight::Lost);
     assert_eq!(case.removed_by(at(0), None), Some(Rule::MostLost));
-    assert_eq!(case.evidence.standing(at(9), |_| true).len(), 3, "for peers that still list it");
+    assert_eq!(
+        case.evidence.standing(at(9), |_| true).len(),
+        3,
+        "the reports are kept for peers that still list the member"
+    );
     case.evidence.readmitted(at(9), node(100));
     assert_eq!(case.evaluate(at(10), None), Evaluation::Fine);
     assert_eq!(case.evidence.observation(node(1), &subject(0)), None, "a new loss needs a new report");
@@ -249,13 +275,16 @@ fn a_return_voids_the_reports_that_removed_the_member() {
 }
 
 #[test]
-fn reports_that_a_member_is_heard_outlast_its_return() {
+fn ok_reports_survive_readmission() {
     let mut case = Case::new(8);
     case.report(at(0), 2..=4, Sight::Ok);
     case.evidence.readmitted(at(100), node(100));
     // Old reports, delivered late by anti-entropy.
     case.report(at(110), 5..=8, Sight::Undialable);
-    assert!(case.evidence.is_reachable(&subject(0), |_| true), "so nodes 5 to 8 get substitutes");
+    assert!(
+        case.evidence.is_reachable(&subject(0), |_| true),
+        "the member is reachable, so nodes 5 to 8 get substitutes"
+    );
 }
 
 #[test]
@@ -264,11 +293,11 @@ fn reports_of_removed_observers_do_not_count() {
     case.report(at(0), 1..=4, Sight::Lost);
     let in_view = |life: Life| life.node != node(2);
     let evaluation = case.evidence.evaluate(at(0), &subject(0), &case.observers, (node(1), None), in_view);
-    assert!(matches!(evaluation, Evaluation::Accused(_)), "three of four, and not all");
+    assert!(matches!(evaluation, Evaluation::Accused(_)), "only three of four reports count");
 }
 
 #[test]
-fn a_lying_minority_removes_no_member_that_others_hear() {
+fn false_accusations_cannot_remove_a_reachable_member() {
     let mut case = Case::new(8);
     for second in 0..100 {
         case.report(at(second * 1000), 1..=4, Sight::Lost);
@@ -290,7 +319,7 @@ fn the_evidence_about_one_member_is_bounded() {
 }
 
 #[test]
-fn a_suspension_of_this_node_prolongs_the_graces() {
+fn local_suspension_extends_the_grace_periods() {
     let mut case = Case::new(8);
     case.report(at(0), [1], Sight::Lost);
     case.evaluate(at(0), None);
@@ -300,7 +329,7 @@ fn a_suspension_of_this_node_prolongs_the_graces() {
 }
 
 #[test]
-fn a_suspected_node_refutes_unless_enough_observers_hear_it() {
+fn suspected_node_refutes_unless_enough_observers_report_ok() {
     let mut case = Case::new(8);
     case.report(at(0), [1], Sight::Lost);
     assert_eq!(case.refutes_at(at(0), |_| true), None, "one broken link is noise");
@@ -318,15 +347,19 @@ fn a_removal_is_refuted_at_once() {
     case.report(at(100), [1], Sight::Lost);
     assert_eq!(case.refutes_at(at(100), others), None);
     case.report(at(200), [1], Sight::Out);
-    assert_eq!(case.refutes_at(at(200), others), Some(at(200)), "although the others hear it");
+    assert_eq!(
+        case.refutes_at(at(200), others),
+        Some(at(200)),
+        "a removal is refuted even if other members vouch"
+    );
     case.incarnation = 1;
-    assert_eq!(case.refutes_at(at(200), others), None, "once is enough");
+    assert_eq!(case.refutes_at(at(200), others), None, "the refutation voids the removal report");
 }
 
 /// Evaluation can lag behind the arrival of reports, so the `Ok` reports here predate the start of the
 /// accusation.
 #[test]
-fn a_report_that_arrives_with_the_accusation_counts() {
+fn ok_report_arriving_together_with_the_accusation_counts() {
     let mut case = Case::new(8);
     case.report(at(0), 1..=5, Sight::Lost);
     case.report(at(0), 6..=8, Sight::Ok);

@@ -19,13 +19,13 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 /// Number of lag checks per `slow_after`, while any receiver is behind.
-pub(crate) const LOOKS: usize = 16;
+pub(crate) const LAG_CHECKS: usize = 16;
 /// This node's position in one origin at the recent lag checks, newest first.
-pub(crate) type Positions = [u64; LOOKS];
+pub(crate) type Positions = [u64; LAG_CHECKS];
 
 impl Subtree {
     /// The empty subtree, which holds no emitter back.
-    pub(crate) const NOBODY: Subtree = Subtree { upto: u64::MAX, members: 0, depth: 0 };
+    pub(crate) const EMPTY: Subtree = Subtree { upto: u64::MAX, members: 0, depth: 0 };
 
     /// Adds a child and its subtree `beyond`. `upto` is their lowest position, or `None` if the child is
     /// excluded.
@@ -53,9 +53,11 @@ impl Past {
         let long = slow_after / 4;
         // After an idle period, everything up to `last` is already old.
         if now >= self.moved + long {
-            (self.noted, self.noted_at) = ([last; 2], now);
+            self.noted = [last; 2];
+            self.noted_at = now;
         } else if now >= self.noted_at + long {
-            (self.noted, self.noted_at) = ([last, self.noted[0]], now);
+            self.noted = [last, self.noted[0]];
+            self.noted_at = now;
         }
         self.moved = now;
     }
@@ -69,7 +71,7 @@ impl Past {
 /// Lag tracking for an origin whose events have not reached this node's whole subtree.
 #[derive(Debug)]
 pub(super) struct Outstanding {
-    look_at: Instant,
+    check_at: Instant,
     positions: Positions,
     /// The last event for which the parent requested an acknowledgement, or 0.
     asked: u64,
@@ -116,9 +118,9 @@ impl BroadcastTree {
     /// Summarises the receivers of `origin` below this node, including recently disconnected ones.
     pub(crate) fn subtree(&self, env: &Env, origin: Life) -> Subtree {
         let detached = self.detached_positions(env, origin);
-        let detached = detached.fold(Subtree::NOBODY, |all, upto| all.with(Some(upto), Subtree::NOBODY));
+        let detached = detached.fold(Subtree::EMPTY, |all, upto| all.with(Some(upto), Subtree::EMPTY));
         env.links.values().filter(|link| link.feeds(origin)).fold(detached, |all, link| {
-            let beyond = link.flow.subtrees.get(&origin).copied().unwrap_or(Subtree::NOBODY);
+            let beyond = link.flow.subtrees.get(&origin).copied().unwrap_or(Subtree::EMPTY);
             let waited = !link.is_excluded(origin);
             all.with(waited.then(|| link.reached_by_others(origin)), beyond)
         })
@@ -127,8 +129,9 @@ impl BroadcastTree {
     /// Starts lag checks for the receivers of `origin`, unless they are already running.
     pub(crate) fn track_receivers(&mut self, env: &Env, origin: Life) {
         if topology(env).has_forwarders() && !self.outstanding.contains_key(&origin) {
-            let (look_at, positions) = (next_look(env), [0; LOOKS]);
-            self.outstanding.insert(origin, Outstanding { look_at, positions, asked: 0 });
+            let check_at = next_check_time(env);
+            let positions = [0; LAG_CHECKS];
+            self.outstanding.insert(origin, Outstanding { check_at, positions, asked: 0 });
         }
     }
 
@@ -186,9 +189,9 @@ impl BroadcastTree {
         let Some(parent) = self.parents.get(&origin).filter(|parent| parent.link == Some(id)) else { return };
         let subtree = self.subtree(env, origin);
         if subtree != parent.reported {
-            self.parents.get_mut(&origin).expect("just found").reported = subtree;
+            self.parents.get_mut(&origin).expect("the entry was looked up above").reported = subtree;
             let Subtree { upto, members, depth } = subtree;
-            let link = env.links.get_mut(&id).expect("the caller found it");
+            let link = env.links.get_mut(&id).expect("the caller has checked that the entry exists");
             link.push(&Frame::Behind { origin, upto, members, depth });
         }
     }
@@ -211,7 +214,7 @@ impl BroadcastTree {
 
     /// Returns the origins that are due for a lag check, with this node's positions at the recent checks.
     pub(crate) fn due_lag_checks(&self, now: Instant) -> Vec<(Life, Positions)> {
-        let due = self.outstanding.iter().filter(|(_, outstanding)| now >= outstanding.look_at);
+        let due = self.outstanding.iter().filter(|(_, outstanding)| now >= outstanding.check_at);
         due.map(|(origin, outstanding)| (*origin, outstanding.positions)).collect()
     }
 
@@ -221,16 +224,16 @@ impl BroadcastTree {
         let Some(outstanding) = self.outstanding.get_mut(&origin) else { return };
         outstanding.positions.rotate_right(1);
         outstanding.positions[0] = position;
-        outstanding.look_at = next_look(env);
+        outstanding.check_at = next_check_time(env);
         outstanding.asked = outstanding.asked.max(has_excluded.into());
     }
 
     /// Returns when the next lag check is due.
     pub(super) fn next_lag_check(&self) -> Instant {
-        self.outstanding.values().map(|outstanding| outstanding.look_at).min().unwrap_or(Instant::NEVER)
+        self.outstanding.values().map(|outstanding| outstanding.check_at).min().unwrap_or(Instant::NEVER)
     }
 }
 
-fn next_look(env: &Env) -> Instant {
-    env.now + env.config.slow_after / LOOKS as u32
+fn next_check_time(env: &Env) -> Instant {
+    env.now + env.config.slow_after / LAG_CHECKS as u32
 }

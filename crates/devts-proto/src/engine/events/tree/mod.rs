@@ -65,7 +65,7 @@ impl Parent {
             progressed_at: now,
             others_ahead: false,
             unannounced: true,
-            reported: Subtree::NOBODY,
+            reported: Subtree::EMPTY,
             past: Past::default(),
         }
     }
@@ -74,7 +74,7 @@ impl Parent {
     fn switch(&mut self, env: &mut Env, origin: Life, link: LinkId) {
         if self.link != Some(link) {
             // The new parent knows nothing about this subtree, so the next acknowledgement must report it.
-            self.reported = Subtree::NOBODY;
+            self.reported = Subtree::EMPTY;
             if let Some(before) = self.link.replace(link) {
                 prune(env, before, origin);
             }
@@ -141,16 +141,18 @@ impl BroadcastTree {
             // first.
             gossip::flush(env);
         }
-        let stopped = env.links.get(&id).is_some_and(|link| link.flow.pruned_by_us.contains(&origin));
+        let is_pruned = env.links.get(&id).is_some_and(|link| link.flow.pruned_by_us.contains(&origin));
         let parent = self.parents.entry(origin).or_insert_with(|| Parent::new(now));
         parent.past.record(now, first - 1, env.config.slow_after);
-        (parent.progressed_at, parent.others_ahead, parent.unannounced) = (now, false, true);
+        parent.progressed_at = now;
+        parent.others_ahead = false;
+        parent.unannounced = true;
         if self.announce_at == Instant::NEVER {
             self.announce_at = now + env.config.heartbeat;
         }
         // Events can still be in flight on a link that was just pruned. That link must not become the parent
         // again, because its peer is about to stop sending.
-        if !stopped {
+        if !is_pruned {
             parent.switch(env, origin, id);
         }
         forward_to_neighbours(env, history, id, origin, first)
@@ -166,11 +168,11 @@ impl BroadcastTree {
     /// Handles duplicate events of `origin`: their link is pruned, unless it leads to the parent.
     pub(super) fn on_duplicate(&mut self, env: &mut Env, id: LinkId, origin: Life) {
         let parent = self.parents.get_mut(&origin).filter(|parent| parent.link != Some(id));
-        let itself = env.links.get(&id).and_then(Link::active_peer) == Some(origin);
+        let is_from_origin = env.links.get(&id).and_then(Link::active_peer) == Some(origin);
         match parent {
             // The origin cannot be pruned, so make it the parent and prune the other link instead.
-            Some(parent) if itself => parent.switch(env, origin, id),
-            _ if !itself && (parent.is_some() || direct_link(env, origin).is_some()) => {
+            Some(parent) if is_from_origin => parent.switch(env, origin, id),
+            _ if !is_from_origin && (parent.is_some() || direct_link(env, origin).is_some()) => {
                 prune(env, id, origin)
             }
             _ => {}
@@ -199,7 +201,8 @@ impl BroadcastTree {
         let late = |parent: &Parent| parent.others_ahead && now >= parent.progressed_at + GRAFT_AFTER;
         let overdue = origins_where(&self.parents, late);
         for origin in &overdue {
-            self.parents.get_mut(origin).expect("just listed").others_ahead = false;
+            self.parents.get_mut(origin).expect("the key was collected from this map above").others_ahead =
+                false;
         }
         overdue
     }
@@ -213,7 +216,7 @@ impl BroadcastTree {
     pub(super) fn remove_parent(&mut self, closed: LinkId) -> Vec<Life> {
         let orphaned = origins_where(&self.parents, |parent| parent.link == Some(closed));
         for origin in &orphaned {
-            self.parents.get_mut(origin).expect("just listed").link = None;
+            self.parents.get_mut(origin).expect("the key was collected from this map above").link = None;
         }
         orphaned
     }
@@ -265,10 +268,11 @@ fn forward_to_neighbours(env: &mut Env, history: &History, from: LinkId, origin:
         return false;
     }
     let position = history.position(origin);
-    let near = &env.neighbours;
+    let neighbours = &env.neighbours;
     let mut has_new_child = false;
     for link in env.links.values_mut().filter(|link| link.id != from && link.flow.synced && !link.draining) {
-        let Some(peer) = link.active_peer().filter(|peer| *peer != origin && near.contains(peer.node)) else {
+        let Some(peer) = link.active_peer().filter(|peer| *peer != origin && neighbours.contains(peer.node))
+        else {
             continue;
         };
         let flow = &mut link.flow;
@@ -276,7 +280,7 @@ fn forward_to_neighbours(env: &mut Env, history: &History, from: LinkId, origin:
         if flow.pruned_by_peer.contains(&origin) || flow.cursors.contains_key(&origin) || has >= position {
             continue;
         }
-        debug_assert!(peer != origin, "an origin is not told of its own events");
+        debug_assert!(peer != origin, "events are never forwarded to their origin");
         // Start at the new events. A child that is missing older ones sees them as out of order and rewinds
         // the cursor with `Want`.
         flow.cursors.insert(origin, Cursor { next: first.max(has + 1), offset: 0 });
@@ -292,7 +296,7 @@ fn prune(env: &mut Env, id: LinkId, origin: Life) {
         return;
     };
     if link.peer() == Some(origin) {
-        let Subtree { upto, members, depth } = Subtree::NOBODY;
+        let Subtree { upto, members, depth } = Subtree::EMPTY;
         env.send_frame(id, &Frame::Behind { origin, upto, members, depth });
     } else if link.flow.pruned_by_us.insert(origin) {
         env.send_frame(id, &Frame::Want { origin, from: u64::MAX });
