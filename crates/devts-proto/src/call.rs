@@ -14,7 +14,7 @@ use bytes::Bytes;
 pub enum Call {
     /// A one-way event addressed to this node.
     Send { ty: u16, body: Bytes },
-    /// An event that needs a reply before `deadline`.
+    /// A request, which needs a reply before `deadline`.
     Request {
         /// The id to pass when replying.
         request: RequestId,
@@ -94,7 +94,7 @@ pub enum CallError {
     },
     /// The channel is closed.
     Closed,
-    /// A turn would wait for itself.
+    /// The call would deadlock, because a turn would wait for itself.
     Deadlock,
 }
 

@@ -171,6 +171,7 @@ impl Engine {
         if link.relayed {
             return self.env.close_misbehaving(id, "sent a tunnel frame inside a tunnel");
         }
+        // Each hop verifies the previous one, so a frame cannot be injected in the middle of a path.
         if route.receiver() != Some(self.env.own_life().node) || route.sender() != peer {
             return self
                 .env
@@ -201,6 +202,8 @@ impl Engine {
                     None => forward::reply_backwards(&mut self.env, route, Piped::End { broken: None }),
                 }
             }
+            // The tunnel is unknown, for example after a restart. Notify the sender, so that it need not wait
+            // for a timeout.
             (None, Piped::Bytes { .. }) => {
                 forward::reply_backwards(&mut self.env, route, Piped::End { broken: None })
             }
@@ -238,6 +241,7 @@ impl Engine {
 fn on_hint(env: &mut Env, events: &mut EventDelivery, join: &mut Join, id: LinkId) {
     let link = env.links.get_mut(&id).expect("the link that delivered the frame is still open");
     let hint = link.decoder.take_hint();
+    // During the handshake, accept only padding and the schema that precedes the peer's own claim.
     let may_be_early = |hint: &Hint| match hint {
         Hint::Padding { .. } => true,
         Hint::Info { of, .. } => link.peer().is_some_and(|life| life.node == *of),

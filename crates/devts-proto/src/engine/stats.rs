@@ -38,7 +38,7 @@ pub struct Queue {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Unit {
-    /// Bytes.
+    /// The queue is measured in bytes.
     Bytes,
     /// Items, such as requests, snapshots or connections.
     Items,

@@ -100,6 +100,7 @@ impl Log {
         self.position += u64::from(count);
         self.written += bytes as u64;
         debug_assert!(self.chunks.back().is_some_and(|chunk| chunk.last() == self.position));
+        // An event that was arriving in fragments on one link may have just arrived whole on another.
         self.drop_stale_assembly(pool);
     }
 
@@ -209,6 +210,8 @@ impl Log {
     fn assemble(&mut self, pool: &mut Pool, part: FragmentRef<'_>) -> bool {
         let total = part.total as usize;
         let offset = part.offset as usize;
+        // Only a first fragment starts a reassembly, and a repeated one for the same event keeps the
+        // progress.
         if offset == 0 && !self.assembly.as_ref().is_some_and(|assembly| assembly.is_of(part.seq, total)) {
             self.drop_assembly(pool);
             self.assembly = Some(Assembly::new(part.seq, total));
@@ -237,6 +240,7 @@ impl Log {
         if cursor.next > self.position {
             return Piece::End;
         }
+        // Eviction does not update cursors, so a slow reader discovers here that it has been overtaken.
         if cursor.next <= self.floor() {
             *cursor = Cursor::at(self.floor() + 1);
             return Piece::Gone { next: cursor.next };

@@ -247,6 +247,7 @@ impl History {
         if let Some(log) = self.logs.get_mut(&origin) {
             return accept(log, &mut self.pool);
         }
+        // Invalid or out-of-order frames must not add entries to the version vector.
         let mut log = Log::at(0);
         let accepted = accept(&mut log, &mut self.pool);
         if !log.is_blank() {
@@ -384,9 +385,11 @@ impl History {
                 Some((origin, log))
                     if log.end_of_main_chunk().is_some_and(|last| under_way(origin, last)) =>
                 {
+                    // Skip this log from now on, which also guarantees that the loop terminates.
                     kept.push(origin);
                 }
                 Some((_, log)) => dropped += log.drop_oldest(&mut self.pool),
+                // Nothing is left to evict. Give up the spare segment only if the bound is actually exceeded.
                 None if self.pool.is_over() && self.pool.release(0) => {}
                 None => break,
             }

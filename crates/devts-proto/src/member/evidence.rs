@@ -30,7 +30,7 @@ pub const FACTS: usize = 32;
 pub struct Fact {
     /// When this node recorded the entry.
     pub at: Instant,
-    /// What happened.
+    /// The change that was recorded.
     pub what: What,
     /// Why contact was lost, if the entry is this node's own `Lost` report.
     pub loss: Option<Loss>,
@@ -128,6 +128,7 @@ impl Evidence {
                 subject.drop_oldest_report();
             }
         }
+        // Record only changes, so that periodic `Ok` reports do not flush the diagnostic history.
         let before = before.filter(|before| !before.revoked).map(|before| before.report.sight);
         if before != Some(sight) {
             subject.note(now, What::Saw { observer, sight, incarnation });
@@ -207,6 +208,8 @@ impl Evidence {
     pub fn standing(&self, since: Instant, concern: impl Fn(NodeId) -> bool) -> Vec<Report> {
         let matters = |latest: &Latest| latest.accuses() || (!latest.revoked && latest.at >= since);
         let concerned = self.subjects.iter().filter(|(node, _)| concern(**node)).map(|(_, subject)| subject);
+        // Include a member's `Ok` reports along with the accusations. Accusations alone could make the
+        // receiver remove a reachable member.
         let subjects = concerned.filter(|subject| subject.reports.iter().any(matters));
         let latest = subjects.flat_map(|subject| &subject.reports).filter(|latest| !latest.revoked);
         latest.map(|latest| latest.report).collect()
@@ -306,6 +309,7 @@ impl Evidence {
     /// reports.
     pub fn forgive_suspension(&mut self, late: Duration) {
         for subject in self.subjects.values_mut() {
+            // Shift the accusation and the reports by the same amount, which preserves their order.
             subject.accused_since = subject.accused_since.map(|since| since + late);
             subject.reports.iter_mut().for_each(|latest| latest.at = latest.at + late);
         }

@@ -339,6 +339,7 @@ impl Members {
             State::Alive if newer => {
                 let seen = known.claim.revision != claim.revision;
                 known.claim = claim.clone();
+                // A refutation alone is invisible to users, so it does not create a new view.
                 self.version += u64::from(seen);
                 Learnt::Updated { seen, answered: raised }
             }

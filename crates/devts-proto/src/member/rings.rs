@@ -75,6 +75,8 @@ impl Rings {
         let mut observers = Vec::with_capacity(OBSERVERS);
         for (number, ring) in self.rings.iter().enumerate() {
             let at = ring.partition_point(|known| *known < (place(number, subject), subject));
+            // Walk backwards from the subject and wrap around. The subject need not be on the ring, so this
+            // also works for guests and removed members.
             let before = ring[..at].iter().rev().chain(ring[at..].iter().rev()).map(|(_, node)| *node);
             let mut fit = before.filter(|node| *node != subject && !passed_over(*node));
             let observer = fit.find(|node| !observers.contains(node));

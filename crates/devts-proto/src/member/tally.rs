@@ -71,9 +71,9 @@ impl Tally {
         if !self.ok.is_empty() {
             return None;
         }
-        // `undialable` does not count towards the majority: a firewall can block most observers of a healthy
-        // member.
+        // `undialable` reports do not count towards the majority, so they only trigger the slowest rule.
         let most = self.lost.len() >= Thresholds::of(self.observers).high;
+        // The caller tallies only accused members, so the last rule needs no threshold of its own.
         if self.at_once || (most && accused >= grace) {
             Some(Rule::MostLost)
         } else {

@@ -211,6 +211,8 @@ impl Channels {
     }
 
     pub(super) fn on_data(&mut self, id: ChannelId, len: usize) -> Arrival {
+        // This must mirror the sender's check in `Channel::fits`, or a valid large message would count as a
+        // violation.
         let max_weight = self.window / 2;
         let Some(channel) = self.map.get_mut(&id) else { return self.unknown(id) };
         if !channel.receiving || channel.received + weight(len).min(max_weight) > channel.granted {

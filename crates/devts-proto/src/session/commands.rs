@@ -79,10 +79,12 @@ impl Session {
         self.push(Lane::Replies, &[]);
     }
 
-    // ---- channels ----------------------------------------------------------------------------------------
+    // ---- channels ----
 
     /// Opens a channel, with an initial event.
     pub fn open(&mut self, ty: u16, body: &[u8]) -> Result<ChannelId, CallError> {
+        // Allocate the id only after the message is accepted, so that a rejected call leaves no channel
+        // behind.
         let id = self.channels.next_id();
         message::put_open(&mut self.scratch, id, ty, self.channels.window());
         self.push_call(body)?;
@@ -95,6 +97,7 @@ impl Session {
     pub fn channel_send(&mut self, channel: ChannelId, body: &[u8]) -> Result<(), CallError> {
         match self.channels.fit(channel, body.len()) {
             Fit::Closed => return Err(CallError::Closed),
+            // An oversized message falls through to `TooLarge`, since waiting for capacity would not help it.
             Fit::Full if body.len() <= self.limits.max_message => return self.channel_full(channel),
             Fit::Full | Fit::Yes => {}
         }

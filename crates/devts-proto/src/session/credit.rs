@@ -36,6 +36,8 @@ impl Session {
         }
         let calls = &self.inbound[Lane::Calls as usize];
         let grown = self.calls_limit() - calls.granted;
+        // The peer has used all its credit in the middle of a message. Handlers cannot consume a partial
+        // message, so waiting for a quarter of a window would deadlock.
         let stuck = calls.granted == calls.received() && calls.assembling().is_some();
         !self.credit_sent
             || grown >= self.limits.receive_window as u64 / 4
@@ -85,6 +87,7 @@ impl Session {
     /// Returns the offset up to which each lane may be acknowledged.
     pub fn received(&self) -> [u64; 3] {
         let [calls, replies, bulk] = Lane::ALL.map(|lane| self.inbound[lane as usize].received());
+        // Never acknowledge a refused send before the peer has its refusal. See the `refusals` module.
         [calls.min(self.refusals.limit()), replies, bulk]
     }
 

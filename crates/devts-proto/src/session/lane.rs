@@ -17,7 +17,7 @@ pub enum Lane {
     /// Replies, channel credit and deadlock probes. This lane has no flow control, so a blocked handler
     /// cannot stall it.
     Replies = 1,
-    /// Snapshots.
+    /// Snapshot transfers, which have their own credit.
     Bulk = 2,
 }
 
@@ -118,6 +118,7 @@ impl SendBuffer {
     pub(super) fn push(&mut self, fields: &[u8], body: &[u8]) {
         let len = fields.len() + body.len();
         let chunk = self.writable();
+        // Slow path: the message may span several chunks.
         if len + MAX_PREFIX > CHUNK - chunk.len() {
             let mut prefix = Vec::with_capacity(MAX_PREFIX);
             put_varint(&mut prefix, len as u64);
@@ -176,6 +177,7 @@ impl SendBuffer {
         let bytes = &self.chunks[self.at.0].bytes()[(offset - self.at.1) as usize..];
         let bytes = &bytes[..bytes.len().min(allowed)];
         self.cursor += bytes.len() as u64;
+        // The part of this range that lies below `sent` is a retransmission.
         self.resent += self.sent.min(self.cursor).saturating_sub(offset);
         self.sent = self.sent.max(self.cursor);
         Some((offset, bytes))
@@ -200,6 +202,7 @@ impl SendBuffer {
             }
             let chunk = self.chunks.pop_front().expect("the entry was looked up above");
             self.first = next;
+            // Keep the cached chunk index valid now that the front chunk is gone.
             self.at = if self.at.0 == 0 { (0, next) } else { (self.at.0 - 1, self.at.1) };
             self.recycle(chunk);
         }

@@ -151,7 +151,7 @@ impl Session {
         }
     }
 
-    // ---- sending -----------------------------------------------------------------------------------------
+    // ---- sending ----
 
     /// Returns whether [`Session::transmit`] has bytes for this lane.
     pub fn has_data(&self, lane: Lane) -> bool {
@@ -178,6 +178,7 @@ impl Session {
     /// Returns `true` once when all awaited calls have been transmitted, so that an acknowledgement can be
     /// requested.
     pub(crate) fn take_ack_request(&mut self) -> bool {
+        // Requesting earlier would get an acknowledgement that does not cover the awaited calls.
         let sent =
             self.agreement.established && self.outgoing[Lane::Calls as usize].position() >= self.awaited;
         sent && mem::replace(&mut self.requested, self.awaited) < self.awaited
@@ -202,9 +203,11 @@ impl Session {
         }
         self.refusals.acked(self.outgoing[Lane::Replies as usize].base());
         let base = self.outgoing[Lane::Calls as usize].base();
+        // A send counts as delivered only when its last byte is acknowledged.
         let acked = self.records.iter().take_while(|record| record.end <= base).count();
         let receipts = self.records.drain(..acked).filter_map(|record| record.receipt);
         out.extend(receipts.map(|receipt| Incoming::Delivered { receipt }));
+        // The acknowledgement may have made space for more snapshot chunks and channel messages.
         self.write_states();
         self.report_channel_room(out);
         Ok(())
@@ -250,7 +253,7 @@ impl Session {
             && self.states.is_empty()
     }
 
-    // ---- requests ----------------------------------------------------------------------------------------
+    // ---- requests ----
 
     /// Returns the earliest deadline of this node's requests and of the peer's deferred requests.
     pub fn next_deadline(&self) -> Option<Instant> {

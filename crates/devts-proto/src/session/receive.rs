@@ -141,6 +141,7 @@ impl Session {
     ) -> Result<(), SessionError> {
         let inbound = &self.inbound[lane as usize];
         let mut bytes = inbound.fresh(offset, bytes)?;
+        // Only new bytes count against the credit, so retransmissions are free.
         if lane != Lane::Replies && inbound.received() + bytes.len() as u64 > inbound.granted {
             return Err(SessionError::Credit);
         }
@@ -148,6 +149,7 @@ impl Session {
         loop {
             let before = self.inbound[lane as usize].boundary();
             let Some(message) = self.inbound[lane as usize].next(&mut bytes, max)? else { return Ok(()) };
+            // The cost is the message's full size in the lane, so that it matches the credit that it used.
             let cost = (self.inbound[lane as usize].boundary() - before) as usize;
             match lane {
                 Lane::Calls => self.on_call(now, Message::read(lane, message)?, cost, out)?,
@@ -250,6 +252,8 @@ impl Session {
     fn on_reply(&mut self, message: Message, out: &mut Vec<Incoming>) -> Result<(), SessionError> {
         match message {
             Message::Reply { id, outcome, body } => {
+                // A reply can race with a timeout or a cancellation. Whichever removes the request first
+                // decides its outcome.
                 if self.sent_requests.remove(id).is_some() {
                     out.push(Incoming::Reply { request: id, outcome, body });
                 } else {

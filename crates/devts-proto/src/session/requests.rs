@@ -100,6 +100,7 @@ impl ReceivedRequests {
         if self.highest.is_some_and(|highest| id <= highest) {
             return Admission::Disorder;
         }
+        // Record the id even if the request is refused, so that `owes` does not treat it as still in flight.
         self.highest = Some(id);
         if self.open.len() >= max {
             return Admission::Busy;

@@ -127,11 +127,14 @@ impl Session {
     /// Adopts a new generation of the peer (rule 1).
     fn adopt(&mut self, generation: u64) -> Option<Ended> {
         self.agreement.peer = generation;
+        // A session that was never established has transmitted nothing, so its queued calls can move to the
+        // new one.
         self.agreement.was_established.then(|| self.reset())
     }
 
     /// Establishes the session and rewinds each lane to the peer's offset (rule 2).
     fn establish(&mut self, received: [u64; 3], out: &mut Vec<Incoming>) -> Result<(), SessionError> {
+        // The offsets in a `Resume` double as an acknowledgement, which may have been lost with the old link.
         self.release(received, out)?;
         for (lane, from) in self.outgoing.iter_mut().zip(received) {
             lane.seek(from);

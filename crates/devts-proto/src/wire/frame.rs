@@ -248,7 +248,7 @@ pub enum Frame {
     },
     /// The sender is alive and expects heartbeats and acknowledgements at the normal interval.
     Heartbeat,
-    /// The sender is alive and needs only relaxed heartbeats.
+    /// The sender is alive and accepts heartbeats at the relaxed (longer) interval.
     Alive,
     /// The sender is leaving the cluster.
     Leave,

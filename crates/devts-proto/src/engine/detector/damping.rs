@@ -63,6 +63,7 @@ impl Detector {
                 refuted.is_some_and(|at| !self.refuted_with_many(env, at)).into()
             }
         };
+        // Do not blame the member if this node has lost many neighbours at once.
         let counts = !is_isolated_here(env, node);
         let count = before + u32::from(counts);
         let flaps = Flaps { count, counts, at: now, reachable: None, probe_pending: false, notified: false };
@@ -197,6 +198,7 @@ impl Detector {
         let was_mass_failure =
             self.flaps.get(&node).is_some_and(|flaps| self.failed_with_many(env, flaps.at));
         if let Some(flaps) = self.flaps.get_mut(&node).filter(|_| was_mass_failure) {
+            // Taking the flag makes this idempotent, since it runs for every new link to the member.
             flaps.count -= u32::from(core::mem::take(&mut flaps.counts));
         }
     }

@@ -90,6 +90,7 @@ impl Detector {
             if !concern(report) {
                 continue;
             }
+            // Gossip terminates because a report is forwarded only the first time that it is recorded.
             let heard = evidence.record(now, *report);
             match heard {
                 Novelty::Old => outdated.push(*report),
@@ -111,6 +112,7 @@ impl Detector {
         self.correct_witnesses(env, id, &news);
         let mut due = Vec::new();
         for subject in subjects {
+            // During a mass failure, leave the evaluation to the timer instead of running it for every frame.
             match self.batch_at {
                 Some(_) => self.evaluate_by(subject, now),
                 None => due.push(subject),
@@ -245,6 +247,7 @@ impl Detector {
             return None;
         }
         let Some(claim) = env.members.alive(node).cloned() else {
+            // A removed member is scheduled only to drive the gossip about its removal.
             view_sync::repeat_removal(env, self, node);
             return None;
         };
@@ -271,6 +274,8 @@ impl Detector {
                 None
             }
             Evaluation::Down(rule, tally) => {
+                // A postponed verdict is not stored. It is recomputed later, so an `Ok` or a refutation can
+                // still cancel it.
                 let Some(at) = later.or_else(|| self.dials_before_removal(env, node, &tally)) else {
                     return Some((rule, tally));
                 };

@@ -36,6 +36,7 @@ fn view_hash(env: &Env) -> u64 {
 pub(crate) fn schedule_view_check(env: &mut Env, id: LinkId) {
     env.links.get_mut(&id).expect("the caller has just activated the link").needs_view_check = true;
     if env.gossip.view_check_at == Instant::NEVER {
+        // Delay by up to a quarter of a grace period at random, so that the two ends rarely both start.
         env.gossip.view_check_at = env.now + env.config.grace * env.rng.below(256) as u32 / 1024;
     }
 }
@@ -175,6 +176,8 @@ pub(crate) fn correct_claims(env: &mut Env, detector: &mut Detector, id: LinkId,
         // Safe to skip: the next digest will differ as well.
         return;
     }
+    // If the peer's claim is older than the one that failed, send that first. Our reports refer to the newer
+    // incarnation number and would not apply otherwise.
     let missed =
         |claim| env.members.unrefuted_failure(claim).filter(|known| known.incarnation > claim.incarnation);
     let news = claims.iter().flat_map(|claim| env.members.corrections(claim).chain(missed(claim).cloned()));

@@ -112,11 +112,11 @@ pub(crate) struct Link {
     pub(crate) last_sent: Instant,
     /// The first write, which carries the padding, is done.
     has_written: bool,
-    /// This node needs only relaxed heartbeats from the peer.
+    /// This node accepts heartbeats from the peer at the relaxed (longer) interval.
     pub(crate) relaxed: bool,
     /// The value of `relaxed` that was last sent to the peer.
     pub(crate) announced_relaxed: bool,
-    /// The peer needs only relaxed heartbeats from this node.
+    /// The peer accepts heartbeats from this node at the relaxed interval.
     pub(crate) peer_is_relaxed: bool,
     pub(crate) flow: EventPeer,
     pub(crate) acks: OwedAcks,

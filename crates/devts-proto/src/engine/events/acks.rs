@@ -56,6 +56,7 @@ impl EventDelivery {
 
     /// Requests immediate acknowledgements of this node's events, because a caller is waiting for them.
     pub(crate) fn hasten(&mut self, env: &mut Env) {
+        // One request per emitted batch is enough, however often callers poll.
         if self.window.ack_requested == self.window.last {
             return;
         }
@@ -181,6 +182,7 @@ impl EventDelivery {
         }
         self.start_repair(env, origin);
         if seq > position && !self.repairs.contains_key(&origin) {
+            // The parent is still delivering. Arm the graft timer in case it stalls.
             self.tree.others_are_ahead(origin);
         }
         self.trim_departed(env, origin);

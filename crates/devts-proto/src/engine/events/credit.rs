@@ -24,6 +24,7 @@ const _: () = assert!(
 /// from disconnected nodes are subtracted from the budget first.
 pub(crate) fn receive_window(env: &Env) -> usize {
     let budget = env.config.receive_budget.saturating_sub(env.absent_backlog);
+    // Each link has two windows, one for events and one for calls.
     let share = budget / (2 * env.links.len().max(1));
     env.config.receive_window.min(share.max(MIN_WINDOW))
 }
@@ -53,6 +54,7 @@ pub(crate) fn initial_credit(env: &mut Env, id: LinkId) {
     let window = receive_window(env).min(MIN_WINDOW);
     let Some(link) = env.links.get_mut(&id) else { return };
     let Some(peer) = link.peer().and_then(|life| env.peers.get_mut(&life.node)) else { return };
+    // Bytes from earlier links count against the window, so reconnecting does not gain a peer more credit.
     link.flow.granted = window.saturating_sub(peer.unconsumed) as u64;
     peer.session.set_window(window);
 }
@@ -124,6 +126,7 @@ pub(crate) fn grant(env: &mut Env, id: LinkId) {
     let limit = link.flow.received + window.saturating_sub(peer.unconsumed as u64);
     let worth = limit >= link.flow.granted + (window / 4).min(ACK_BYTES as u64) || peer.session.credit_due();
     if link.flow.synced && worth {
+        // Credit is never revoked, even if the window has shrunk, since the peer may already have used it.
         link.flow.granted = limit.max(link.flow.granted);
         send_credit(env, id);
     }

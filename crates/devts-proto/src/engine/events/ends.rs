@@ -149,6 +149,7 @@ impl EventDelivery {
             let age = env.now.since(end.since);
             let may_answer = age < ANSWER_TIMEOUT;
             let position = self.history.position(**origin);
+            // Wait for a member that is still in the view and either has more events or may yet say so.
             let is_ahead = |(node, last): (&NodeId, &u64)| {
                 *last > position && (*last != UNANSWERED || may_answer) && env.members.alive(*node).is_some()
             };

@@ -53,7 +53,7 @@ pub(super) struct EventDelivery {
     pub(super) departed: BTreeMap<Life, Instant>,
     /// The final positions of origins that have been removed from the history.
     pub(super) forgotten: Forgotten,
-    /// See [`crate::Engine::take_states`].
+    /// This node restores snapshots. See [`crate::Engine::take_states`].
     pub(super) takes_states: bool,
     /// Ages received from peers for processes whose position or claim has not arrived yet.
     pub(super) received_ages: BTreeMap<Life, Announced>,

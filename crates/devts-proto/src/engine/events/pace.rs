@@ -133,11 +133,14 @@ impl EventDelivery {
             self.window.hold = None;
             return;
         };
+        // Measuring starts when the window is full and stops when it is half empty. This hysteresis keeps the
+        // measurements across the short moments in which the emitter is unblocked.
         let blocked = unacked > window;
         if blocked && self.window.hold.is_none() {
             self.window.hold = Some(Hold::new(now, &self.window, 0));
         }
         let Some(hold) = &mut self.window.hold else { return };
+        // Back off exponentially while trials find that all receivers are similarly slow.
         let pause = env.config.slow_after * (1 << hold.trials.min(DOUBLINGS));
         if blocked && hold.trial.is_none() && now.since(hold.since) >= pause {
             // Allow `unacked + window / 2` bytes in flight, so that fast receivers get twice the sample size.
@@ -174,6 +177,7 @@ impl EventDelivery {
                 }
             }
         }
+        // The slowest receiver does not vote. `fast > 0` prevents the exclusion of a sole receiver.
         let excludes = fast > 0 && 2 * fast >= receivers - 1;
         if !excludes && done < receivers {
             return;
@@ -181,6 +185,7 @@ impl EventDelivery {
         let trials = hold.trials + 1;
         self.window.hold = if excludes { None } else { Some(Hold::new(now, &self.window, trials)) };
         if excludes {
+            // The fast receivers have kept up during the trial, so those beyond the window are the slow ones.
             self.exclude_beyond_window(env);
         }
         self.update_window(env);

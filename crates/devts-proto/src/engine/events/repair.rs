@@ -94,6 +94,7 @@ impl EventDelivery {
         }
         if let Some(link) = self.peer_ahead(env, origin) {
             self.start_request(env, link, origin);
+            // If the origin has restarted, its old events must be delivered before those of its new process.
             self.reopen_end(env, origin, link);
         }
     }
@@ -181,6 +182,7 @@ impl EventDelivery {
                 None if topology(env).reaches_all_members() && self.departed.contains_key(&origin) => {
                     env.send_frame(id, &lacks)
                 }
+                // Handling zero duplicates just acknowledges the current position.
                 None => self.on_duplicate(env, id, origin, 0),
             }
         }
@@ -220,6 +222,7 @@ impl EventDelivery {
             // Ignore a repeated, unsolicited `Gap`. It must not restart the timeout.
             return;
         }
+        // Keep one entry per link, with the latest response. The peer may have evicted more events since.
         repair.tried.retain(|(tried, _)| *tried != id);
         repair.tried.push((id, next));
         repair.owe_ack_after(id);
@@ -254,6 +257,7 @@ impl EventDelivery {
     /// `asks` is true for a query and false for a response. Responses are never answered, which prevents an
     /// endless exchange.
     pub(crate) fn on_lacks(&mut self, env: &mut Env, id: LinkId, origin: Life, from: u64, asks: bool) {
+        // A peer that is missing everything from `from` on has position `from - 1`.
         let Some(has) = from.checked_sub(1) else {
             return env.close_misbehaving(id, "reported the invalid sequence number 0 as missing");
         };
@@ -271,6 +275,8 @@ impl EventDelivery {
                     repair.owe_ack_after(id)
                 };
             }
+            // The peer is ahead of this node, so it is a possible source and does not count as missing the
+            // events.
             _ if has > position => return,
             Some(repair) if repair.missing_too.contains(&id) => {}
             Some(repair) => repair.missing_too.push(id),
@@ -315,6 +321,7 @@ impl EventDelivery {
         // Evaluated lazily, because `answer_timeout` scans all members.
         let since = repair.since;
         let late = || now >= since + answer_timeout(env);
+        // A gap cannot be undone, so a live origin must confirm that it has evicted the events.
         let origin_may_deliver = env.members.is_alive(origin) && !direct;
         if origin_may_deliver && topology(env).reaches_all_members() {
             self.repairs.remove(&origin);
@@ -347,6 +354,7 @@ impl EventDelivery {
 
     /// Returns the time at which [`Self::conclude_due`] must next run.
     pub(crate) fn next_conclusion(&self, env: &Env) -> Instant {
+        // Only searching repairs have a deadline here. Outstanding requests are timed out by `retry_stale`.
         let mut waiting = self.repairs.values().filter(|repair| repair.link.is_none()).peekable();
         if waiting.peek().is_none() {
             return Instant::NEVER;
@@ -422,6 +430,7 @@ impl EventDelivery {
         for origin in origins_where(&self.repairs, stale) {
             let asked = self.repairs.get(&origin).and_then(|repair| repair.link);
             if let Some(link) = asked.and_then(|link| env.links.get_mut(&link)) {
+                // This moves the peer to the end of the order in which `peer_ahead` picks candidates.
                 link.flow.unanswered_at = now;
             }
             self.restart_repair(env, origin);
@@ -430,6 +439,8 @@ impl EventDelivery {
 
     /// Switches a repair over to the origin, which is now connected by the link `direct`.
     pub(crate) fn origin_linked(&mut self, env: &mut Env, direct: LinkId, origin: Life) {
+        // In a tree the origin does not send unprompted. A searching repair may have dialled it for this
+        // purpose.
         if !topology(env).reaches_all_members() {
             if self.repairs.get(&origin).is_some_and(|repair| repair.link.is_none()) {
                 self.request_from_origin(env, origin);

@@ -41,6 +41,7 @@ impl Exclusion {
     /// the emitter less and less often.
     fn keeps_up(&mut self, now: Instant, near: bool, slow_after: Duration) -> bool {
         if !near {
+            // Falling behind restarts the probation.
             self.kept_up_since = None;
             return false;
         }
@@ -86,6 +87,7 @@ impl EventDelivery {
         let mut slow = Vec::new();
         for (node, peer) in env.peers.iter_mut() {
             let reached = reached(&env.links, &env.neighbours, me, peer);
+            // A member is blamed only while the window is full and it has events left to acknowledge.
             let blocks = blocked
                 && !peer.exclusion.is_excluded()
                 && reached < self.window.last
@@ -96,6 +98,7 @@ impl EventDelivery {
             let returns = exclusion.is_excluded()
                 && (exclusion.keeps_up(now, self.history.bytes_after(me, reached) <= near, slow_after)
                     || (!others && reached >= live && has_advanced));
+            // An exclusion for replaying was never reported, so its end is not reported either.
             if returns && exclusion.excluded.take() == Some(Reason::Slow) {
                 env.out.push_back(Output::Slow { node: *node, excluded: false });
             }
@@ -168,6 +171,8 @@ impl EventDelivery {
         let Some(past) = past.filter(|_| topology(env).has_forwarders()) else { return };
         let Some(link) = env.links.get(&id).filter(|link| link.feeds(origin)) else { return };
         let next = link.flow.cursors.get(&origin).map_or(1, |cursor| cursor.next);
+        // Both conditions must hold: a large but recent backlog is ordinary backpressure, and a small old one
+        // does no harm.
         if !past.is_old(next) || self.history.bytes_after(origin, next - 1) <= self.window_bytes(env) / 2 {
             return;
         }
@@ -201,6 +206,7 @@ impl EventDelivery {
         if is_current
             && env.links.get_mut(&id).expect("the entry was looked up above").flow.excluded.remove(&origin)
         {
+            // The child counts again, so its lag must be checked again.
             self.tree.track_receivers(env, origin);
         }
     }

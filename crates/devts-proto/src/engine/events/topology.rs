@@ -13,7 +13,7 @@ use crate::id::{Life, LinkId};
 pub(super) enum Topology {
     /// Up to `full_mesh` members: every node has a link to every other node.
     FullMesh,
-    /// Above that: a node has links only to its neighbours, which forward events for it.
+    /// Larger clusters: a node has links only to its neighbours, which forward events for it.
     Tree,
 }
 

@@ -123,8 +123,10 @@ impl EventDelivery {
         let last = self.history.append(marks, bytes);
         env.counters.events_emitted += last - self.window.last;
         self.window.last = last;
+        // Acknowledgements free whole batches, so a partly acknowledged batch still counts in full.
         self.window.batches.push_back((last, self.window.total));
         let me = env.own_life();
+        // Links read the events from the history through their cursors, so they only need to be woken.
         request_event_writes(env, me);
         self.update_window(env);
         last
@@ -173,6 +175,7 @@ impl EventDelivery {
             let acked = acked_upto(env, peer).min(last);
             lowest_tracked = lowest_tracked.min(acked);
             let excluded = peer.exclusion.is_excluded();
+            // Exclusions and their timers must be reviewed below even if the window is no longer full.
             held |= excluded || peer.exclusion.blocking_since.is_some();
             if excluded || !is_awaited(&env.links, &env.members, &env.neighbours, peer) {
                 continue;
@@ -196,8 +199,10 @@ impl EventDelivery {
         }
         self.window.slowest = (least, slowest_count);
         self.window.trim(least);
+        // The stable position never moves backwards, since other nodes may already have dropped the events.
         env.stable = env.stable.max(lowest_tracked);
         self.window.bound = self.window_lower_bound(env);
+        // This may start a trial and raise the limit, so it must precede the wake-up below.
         self.watch_pace(env);
         let me = env.own_life();
         self.history.retire(me, lowest_tracked);
@@ -213,10 +218,12 @@ impl EventDelivery {
             let under_way = |origin, last| links.values().any(|link| link.is_sending(origin, last, peers));
             env.counters.events_evicted += self.history.evict(&protect, under_way) as u64;
         }
+        // The wake-up is edge-triggered: one `Room` follows each period in which `may_emit` returned `false`.
         if self.window.full && self.window.unacked() <= self.window.limit() {
             self.window.full = false;
             env.out.push_back(Output::Room(Room::Events));
         }
+        // Under load, receivers would fill their histories if they had to wait for the next heartbeat.
         let worth = STABLE_BYTES.min(self.window.bound / 2);
         if env.stable > self.window.announced && self.window.acked >= self.window.announced_at + worth {
             self.announce_stable(env);

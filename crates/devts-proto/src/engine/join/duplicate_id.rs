@@ -174,6 +174,7 @@ impl Join {
         why: DialFailure,
     ) {
         match at {
+            // A refused connection proves that the process is gone, while a timeout may be packet loss.
             Some(at) if why != DialFailure::Refused && tries < TRIES => dial_duplicate(env, at, tries + 1),
             Some(_) => self.duplicate_is_gone(env),
             None => self.duplicates.sought = None,

@@ -85,6 +85,7 @@ impl Join {
         let life = env.own_life();
         let address = env.members.me().address;
         if before && sees_majority && self.may_vote_for(env, life, address) {
+            // A candidate's own vote is a lease like any other, and is renewed each round.
             self.founding.voted_for = Some((life, now + TERM));
             self.ask_for_votes(env);
             self.found_if_elected(env);
@@ -136,6 +137,7 @@ impl Join {
         let is_candidate =
             self.founding.voted_for.is_some_and(|(life, until)| life == env.own_life() && counts(&until));
         let votes = self.founding.votes.values().filter(|until| counts(until)).count();
+        // Check the seeds again: a member may have made contact since the votes were requested.
         if founds_by_majority(env) && is_candidate && is_majority(env, votes) && self.seeds_are_tried(env) {
             env.stage = Stage::Member;
             env.out.push_back(Output::Joined { donors: Vec::new() });
@@ -147,6 +149,7 @@ impl Join {
     pub(crate) fn meet_joiner(&mut self, env: &mut Env, id: LinkId, hello: &Hello) {
         let now = env.now;
         let me = env.members.me();
+        // Only other joiners of the same kind count towards `expect`.
         let counts = hello.features & FOUNDS_BY_MAJORITY != 0
             && founds_by_majority(env)
             && hello.kind == me.kind

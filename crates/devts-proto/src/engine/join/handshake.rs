@@ -124,6 +124,8 @@ impl Join {
         if dialled {
             link.accepted_beside = hello.last_link;
         } else {
+            // Both ends identify the link by the dialler's process and dial number, so they agree on
+            // tie-breaks.
             link.connection = Some((hello.life, hello.dial));
             link.replaces = hello.last_link;
             let mut answer = self.own_hello(env, Some(hello.life.node), 0, highest);
@@ -281,12 +283,15 @@ pub(crate) fn on_resume(env: &mut Env, rpc: &mut Rpc, id: LinkId, down: Option<u
             if let Some(ended) = ended {
                 rpc.session_ended(env, life.node, ended, Undeliverable::PeerDown);
             }
+            // The peer cannot establish the session until it has seen a `Resume` with both current
+            // generations.
             if say_again {
                 send_resume(env, id, life.node);
             }
         }
         Err(error) => return rpc.session_broken(env, id, life.node, error),
     }
+    // Refute through gossip, so that nodes without a link to this one readmit it too.
     if down.is_some_and(|incarnation| env.refute(incarnation)) {
         env.counters.refuted += 1;
         gossip::announce_self(env);
@@ -306,6 +311,7 @@ pub(crate) fn drain(env: &mut Env, old: LinkId) {
         if let Some(peer) = peer {
             peer.note_sent(link.flow.cursors.get(&env.members.me().life));
         }
+        // Events resume on the new link from the position that the peer reports there.
         link.flow.cursors.clear();
     }
 }

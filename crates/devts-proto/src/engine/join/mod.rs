@@ -60,7 +60,7 @@ pub(super) struct Join {
     pub(super) dial_back_by: Option<Life>,
     /// Incomplete welcomes, per link, since several sponsors may respond at once.
     pub(super) arriving: BTreeMap<LinkId, Arriving>,
-    /// See [`Engine::was_away`].
+    /// The members remember no previous process of this node. See [`crate::Engine::was_away`].
     pub(super) was_away: bool,
 }
 
@@ -175,6 +175,7 @@ impl Join {
         if matches!(env.stage, Stage::Idle | Stage::Left) {
             return;
         }
+        // Joining now would displace another process with this id, which may still be running.
         if env.stage_is_joining() && self.await_duplicate(env) {
             return;
         }
@@ -266,6 +267,8 @@ impl Join {
         let leads_to_member = self.seed_leads_to_member(env, index);
         let is_last = env.links.values().all(|link| link.purpose != Some(DialPurpose::Seed(index)));
         let seed = &mut self.seeds[index];
+        // The name may lead to further nodes. Keep the seed undecided, so that no cluster is founded before
+        // they are tried.
         if env.stage_is_joining() && (seed.again_at.is_some() || !is_last) {
             seed.prospect = Prospect::Open;
             seed.again_at = seed.again_at.map(|_| now);

@@ -33,10 +33,13 @@ pub(crate) fn forward(env: &mut Env, route: &Route, next: Route, what: Piped) {
 /// The other end may advertise a wrong address. If it is reachable at the observed one, the two nodes can
 /// replace the tunnel with a direct link.
 fn introduce(env: &mut Env, path: &[NodeId]) {
+    // Only a sole relay has a direct link to both endpoints.
     let [dialler, _, dialled] = path else { return };
     let link = env.direct_link_to(*dialled).and_then(|link| env.links.get(&link));
+    // The source address is informative only if the other end dialled this node.
     let Some(from) = link.filter(|link| !link.dialled).and_then(|link| link.remote) else { return };
     let Some(advertised) = env.members.alive(*dialled).map(|claim| claim.address) else { return };
+    // The source port is ephemeral, so combine the observed IP address with the advertised port.
     let hint = Hint::SeenAt { node: *dialled, address: SocketAddr::new(from.ip(), advertised.port()) };
     if from.ip() != advertised.ip()
         && let Some(id) = env.direct_link_to(*dialler)

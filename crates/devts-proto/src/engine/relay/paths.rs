@@ -166,6 +166,8 @@ impl Relay {
             .collect();
         let on_rings = OnceCell::new();
         let reached = |node: NodeId, left: &BTreeSet<NodeId>| -> Vec<NodeId> {
+            // The first hop must be a healthy direct link. Links between other members are assumed to work
+            // unless reported broken.
             if node == me {
                 return heard.iter().copied().filter(|other| *other != to && left.contains(other)).collect();
             }
@@ -178,6 +180,7 @@ impl Relay {
             let linked = on_rings.get_or_init(|| ring_links(env)).get(&node).into_iter().flatten();
             linked.copied().filter(|other| left.contains(other) && has_stream(other)).collect()
         };
+        // Guests do not relay, but one can be an endpoint.
         let relays = env.members.others().filter(|claim| !claim.is_guest()).map(|claim| claim.life.node);
         let members = relays.filter(|node| *node != to).chain([me, to]);
         shortest_path(members, reached, (me, to), LONGEST_WAY, self.paths.turn)

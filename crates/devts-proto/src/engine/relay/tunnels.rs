@@ -187,6 +187,7 @@ impl Relay {
     /// Returns the route of an active link.
     pub(crate) fn path_of(&self, link: LinkId) -> Way {
         let Some(tunnel) = self.tunnels.get(link) else { return Way::Stream };
+        // The path is stored from the dialler's perspective, and the result lists the nearest node first.
         let mut between = tunnel.path[1..tunnel.path.len() - 1].to_vec();
         if !tunnel.dialled {
             between.reverse();
@@ -262,6 +263,7 @@ impl Relay {
 /// The handshake timeout applies until the session is established, because a round trip on a slow path can
 /// exceed `silent_after`.
 fn tunnel_expires_at(env: &Env, link: LinkId, tunnel: &Tunnel) -> Instant {
+    // Frames may have been lost with that link, so the tunnel cannot continue.
     if env.direct_link_to(tunnel.next_hop()).is_none() {
         return Instant::ZERO;
     }

@@ -30,7 +30,7 @@ pub struct RequestArgs<'a> {
     pub timeout: Duration,
     /// Whether the caller is a turn of this node, which blocks all other turns until the reply arrives.
     pub in_turn: bool,
-    /// Ignored.
+    /// Unused. Kept for source compatibility.
     #[deprecated(note = "this field is ignored; fill it with `..RequestArgs::new(ty, body, timeout)`")]
     pub serving: Option<(NodeId, RequestId)>,
 }

@@ -68,6 +68,7 @@ impl Evidence {
     /// its own, except from its own view.
     fn is_credible(&self, me: NodeId, subject: &Claim, rule: Rule, tally: &Tally) -> bool {
         let against = || tally.lost.iter().chain(&tally.undialable);
+        // A majority is always credible, and so are enough accusers to make the member suspected.
         rule == Rule::MostLost
             || against().count() >= Thresholds::of(tally.observers).low
             || against().any(|node| *node == me || !self.was_unstable(*node, subject))

@@ -100,11 +100,13 @@ impl Subject {
         counts: impl Fn(Life) -> bool,
     ) -> Option<(Instant, Tally, Option<Instant>)> {
         let valid = self.valid(subject, observers, counts);
+        // Once all accusations are withdrawn, a later one starts new grace periods.
         if !valid.iter().any(Latest::accuses) {
             self.accused_since = None;
             self.suspected = false;
             return None;
         }
+        // The grace period starts at the local evaluation, so no clock synchronisation is needed.
         let since = *self.accused_since.get_or_insert(now);
 
         // Collect the nodes that have heard from the member since the accusation. Each vouches for three

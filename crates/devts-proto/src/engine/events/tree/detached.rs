@@ -60,6 +60,7 @@ impl DetachedReceivers {
 impl BroadcastTree {
     /// Keeps waiting for the receivers behind a link that has closed.
     pub(crate) fn detach_receivers(&mut self, env: &Env, link: &Link) {
+        // A draining link already has a successor, which carries on with its receivers.
         let Some(life) = link.active_peer().filter(|_| topology(env).has_forwarders() && !link.draining)
         else {
             return;

@@ -121,6 +121,7 @@ impl BroadcastTree {
         let detached = detached.fold(Subtree::EMPTY, |all, upto| all.with(Some(upto), Subtree::EMPTY));
         env.links.values().filter(|link| link.feeds(origin)).fold(detached, |all, link| {
             let beyond = link.flow.subtrees.get(&origin).copied().unwrap_or(Subtree::EMPTY);
+            // An excluded child still counts towards size and depth, but not towards the lowest position.
             let waited = !link.is_excluded(origin);
             all.with(waited.then(|| link.reached_by_others(origin)), beyond)
         })
@@ -159,6 +160,7 @@ impl BroadcastTree {
     ) -> Option<LinkId> {
         let asked = self.outstanding.get(&origin)?.asked;
         let subtree = self.subtree(env, origin);
+        // The whole subtree has caught up, so lag checks stop until new events arrive.
         if subtree.upto >= history.position(origin) {
             self.outstanding.remove(&origin);
         }
@@ -178,6 +180,7 @@ impl BroadcastTree {
         if !topology(env).has_forwarders() {
             return;
         }
+        // Iterate by index, since `write_subtree` needs mutable access to the link.
         for at in 0.. {
             let origin = env.links.get(&id).and_then(|link| link.acks.origins.get(at)).copied();
             let Some(origin) = origin else { return };
@@ -202,6 +205,8 @@ impl BroadcastTree {
         let mut origins = Vec::new();
         for (origin, outstanding) in &mut self.outstanding {
             let last = history.position(*origin);
+            // Forward each request only once, and only from the parent, so that requests travel strictly down
+            // the tree.
             if outstanding.asked < last
                 && self.parents.get(origin).is_some_and(|parent| parent.link == Some(id))
             {

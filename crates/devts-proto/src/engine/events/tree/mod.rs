@@ -47,7 +47,7 @@ pub(crate) struct BroadcastTree {
 #[derive(Debug)]
 struct Parent {
     link: Option<LinkId>,
-    /// When its last event or fragment arrived.
+    /// When the last event or fragment arrived from the parent.
     progressed_at: Instant,
     /// Another neighbour has announced a higher position since `progressed_at`.
     others_ahead: bool,
@@ -147,6 +147,7 @@ impl BroadcastTree {
         parent.progressed_at = now;
         parent.others_ahead = false;
         parent.unannounced = true;
+        // Only arm the timer. Resetting it for each run would postpone announcements forever under load.
         if self.announce_at == Instant::NEVER {
             self.announce_at = now + env.config.heartbeat;
         }
@@ -233,6 +234,8 @@ impl BroadcastTree {
         }
         for id in env.active_links() {
             let link = &env.links[&id];
+            // The parent gets acknowledgements and children get the events themselves, so neither needs an
+            // announcement.
             let unfed = |origin: &&Life| {
                 self.parents[origin].link != Some(id)
                     && link.peer() != Some(**origin)
@@ -295,6 +298,8 @@ fn prune(env: &mut Env, id: LinkId, origin: Life) {
     let Some(link) = env.links.get_mut(&id).filter(|link| link.is_active()) else {
         return;
     };
+    // Reporting an empty subtree stops the origin from waiting for receivers that now report through another
+    // parent.
     if link.peer() == Some(origin) {
         let Subtree { upto, members, depth } = Subtree::EMPTY;
         env.send_frame(id, &Frame::Behind { origin, upto, members, depth });
