@@ -1,4 +1,4 @@
-//! `devts bench`: round trips and throughput from here to each member.
+//! `devts bench`: measures round-trip time and throughput to each member.
 
 use crate::access::{Access, Guest};
 use crate::failure::Failure;
@@ -11,18 +11,19 @@ use futures_util::future::try_join_all;
 use serde::Serialize;
 use std::time::{Duration, Instant};
 
-/// The size of one message for the throughput, and how many are on their way at the same time.
-const MESSAGE: usize = 64 * 1024;
+/// The message size in bytes and the number of requests in flight during the throughput measurement.
+const MESSAGE_SIZE: usize = 64 * 1024;
 const PARALLEL: usize = 16;
 
-/// Measures round trips and throughput from here to the members
+/// Measure round-trip time and throughput from this machine to each member
 ///
-/// The members answer at once, without a handler. Each gets data for SECONDS, one after the other, so this loads the network.
+/// Members respond directly, without running a handler. They are measured one at a time, for SECONDS each.
+/// This puts load on the network.
 #[derive(clap::Args, Debug)]
 pub(crate) struct Bench {
     #[command(flatten)]
     access: Access,
-    /// Only this node, as `devts members` shows it
+    /// Measure only this node, named as in `devts members`
     #[arg(value_name = "NODE")]
     node: Option<String>,
     /// How long to measure each member
@@ -61,7 +62,7 @@ struct Figures {
 
 impl Bench {
     pub(crate) async fn run(self) -> Result<(), Failure> {
-        self.access.visit(async |guest| self.measure_all(guest).await).await
+        self.access.run_as_guest(async |guest| self.measure_all(guest).await).await
     }
 
     async fn measure_all(&self, guest: &Guest) -> Result<(), Failure> {
@@ -71,8 +72,8 @@ impl Bench {
             None => guest.members(),
         };
         let mut measured = Vec::new();
-        for (at, member) in members.iter().enumerate() {
-            progress(&format!("measuring {} ({} of {})", nodes.name(*member), at + 1, members.len()));
+        for (index, member) in members.iter().enumerate() {
+            progress(&format!("measuring {} ({} of {})", nodes.name(*member), index + 1, members.len()));
             let result = match self.measure(guest, *member).await {
                 Ok(figures) => Outcome::Done(figures),
                 Err(error) if self.node.is_some() => {
@@ -87,23 +88,25 @@ impl Bench {
         if self.access.json {
             return json(&measured);
         }
-        let row = |one: &Measured| -> [Cell; 4] {
+        let row = |entry: &Measured| -> [Cell; 4] {
             let time = |us: f64| Cell::from(format!("{us:.0} µs"));
-            let [median, p99, rate] = match &one.result {
+            let [median, p99, rate] = match &entry.result {
                 Outcome::Done(figures) => {
                     let rate = format!("{}/s", bytes(figures.bytes_per_second));
                     [time(figures.median_us), time(figures.p99_us), rate.into()]
                 }
                 Outcome::Failed { error } => ["-".into(), "-".into(), Cell::styled(error, BAD)],
             };
-            [(&one.name).into(), median, p99, rate]
+            [(&entry.name).into(), median, p99, rate]
         };
         line(table(["node", "round trip", "99 % within", "throughput"], measured.iter().map(row)))
     }
 
+    /// Measures latency for the first half of the configured time, and throughput for the second half.
     async fn measure(&self, guest: &Guest, to: NodeId) -> Result<Figures, RequestError> {
         let half = Duration::from_secs_f64(self.seconds.clamp(0.02, 3600.0) / 2.0);
-        let (start, mut times) = (Instant::now(), Vec::new());
+        let start = Instant::now();
+        let mut times = Vec::new();
         while start.elapsed() < half {
             let sent = Instant::now();
             guest.echo(to, Bytes::default()).await?;
@@ -111,12 +114,12 @@ impl Bench {
         }
         times.sort_by(f64::total_cmp);
         let start = Instant::now();
-        let data = Bytes::from(vec![0; MESSAGE]);
+        let data = Bytes::from(vec![0; MESSAGE_SIZE]);
         let sender = || async {
             let mut sent = 0;
             while start.elapsed() < half {
                 guest.echo(to, data.clone()).await?;
-                sent += MESSAGE;
+                sent += MESSAGE_SIZE;
             }
             Ok::<_, RequestError>(sent)
         };

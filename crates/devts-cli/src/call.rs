@@ -1,23 +1,23 @@
-//! `devts emit` and `devts request`: events in CBOR by their names.
+//! `devts emit` and `devts request`: send an event that is given as JSON and encoded as CBOR.
 
 use crate::access::{Access, Guest};
 use crate::failure::Failure;
+use crate::json_value::JsonValue;
 use crate::output::{json, line, printable};
-use crate::shown::Shown;
 use devts::{Named, RequestError};
 use serde_json::Value;
 use std::collections::BTreeSet;
 
-/// The event of both commands.
+/// The arguments that describe the event, shared by both commands.
 #[derive(clap::Args, Debug)]
 struct Event {
-    /// The event's wire name
+    /// Wire name of the event
     #[arg(value_name = "NAME")]
     name: String,
-    /// The event, such as '{"what": "tea"}'
+    /// The event as JSON, for example '{"what": "tea"}'
     #[arg(value_name = "JSON", value_parser = parse, allow_hyphen_values = true)]
     value: Value,
-    /// The version of the event's definition
+    /// Schema version of the event
     #[arg(long, value_name = "NUMBER", default_value_t = 1)]
     event_version: u16,
 }
@@ -32,9 +32,10 @@ impl Event {
     }
 }
 
-/// Emits an event to all nodes
+/// Emit an event to all nodes
 ///
-/// For events with `codec = "cbor"`. Nodes without a handler for this name and version skip it. Fails if no node has one.
+/// The event must be declared with `codec = "cbor"`. Nodes that have no handler for this name and version
+/// ignore it. The command fails if no node has a handler.
 #[derive(clap::Args, Debug)]
 pub(crate) struct Emit {
     #[command(flatten)]
@@ -46,49 +47,52 @@ pub(crate) struct Emit {
 impl Emit {
     pub(crate) async fn run(self) -> Result<(), Failure> {
         let Emit { access, event } = self;
-        let (name, version) = (event.name.clone(), event.event_version);
+        let name = event.name.clone();
+        let version = event.event_version;
         let event = event.named::<()>()?;
         let emit = async |guest: &Guest| {
             find_handler(guest, &name, version).await?;
             Ok(guest.emit(event).await?)
         };
-        access.visit(emit).await
+        access.run_as_guest(emit).await
     }
 }
 
-/// Fails if no node takes this event in CBOR, and names what they take instead.
+/// Checks that at least one node handles this event in CBOR. If none does, the error lists the versions and
+/// codecs that the nodes do handle.
 async fn find_handler(guest: &Guest, name: &str, version: u16) -> Result<(), Failure> {
     let mut others = BTreeSet::new();
     for member in guest.view().iter().filter(|member| member.id != guest.id()) {
-        // Without an answer it may have a handler: earlier nodes do not know the question.
+        // Nodes that run an older release do not support this query, so assume that a node that fails to
+        // respond has a handler.
         let Ok(events) = guest.events_of(member.id).await else { return Ok(()) };
         if events.iter().any(|event| event.takes_cbor(name, version)) {
             return Ok(());
         }
-        let others_of = events.iter().filter(|event| event.name == name);
-        others.extend(others_of.filter_map(|event| Some((event.version?, event.cbor))));
+        let same_name = events.iter().filter(|event| event.name == name);
+        others.extend(same_name.filter_map(|event| Some((event.version?, event.cbor))));
     }
     let known = others.iter().map(|(version, cbor)| {
         format!(
             "version {version} in {}",
-            if *cbor { "CBOR" } else { "postcard, which needs `codec = \"cbor\"`" }
+            if *cbor { "CBOR" } else { "postcard (declare it with `codec = \"cbor\"`)" }
         )
     });
     let known: Vec<String> = known.collect();
-    let but = if known.is_empty() { String::new() } else { format!(", but {}", known.join(" and ")) };
-    Err(Failure::other(format!("no node handles event `{name}` version {version} in CBOR{but}")))
+    let suffix = if known.is_empty() { String::new() } else { format!("; found {}", known.join(" and ")) };
+    Err(Failure::other(format!("no node handles event `{name}` version {version} in CBOR{suffix}")))
 }
 
-/// Sends an event to one node, and prints its reply
+/// Send an event to one node and print its reply
 ///
-/// For events with `codec = "cbor"`. Bytes in the reply are shown as hexadecimal digits.
+/// The event must be declared with `codec = "cbor"`. Byte strings in the reply are printed in hex.
 #[derive(clap::Args, Debug)]
 pub(crate) struct Request {
     #[command(flatten)]
     access: Access,
     #[command(flatten)]
     event: Event,
-    /// The node, as `devts members` shows it. By default the one at ADDR
+    /// Target node, named as in `devts members`. Defaults to the node at ADDR
     #[arg(long, value_name = "NODE")]
     to: Option<String>,
 }
@@ -96,12 +100,12 @@ pub(crate) struct Request {
 impl Request {
     pub(crate) async fn run(self) -> Result<(), Failure> {
         let Request { access, event, to } = self;
-        let event = event.named::<Shown>()?;
-        let ask = async |guest: &Guest| {
+        let event = event.named::<JsonValue>()?;
+        let send_request = async |guest: &Guest| {
             let member = guest.member(to.as_deref()).await?;
             match guest.request(member, event).await {
                 Ok(reply) if access.json => json(&reply),
-                Ok(Shown(reply)) => line(printable(&format!("{reply:#}"))),
+                Ok(JsonValue(reply)) => line(printable(&format!("{reply:#}"))),
                 Err(error @ RequestError::NoHandler { .. }) => Err(Failure::other(format!(
                     "{error}. This command sends CBOR, so the event needs `codec = \"cbor\"`"
                 ))),
@@ -109,6 +113,6 @@ impl Request {
                 Err(error) => Err(error.into()),
             }
         };
-        access.visit(ask).await
+        access.run_as_guest(send_request).await
     }
 }

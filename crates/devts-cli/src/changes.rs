@@ -1,27 +1,27 @@
-//! Changes of the members, as text and as JSON.
+//! Prints membership changes as text or JSON.
 
 use crate::access::Guest;
 use crate::failure::Failure;
-use crate::output::{BAD, DOUBTFUL, GOOD, Lines, one_line};
+use crate::output::{BAD, GOOD, Lines, WARNING, one_line};
 use anstyle::Style;
 use devts::remote::{KnownNode, Names};
 use devts::{Membership, MembershipEvent, PeerEvent};
 use serde::Serialize;
 use std::fmt;
 
-/// A change of one member.
+/// A change in the membership of one node.
 #[derive(Serialize)]
 struct Change {
     change: &'static str,
     node: KnownNode,
-    /// The last recorded fact, for nodes that failed.
+    /// For a failed node, the most recent fact that the guest recorded about it.
     #[serde(skip_serializing_if = "Option::is_none")]
     why: Option<String>,
     #[serde(skip)]
     style: Style,
 }
 
-/// Prints each change until the guest stops.
+/// Prints membership changes until the guest stops.
 pub(crate) async fn follow<S>(
     guest: &Guest<S>,
     mut changes: Membership,
@@ -35,7 +35,7 @@ pub(crate) async fn follow<S>(
                 }
             }
             MembershipEvent::Lagged(_) => {
-                lines.note("changes are missing here: `devts members` shows the nodes as they are now");
+                lines.note("some membership changes were skipped; run `devts members` for the current state");
             }
             _ => {}
         }
@@ -48,8 +48,8 @@ impl Change {
         let (change, style, member) = match event {
             PeerEvent::Joined(member) => ("joined", GOOD, member),
             PeerEvent::Rejoined(member) => ("returned", GOOD, member),
-            PeerEvent::Updated(member) => ("updated", DOUBTFUL, member),
-            PeerEvent::Left(member) => ("left", DOUBTFUL, member),
+            PeerEvent::Updated(member) => ("updated", WARNING, member),
+            PeerEvent::Left(member) => ("left", WARNING, member),
             PeerEvent::Failed(member) => ("failed", BAD, member),
             _ => return Ok(None),
         };

@@ -1,11 +1,11 @@
-//! `devts completions`: completions for shells.
+//! `devts completions`: generates shell completion scripts.
 
 use crate::Arguments;
 use crate::failure::Failure;
 use clap::{Args, CommandFactory};
 use clap_complete::Shell;
 
-/// Prints the completions for a shell
+/// Print a shell completion script
 ///
 /// For bash: `devts completions bash > ~/.local/share/bash-completion/completions/devts`
 #[derive(Args, Debug)]

@@ -1,22 +1,22 @@
-//! Why a command failed, and its exit code.
+//! The error type of all commands, and the exit codes.
 
 use crate::output::note;
 use std::fmt::Display;
 use std::io;
 use std::process::ExitCode;
 
-/// The end of `devts --help`.
+/// The list of exit codes at the end of `devts --help`.
 pub(crate) const EXIT_CODES: &str = "\
 Exit codes:
-  0  done
-  1  another error
-  2  wrong arguments
-  3  no cluster: nobody answers at the address, or the node there refuses the command
-  4  there is no such node or key
-  5  the connection to all members was lost
-  6  the key has another version than that of --if-version";
+  0  success
+  1  other error
+  2  invalid arguments
+  3  cannot join the cluster: the address does not respond, or the node there refused the command
+  4  node or key not found
+  5  lost the connection to all members
+  6  the key's version does not match --if-version";
 
-/// The exit codes beside 0 and clap's 2.
+/// The exit codes for failures. Code 2 is used by clap for invalid arguments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Code {
     Other = 1,
@@ -26,12 +26,12 @@ enum Code {
     Changed = 6,
 }
 
-/// The error of a command.
+/// An error message together with the exit code to return.
 #[derive(Debug)]
 pub(crate) struct Failure {
     code: Code,
     text: String,
-    /// The reader of the output has ended, as `head` does. That is no error.
+    /// Whether stdout was closed by its reader, for example by `head`. The command then exits successfully.
     closed: bool,
 }
 
@@ -56,7 +56,7 @@ impl Failure {
         Failure::new(Code::Changed, text)
     }
 
-    /// Nobody reads the output any more.
+    /// Returns the failure that ends a command silently because stdout was closed.
     pub(crate) fn closed() -> Failure {
         Failure { closed: true, ..Failure::other("") }
     }
@@ -64,7 +64,7 @@ impl Failure {
     pub(crate) fn lost() -> Failure {
         Failure::new(
             Code::Lost,
-            "the connection to all members was lost: check that they run, and the network",
+            "lost the connection to all members; check the network and that the nodes are running",
         )
     }
 
@@ -78,7 +78,7 @@ impl Failure {
     }
 }
 
-/// All other errors, with their causes.
+/// Converts any other error, including its chain of causes in the message.
 impl<E: Into<devts::Error>> From<E> for Failure {
     fn from(error: E) -> Failure {
         let error: devts::Error = error.into();

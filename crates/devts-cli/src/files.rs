@@ -18,7 +18,8 @@ pub(crate) fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
     };
     let target = follow_links(path)?;
     if existing.is_some() && !target.is_file() {
-        // A pipe, a device or an unlinked file, such as `/dev/stdout` can be: there is no name to replace.
+        // The path is a pipe, a device or an unlinked file (`/dev/stdout` can be any of these), so it cannot
+        // be replaced by a rename.
         return fs::write(path, content);
     }
     let temporary = temporary_name(&target);
@@ -43,7 +44,7 @@ pub(crate) fn sync_parent(file: &Path) -> io::Result<()> {
     }
 }
 
-/// The path that a chain of symbolic links leads to. Unlike with `canonicalize`, it need not exist.
+/// Follows a chain of symbolic links. Unlike with `canonicalize`, the final target need not exist.
 fn follow_links(path: &Path) -> io::Result<PathBuf> {
     let mut path = path.to_path_buf();
     for _ in 0..=MAX_LINKS {
@@ -57,7 +58,8 @@ fn follow_links(path: &Path) -> io::Result<PathBuf> {
     Err(io::Error::other("too many levels of symbolic links"))
 }
 
-/// A name next to `target` that no concurrent command uses. Process ids alone repeat across containers.
+/// Returns a temporary path next to `target`. The name includes the time, because process ids are not unique
+/// across containers.
 fn temporary_name(target: &Path) -> PathBuf {
     let nanos = UNIX_EPOCH.elapsed().unwrap_or_default().subsec_nanos();
     let mut name = target.as_os_str().to_owned();
@@ -81,7 +83,7 @@ fn create(path: &Path, replaces: Option<&Metadata>) -> io::Result<File> {
 fn copy_permissions(from: &Metadata, to: &File) -> io::Result<()> {
     use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
 
-    // Only root can give a file away. For other users the new file is their own.
+    // Only root can change the owner of a file. Other users end up owning the new file themselves.
     _ = fchown(to, Some(from.uid()), None);
     _ = fchown(to, None, Some(from.gid()));
     let created = to.metadata()?;

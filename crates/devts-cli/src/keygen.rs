@@ -1,4 +1,4 @@
-//! `devts keygen`: a new key for a cluster.
+//! `devts keygen`: generates a cluster key.
 
 use crate::files::sync_parent;
 use clap::Args;
@@ -7,12 +7,12 @@ use std::fs::OpenOptions;
 use std::io::Write;
 use std::path::PathBuf;
 
-/// Makes a key file for a cluster
+/// Generate a cluster key
 ///
-/// Give the file to all nodes: `.security(Keyring::from_file("cluster.keys")?)`.
+/// Copy the key file to every node and load it with `.security(Keyring::from_file("cluster.keys")?)`.
 #[derive(Args, Debug)]
 pub(crate) struct Keygen {
-    /// A new file, which only its owner can read. Without it the key is printed
+    /// File to create, readable only by its owner. If omitted, the key is printed to stdout
     file: Option<PathBuf>,
 }
 
@@ -21,10 +21,10 @@ impl Keygen {
         let key = devts::Keyring::generate()?;
         let Some(path) = self.file else { return Ok(writeln!(std::io::stdout(), "{key}")?) };
         let text = format!(
-            "# The secret key of a devts cluster. All its nodes need it. Whoever has it can join, read and send events.\n{key}\n"
+            "# Secret key of a devts cluster, required by every node. Anyone with this key can join the cluster, and read and send events.\n{key}\n"
         );
         let mut options = OpenOptions::new();
-        options.write(true).create_new(true); // a key that is in use must not be lost
+        options.write(true).create_new(true); // never overwrite a key that may be in use
         #[cfg(unix)]
         std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
         let written = options.open(&path).and_then(|mut file| {

@@ -1,10 +1,10 @@
-//! `devts kv`: the map of `Kv` or `Store` nodes.
+//! `devts kv`: reads and writes the map of `Kv` or `Store` nodes.
 
 use crate::access::{Access, Guest};
 use crate::failure::Failure;
+use crate::json_value::digits;
 use crate::map::{Kind, Map};
 use crate::output::{Lines, json, line, note, one_line, printable};
-use crate::shown::digits;
 use clap::Subcommand;
 use devts::ChannelError;
 use devts_nodes::{Fed, VALUE_MAX};
@@ -13,13 +13,14 @@ use std::fmt;
 use std::io::{IsTerminal, Read, Write};
 use std::time::Duration;
 
-/// The pause before another node is asked for changes.
+/// The delay between attempts to resume a watch on another node.
 const RETRY: Duration = Duration::from_millis(500);
 
-/// Reads and writes the map of a cluster with `Kv` or `Store` nodes
+/// Read and write the key-value map of a cluster with `Kv` or `Store` nodes
 #[derive(clap::Args, Debug)]
 pub(crate) struct Kv {
-    /// Take the map of `Store` nodes. The default if the cluster has no `Kv` node, not even one that is down
+    /// Use the map of the `Store` nodes. This is the default if the cluster has no `Kv` node, counting nodes
+    /// that are down
     #[arg(long, global = true)]
     store: bool,
     #[command(subcommand)]
@@ -28,49 +29,51 @@ pub(crate) struct Kv {
 
 #[derive(Subcommand, Debug)]
 enum Verb {
-    /// Prints the value of a key, followed by a line end
+    /// Print the value of a key, followed by a newline
     Get {
         #[command(flatten)]
         access: Access,
         key: String,
-        /// Writes the value unchanged, without a line end
+        /// Print the raw bytes of the value, without a trailing newline
         #[arg(long, conflicts_with = "json")]
         raw: bool,
     },
-    /// Sets a key
+    /// Set a key
     Put {
         #[command(flatten)]
         access: Access,
         key: String,
         #[arg(allow_hyphen_values = true, required_unless_present = "stdin")]
         value: Option<String>,
-        /// Takes the value from standard input
+        /// Read the value from standard input
         #[arg(long, alias = "raw", conflicts_with = "value")]
         stdin: bool,
-        /// Write only if the key has this version. 0: only if it has no value. For `Store` nodes; `get --json` shows the version
+        /// Write only if the key has this version, as shown by `get --json`. Use 0 to write only if the key
+        /// does not exist. `Store` only
         #[arg(long, value_name = "VERSION")]
         if_version: Option<u64>,
-        /// Delete the key after this time: a number with `s`, `m`, `h` or `d`, such as 30m. For `Kv` nodes
+        /// Expire the key after this time: a number followed by `s`, `m`, `h` or `d`, for example 30m. `Kv`
+        /// only
         #[arg(long, value_name = "TIME", value_parser = time, conflicts_with = "if_version")]
         ttl: Option<Duration>,
     },
-    /// Deletes a key
+    /// Delete a key
     Del {
         #[command(flatten)]
         access: Access,
         key: String,
-        /// Delete it only if the key has this version. For `Store` nodes; `get --json` shows the version
+        /// Delete only if the key has this version, as shown by `get --json`. `Store` only
         #[arg(long, value_name = "VERSION")]
         if_version: Option<u64>,
     },
-    /// Prints all keys that start with PREFIX, and their values
+    /// Print all keys that start with PREFIX, with their values
     Scan {
         #[command(flatten)]
         access: Access,
         #[arg(default_value = "")]
         prefix: String,
     },
-    /// Shows each change of keys that start with PREFIX, until ctrl-c
+    /// Print changes to keys that start with PREFIX, until Ctrl-C
     Watch {
         #[command(flatten)]
         access: Access,
@@ -79,15 +82,18 @@ enum Verb {
     },
 }
 
-/// An entry, or a change of one. Values that are no text are shown as hexadecimal digits. As text each entry is one line, with escaped
-/// control characters and backslashes. So is the first character of a value that looks like a deletion or like digits.
+/// A map entry, or a change to an entry, prepared for printing.
+///
+/// Values that are not UTF-8 are printed in hex. In text output each entry is a single line, with control
+/// characters and backslashes escaped. If a value could be mistaken for the `deleted` or `bytes ..` marker,
+/// its first character is escaped too.
 #[derive(Serialize)]
 struct Entry {
     key: String,
     value: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     bytes: Option<String>,
-    /// For the map of `Store` nodes.
+    /// The version of the entry. Only a `Store` has versions.
     #[serde(skip_serializing_if = "Option::is_none")]
     version: Option<u64>,
 }
@@ -114,13 +120,13 @@ impl fmt::Display for Entry {
     }
 }
 
-/// Whether a value is the same as what stands for a deletion or for bytes.
+/// Returns whether `text` could be mistaken for the marker of a deletion or of a binary value.
 fn is_ambiguous(text: &str) -> bool {
     let is_digits = |rest: &str| rest.bytes().all(|byte| byte.is_ascii_hexdigit());
     text == "deleted" || text.strip_prefix("bytes ").is_some_and(is_digits)
 }
 
-/// Reads a time such as `30m`.
+/// Parses a duration such as `30m`.
 fn time(text: &str) -> Result<Duration, String> {
     let (number, unit) = text.split_at_checked(text.len().saturating_sub(1)).unwrap_or_default();
     let seconds = match unit {
@@ -133,7 +139,7 @@ fn time(text: &str) -> Result<Duration, String> {
     let time =
         number.parse().ok().and_then(|number: u64| number.checked_mul(seconds)).filter(|time| *time > 0);
     time.map(Duration::from_secs)
-        .ok_or("write a number above zero and `s`, `m`, `h` or `d`, such as 30m".into())
+        .ok_or("expected a positive number followed by `s`, `m`, `h` or `d`, such as 30m".into())
 }
 
 /// Reads a value from standard input.
@@ -142,13 +148,13 @@ fn read_value() -> Result<Vec<u8>, Failure> {
     std::io::stdin().lock().take(VALUE_MAX as u64 + 1).read_to_end(&mut bytes)?;
     match bytes.len() > VALUE_MAX {
         true => {
-            Err(Failure::other(format!("standard input is longer than a value can be: {VALUE_MAX} bytes")))
+            Err(Failure::other(format!("standard input exceeds the maximum value size of {VALUE_MAX} bytes")))
         }
         false => Ok(bytes),
     }
 }
 
-/// Prints a value and a line end. On a terminal without characters that could change the screen.
+/// Prints a value followed by a newline. On a terminal, control characters and invalid UTF-8 are escaped.
 fn print(value: &[u8]) -> Result<(), Failure> {
     if !std::io::stdout().is_terminal() {
         return write(&[value, b"\n"].concat());
@@ -181,11 +187,11 @@ impl Kv {
             let find = async || Map::of(guest, kind, access.timeout()).await;
             self.verb.perform(guest, find, access.json).await
         };
-        access.visit(command).await
+        access.run_as_guest(command).await
     }
 }
 
-/// Whether the text looks like an option: then it may be a slip.
+/// Returns whether `text` looks like a long option, in which case it was probably a typo rather than a value.
 fn is_option(text: &str) -> bool {
     let is_name =
         |name: &str| !name.is_empty() && name.chars().all(|sign| sign.is_ascii_lowercase() || sign == '-');
@@ -200,7 +206,7 @@ impl Verb {
         as_json: bool,
     ) -> Result<(), Failure> {
         let map = find().await?;
-        let missing = |key: &str| Failure::not_found(format!("there is no key {key:?}"));
+        let missing = |key: &str| Failure::not_found(format!("key {key:?} not found"));
         match self {
             Verb::Get { key, raw, .. } => {
                 let (value, version) = map.get(key).await?.ok_or_else(|| missing(key))?;
@@ -216,7 +222,7 @@ impl Verb {
                     None => map.put(key, written, *if_version).await?,
                 }
                 if let Some(option) = value.as_ref().filter(|value| is_option(value)) {
-                    note(format!("{option:?} was stored as the value"));
+                    note(format!("{option:?} was stored as the value, although it looks like an option"));
                 }
                 Ok(())
             }
@@ -241,7 +247,8 @@ impl Verb {
     }
 }
 
-/// Prints the changes that a node sees. If it stops, another one of its kind continues.
+/// Prints the changes that one node reports. If that node goes away, resumes on another node of the same
+/// kind.
 async fn watch(
     guest: &Guest,
     mut map: Map,
@@ -257,8 +264,9 @@ async fn watch(
             ) => {}
             Err(error) => return Err(error.into()),
         }
-        lines.note("the node that reported the changes is gone: some may be missing here");
-        // The only node with the map may be starting again. Without any member the guest ends this.
+        lines.note("lost the connection to the watched node; some changes may be missed while reconnecting");
+        // The only node with the map may be restarting, so keep retrying. If all members are gone,
+        // `Guest::until_stopped` cancels this loop.
         map = loop {
             guest.sleep(RETRY).await;
             if let Ok(found) = find().await {
@@ -273,7 +281,9 @@ async fn print_changes(map: &Map, prefix: &str, lines: &Lines) -> Result<(), Cha
     while let Some(change) = changes.next().await? {
         match change {
             Fed::Item(change) => lines.print(&Entry::new(change.key, change.value.as_deref(), None)),
-            Fed::Lagged(many) => lines.note(format!("{many} changes are missing here")),
+            Fed::Lagged(count) => {
+                lines.note(format!("{count} changes were skipped because this watch fell behind"))
+            }
         }
     }
     Ok(())

@@ -1,10 +1,11 @@
-//! `devts leases`: which node has which lease of a `Store`, what became of its scheduled runs, and how to forget one.
+//! `devts leases`: lists the leases of a `Store` and the outcomes of their scheduled runs, and removes or
+//! resets a lease.
 
 use crate::access::{Access, Guest};
 use crate::failure::Failure;
 use crate::map::{Kind, explain, missing, store};
 use crate::nodes::Nodes;
-use crate::output::{BAD, DOUBTFUL, json, line, note, one_line, span};
+use crate::output::{BAD, WARNING, format_duration, json, line, note, one_line};
 use crate::table::{Cell, table};
 use devts_nodes::Stamp;
 use devts_nodes::store::{
@@ -13,39 +14,42 @@ use devts_nodes::store::{
 use serde::Serialize;
 use std::time::Duration;
 
-/// The pause before the nodes are asked again.
+/// The delay before retrying while the store has no leader.
 const RETRY: Duration = Duration::from_millis(100);
 
-/// A command that may take longer says so.
-const LONG: Duration = Duration::from_secs(15);
-/// The least time for `--forget`. A leader of an earlier release does not know the duration of the lease.
-const LEAST: Duration = Duration::from_secs(60);
+/// `--forget` warns that it may take a while if the lease duration is longer than this.
+const WARN_ABOVE: Duration = Duration::from_secs(15);
+/// The minimum timeout for `--forget`, needed because a leader on an older release does not report the lease
+/// duration.
+const MIN_FORGET_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Lists the leases of a cluster with `Store` nodes, who has them, and the outcomes of their scheduled runs
+/// List the leases of a cluster with `Store` nodes, their holders, and the outcomes of scheduled runs
 #[derive(clap::Args, Debug)]
 pub(crate) struct Leases {
     #[command(flatten)]
     access: Access,
-    /// Remove a lease that is not used any more, with its last number. Takes up to its duration if the last owner has failed
+    /// Remove an unused lease, including its last job number. If the last holder has failed, this can take as
+    /// long as the lease duration
     #[arg(long, value_name = "LEASE")]
     forget: Option<String>,
-    /// Let the numbers of a job begin anew, also while it runs: after a clock was ahead, or if it counts hours in place of minutes now
+    /// Reset the job number of a lease, even while the lease is held. Use this after a clock ran ahead, or
+    /// when the numbering changes, for example from minutes to hours
     #[arg(long, value_name = "LEASE", conflicts_with = "forget")]
     renumber: Option<String>,
 }
 
-/// A lease as JSON. Times are in milliseconds since the Unix epoch, by the clock of the holder.
+/// The JSON form of a lease. Times are milliseconds since the Unix epoch, according to the holder's clock.
 #[derive(Serialize)]
 struct Lease {
     name: String,
     node: Option<String>,
-    /// The last known address of the node, and whether it is a member.
+    /// The holder's last known address, and whether the holder is currently a member.
     address: Option<String>,
     member: Option<bool>,
     fence: u64,
-    /// The greatest number of `Lease::once`.
+    /// The highest number recorded by `Lease::once`.
     last: Option<u64>,
-    /// The due times of its schedule: that of the last run that has succeeded, and the next one, whose work may already run.
+    /// The due times of the last successful run and of the next run, which may already be in progress.
     last_run: Option<u64>,
     next_run: Option<u64>,
     since: u64,
@@ -92,33 +96,37 @@ impl Leases {
             (_, Some(name)) => self.renumber(guest, name).await,
             _ => self.show(guest).await,
         };
-        self.access.visit(command).await
+        self.access.run_as_guest(command).await
     }
 
     async fn lease(&self, guest: &Guest, name: &str) -> Result<LeaseInfo, Failure> {
         let found = find(guest, self.access.timeout()).await?.into_iter().find(|lease| lease.name == name);
-        found.ok_or_else(|| Failure::not_found(format!("there is no lease {name:?}")))
+        found.ok_or_else(|| Failure::not_found(format!("lease {name:?} not found")))
     }
 
     async fn renumber(&self, guest: &Guest, name: &str) -> Result<(), Failure> {
         self.lease(guest, name).await?;
         match store(guest, self.access.timeout()).await?.renumber_lease(name).await.map_err(explain)? {
             true => Ok(()),
-            false => Err(Failure::other("the asked node runs an earlier release: ask one with this release")),
+            false => Err(Failure::other(
+                "cannot renumber the lease: the node runs an older release; connect to an upgraded node",
+            )),
         }
     }
 
     async fn forget(&self, guest: &Guest, name: &str) -> Result<(), Failure> {
         let lease = self.lease(guest, name).await?;
-        let time = (lease.duration + lease.duration / 4).max(LEAST) + self.access.timeout();
-        if lease.node.is_some() && lease.duration > LONG {
-            let most = span(lease.duration.as_secs_f64());
-            note(format!("a node had the lease last: this takes up to {most}, if it no longer renews it"));
+        let time = (lease.duration + lease.duration / 4).max(MIN_FORGET_TIMEOUT) + self.access.timeout();
+        if lease.node.is_some() && lease.duration > WARN_ABOVE {
+            let max_wait = format_duration(lease.duration.as_secs_f64());
+            note(format!(
+                "the lease was not released; waiting up to {max_wait} to see whether its holder still renews it"
+            ));
         }
         let store = store(guest, self.access.timeout()).await?.within(time);
         match store.forget_lease(name).await.map_err(explain)? {
             true => Ok(()),
-            false => Err(Failure::other(format!("a node has the lease {name:?}, so it stays"))),
+            false => Err(Failure::other(format!("cannot remove lease {name:?}: it is held by a node"))),
         }
     }
 
@@ -144,8 +152,9 @@ impl Leases {
                 Some(None) => "no member".into(),
                 None => String::new(),
             };
-            let (name, fence, since) =
-                (one_line(&lease.name), lease.fence.to_string(), lease.since.to_string());
+            let name = one_line(&lease.name);
+            let fence = lease.fence.to_string();
+            let since = lease.since.to_string();
             [name, node, fence, last, run(lease.next_run), since, until, address].map(Into::into)
         };
         line(table(
@@ -192,7 +201,7 @@ fn describe(run: &CurrentRun, nodes: &Nodes) -> String {
 
 fn problem_row(name: &str, record: &RunRecord, nodes: &Nodes) -> [Cell; 5] {
     let RunRecord { outcome, due, last_due, count, attempts, cause, .. } = record;
-    let style = if *outcome == RunOutcome::Skipped { DOUBTFUL } else { BAD };
+    let style = if *outcome == RunOutcome::Skipped { WARNING } else { BAD };
     let cause = match (count, attempts) {
         (2.., _) => format!("{count} times, until {last_due}: {cause}"),
         (_, 2..) => format!("attempt {attempts}: {cause}"),
@@ -202,9 +211,11 @@ fn problem_row(name: &str, record: &RunRecord, nodes: &Nodes) -> [Cell; 5] {
     [name.into(), due.into(), Cell::styled(outcome, style), node.into(), cause.into()]
 }
 
-/// The leases as the node that leads knows them. The nodes may be about to elect one.
+/// Fetches the leases from the Raft leader. Retries until `time` has elapsed, since an election may be in
+/// progress.
 async fn find(guest: &Guest, time: Duration) -> Result<Vec<LeaseInfo>, Failure> {
-    let (until, kind) = (guest.now() + time, Kind::Store.meant(guest).await?);
+    let until = guest.now() + time;
+    let kind = Kind::Store.target_kind(guest).await?;
     loop {
         match leases_of(guest, &kind).await {
             Ok(Some(Known::Current(leases))) => return Ok(leases),
@@ -213,7 +224,7 @@ async fn find(guest: &Guest, time: Duration) -> Result<Vec<LeaseInfo>, Failure> 
         }
         if guest.now() > until {
             return Err(Failure::other(format!(
-                "nobody can know now which node has a lease: {}. `devts members` shows which nodes are down",
+                "cannot determine the lease holders: {}. Run `devts members` to see which nodes are down",
                 StoreError::NoMajority
             )));
         }
@@ -224,7 +235,8 @@ async fn find(guest: &Guest, time: Duration) -> Result<Vec<LeaseInfo>, Failure> 
 impl Lease {
     fn new(lease: LeaseInfo, nodes: &Nodes) -> Lease {
         let owner = lease.node.map(|node| nodes.get(node));
-        let (since, until) = (lease.since.millis(), lease.until.millis());
+        let since = lease.since.millis();
+        let until = lease.until.millis();
         Lease {
             name: lease.name,
             node: lease.node.map(|node| node.to_string()),

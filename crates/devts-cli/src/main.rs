@@ -1,5 +1,5 @@
-//! The command `devts`. Each subcommand is a module with its arguments and a `run`.
-#![warn(clippy::print_stderr)] // `eprintln!` panics if nobody reads it: see `output::note`
+//! The `devts` command-line tool. Each subcommand is a module that defines its arguments and a `run` method.
+#![warn(clippy::print_stderr)] // `eprintln!` panics if stderr is closed; use `output::note` instead
 
 mod access;
 mod backup;
@@ -9,6 +9,7 @@ mod changes;
 mod completions;
 mod failure;
 mod files;
+mod json_value;
 mod keygen;
 mod kv;
 mod leases;
@@ -16,7 +17,6 @@ mod map;
 mod members;
 mod nodes;
 mod output;
-mod shown;
 mod stats;
 mod table;
 mod terminal;
@@ -28,9 +28,10 @@ use clap::{Parser, Subcommand};
 use failure::Failure;
 use std::process::ExitCode;
 
-/// Looks into devts clusters, and makes their keys
+/// Inspect and manage devts clusters, and generate cluster keys
 ///
-/// Commands that take an address join the cluster there as a guest: they see all members and take no part. They leave nothing behind.
+/// Commands that take an address join that cluster as a guest. A guest sees all members, but does not
+/// participate in the cluster and leaves no state behind.
 #[derive(Debug, Parser)]
 #[command(name = "devts", version, after_help = failure::EXIT_CODES)]
 struct Arguments {
@@ -86,7 +87,7 @@ mod tests {
     use clap::CommandFactory;
 
     #[test]
-    fn the_arguments_of_all_commands_are_consistent() {
+    fn clap_definitions_are_consistent() {
         super::Arguments::command().debug_assert();
     }
 }

@@ -1,4 +1,4 @@
-//! The map of a cluster's `Kv` or `Store` nodes, for `devts kv`.
+//! Finds the `Kv` or `Store` nodes of a cluster, and provides one interface to both kinds of map.
 
 use crate::access::Guest;
 use crate::failure::Failure;
@@ -9,10 +9,10 @@ use devts_nodes::{Kv, RemoteChanges, RemoteKv};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// The pause before members are looked at again.
+/// The polling interval while waiting for a node to become ready.
 const RETRY: Duration = Duration::from_millis(100);
 
-/// The nodes that have a map. A cluster can have both, with different values.
+/// The type of node that serves a map. A cluster can contain both types, and their maps are independent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
     Kv,
@@ -20,7 +20,8 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
-    /// `Store` nodes if they are wanted, or if the cluster has no `Kv` node. One that is down counts: it may be starting again.
+    /// Selects `Store` if the user asked for it or if the cluster has no `Kv` node. A `Kv` node that is down
+    /// still counts, because it may be restarting.
     pub(crate) async fn of(guest: &Guest, wants_store: bool) -> Result<Kind, Failure> {
         let nodes = Nodes::of(guest).await?;
         let has = |kind: &Kind| nodes.list.iter().any(|node| kind.has(&node.kind));
@@ -28,7 +29,7 @@ impl Kind {
         kinds.iter().copied().find(has).ok_or_else(|| missing(wants_store))
     }
 
-    /// Whether nodes of this kind have the map.
+    /// Returns whether nodes of the kind `kind` serve this type of map.
     fn has(self, kind: &str) -> bool {
         match self {
             Kind::Kv => kind == Kv::kind(),
@@ -43,61 +44,66 @@ impl Kind {
         }
     }
 
-    /// The host if it has the map, else another node. One that has just started has so much time.
+    /// Returns a ready node that serves the map, preferring the member at ADDR. Waits up to `time` for a node
+    /// to become ready.
     async fn node(self, guest: &Guest, time: Duration) -> Result<NodeId, Failure> {
-        let (until, kind) = (guest.now() + time, self.meant(guest).await?);
+        let until = guest.now() + time;
+        let kind = self.target_kind(guest).await?;
         loop {
-            let (view, ids) = (guest.view(), guest.members());
+            let view = guest.view();
+            let ids = guest.members();
             let mut nodes = ids.iter().filter_map(|id| view.member(*id)).filter(|node| node.kind == kind);
-            let is_there = nodes.clone().next().is_some();
+            let has_members = nodes.clone().next().is_some();
             match nodes.find(|node| node.ready) {
                 Some(node) => return Ok(node.id),
-                None if guest.now() > until => return Err(self.unready(&kind, is_there)),
+                None if guest.now() > until => return Err(self.unready(&kind, has_members)),
                 None => guest.sleep(RETRY).await,
             }
         }
     }
 
-    /// The kind of the nodes that are meant, also if they are down: a cluster can have several stores.
-    pub(crate) async fn meant(self, guest: &Guest) -> Result<String, Failure> {
+    /// Returns the node kind to send requests to, considering nodes that are down too. A cluster can contain
+    /// several stores, each with its own kind.
+    pub(crate) async fn target_kind(self, guest: &Guest) -> Result<String, Failure> {
         let nodes = Nodes::of(guest).await?;
         let host = guest.members().first().and_then(|host| nodes.get(*host)).map(|host| &*host.kind);
         let kinds = nodes.list.iter().map(|node| &*node.kind).filter(|kind| self.has(kind));
-        chosen(self.name(), host, kinds).map_err(Failure::other)
+        select_store(self.name(), host, kinds).map_err(Failure::other)
     }
 
-    /// The error for a map whose nodes are members without their state yet, or are down.
-    fn unready(self, name: &str, is_there: bool) -> Failure {
+    /// Returns the error for a map whose nodes are all down or, if `has_members` is set, not ready yet.
+    fn unready(self, name: &str, has_members: bool) -> Failure {
         match self {
-            _ if is_there => Failure::other(format!("no node of the kind `{name}` is ready yet")),
-            Kind::Store => {
-                Failure::not_found(format!("all nodes of the kind `{name}` are down: ask `devts why`"))
-            }
+            _ if has_members => Failure::other(format!("no node of the kind `{name}` is ready yet")),
+            Kind::Store => Failure::not_found(format!(
+                "all nodes of the kind `{name}` are down; run `devts why` for details"
+            )),
             Kind::Kv => Failure::not_found(format!(
-                "all nodes of the kind `{name}` are down: ask `devts why`. `--store` takes the map of `Store` nodes"
+                "all nodes of the kind `{name}` are down; run `devts why` for details, or pass `--store` to use the map of the `Store` nodes"
             )),
         }
     }
 }
 
-/// Of several stores that of the host, else the one without a machine, else the only one.
-fn chosen<'a>(
+/// Selects a store among `kinds`: that of the member at ADDR, or else the store without a state machine
+/// (`plain`), or else the only store. Fails if the choice is ambiguous.
+fn select_store<'a>(
     plain: &'a str,
     host: Option<&'a str>,
     kinds: impl Iterator<Item = &'a str>,
 ) -> Result<String, String> {
     let kinds: BTreeSet<&str> = kinds.collect();
-    let own = [host, Some(plain)].into_iter().flatten().find(|kind| kinds.contains(kind));
-    match (own, kinds.len()) {
+    let preferred = [host, Some(plain)].into_iter().flatten().find(|kind| kinds.contains(kind));
+    match (preferred, kinds.len()) {
         (None, 2..) => Err(format!(
-            "the cluster has several stores, with nodes of the kinds `{}`: give the address of a node of the one that you mean",
+            "the cluster has several stores (node kinds `{}`); pass the address of a node of the store that you want",
             Vec::from_iter(kinds).join("`, `")
         )),
-        _ => Ok(own.or(kinds.first().copied()).unwrap_or(plain).to_owned()),
+        _ => Ok(preferred.or(kinds.first().copied()).unwrap_or(plain).to_owned()),
     }
 }
 
-/// A node that has the map.
+/// A client for the map on one remote node.
 pub(crate) enum Map {
     Kv(RemoteKv),
     Store(RemoteStore),
@@ -107,7 +113,8 @@ pub(crate) enum Map {
 pub(crate) type Value = (Vec<u8>, Option<u64>);
 
 impl Map {
-    /// The map of this kind of nodes. A `Store` has so much time for its answers.
+    /// Connects to a node of the given kind. `time` bounds the wait for a ready node, and each `Store`
+    /// request.
     pub(crate) async fn of(guest: &Guest, kind: Kind, time: Duration) -> Result<Map, Failure> {
         match kind {
             Kind::Kv => Ok(Map::Kv(RemoteKv::new(guest, kind.node(guest, time).await?))),
@@ -143,7 +150,7 @@ impl Map {
     ) -> Result<(), Failure> {
         match self {
             Map::Kv(kv) => {
-                has_no_versions(if_version)?;
+                reject_if_version(if_version)?;
                 kv.put(key, value).await.map_err(explain)
             }
             Map::Store(store) => {
@@ -155,9 +162,7 @@ impl Map {
     pub(crate) async fn put_with_ttl(&self, key: &str, value: Vec<u8>, ttl: Duration) -> Result<(), Failure> {
         match self {
             Map::Kv(kv) => kv.put_with_ttl(key, value, ttl).await.map_err(explain),
-            Map::Store(_) => Err(Failure::other(
-                "nothing was written: the map of `Store` nodes keeps values for ever, without `--ttl`",
-            )),
+            Map::Store(_) => Err(Failure::other("nothing was written: `Store` nodes do not support `--ttl`")),
         }
     }
 
@@ -165,15 +170,15 @@ impl Map {
     pub(crate) async fn delete(&self, key: &str, if_version: Option<u64>) -> Result<bool, Failure> {
         match self {
             Map::Kv(kv) => {
-                has_no_versions(if_version)?;
+                reject_if_version(if_version)?;
                 kv.delete(key).await.map_err(explain)
             }
             Map::Store(store) => {
-                let is_there = store.get(key).await.map_err(explain)?.is_some();
-                if is_there || if_version.is_some_and(|version| version > 0) {
+                let exists = store.get(key).await.map_err(explain)?.is_some();
+                if exists || if_version.is_some_and(|version| version > 0) {
                     changed(key, store.write(key, None, if_version).await.map_err(explain)?)?;
                 }
-                Ok(is_there)
+                Ok(exists)
             }
         }
     }
@@ -186,12 +191,12 @@ impl Map {
     }
 }
 
-/// A `Store` node, which has so much time for its answers.
+/// Returns a client for a ready `Store` node, with `time` as its request timeout.
 pub(crate) async fn store(guest: &Guest, time: Duration) -> Result<RemoteStore, Failure> {
     Ok(RemoteStore::new(guest, Kind::Store.node(guest, time).await?).within(time))
 }
 
-/// The error for a cluster that knows no node with the map.
+/// Returns the error for a cluster that has no node that serves the requested map.
 pub(crate) fn missing(wants_store: bool) -> Failure {
     let [kv, store] = [Kind::Kv, Kind::Store].map(Kind::name);
     Failure::not_found(match wants_store {
@@ -206,30 +211,31 @@ fn versioned(found: Versioned) -> Value {
     (found.value.into(), Some(found.version))
 }
 
-fn has_no_versions(if_version: Option<u64>) -> Result<(), Failure> {
+fn reject_if_version(if_version: Option<u64>) -> Result<(), Failure> {
     match if_version {
         None => Ok(()),
         Some(_) => Err(Failure::other(
-            "nothing was written: the map of `Kv` nodes has no versions. `--store` takes that of `Store` nodes",
+            "nothing was written: `Kv` nodes do not support `--if-version`; pass `--store` to use the map of the `Store` nodes",
         )),
     }
 }
 
-/// The error for a write whose condition did not hold.
+/// Converts the result of a conditional write into an error if the version did not match.
 fn changed(key: &str, version: Option<u64>) -> Result<(), Failure> {
     match version {
         Some(_) => Ok(()),
         None => Err(Failure::changed(format!(
-            "nothing was written: the key {key:?} has another version than that of `--if-version`. `devts kv get --json` shows its value: \
-             after a call without an answer it may be yours"
+            "nothing was written: the version of key {key:?} does not match `--if-version`. If an earlier \
+             attempt got no response, it may have succeeded; check with `devts kv get --json`"
         ))),
     }
 }
 
+/// Converts a request error. A missing handler means that the node runs an older release.
 pub(crate) fn explain(error: RequestError) -> Failure {
     match error {
         RequestError::NoHandler { to, .. } => Failure::other(format!(
-            "node {to} runs a release of devts-nodes that does not know this request: upgrade it, or connect to one that does"
+            "node {to} runs a release of devts-nodes that does not support this request; upgrade it or connect to an upgraded node"
         )),
         error => error.into(),
     }
@@ -237,12 +243,14 @@ pub(crate) fn explain(error: RequestError) -> Failure {
 
 #[cfg(test)]
 mod tests {
-    use super::chosen;
+    use super::select_store;
 
     #[test]
-    fn of_several_stores_it_takes_none_by_chance() {
-        let store = |host, kinds: &[&'static str]| chosen("raft-store", host, kinds.iter().copied());
-        let (plain, bank, shop) = ("raft-store", "raft-store/bank", "raft-store/shop");
+    fn store_selection_rejects_ambiguous_choice() {
+        let store = |host, kinds: &[&'static str]| select_store("raft-store", host, kinds.iter().copied());
+        let plain = "raft-store";
+        let bank = "raft-store/bank";
+        let shop = "raft-store/shop";
         assert_eq!(store(Some(bank), &[plain, bank]).as_deref(), Ok(bank));
         assert_eq!(store(Some("guard"), &[bank, plain]).as_deref(), Ok(plain));
         assert_eq!(store(None, &[bank, bank]).as_deref(), Ok(bank));

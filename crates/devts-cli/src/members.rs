@@ -1,30 +1,30 @@
-//! `devts members`: who is in the cluster, who is down, and each change.
+//! `devts members`: lists the nodes of a cluster, and optionally follows membership changes.
 
 use crate::access::{Access, Guest};
 use crate::changes;
 use crate::failure::Failure;
 use crate::nodes::Nodes;
-use crate::output::{BAD, DOUBTFUL, GOOD, Lines, json, line};
+use crate::output::{BAD, GOOD, Lines, WARNING, json, line};
 use crate::table::{Cell, table};
 use anstyle::Style;
 use devts::remote::{KnownNode, NodeState};
 
-/// Lists the members, and the nodes that are down
+/// List the members and the nodes that are down
 #[derive(clap::Args, Debug)]
 pub(crate) struct Members {
     #[command(flatten)]
     access: Access,
-    /// Show nodes that have left too
+    /// Also list nodes that have left
     #[arg(long)]
     all: bool,
-    /// Go on with each change, until ctrl-c
+    /// Keep running and print membership changes, until Ctrl-C
     #[arg(long)]
     watch: bool,
 }
 
 impl Members {
     pub(crate) async fn run(self) -> Result<(), Failure> {
-        self.access.visit(async |guest| self.show(guest).await).await
+        self.access.run_as_guest(async |guest| self.show(guest).await).await
     }
 
     async fn show(&self, guest: &Guest) -> Result<(), Failure> {
@@ -49,7 +49,7 @@ impl Members {
 fn row(nodes: &Nodes, node: &KnownNode) -> [Cell; 4] {
     let style = match node.state {
         NodeState::Member if node.ready || node.kind == devts::GUEST => GOOD,
-        NodeState::Member | NodeState::Suspected => DOUBTFUL,
+        NodeState::Member | NodeState::Suspected => WARNING,
         NodeState::Down => BAD,
         _ => Style::new(),
     };

@@ -1,37 +1,39 @@
-//! The nodes of the cluster, as members know them, and how people name them.
+//! Fetches the list of known nodes, and resolves the node names that users type.
 
 use crate::access::Guest;
 use crate::failure::Failure;
-use crate::output::{note, span};
+use crate::output::{format_duration, note};
 use devts::RequestError::{self, NoHandler, NotMember, PeerDown, Timeout, Unreachable};
 use devts::remote::{KnownNode, Name, Names, NodeState};
 use devts::{GUEST, NodeId, ToSeeds};
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 
-/// The limit of members to ask until one answers.
-const ASKED: usize = 8;
+/// The maximum number of members to query for the node list.
+const MAX_QUERIED: usize = 8;
 
-/// The limit of nodes that an error lists.
-const LISTED: usize = 20;
+/// The maximum number of nodes to list in an error message.
+const MAX_LISTED: usize = 20;
 
-/// The digits of the shortest name of a random id. Fewer decimal digits are a number.
-const SHORT: usize = 4;
+/// The minimum length of an id prefix that consists only of decimal digits. Shorter input is read as a node
+/// number.
+const MIN_PREFIX_LEN: usize = 4;
 
-/// All nodes that a member knows.
+/// All nodes known to one member, including nodes that are down or have left.
 pub(crate) struct Nodes {
     pub(crate) list: Vec<KnownNode>,
     names: Names,
-    /// The member that knows them.
+    /// The member that provided the list.
     by: NodeId,
-    /// The address of this machine, as the cluster knows it.
-    here: IpAddr,
+    /// The IP address by which the cluster knows this machine.
+    local_ip: IpAddr,
 }
 
 impl Nodes {
-    /// Asks the host, then others. If all of them run a release that does not answer, these are the members that this guest sees itself.
+    /// Fetches the list from the first member that responds, starting with the member at ADDR. Falls back to
+    /// the guest's own view, which contains only live members.
     pub(crate) async fn of<S>(guest: &Guest<S>) -> Result<Nodes, Failure> {
         let mut last = None;
-        for member in guest.members().into_iter().take(ASKED) {
+        for member in guest.members().into_iter().take(MAX_QUERIED) {
             match guest.nodes_of(member).await {
                 Ok(known) => return Ok(Nodes::new(guest, member, known)),
                 Err(error) => last = Some(error),
@@ -41,7 +43,7 @@ impl Nodes {
             None | Some(NoHandler { .. }) => "the members run an older release of devts".into(),
             Some(error) => guest.reason(&error),
         };
-        note(format!("only live members are known, because nobody tells which nodes are down: {why}"));
+        note(format!("cannot fetch the nodes that are down, so only live members are shown: {why}"));
         Ok(Nodes::new(guest, guest.id(), guest.view().iter().map(KnownNode::from).collect()))
     }
 
@@ -49,18 +51,18 @@ impl Nodes {
         list.retain(|node| node.id != guest.id() && (node.kind != GUEST || node.state == NodeState::Member));
         list.sort_by_key(|node| node.id);
         let names = Names::among(list.iter().map(|node| node.id));
-        Nodes { list, names, by, here: guest.here }
+        Nodes { list, names, by, local_ip: guest.local_ip }
     }
 
-    /// The short name of a node, as logs show it.
+    /// Returns the short name of a node, as it appears in logs.
     pub(crate) fn name(&self, node: NodeId) -> String {
         self.names.of(node).to_string()
     }
 
-    /// The state of a node in words.
+    /// Describes the state of a node for display.
     pub(crate) fn state(&self, node: &KnownNode) -> String {
         let gone = |what: &str| match node.gone_for {
-            Some(time) => format!("{what} for {}", span(time)),
+            Some(time) => format!("{what} for {}", format_duration(time)),
             None => format!("{what} since before {} joined", self.name(self.by)),
         };
         match node.state {
@@ -81,64 +83,72 @@ impl Nodes {
         matches!(node.state, NodeState::Member | NodeState::Suspected)
     }
 
-    /// The node that people call so: `n4` or `4`, the first digits of its id as logs show them, its address, machine or port. Of several processes at
-    /// an address the member is meant, or else the last one.
+    /// Finds a node by number (`n4` or `4`), id prefix, address, host name or port.
+    ///
+    /// If several processes have used the same address, this selects the current member, or else the most
+    /// recent process.
     pub(crate) fn find(&self, text: &str) -> Result<&KnownNode, Failure> {
-        let found = self.called(text)?;
+        let found = self.matching(text)?;
         let age = |node: &KnownNode| (Nodes::is_member(node), node.boot);
         let is_last = |node: &KnownNode| {
             !found.iter().any(|other| other.address == node.address && age(other) > age(node))
         };
-        let is_meant = |node: &&KnownNode| is_last(node) || is_id(node.id, &normal(text));
-        let (meant, earlier): (Vec<_>, Vec<_>) = found.iter().copied().partition(is_meant);
-        let node = self.only(text, meant)?;
+        let is_selected = |node: &&KnownNode| is_last(node) || is_id(node.id, &normalize(text));
+        let (selected, earlier): (Vec<_>, Vec<_>) = found.iter().copied().partition(is_selected);
+        let node = self.exactly_one(text, selected)?;
         if !earlier.is_empty() {
-            note(format!("earlier processes there were {}", self.list(&earlier)));
+            note(format!("previous processes at this address: {}", self.list(&earlier)));
         }
         Ok(node)
     }
 
-    /// The same, but only a member. A process that was started again at its port is a new node, and the old one cannot answer. So of several
-    /// nodes at an address only members count. A node that is called by its id is always meant.
+    /// Like [`Nodes::find`], but fails unless the node is a current member.
+    ///
+    /// A process that restarts on the same port is a new node, so a match by address prefers members. A match
+    /// by id is never discarded, even if that node is down.
     pub(crate) fn find_member<S>(&self, guest: &Guest<S>, text: &str) -> Result<NodeId, Failure> {
-        let (view, mut found) = (guest.view(), self.called(text)?);
+        let view = guest.view();
+        let mut found = self.matching(text)?;
         let is_member = |node: &&KnownNode| view.member(node.id).is_some();
         if found.iter().any(is_member) {
-            found.retain(|node| is_member(node) || is_id(node.id, &normal(text)));
+            found.retain(|node| is_member(node) || is_id(node.id, &normalize(text)));
         }
-        let node = self.only(text, found)?;
+        let node = self.exactly_one(text, found)?;
         if is_member(&node) { Ok(node.id) } else { Err(guest.down(node.id)) }
     }
 
-    /// All nodes that people call so. An address, or a machine's name alone, stands for the nodes there, unless it is a node's own name.
-    fn called(&self, text: &str) -> Result<Vec<&KnownNode>, Failure> {
-        let text = normal(text);
-        let is_called = |node: &&KnownNode| is_id(node.id, &text) || text == node.address.port().to_string();
-        let called: Vec<&KnownNode> = self.list.iter().filter(is_called).collect();
-        if called.is_empty() { self.at(&text) } else { Ok(called) }
+    /// Returns all nodes that match `text`. Ids and ports take precedence over addresses and host names.
+    fn matching(&self, text: &str) -> Result<Vec<&KnownNode>, Failure> {
+        let text = normalize(text);
+        let is_match = |node: &&KnownNode| is_id(node.id, &text) || text == node.address.port().to_string();
+        let matching: Vec<&KnownNode> = self.list.iter().filter(is_match).collect();
+        if matching.is_empty() { self.at(&text) } else { Ok(matching) }
     }
 
     fn list(&self, nodes: &[&KnownNode]) -> String {
         let describe =
             |node: &&KnownNode| format!("{} at {} ({})", self.name(node.id), node.address, self.state(node));
-        nodes.iter().take(LISTED).map(describe).collect::<Vec<_>>().join(", ")
+        nodes.iter().take(MAX_LISTED).map(describe).collect::<Vec<_>>().join(", ")
     }
 
-    /// The only one of these nodes.
-    fn only<'a>(&'a self, text: &str, found: Vec<&'a KnownNode>) -> Result<&'a KnownNode, Failure> {
+    /// Returns the single node in `found`, or an error if `text` matched no node or several.
+    fn exactly_one<'a>(&'a self, text: &str, found: Vec<&'a KnownNode>) -> Result<&'a KnownNode, Failure> {
         match found.as_slice() {
             [node] => Ok(node),
             [] => {
                 let all: Vec<&KnownNode> = self.list.iter().collect();
-                Err(Failure::not_found(format!("no node is called {text:?}. There are {}", self.list(&all))))
+                Err(Failure::not_found(format!("no node matches {text:?}. Known nodes: {}", self.list(&all))))
             }
             several => {
-                Err(Failure::not_found(format!("{text:?} stands for several nodes: {}", self.list(several))))
+                Err(Failure::not_found(format!("{text:?} matches several nodes: {}", self.list(several))))
             }
         }
     }
 
-    /// The nodes at `host:port`, or all nodes of a machine. Machines often know themselves by a loopback address, under which no other knows them.
+    /// Returns the nodes at `host:port`, or all nodes on a host if there is no port.
+    ///
+    /// A machine's own name often resolves to a loopback address. If no node matches such an address, this
+    /// retries with the address by which the cluster knows this machine.
     fn at(&self, text: &str) -> Result<Vec<&KnownNode>, Failure> {
         let mut addresses = addresses(text)?;
         let found = self.among(&addresses);
@@ -146,7 +156,7 @@ impl Nodes {
             return Ok(found);
         }
         let local = addresses.iter_mut().filter(|address| address.ip().is_loopback());
-        local.for_each(|address| address.set_ip(self.here));
+        local.for_each(|address| address.set_ip(self.local_ip));
         Ok(self.among(&addresses))
     }
 
@@ -154,12 +164,13 @@ impl Nodes {
         let is_same = |address: &SocketAddr, node: &KnownNode| {
             *address == node.address || (address.port() == 0 && address.ip() == node.address.ip())
         };
-        let is_there = |node: &&KnownNode| addresses.iter().any(|address| is_same(address, node));
-        self.list.iter().filter(is_there).collect()
+        let is_at_address = |node: &&KnownNode| addresses.iter().any(|address| is_same(address, node));
+        self.list.iter().filter(is_at_address).collect()
     }
 }
 
-/// The addresses of `host:port`, or of a machine with port 0. A text without a port may stand for nothing.
+/// Resolves `host:port`, or a bare host name with port 0. A bare name that does not resolve yields no
+/// addresses instead of an error.
 fn addresses(text: &str) -> Result<Vec<SocketAddr>, Failure> {
     if !text.contains(':') || text.parse::<IpAddr>().is_ok() {
         return Ok((text, 0).to_socket_addrs().into_iter().flatten().collect());
@@ -173,22 +184,24 @@ fn addresses(text: &str) -> Result<Vec<SocketAddr>, Failure> {
     Ok(addresses)
 }
 
-fn normal(text: &str) -> String {
+fn normalize(text: &str) -> String {
     text.trim().to_ascii_lowercase()
 }
 
-/// Whether people write this id so: `n4` or `4`, its first digits, or all of them as in JSON, on the live page and in metrics.
+/// Returns whether `text` names `id`: as a number (`n4` or `4`), as a hex prefix, or as the full hex id that
+/// JSON output, metrics and the live page show.
 fn is_id(id: NodeId, text: &str) -> bool {
-    let (digits, number) = (id.to_string(), id.get().to_string());
+    let digits = id.to_string();
+    let number = id.get().to_string();
     if text.len() == digits.len() {
-        return text == digits; // such a text can also be read as a number, which is another node's
+        return text == digits; // a full hex id must not also match another node as a decimal number
     }
-    let is_prefix = text.len() >= SHORT || (!text.is_empty() && text.parse::<u64>().is_err());
+    let is_prefix = text.len() >= MIN_PREFIX_LEN || (!text.is_empty() && text.parse::<u64>().is_err());
     text.strip_prefix('n').unwrap_or(text) == number || (is_prefix && digits.starts_with(text))
 }
 
 impl<S> Guest<S> {
-    /// The member that people call so. Without a name, the one at the given address.
+    /// Resolves a node name to a member. Defaults to the member at ADDR.
     pub(crate) async fn member(&self, name: Option<&str>) -> Result<NodeId, Failure> {
         match name {
             Some(name) => Nodes::of(self).await?.find_member(self, name),
@@ -196,23 +209,24 @@ impl<S> Guest<S> {
         }
     }
 
-    /// The error for a node that is no member.
+    /// Returns the error for a node that is not a member.
     pub(crate) fn down(&self, node: NodeId) -> Failure {
-        Failure::not_found(format!("{} is down: ask `devts why`", self.name(node)))
+        Failure::not_found(format!("{} is down; run `devts why` for details", self.name(node)))
     }
 
-    /// The error for a question that a member has not answered.
+    /// Converts the error of a diagnostic query into a failure.
     pub(crate) fn unanswered(&self, error: RequestError) -> Failure {
         match error {
             NotMember { to } => self.down(to),
             Timeout { .. } | Unreachable { .. } | PeerDown { .. } => {
-                Failure::other(format!("{}: ask another member with `devts why`", self.reason(&error)))
+                Failure::other(format!("{}; run `devts why` against another member", self.reason(&error)))
             }
             error => error.into(),
         }
     }
 
-    /// Why a member has not answered a question, for lists. The error's own text is about a handler, and questions run none.
+    /// Returns a short description of why a diagnostic query failed. The `Display` text of `RequestError` is
+    /// unsuitable because it refers to handlers, which these queries do not run.
     pub(crate) fn reason(&self, error: &RequestError) -> String {
         match error {
             NotMember { to } => format!("{} is down", self.name(*to)),
@@ -227,7 +241,7 @@ impl<S> Guest<S> {
         Names::among(self.view().iter().map(|member| member.id).chain([node])).of(node)
     }
 
-    /// The members that can answer, the host first.
+    /// Returns all members except guests, starting with the member at ADDR.
     pub(crate) fn members(&self) -> Vec<NodeId> {
         let view = self.view();
         let others = view.iter().filter(|member| !member.is_guest() && member.id != self.host);

@@ -1,4 +1,4 @@
-//! Prints text, colours and JSON. Colours are for terminals only.
+//! Writes text and JSON output. Colours are used only on terminals.
 
 use crate::failure::Failure;
 use crate::terminal;
@@ -11,15 +11,15 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
 
-/// The limit of lines that wait for a slow reader.
-const WAITING: usize = 4096;
+/// The maximum number of lines to buffer for a slow reader.
+const QUEUE_CAPACITY: usize = 4096;
 
 pub(crate) const BOLD: Style = Style::new().bold();
 pub(crate) const GOOD: Style = AnsiColor::Green.on_default();
-pub(crate) const DOUBTFUL: Style = AnsiColor::Yellow.on_default();
+pub(crate) const WARNING: Style = AnsiColor::Yellow.on_default();
 pub(crate) const BAD: Style = AnsiColor::Red.on_default();
 
-/// Prints a text and a line end. `anstream` removes the colours if this is no terminal.
+/// Prints `text` followed by a newline. `anstream` strips the colours if stdout is not a terminal.
 pub(crate) fn line(text: impl Display) -> Result<(), Failure> {
     let mut out = anstream::stdout().lock();
     writeln!(out, "{text}")?;
@@ -31,44 +31,52 @@ pub(crate) fn json(value: &impl Serialize) -> Result<(), Failure> {
     line(as_json(value)?)
 }
 
-/// A value as JSON. `anstream` would remove a DEL, which need not be escaped there.
+/// Serializes a value as JSON. JSON allows a literal DEL character, but `anstream` would strip it, so it is
+/// escaped.
 fn as_json(value: &impl Serialize) -> serde_json::Result<String> {
     let mut json = Vec::new();
-    value.serialize(&mut Serializer::with_formatter(&mut json, Exact))?;
+    value.serialize(&mut Serializer::with_formatter(&mut json, SafeIntegers))?;
     Ok(String::from_utf8(json).expect("JSON is UTF-8").replace('\u{7f}', "\\u007f"))
 }
 
-/// Writes numbers as text that `jq`, JavaScript and others would round.
-struct Exact;
+/// A JSON formatter that writes large integers as strings, because `jq` and JavaScript would round them.
+struct SafeIntegers;
 
-/// The greatest number up to which all are exact in the floating-point numbers of such readers.
-const EXACT: u64 = (1 << 53) - 1;
+/// The largest integer that is safe to represent as an `f64` (JavaScript's `Number.MAX_SAFE_INTEGER`).
+const MAX_SAFE_INTEGER: u64 = (1 << 53) - 1;
 
-impl Formatter for Exact {
+impl Formatter for SafeIntegers {
     fn write_u64<W: ?Sized + Write>(&mut self, writer: &mut W, value: u64) -> io::Result<()> {
-        if value <= EXACT { write!(writer, "{value}") } else { write!(writer, "\"{value}\"") }
+        if value <= MAX_SAFE_INTEGER { write!(writer, "{value}") } else { write!(writer, "\"{value}\"") }
     }
 
     fn write_i64<W: ?Sized + Write>(&mut self, writer: &mut W, value: i64) -> io::Result<()> {
-        if value.unsigned_abs() <= EXACT { write!(writer, "{value}") } else { write!(writer, "\"{value}\"") }
+        if value.unsigned_abs() <= MAX_SAFE_INTEGER {
+            write!(writer, "{value}")
+        } else {
+            write!(writer, "\"{value}\"")
+        }
     }
 }
 
-/// What the thread prints, in this order.
+/// A line queued for the printer thread.
 struct Item {
-    /// The number of items before this one that did not fit into the queue.
+    /// The number of lines dropped just before this one because the queue was full.
     missing: u64,
     text: String,
     is_note: bool,
 }
 
-/// Lines that are printed by a thread. If the reader is slow, lines are skipped: a guest that waits for it would hold back the cluster.
+/// Prints streaming output on a background thread.
+///
+/// Lines are dropped if the reader cannot keep up. Blocking instead would stall the guest, which would apply
+/// backpressure to the whole cluster.
 pub(crate) struct Lines {
     json: bool,
     queue: SyncSender<Item>,
-    /// How many items were skipped since the last one in the queue.
+    /// The number of lines dropped since the last line was queued.
     skipped: Arc<Mutex<u64>>,
-    /// Why the thread has ended.
+    /// The write error that stopped the printer thread.
     failure: Arc<Mutex<Option<Failure>>>,
 }
 
@@ -76,32 +84,35 @@ fn lock<T>(value: &Mutex<T>) -> MutexGuard<'_, T> {
     value.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// The next item. While there is none, all that was skipped came after the last one.
+/// Waits for the next line. If the queue is empty, first reports any lines that were dropped after the last
+/// one.
 fn next(items: &Receiver<Item>, skipped: &Mutex<u64>) -> Option<Item> {
-    let mut skipped = lock(skipped); // meanwhile none is added
+    let mut skipped = lock(skipped); // holding the lock keeps producers from adding lines
     if let Ok(item) = items.try_recv() {
         return Some(item);
     }
     let missing = std::mem::take(&mut *skipped);
     drop(skipped);
-    report(missing);
+    report_dropped(missing);
     items.recv().ok()
 }
 
-fn report(missing: u64) {
+fn report_dropped(missing: u64) {
     if missing > 0 {
-        note(format!("{missing} lines are missing here, because the reader is slow"));
+        note(format!("{missing} lines were dropped because the output is being read too slowly"));
     }
 }
 
 impl Lines {
     pub(crate) fn new(json: bool) -> Lines {
-        let (queue, items) = sync_channel(WAITING);
-        let (skipped, failure) = (Arc::new(Mutex::new(0)), Arc::new(Mutex::new(None)));
-        let (missing, why) = (skipped.clone(), failure.clone());
+        let (queue, items) = sync_channel(QUEUE_CAPACITY);
+        let skipped = Arc::new(Mutex::new(0));
+        let failure = Arc::new(Mutex::new(None));
+        let missing = skipped.clone();
+        let why = failure.clone();
         thread::spawn(move || {
             while let Some(item) = next(&items, &missing) {
-                report(item.missing);
+                report_dropped(item.missing);
                 if item.is_note {
                     note(item.text);
                 } else if let Err(failure) = line(item.text) {
@@ -115,11 +126,11 @@ impl Lines {
 
     /// Prints a value as text or as JSON.
     pub(crate) fn print(&self, value: &(impl Serialize + Display)) {
-        let json = || as_json(value).expect("plain data becomes JSON");
+        let json = || as_json(value).expect("output types always serialize to JSON");
         self.add(if self.json { json() } else { value.to_string() }, false);
     }
 
-    /// Prints a note at this place between the lines.
+    /// Prints a note to stderr, in order with the surrounding lines.
     pub(crate) fn note(&self, text: impl Display) {
         self.add(text.to_string(), true);
     }
@@ -132,33 +143,35 @@ impl Lines {
         }
     }
 
-    /// Why no more lines can be printed. A reader that has ended is noticed before the next line.
+    /// Returns the reason why no more lines can be printed, if any. Detects a closed stdout even without a
+    /// write.
     pub(crate) fn failure(&self) -> Option<Failure> {
-        lock(&self.failure).take().or_else(|| terminal::reader_has_ended().then(Failure::closed))
+        lock(&self.failure).take().or_else(|| terminal::is_stdout_closed().then(Failure::closed))
     }
 }
 
-/// Prints a note that is no part of the output.
+/// Prints a message to stderr.
 pub(crate) fn note(text: impl Display) {
-    let _ = writeln!(io::stderr(), "devts: {}", printable(&text.to_string())); // there is no other place for it
+    // If stderr is closed, there is nowhere to report that.
+    let _ = writeln!(io::stderr(), "devts: {}", printable(&text.to_string()));
 }
 
-/// A text of one line. Control characters are escaped, since they could move the cursor or end the line.
+/// Escapes all control characters, so that the text cannot move the cursor or span several lines.
 pub(crate) fn one_line(text: &str) -> String {
     escape(text, char::is_control)
 }
 
-/// A text of several lines, without other control characters.
+/// Escapes all control characters except newlines and tabs.
 pub(crate) fn printable(text: &str) -> String {
     escape(text, |c| c.is_control() && !matches!(c, '\n' | '\t'))
 }
 
 fn escape(text: &str, is_escaped: impl Fn(char) -> bool) -> String {
-    let shown = |c: char| if is_escaped(c) { c.escape_default().to_string() } else { c.to_string() };
-    text.chars().map(shown).collect()
+    let escaped = |c: char| if is_escaped(c) { c.escape_default().to_string() } else { c.to_string() };
+    text.chars().map(escaped).collect()
 }
 
-/// A number of bytes in three digits or so.
+/// Formats a byte count in B, KiB or MiB.
 pub(crate) fn bytes(count: f64) -> String {
     match count {
         ..1024.0 => format!("{count:.0} B"),
@@ -167,8 +180,8 @@ pub(crate) fn bytes(count: f64) -> String {
     }
 }
 
-/// A time span for people.
-pub(crate) fn span(seconds: f64) -> String {
+/// Formats a duration for display.
+pub(crate) fn format_duration(seconds: f64) -> String {
     let whole = seconds as u64;
     match whole {
         0..10 => format!("{seconds:.1} s"),
@@ -183,14 +196,14 @@ mod tests {
     use super::as_json;
 
     #[test]
-    fn json_goes_through_a_pipe_as_it_is() {
+    fn json_survives_ansi_stripping() {
         let json = as_json(&"a\u{7f}b").unwrap();
         assert_eq!(anstream::adapter::strip_str(&json).to_string(), json);
         assert_eq!(serde_json::from_str::<String>(&json).unwrap(), "a\u{7f}b");
     }
 
     #[test]
-    fn json_has_no_number_that_readers_round() {
+    fn json_encodes_large_integers_as_strings() {
         let exact = (1_u64 << 53) - 1;
         let numbers = [exact, exact + 1, u64::MAX];
         assert_eq!(

@@ -1,15 +1,15 @@
-//! `devts stats`: the queues, peers and counters of a member.
+//! `devts stats`: prints the queues, peers and counters of a member.
 
 use crate::access::Access;
 use crate::failure::Failure;
 use crate::output::{json, line, printable};
 
-/// Shows what is waiting in a node, and how far its peers are behind
+/// Show a node's queue sizes and how far its peers are behind
 #[derive(clap::Args, Debug)]
 pub(crate) struct Stats {
     #[command(flatten)]
     access: Access,
-    /// The node, as `devts members` shows it. By default the one at ADDR
+    /// Node to inspect, named as in `devts members`. Defaults to the node at ADDR
     #[arg(value_name = "NODE")]
     node: Option<String>,
 }
@@ -21,6 +21,6 @@ impl Stats {
             let stats = guest.stats_of(node).await.map_err(|error| guest.unanswered(error))?;
             if self.access.json { json(&stats) } else { line(printable(&stats.text)) }
         };
-        self.access.visit(show).await
+        self.access.run_as_guest(show).await
     }
 }

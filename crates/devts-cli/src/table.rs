@@ -1,4 +1,4 @@
-//! Tables with aligned columns.
+//! Renders tables with aligned columns.
 
 use crate::output::{BOLD, one_line};
 use anstyle::Style;
@@ -27,13 +27,13 @@ impl<T: Display> From<T> for Cell {
     }
 }
 
-/// Lines with aligned columns, the first one in bold.
+/// Renders a table with aligned columns and a bold header.
 pub(crate) fn table<const N: usize>(head: [&str; N], rows: impl IntoIterator<Item = [Cell; N]>) -> String {
-    cut_table(usize::MAX, head, rows)
+    truncated_table(usize::MAX, head, rows)
 }
 
-/// The same for a screen of this width, which would wrap longer lines.
-pub(crate) fn cut_table<const N: usize>(
+/// Like [`table`], but truncates each line to `width` columns so that it does not wrap.
+pub(crate) fn truncated_table<const N: usize>(
     width: usize,
     head: [&str; N],
     rows: impl IntoIterator<Item = [Cell; N]>,
@@ -43,9 +43,10 @@ pub(crate) fn cut_table<const N: usize>(
     let widest = |column: usize| rows.iter().map(|row| row[column].text.width()).max().unwrap_or(0);
     let widths: [usize; N] = std::array::from_fn(widest);
     let line = |row: &[Cell; N]| {
-        let (mut line, mut left) = (String::new(), width);
+        let mut line = String::new();
+        let mut left = width;
         for (at, Cell { text, style }) in row.iter().enumerate() {
-            let text = cut(text, left);
+            let text = truncate(text, left);
             left -= text.width();
             let gap = if at + 1 == N { 0 } else { (widths[at] + GAP - text.width()).min(left) };
             left -= gap;
@@ -56,8 +57,8 @@ pub(crate) fn cut_table<const N: usize>(
     rows.iter().map(line).collect::<Vec<_>>().join("\n")
 }
 
-/// The start of a line that fits into so many columns.
-pub(crate) fn cut(text: &str, width: usize) -> &str {
+/// Returns the longest prefix of `text` that fits into `width` terminal columns.
+pub(crate) fn truncate(text: &str, width: usize) -> &str {
     let mut used = 0;
     let end = text.char_indices().find(|(_, c)| {
         used += c.width().unwrap_or(0);
@@ -68,7 +69,7 @@ pub(crate) fn cut(text: &str, width: usize) -> &str {
 
 #[cfg(test)]
 mod tests {
-    use super::{Cell, cut, cut_table, table};
+    use super::{Cell, table, truncate, truncated_table};
 
     fn rows() -> [[Cell; 2]; 3] {
         [["a3f2", "shop"], ["注文", "shop"], ["x\ty\x1b[2J", "shop"]].map(|row| row.map(Cell::from))
@@ -79,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn columns_are_aligned_with_all_names() {
+    fn columns_align_with_wide_and_control_characters() {
         let expected = "\
 node           kind
 a3f2           shop
@@ -89,9 +90,9 @@ x\\ty\\u{1b}[2J  shop";
     }
 
     #[test]
-    fn a_narrow_screen_wraps_no_line() {
+    fn lines_are_truncated_to_screen_width() {
         let expected = "nod\na3f\n注 \nx\\t";
-        assert_eq!(plain(&cut_table(3, ["node", "kind"], rows())), expected);
-        assert_eq!((cut("注文", 3), cut("注文", 4), cut("ab", 0)), ("注", "注文", ""));
+        assert_eq!(plain(&truncated_table(3, ["node", "kind"], rows())), expected);
+        assert_eq!((truncate("注文", 3), truncate("注文", 4), truncate("ab", 0)), ("注", "注文", ""));
     }
 }

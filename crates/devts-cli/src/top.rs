@@ -1,10 +1,10 @@
-//! `devts top`: the rates of all members, each second.
+//! `devts top`: prints the event and call rates of all members once per second.
 
 use crate::access::{Access, Guest};
 use crate::failure::Failure;
 use crate::nodes::Nodes;
 use crate::output::{BAD, bytes, json, line};
-use crate::table::{Cell, cut_table};
+use crate::table::{Cell, truncated_table};
 use crate::terminal;
 use devts::NodeId;
 use devts::remote::StatsFrom;
@@ -14,53 +14,53 @@ use std::collections::BTreeMap;
 use std::future::Future;
 use std::time::{Duration, Instant};
 
-/// The limit of members that are asked at once.
-const AT_ONCE: usize = 64;
-/// The lines of the screen beside those for members: the head, and that of the cursor.
-const OTHER_LINES: usize = 2;
+/// The maximum number of members to query concurrently.
+const MAX_CONCURRENT_QUERIES: usize = 64;
+/// The number of screen lines reserved for the header and the cursor.
+const RESERVED_LINES: usize = 2;
 
-/// Shows what all members do, each second, until ctrl-c
+/// Show the activity of all members, refreshed every second, until Ctrl-C
 #[derive(clap::Args, Debug)]
 pub(crate) struct Top {
     #[command(flatten)]
     access: Access,
-    /// End after this many tables
+    /// Exit after this many refreshes
     #[arg(long, value_name = "NUMBER")]
     count: Option<u64>,
 }
 
-/// One member. Rates are those since the table before.
+/// The statistics of one member. Rates are averaged over the time since the previous refresh.
 #[derive(Default, Serialize)]
 struct Row {
     node: String,
     #[serde(skip)]
     name: String,
     kind: String,
-    /// Why there are no figures.
+    /// The reason why the statistics could not be fetched.
     #[serde(skip_serializing_if = "Option::is_none")]
     error: Option<String>,
     emitted_per_second: f64,
     received_per_second: f64,
     calls_per_second: f64,
-    /// Bytes of events and calls that its handlers have not taken.
+    /// The size in bytes of the events and calls that are waiting for this member's handlers.
     unhandled: u64,
-    /// The events that its slowest peer lacks.
+    /// The number of events that this member's slowest peer is missing.
     lag: u64,
 }
 
-/// The counters of the table before.
-type Before = BTreeMap<NodeId, (Instant, StatsFrom)>;
+/// Each member's counters at the previous refresh, with the time at which they were received.
+type Counters = BTreeMap<NodeId, (Instant, StatsFrom)>;
 
 impl Top {
     pub(crate) async fn run(self) -> Result<(), Failure> {
-        self.access.visit(async |guest| self.show(guest).await).await
+        self.access.run_as_guest(async |guest| self.show(guest).await).await
     }
 
     async fn show(&self, guest: &Guest) -> Result<(), Failure> {
         let nodes = Nodes::of(guest).await?;
         let tables = async {
-            let mut before = Before::new();
-            self.rows(guest, &nodes, &mut before).await; // the first rates need an earlier value
+            let mut before = Counters::new();
+            self.rows(guest, &nodes, &mut before).await; // take a baseline for the first rates
             let mut printed = 0;
             while self.count != Some(printed) {
                 guest.sleep(Duration::from_secs(1)).await;
@@ -76,15 +76,17 @@ impl Top {
         guest.until_stopped(None, tables).await
     }
 
-    async fn rows(&self, guest: &Guest, nodes: &Nodes, before: &mut Before) -> Vec<Row> {
+    async fn rows(&self, guest: &Guest, nodes: &Nodes, before: &mut Counters) -> Vec<Row> {
         let members = guest.members();
-        let ask = |member| guest.stats_of(member).map(|answer| (answer, Instant::now()));
-        let answers = ask_all(&members, ask).await;
-        let (view, mut after, mut rows) = (guest.view(), Before::new(), Vec::new());
-        for (node, (answer, now)) in members.into_iter().zip(answers) {
+        let query = |member| guest.stats_of(member).map(|response| (response, Instant::now()));
+        let responses = query_all(&members, query).await;
+        let view = guest.view();
+        let mut after = Counters::new();
+        let mut rows = Vec::new();
+        for (node, (response, now)) in members.into_iter().zip(responses) {
             let kind = view.member(node).map(|member| member.kind.clone()).unwrap_or_default();
             let mut row = Row { node: node.to_string(), name: nodes.name(node), kind, ..Row::default() };
-            match answer {
+            match response {
                 Ok(stats) => {
                     row.fill(now, &stats, before.get(&node), guest.id());
                     after.insert(node, (now, stats));
@@ -98,22 +100,23 @@ impl Top {
     }
 }
 
-/// Asks all members, a limited number at once. Returns the answers in the order of the members.
-async fn ask_all<A: Future>(members: &[NodeId], ask: impl Fn(NodeId) -> A) -> Vec<A::Output> {
+/// Queries all members with bounded concurrency, and returns the responses in the order of `members`.
+async fn query_all<A: Future>(members: &[NodeId], query: impl Fn(NodeId) -> A) -> Vec<A::Output> {
     let numbered = members.iter().enumerate();
-    let questions = numbered.map(|(number, member)| ask(*member).map(move |answer| (number, answer)));
-    let mut answers: Vec<_> = stream::iter(questions).buffer_unordered(AT_ONCE).collect().await;
-    answers.sort_by_key(|(number, _)| *number);
-    answers.into_iter().map(|(_, answer)| answer).collect()
+    let queries = numbered.map(|(number, member)| query(*member).map(move |response| (number, response)));
+    let mut responses: Vec<_> =
+        stream::iter(queries).buffer_unordered(MAX_CONCURRENT_QUERIES).collect().await;
+    responses.sort_by_key(|(number, _)| *number);
+    responses.into_iter().map(|(_, response)| response).collect()
 }
 
 impl Row {
-    /// Sets the figures, without the questions of this guest: one for each table.
+    /// Computes the statistics, excluding the one call per refresh that this guest makes itself.
     fn fill(&mut self, now: Instant, stats: &StatsFrom, before: Option<&(Instant, StatsFrom)>, me: NodeId) {
         let count = |stats: &StatsFrom, name: &str| stats.counters.get(name).copied().unwrap_or(0);
-        let rate = |name: &str, own: u64| {
+        let rate = |name: &str, own_calls: u64| {
             before.map_or(0.0, |(then, before)| {
-                let more = count(stats, name).saturating_sub(count(before, name) + own);
+                let more = count(stats, name).saturating_sub(count(before, name) + own_calls);
                 more as f64 / now.duration_since(*then).as_secs_f64()
             })
         };
@@ -127,19 +130,19 @@ impl Row {
     }
 }
 
-/// Prints a table. On a terminal it replaces the one before, and all of it fits on the screen.
+/// Prints the table. On a terminal, it replaces the previous table and is truncated to fit the screen.
 fn print(rows: &[Row], is_first: bool) -> Result<(), Failure> {
-    let Some(screen) = terminal::screen() else { return line(shown_rows(rows, usize::MAX) + "\n") };
-    let room = screen.height.saturating_sub(OTHER_LINES);
-    if rows.len() <= room {
-        return terminal::replace(&shown_rows(rows, screen.width), is_first);
+    let Some(screen) = terminal::screen() else { return line(render_rows(rows, usize::MAX) + "\n") };
+    let capacity = screen.height.saturating_sub(RESERVED_LINES);
+    if rows.len() <= capacity {
+        return terminal::replace(&render_rows(rows, screen.width), is_first);
     }
-    let shown = room.saturating_sub(1);
-    let text = format!("{}\nand {} more", shown_rows(&rows[..shown], screen.width), rows.len() - shown);
+    let visible = capacity.saturating_sub(1);
+    let text = format!("{}\nand {} more", render_rows(&rows[..visible], screen.width), rows.len() - visible);
     terminal::replace(&text, is_first)
 }
 
-fn shown_rows(rows: &[Row], width: usize) -> String {
+fn render_rows(rows: &[Row], width: usize) -> String {
     let cells = |row: &Row| {
         let figures = [
             format!("{:.0}", row.emitted_per_second),
@@ -155,38 +158,42 @@ fn shown_rows(rows: &[Row], width: usize) -> String {
         [(&row.name).into(), (&row.kind).into(), emitted, received, calls, unhandled, lag]
     };
     let head = ["node", "kind", "emitted/s", "received/s", "calls/s", "unhandled", "slowest peer lacks"];
-    cut_table(width, head, rows.iter().map(cells))
+    truncated_table(width, head, rows.iter().map(cells))
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{AT_ONCE, ask_all};
+    use super::{MAX_CONCURRENT_QUERIES, query_all};
     use devts::NodeId;
     use std::cell::Cell;
     use std::future::poll_fn;
     use std::task::Poll;
 
-    /// The first member answers last.
+    /// The first member responds last, which must neither stall the other queries nor reorder the results.
     #[test]
-    fn all_members_of_a_large_cluster_are_asked() {
+    fn all_members_are_queried_with_bounded_concurrency() {
         let members: Vec<NodeId> = (1..=200).filter_map(NodeId::new).collect();
-        let (asked, open, most) = (Cell::new(0), Cell::new(0), Cell::new(0));
-        let (asked, open, most) = (&asked, &open, &most);
-        let ask = |member: NodeId| {
-            asked.set(asked.get() + 1);
-            open.set(open.get() + 1);
-            most.set(open.get().max(most.get()));
+        let started = Cell::new(0);
+        let in_flight = Cell::new(0);
+        let peak = Cell::new(0);
+        let started = &started;
+        let in_flight = &in_flight;
+        let peak = &peak;
+        let query = |member: NodeId| {
+            started.set(started.get() + 1);
+            in_flight.set(in_flight.get() + 1);
+            peak.set(in_flight.get().max(peak.get()));
             poll_fn(move |cx| {
-                if member.get() == 1 && asked.get() < 200 {
+                if member.get() == 1 && started.get() < 200 {
                     cx.waker().wake_by_ref();
                     return Poll::Pending;
                 }
-                open.set(open.get() - 1);
+                in_flight.set(in_flight.get() - 1);
                 Poll::Ready(member)
             })
         };
-        let answers = devts::block_on(async { Ok(ask_all(&members, ask).await) });
-        assert_eq!(answers.unwrap(), members);
-        assert_eq!((open.get(), most.get()), (0, AT_ONCE));
+        let responses = devts::block_on(async { Ok(query_all(&members, query).await) });
+        assert_eq!(responses.unwrap(), members);
+        assert_eq!((in_flight.get(), peak.get()), (0, MAX_CONCURRENT_QUERIES));
     }
 }

@@ -1,22 +1,23 @@
-//! `devts watch`: changes of the members, and events, as they happen.
+//! `devts watch`: prints membership changes and events as they happen.
 
 use crate::access::{Access, Guest};
 use crate::changes;
 use crate::failure::Failure;
+use crate::json_value::{JsonValue, digits};
 use crate::output::{Lines, one_line};
-use crate::shown::{Shown, digits};
 use devts::remote::Names;
 use devts::{Bytes, Codec, Cx, State};
 use serde::Serialize;
 use std::fmt;
 use std::sync::Arc;
 
-/// Shows changes of the members, and events, until ctrl-c
+/// Print membership changes and events, until Ctrl-C
 #[derive(clap::Args, Debug)]
 pub(crate) struct Watch {
     #[command(flatten)]
     access: Access,
-    /// The wire names of events to show, after ADDR. Events in CBOR are shown as JSON, others as their bytes
+    /// Wire names of the events to print. Put this option after ADDR. CBOR events are printed as JSON, other
+    /// events in hex
     #[arg(long, value_name = "NAME", num_args = 1..)]
     events: Vec<String>,
 }
@@ -26,10 +27,10 @@ pub(crate) struct Watch {
 struct Emitted {
     event: String,
     from: String,
-    /// The event, if it is in CBOR.
+    /// The decoded event, if it is encoded in CBOR.
     #[serde(skip_serializing_if = "Option::is_none")]
-    value: Option<Shown>,
-    /// Otherwise its bytes, in hexadecimal digits.
+    value: Option<JsonValue>,
+    /// The payload in hex, if it could not be decoded.
     #[serde(skip_serializing_if = "Option::is_none")]
     bytes: Option<String>,
     #[serde(skip)]
@@ -49,7 +50,7 @@ impl fmt::Display for Emitted {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "event {} from {}: ", self.event, self.name)?;
         match (&self.value, &self.bytes) {
-            (Some(Shown(value)), _) => f.write_str(&one_line(&value.to_string())),
+            (Some(JsonValue(value)), _) => f.write_str(&one_line(&value.to_string())),
             (None, bytes) => write!(f, "bytes {}", bytes.as_deref().unwrap_or_default()),
         }
     }
@@ -60,7 +61,8 @@ impl Watch {
         let lines = Arc::new(Lines::new(self.access.json));
         let mut app = devts::app("guest").state(());
         for name in &self.events {
-            let (event, lines) = (name.clone(), lines.clone());
+            let event = name.clone();
+            let lines = lines.clone();
             app = app.on_named(name, move |_: State<()>, bytes: Bytes, cx: Cx| {
                 lines.print(&Emitted::new(event.clone(), &bytes, &cx));
                 std::future::ready(())
@@ -70,6 +72,6 @@ impl Watch {
             let changes = changes::follow(guest, guest.membership(), &lines);
             guest.until_stopped(Some(&lines), changes).await
         };
-        self.access.visit_with(app, follow).await
+        self.access.run_as_guest_with(app, follow).await
     }
 }

@@ -1,4 +1,4 @@
-//! How `devts backup` treats the file that it writes.
+//! Tests how `devts backup` writes its output file.
 
 use crate::cluster::{failure, text};
 use crate::kv::store_node;

@@ -1,4 +1,4 @@
-//! `watch`, `emit` and `request`.
+//! Tests for `devts watch`, `devts emit` and `devts request`.
 
 use crate::cluster::{Member, Running, command, failure, json, text};
 use devts::stats::PeerStats;
@@ -30,7 +30,7 @@ struct Placed {
 #[event("tick")]
 struct Tick(u8);
 
-/// Its values are no JSON.
+/// An event whose fields have no direct JSON representation.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 struct Receipt {
     id: Bytes,
@@ -69,7 +69,7 @@ impl Node for Shop {
 }
 
 #[test]
-fn requests_and_events_are_json() {
+fn request_and_emit_accept_json() {
     let shop = Member::run(1, None, Shop::default());
     let other = Member::run(2, Some(shop.address()), Shop::default());
     shop.wait_for(2);
@@ -79,13 +79,13 @@ fn requests_and_events_are_json() {
     text(&["emit", port, "order.placed", r#"{"what":"cups","many":3}"#]);
     for (member, first) in [(&shop, "0 tea"), (&other, "0 rice")] {
         let orders = member.block_on(member.node.with(|shop, _| shop.0.clone())).unwrap();
-        assert_eq!(orders, [first, "3 cups"], "a command ends once its event has arrived");
+        assert_eq!(orders, [first, "3 cups"], "`emit` must not exit before its event is delivered");
     }
 }
 
-/// A reply that cannot be shown would look like a failed request.
+/// Failing to print a reply would make a successful request look as if it had failed.
 #[test]
-fn values_that_are_no_json_are_shown_as_text() {
+fn values_without_json_equivalent_are_printed_as_strings() {
     let shop = Member::run(1, None, Shop::default());
     let port = &shop.port();
     let shown = r#"{"id":"00ab","sums":{"[1,2]":"inf"},"total":"340282366920938463463374607431768211455"}"#;
@@ -101,7 +101,7 @@ fn values_that_are_no_json_are_shown_as_text() {
 }
 
 #[test]
-fn calls_that_fail_say_why() {
+fn failed_emit_and_request_report_the_cause() {
     let shop = Member::run(1, None, Shop::default());
     let (code, error) = failure(&["request", &shop.port(), "order.lost", "1"]);
     assert_eq!((code, error.contains("`order.lost`") && error.contains("codec")), (1, true), "{error}");
@@ -114,31 +114,36 @@ fn calls_that_fail_say_why() {
     assert_eq!((code, error.contains("version 1 in postcard")), (1, true), "{error}");
     let (code, error) = failure(&["emit", &shop.port(), "order.placed", "{}", "--event-version", "2"]);
     assert_eq!((code, error.contains("version 1 in CBOR")), (1, true), "{error}");
-    assert_eq!(failure(&["request", &shop.port(), "order.placed", "-5"]).0, 1, "it is JSON, and no order");
+    assert_eq!(
+        failure(&["request", &shop.port(), "order.placed", "-5"]).0,
+        1,
+        "`-5` must be parsed as JSON, not as an option"
+    );
     assert!(failure(&["emit", &shop.port(), "devts.why", "{}"]).1.contains("cannot be an event name"));
 }
 
-/// Lines and notes go into one pipe, so their order can be seen.
+/// Stdout and stderr share one pipe, so the test can check where each note appears among the lines.
 #[test]
-fn a_slow_reader_sees_where_lines_are_missing() {
+fn watch_reports_lines_dropped_for_slow_reader() {
     const ALL: u32 = 20_000;
     let shop = Member::run(1, None, Shop::default());
     let (reader, writer) = std::io::pipe().unwrap();
     let mut command = command(&["watch", &shop.port(), "--events", "order.placed"]);
     let mut watch = command.stdout(writer.try_clone().unwrap()).stderr(writer).spawn().unwrap();
-    drop(command); // and its copies of the pipe
+    drop(command); // closes this process's copies of the pipe's write end
     shop.wait_for(2);
     shop.block_on(async {
         for many in 0..ALL {
             shop.emit(Order { what: "tea".into(), many }).await.unwrap();
         }
         let guest = shop.view().iter().find(|member| member.kind == GUEST).unwrap().id;
-        let lacks = |peer: &PeerStats| peer.node == guest && peer.lag.is_some_and(|lag| lag.events > 0);
-        while shop.stats().await.unwrap().peers.iter().any(lacks) {
+        let is_behind = |peer: &PeerStats| peer.node == guest && peer.lag.is_some_and(|lag| lag.events > 0);
+        while shop.stats().await.unwrap().peers.iter().any(is_behind) {
             shop.sleep(Duration::from_millis(10)).await;
         }
     });
-    let (mut next, mut notes) = (0, 0);
+    let mut next = 0;
+    let mut notes = 0;
     for line in BufReader::new(reader).lines().map(Result::unwrap) {
         if let Some((missing, _)) = line.strip_prefix("devts: ").and_then(|note| note.split_once(" lines")) {
             next += missing.parse::<u32>().unwrap();
@@ -155,7 +160,7 @@ fn a_slow_reader_sees_where_lines_are_missing() {
             break;
         }
     }
-    assert!(notes > 0, "the queue has held everything");
+    assert!(notes > 0, "expected some lines to be dropped");
     watch.kill().unwrap();
     watch.wait().unwrap();
 }
@@ -182,9 +187,9 @@ fn watch_shows_members_and_events_until_ctrl_c() {
     shop.wait_for(1);
 }
 
-/// As in `devts members ADDR --watch | grep -m1 n1`.
+/// Covers pipelines such as `devts members ADDR --watch | grep -m1 n1`.
 #[test]
-fn commands_end_with_their_reader() {
+fn commands_exit_when_stdout_is_closed() {
     let member = Member::start(1, None);
     let port = &member.port();
     for command in [&["members", port, "--watch"][..], &["top", port]] {
@@ -196,7 +201,7 @@ fn commands_end_with_their_reader() {
 }
 
 #[test]
-fn watch_ends_when_all_members_are_gone() {
+fn watch_exits_when_all_members_are_gone() {
     let member = Member::start(1, None);
     let watch = Running::start(&["members", &member.port(), "--watch"]);
     member.wait_for(2);
@@ -204,7 +209,8 @@ fn watch_ends_when_all_members_are_gone() {
     assert_eq!(watch.wait(), 5);
 }
 
-/// Starts several commands that watch one node, ends it, and expects that they notice. They also see each other, as guests.
+/// Starts several streaming commands against a single member, takes that member down with `end`, and asserts
+/// that all commands exit with code 5. The commands are guests and remain connected to each other.
 fn watch_until<T>(end: impl FnOnce(Member) -> T) {
     let member = Member::start(1, None);
     let port = &member.port();

@@ -1,4 +1,4 @@
-//! A cluster in this process, and the command beside it.
+//! Helpers that run cluster members in the test process, and `devts` as a child process.
 
 use devts::{Builder, Cluster, Node, NodeHandle, NodeId};
 use serde_json::Value;
@@ -10,13 +10,13 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 use tokio::runtime::Runtime;
 
-/// Takes part, and does nothing.
+/// A member without handlers.
 pub(crate) struct Quiet;
 
 #[devts::node("quiet")]
 impl devts::Node for Quiet {}
 
-/// A node on a runtime of its own, so that it can be killed.
+/// A node that runs on a dedicated runtime, so that a test can kill it.
 pub(crate) struct Member<N = Quiet> {
     runtime: Runtime,
     pub(crate) node: NodeHandle<N>,
@@ -60,7 +60,7 @@ impl<N: Node> Member<N> {
         self.runtime.spawn(future);
     }
 
-    /// Waits until this member sees so many, itself included.
+    /// Waits until this member's view has exactly `members` entries, including itself.
     pub(crate) fn wait_for(&self, members: usize) {
         self.runtime.block_on(async {
             while self.view().len() != members {
@@ -69,7 +69,7 @@ impl<N: Node> Member<N> {
         });
     }
 
-    /// Waits until all members that it sees have their state.
+    /// Waits until all members in this member's view are ready.
     pub(crate) fn wait_until_ready(&self) {
         self.runtime.block_on(async {
             while self.view().iter().any(|member| !member.ready) {
@@ -78,7 +78,8 @@ impl<N: Node> Member<N> {
         });
     }
 
-    /// Blocks its only thread until the result is dropped. Its port still accepts connections.
+    /// Blocks the member's only worker thread until the returned sender is dropped. The OS still accepts
+    /// connections on its port.
     pub(crate) fn freeze(&self) -> Sender<()> {
         let (frozen, until) = channel();
         let (begins, begun) = channel();
@@ -90,13 +91,13 @@ impl<N: Node> Member<N> {
         frozen
     }
 
-    /// Ends it without a word to the others.
+    /// Simulates a crash: stops the member without notifying its peers.
     pub(crate) fn kill(self) {
         self.runtime.shutdown_background();
     }
 }
 
-/// The command while it runs.
+/// A running `devts` process.
 pub(crate) struct Running {
     child: Child,
     lines: Option<Lines<BufReader<ChildStdout>>>,
@@ -109,39 +110,41 @@ impl Running {
         Running { child, lines: Some(lines) }
     }
 
-    /// The next line that contains this.
+    /// Returns the next line of output that contains `text`.
     pub(crate) fn wait_for(&mut self, text: &str) -> String {
         let mut lines = self.lines.iter_mut().flatten().map(Result::unwrap);
-        lines.find(|line| line.contains(text)).unwrap_or_else(|| panic!("it ends before {text:?}"))
+        lines
+            .find(|line| line.contains(text))
+            .unwrap_or_else(|| panic!("the command exited before printing {text:?}"))
     }
 
-    /// Reads no more, and waits until the command ends.
+    /// Closes the process's stdout, waits for it to exit, and returns the exit code.
     pub(crate) fn close(mut self) -> i32 {
         self.lines = None;
         self.wait()
     }
 
-    /// Presses ctrl-c, and returns the exit code.
+    /// Sends `SIGINT` and returns the exit code.
     pub(crate) fn stop(mut self) -> i32 {
         let pid = self.child.id().to_string();
         assert!(Command::new("kill").args(["-INT", &pid]).status().unwrap().success());
         self.child.wait().unwrap().code().unwrap()
     }
 
-    /// Waits until it ends by itself, and returns the exit code.
+    /// Waits for the process to exit on its own and returns the exit code.
     pub(crate) fn wait(mut self) -> i32 {
         let start = Instant::now();
         loop {
             if let Some(status) = self.child.try_wait().unwrap() {
                 return status.code().unwrap();
             }
-            assert!(start.elapsed() < Duration::from_secs(60), "the command does not end");
+            assert!(start.elapsed() < Duration::from_secs(60), "the command did not exit");
             sleep(Duration::from_millis(50));
         }
     }
 }
 
-/// A test that fails leaves no process behind.
+/// Kills the process, so that a failing test does not leak it.
 impl Drop for Running {
     fn drop(&mut self) {
         let _ = self.child.kill();
@@ -149,7 +152,7 @@ impl Drop for Running {
     }
 }
 
-/// `devts` with these arguments, and without settings of this machine.
+/// Builds a `devts` command that ignores any cluster settings in the environment.
 pub(crate) fn command(arguments: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_devts"));
     command.args(arguments);
@@ -164,19 +167,19 @@ pub(crate) fn devts(arguments: &[&str]) -> Output {
     command(arguments).output().unwrap()
 }
 
-/// What it prints on success.
+/// Runs `devts`, asserts that it succeeds, and returns its stdout.
 pub(crate) fn text(arguments: &[&str]) -> String {
     let output = devts(arguments);
     assert!(output.status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
     String::from_utf8(output.stdout).unwrap()
 }
 
-/// The same as JSON.
+/// Runs `devts` with `--json` and parses its output.
 pub(crate) fn json(arguments: &[&str]) -> Value {
     serde_json::from_str(&text(&[arguments, &["--json"]].concat())).unwrap()
 }
 
-/// The exit code and the error of a command that fails.
+/// Runs a command that is expected to fail, and returns its exit code and stderr.
 pub(crate) fn failure(arguments: &[&str]) -> (i32, String) {
     let output = devts(arguments);
     assert_eq!(String::from_utf8_lossy(&output.stdout), "", "{arguments:?}");

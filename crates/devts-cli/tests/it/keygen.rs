@@ -1,4 +1,4 @@
-//! The command `devts keygen`, as a process.
+//! Tests for `devts keygen`.
 
 use devts::Keyring;
 use std::process::{Command, Output};
@@ -8,16 +8,20 @@ fn keygen(arguments: &[&str]) -> Output {
 }
 
 #[test]
-fn prints_a_new_key_and_nothing_else() {
-    let (one, two) = (keygen(&[]), keygen(&[]));
+fn keygen_prints_only_a_new_key() {
+    let one = keygen(&[]);
+    let two = keygen(&[]);
     let text = String::from_utf8(one.stdout).unwrap();
     text.parse::<Keyring>().unwrap();
-    assert!(text.lines().count() == 1 && text.starts_with("devtskey1_"), "it can follow `DEVTS_KEYS=`");
+    assert!(
+        text.lines().count() == 1 && text.starts_with("devtskey1_"),
+        "the output must be usable as the value of DEVTS_KEYS"
+    );
     assert_ne!(text.as_bytes(), two.stdout);
 }
 
 #[test]
-fn writes_a_private_file_and_replaces_none() {
+fn keygen_creates_private_file_and_never_overwrites() {
     let path = std::env::temp_dir().join(format!("devts-keygen-{}", std::process::id()));
     let file = path.to_str().unwrap();
     assert!(keygen(&[file]).status.success());

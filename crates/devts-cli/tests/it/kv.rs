@@ -1,4 +1,4 @@
-//! `devts kv`.
+//! Tests for `devts kv`.
 
 use crate::cluster::{Member, Quiet, Running, command, devts, failure, json, text};
 use devts::NodeId;
@@ -18,7 +18,8 @@ fn reads_and_writes_the_map() {
         first.wait_for(2);
         [first, second]
     };
-    let (one, two) = (&first.port(), &second.port());
+    let one = &first.port();
+    let two = &second.port();
     let mut watch = Running::start(&["kv", "watch", two, "drinks/"]);
     second.wait_for(3);
     text(&["kv", "put", one, "drinks/hot", "tea"]);
@@ -45,7 +46,7 @@ fn reads_and_writes_the_map() {
     assert_eq!(watch.stop(), 0);
 }
 
-/// Runs `kv put` with this standard input. Returns the exit code and the error.
+/// Runs `kv put` with `value` on stdin, and returns the exit code and stderr.
 fn put(port: &str, value: &[u8]) -> (i32, String) {
     put_as("--stdin", port, value)
 }
@@ -53,13 +54,13 @@ fn put(port: &str, value: &[u8]) -> (i32, String) {
 fn put_as(option: &str, port: &str, value: &[u8]) -> (i32, String) {
     let mut command = command(&["kv", "put", port, "a", option]);
     let mut child = command.stdin(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-    let _ = child.stdin.take().unwrap().write_all(value); // the command does not read what is too long
+    let _ = child.stdin.take().unwrap().write_all(value); // the command stops reading an oversized value
     let output = child.wait_with_output().unwrap();
     (output.status.code().unwrap(), String::from_utf8(output.stderr).unwrap())
 }
 
 #[test]
-fn values_are_any_bytes() {
+fn values_can_be_arbitrary_bytes() {
     let member = Member::run(1, None, Kv::default());
     let port = &member.port();
     for value in ["-5", "-"] {
@@ -71,8 +72,8 @@ fn values_are_any_bytes() {
         assert_eq!(put(port, value), (0, String::new()));
         assert_eq!(devts(&["kv", "get", port, "a", "--raw"]).stdout, value);
     }
-    assert_eq!(put_as("--raw", port, b"as `get` has it"), (0, String::new()));
-    assert_eq!(text(&["kv", "get", port, "a"]), "as `get` has it\n");
+    assert_eq!(put_as("--raw", port, b"raw value"), (0, String::new()));
+    assert_eq!(text(&["kv", "get", port, "a"]), "raw value\n");
     let (code, message) = put_as("--sdtin", port, b"");
     assert_eq!((code, message.contains("\"--sdtin\" was stored as the value")), (0, true), "{message}");
     let (code, error) = put(port, &[&longest[..], b"x"].concat());
@@ -80,7 +81,7 @@ fn values_are_any_bytes() {
 }
 
 #[test]
-fn a_value_is_stored_though_nobody_reads_the_notes() {
+fn put_succeeds_when_stderr_is_closed() {
     let member = Member::run(1, None, Kv::default());
     let port = &member.port();
     let (reader, notes) = std::io::pipe().unwrap();
@@ -90,7 +91,8 @@ fn a_value_is_stored_though_nobody_reads_the_notes() {
     assert_eq!(text(&["kv", "get", port, "a"]), "--sdtin\n");
 }
 
-/// A node of a store with one vote. The first has it, and others follow.
+/// Starts a node of a store that has a single voter. The first node is the voter, and later nodes replicate
+/// it.
 pub(crate) fn store_node(directory: &Path, id: u64, seed: Option<SocketAddr>) -> Member<Store> {
     let store = Store::open(directory.join(id.to_string())).unwrap();
     Member::of(devts::join(seed, store).expect(1).node_id(NodeId::new(id).unwrap()))
@@ -100,7 +102,7 @@ pub(crate) fn store_node(directory: &Path, id: u64, seed: Option<SocketAddr>) ->
 fn reads_and_writes_a_store_through_any_of_its_nodes() {
     let directory = std::env::temp_dir().join(format!("devts-cli-store-{}", std::process::id()));
     let first = store_node(&directory, 1, None);
-    first.block_on(StoreHandle::from(first.node.clone()).get("limit")).unwrap(); // once it has founded its store
+    first.block_on(StoreHandle::from(first.node.clone()).get("limit")).unwrap(); // wait for the bootstrap
     let second = store_node(&directory, 2, Some(first.address()));
     first.wait_for(2);
     StoreHandle::from(first.node.clone()).lease("job").spawn(async |_lease| std::future::pending().await);
@@ -108,7 +110,7 @@ fn reads_and_writes_a_store_through_any_of_its_nodes() {
     let mut watch = Running::start(&["kv", "watch", port]);
     second.wait_for(3);
     text(&["kv", "put", port, "limit", "100", "--if-version", "0"]);
-    assert_eq!(watch.wait_for(""), "limit\t100", "changes of leases are not shown");
+    assert_eq!(watch.wait_for(""), "limit\t100", "lease changes must not be shown");
     assert_eq!(watch.stop(), 0);
     assert_eq!(text(&["kv", "get", port, "limit"]), "100\n");
 
@@ -136,7 +138,7 @@ fn reads_and_writes_a_store_through_any_of_its_nodes() {
 }
 
 #[test]
-fn the_map_of_kv_nodes_has_no_versions() {
+fn kv_nodes_reject_store_only_options() {
     let member = Member::run(1, None, Kv::default());
     let port = &member.port();
     let (code, error) = failure(&["kv", "put", port, "a", "1", "--if-version", "0"]);
@@ -146,13 +148,13 @@ fn the_map_of_kv_nodes_has_no_versions() {
 }
 
 #[test]
-fn a_cluster_without_a_map_is_told_apart() {
+fn kv_reports_cluster_without_map_nodes() {
     let member = Member::start(1, None);
     let (code, error) = failure(&["kv", "get", &member.port(), "a"]);
     assert_eq!((code, error.contains("no `Kv` node")), (4, true), "{error}");
 }
 
-/// A node with a map that never gets ready.
+/// A node of the kind `kv` that never becomes ready.
 struct Starting;
 
 #[devts::node("kv")]
@@ -163,7 +165,7 @@ impl devts::Node for Starting {
 }
 
 #[test]
-fn a_map_that_is_not_ready_yet_is_told_apart() {
+fn kv_reports_map_that_is_not_ready() {
     let member = Member::start(1, None);
     let seed = member.address();
     member.spawn(async move { drop(devts::join(seed, Starting).await) });
@@ -173,14 +175,14 @@ fn a_map_that_is_not_ready_yet_is_told_apart() {
 }
 
 #[test]
-fn a_watch_continues_through_another_node() {
+fn kv_watch_fails_over_to_another_node() {
     let first = Member::run(1, None, Kv::default());
     let second = Member::run(2, Some(first.address()), Kv::default());
     first.wait_for(2);
     let mut watch = Running::start(&["kv", "watch", &first.port()]);
     second.wait_for(3);
     first.kill();
-    put_often(&second, "a");
+    put_repeatedly(&second, "a");
     assert_eq!(watch.wait_for("a"), "a\t1\\n2");
     second.kill();
     assert_eq!(watch.wait(), 5);
@@ -189,43 +191,45 @@ fn a_watch_continues_through_another_node() {
 #[test]
 fn a_watch_waits_while_the_only_node_with_a_map_restarts() {
     let only = Member::run(1, None, Kv::default());
-    let other = Member::run(2, Some(only.address()), Quiet); // it learns that the map is ready as it joins
+    // `other` learns during its join that the `Kv` node is ready.
+    let other = Member::run(2, Some(only.address()), Quiet);
     let mut watch = Running::start(&["kv", "watch", &other.port()]);
-    put_often(&only, "before");
+    put_repeatedly(&only, "before");
     watch.wait_for("before");
     only.kill();
-    other.wait_for(2); // this one and the command
+    other.wait_for(2); // itself and the command
     let again = Member::run(3, Some(other.address()), Kv::default());
-    put_often(&again, "after");
+    put_repeatedly(&again, "after");
     watch.wait_for("after");
 }
 
-/// The two maps of a cluster have different values.
+/// The `Kv` map and the `Store` map are independent, so falling back would silently use the wrong data.
 #[test]
-fn a_store_does_not_stand_in_for_a_kv_that_restarts() {
+fn kv_does_not_fall_back_to_store_while_kv_node_restarts() {
     let kv = Member::run(1, None, Kv::default());
     let directory = std::env::temp_dir().join(format!("devts-cli-maps-{}", std::process::id()));
     let store = store_node(&directory, 2, Some(kv.address()));
     kv.wait_for(2);
     let port = &store.port();
     let mut watch = Running::start(&["kv", "watch", port]);
-    put_often(&kv, "before");
+    put_repeatedly(&kv, "before");
     watch.wait_for("before");
     kv.kill();
-    store.wait_for(2); // this one and the command
+    store.wait_for(2); // itself and the command
     let (code, error) = failure(&["kv", "put", port, "now/store", "1", "--timeout", "1"]);
     assert_eq!((code, error.contains("`--store`")), (4, true), "{error}");
     text(&["kv", "put", port, "now/store", "1", "--store"]);
     let again = Member::run(3, Some(store.address()), Kv::default());
-    put_often(&again, "now/kv");
-    assert!(watch.wait_for("now/").starts_with("now/kv"), "it shows changes of the other map");
+    put_repeatedly(&again, "now/kv");
+    assert!(watch.wait_for("now/").starts_with("now/kv"), "the watch switched to the `Store` map");
     drop(watch);
     store.kill();
     std::fs::remove_dir_all(directory).unwrap();
 }
 
-fn put_often(member: &Member<Kv>, key: &'static str) {
-    let (node, kv) = (member.node.clone(), KvHandle::from(member.node.clone()));
+fn put_repeatedly(member: &Member<Kv>, key: &'static str) {
+    let node = member.node.clone();
+    let kv = KvHandle::from(member.node.clone());
     member.spawn(async move {
         while kv.put(key, "1\n2").await.is_ok() {
             node.sleep(Duration::from_millis(100)).await;

@@ -1,4 +1,4 @@
-//! `devts leases`.
+//! Tests for `devts leases`, and for restoring the output of `devts backup`.
 
 use crate::cluster::{Member, devts, failure, json, text};
 use crate::kv::store_node;
@@ -6,7 +6,7 @@ use devts_nodes::store::{Leases, Store, StoreHandle, leases};
 use std::time::{Duration, Instant};
 
 #[test]
-fn shows_who_has_which_lease() {
+fn leases_can_be_listed_renumbered_and_forgotten() {
     let directory = std::env::temp_dir().join(format!("devts-cli-leases-{}", std::process::id()));
     let member = Member::of(devts::join((), Store::open(&directory).unwrap()).expect(1));
     let port = &member.port();
@@ -16,7 +16,7 @@ fn shows_who_has_which_lease() {
     let lease = loop {
         match json(&["leases", port]).get(0) {
             Some(lease) => break lease.clone(),
-            None => assert!(Instant::now() < end, "nobody gets the lease"),
+            None => assert!(Instant::now() < end, "the lease was never acquired"),
         }
     };
     assert_eq!((&lease["name"], &lease["node"]), (&"report".into(), &member.id().to_string().into()));
@@ -26,14 +26,15 @@ fn shows_who_has_which_lease() {
     let shown = text(&["leases", port]);
     assert!(shown.contains("report") && shown.contains(&address), "{shown}");
     let (code, error) = failure(&["leases", port, "--forget", "report"]);
-    assert_eq!((code, error.contains("a node has the lease")), (1, true), "{error}");
+    assert_eq!((code, error.contains("it is held by a node")), (1, true), "{error}");
     work.cancel();
     while member.block_on(leases(&member.node)).unwrap() != Some(Leases::Current(Vec::new())) {
-        assert!(Instant::now() < end, "the lease was not given back");
+        assert!(Instant::now() < end, "the lease was not released");
     }
     assert_eq!(failure(&["leases", port, "--forget", "report"]).0, 4);
 
-    let (clock, (done, is_done)) = (member.node.clone(), std::sync::mpsc::channel());
+    let clock = member.node.clone();
+    let (done, is_done) = std::sync::mpsc::channel();
     StoreHandle::from(member.node.clone()).lease("report").spawn(async move |lease| {
         for number in [500, 1] {
             while !lease.once(number).await? {
@@ -81,9 +82,10 @@ fn shows_failed_runs_with_their_cause() {
 }
 
 #[test]
-fn a_new_store_begins_with_the_file_of_devts_backup() {
+fn new_store_restores_from_backup_file() {
     let path = |name: &str| std::env::temp_dir().join(format!("devts-cli-{name}-{}", std::process::id()));
-    let (old, new) = (path("old"), path("new"));
+    let old = path("old");
+    let new = path("new");
     let directory = new.join("2");
     std::fs::create_dir_all(&directory).unwrap();
     let file = directory.join("backup").display().to_string();
@@ -96,7 +98,7 @@ fn a_new_store_begins_with_the_file_of_devts_backup() {
     assert_eq!(devts(&["backup", port, "/dev/stdout"]).stdout, std::fs::read(&file).unwrap());
     let (code, error) = failure(&["backup", port, directory.to_str().unwrap()]);
     assert_eq!((code, error.contains("cannot write the backup")), (1, true), "{error}");
-    assert_eq!(std::fs::read_dir(&directory).unwrap().count(), 1, "nothing else stays");
+    assert_eq!(std::fs::read_dir(&directory).unwrap().count(), 1, "a temporary file was left behind");
     member.kill();
     let member = store_node(&new, 2, None);
     assert_eq!(text(&["kv", "get", &member.port(), "limit"]).trim(), "100");
@@ -105,7 +107,7 @@ fn a_new_store_begins_with_the_file_of_devts_backup() {
 }
 
 #[test]
-fn nobody_knows_the_leases_without_a_majority() {
+fn listing_leases_fails_without_quorum() {
     let directory = std::env::temp_dir().join(format!("devts-cli-majority-{}", std::process::id()));
     let voter = store_node(&directory, 1, None);
     let store = StoreHandle::from(voter.node.clone());
@@ -116,20 +118,20 @@ fn nobody_knows_the_leases_without_a_majority() {
     });
     working.recv().unwrap();
     let other = store_node(&directory, 2, Some(voter.address()));
-    other.block_on(StoreHandle::from(other.node.clone()).get("limit")).unwrap(); // once it has the data
+    other.block_on(StoreHandle::from(other.node.clone()).get("limit")).unwrap(); // wait for replication
     assert!(text(&["leases", &other.port()]).contains("n1"));
     voter.kill();
     other.wait_for(1);
     for form in [&[][..], &["--json"]] {
         let (code, error) = failure(&[&["leases", &other.port(), "--timeout", "1"], form].concat());
-        assert_eq!((code, error.contains("nobody can know")), (1, true), "{error}");
+        assert_eq!((code, error.contains("cannot determine the lease holders")), (1, true), "{error}");
     }
     other.kill();
     std::fs::remove_dir_all(directory).unwrap();
 }
 
 #[test]
-fn a_cluster_without_a_store_is_an_error_that_says_so() {
+fn leases_and_backup_report_missing_store() {
     let member = Member::start(1, None);
     for arguments in [&["leases", &member.port()][..], &["backup", &member.port(), "backup"]] {
         let (code, error) = failure(arguments);

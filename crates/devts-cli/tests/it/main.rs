@@ -1,15 +1,15 @@
-//! The command `devts` as a process, beside clusters in this one.
+//! Integration tests that run the `devts` binary against clusters in the test process.
 
-#![allow(clippy::unwrap_used, reason = "a test that panics has failed")]
+#![allow(clippy::unwrap_used, reason = "a panic is the right way for a test to fail")]
 
 #[cfg(unix)]
 mod backup;
 mod calls;
 mod cluster;
+mod inspect;
 mod keygen;
 mod kv;
 mod leases;
-mod look;
 mod measure;
 #[cfg(unix)]
 mod terminal;

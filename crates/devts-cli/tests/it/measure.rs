@@ -1,4 +1,4 @@
-//! `top` and `bench`.
+//! Tests for `devts top` and `devts bench`.
 
 use crate::cluster::{Member, json, text};
 use devts::Event;

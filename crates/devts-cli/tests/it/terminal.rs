@@ -1,4 +1,4 @@
-//! The output on terminals: colours, narrow windows, and names with unusual characters.
+//! Tests for terminal output: colours, small windows and control characters.
 
 use crate::cluster::{Member, command, devts, text};
 use devts_nodes::Kv;
@@ -11,7 +11,8 @@ use std::io::Read;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::OpenOptionsExt;
 
-/// What the command writes to a terminal of this width and type, with 10 rows.
+/// Runs the command on a pseudo-terminal with 10 rows, the given width and `TERM=kind`, and returns its
+/// output.
 fn shown(width: u16, kind: &str, colours: bool, arguments: &[&str]) -> String {
     let screen = openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY).unwrap();
     grantpt(&screen).unwrap();
@@ -30,15 +31,15 @@ fn shown(width: u16, kind: &str, colours: bool, arguments: &[&str]) -> String {
         command.env("NO_COLOR", "1");
     }
     let mut child = command.stdout(end.unwrap()).spawn().unwrap();
-    drop(command); // closes this process's copy of the terminal, which would hold back the end
+    drop(command); // close our copy of the terminal, or the read below would never see EOF
     let mut bytes = Vec::new();
-    let _ = File::from(screen).read_to_end(&mut bytes); // Linux reports the end as an error
+    let _ = File::from(screen).read_to_end(&mut bytes); // Linux reports EOF on a pty as an error
     assert!(child.wait().unwrap().success(), "{arguments:?}");
     String::from_utf8(bytes).unwrap().replace("\r\n", "\n")
 }
 
 #[test]
-fn colours_are_for_terminals_that_have_them() {
+fn colours_are_used_only_on_colour_terminals() {
     let member = Member::start(1, None);
     let members = ["members", &member.port()];
     assert!(shown(80, "xterm", true, &members).contains("\x1b[32mmember"));
@@ -47,7 +48,8 @@ fn colours_are_for_terminals_that_have_them() {
     }
 }
 
-/// A table that wraps or is higher than the screen cannot be replaced by the next one. Only the first one clears the screen.
+/// A table that wraps or scrolls cannot be redrawn in place. Also checks that only the first table clears the
+/// screen.
 #[test]
 fn top_fits_on_the_screen() {
     let first = Member::start(1, None);
@@ -61,7 +63,7 @@ fn top_fits_on_the_screen() {
     for table in tables("2") {
         assert!(
             table.lines().count() == 9 && table.contains("\nn8 "),
-            "the cursor has the last line: {table}"
+            "the last line must stay free for the cursor: {table}"
         );
         assert!(table.lines().all(|line| line.len() <= 20), "{table}");
     }
@@ -73,9 +75,9 @@ fn top_fits_on_the_screen() {
     assert!(table.starts_with("node  kind   emitted/s  received/s") && table.contains("\nn9 "), "{table}");
 }
 
-/// The kind is text of the peer.
+/// A node's kind is chosen by the peer, so it may contain escape sequences.
 #[test]
-fn names_cannot_disturb_a_table() {
+fn control_characters_in_table_cells_are_escaped() {
     let member = Member::of(devts::app("注文\n\x1b[2J").state(()).join(()));
     let list = shown(80, "xterm", false, &["members", &member.port()]);
     assert!(list.lines().nth(1).unwrap().contains("  注文\\n\\u{1b}[2J  127.0.0.1:"), "{list}");
@@ -83,7 +85,7 @@ fn names_cannot_disturb_a_table() {
 }
 
 #[test]
-fn a_value_cannot_disturb_a_terminal() {
+fn control_characters_in_values_are_escaped_on_terminals() {
     let member = Member::run(1, None, Kv::default());
     let port = &member.port();
     for (value, on_terminal) in [("tea", "tea\n"), ("a\n\tb", "a\n\tb\n"), ("\x1b[2J", "\\u{1b}[2J\n")] {

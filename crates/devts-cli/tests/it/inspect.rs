@@ -1,4 +1,4 @@
-//! `members`, `why` and `stats`.
+//! Tests for `devts members`, `devts why` and `devts stats`.
 
 use crate::cluster::{Member, Quiet, command, devts, failure, json, text};
 use devts::stats::PeerStats;
@@ -6,7 +6,7 @@ use devts::{Keyring, NodeId};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::time::Duration;
 
-/// Members 1 and 2, and 3, which was killed.
+/// Starts members 1 to 3, kills member 3, and returns the two survivors.
 fn cluster() -> [Member; 2] {
     let first = Member::start(1, None);
     let [second, third] = [2, 3].map(|id| Member::start(id, Some(&first)));
@@ -19,11 +19,11 @@ fn cluster() -> [Member; 2] {
 }
 
 #[test]
-fn a_newcomer_finds_out_why_a_node_is_down() {
+fn members_and_why_explain_a_failed_node() {
     let members = cluster();
     let port = &members[1].port();
     let list = text(&["members", port]);
-    assert!(!list.contains('\x1b'), "colours are for terminals: {list:?}");
+    assert!(!list.contains('\x1b'), "unexpected colours in piped output: {list:?}");
     let line = |name: &str| list.lines().find(|line| line.starts_with(name)).unwrap().to_owned();
     assert!(line("n1 ").ends_with("member") && line("n3 ").contains("down for"), "{list}");
     assert_eq!(list.lines().count(), 4, "{list}");
@@ -31,12 +31,12 @@ fn a_newcomer_finds_out_why_a_node_is_down() {
     assert!(why.contains("n3 at ") && why.contains("has been down for"), "{why}");
     assert!(why.contains("removed, because") && why.contains("of 2 observers"), "{why}");
     assert!(why.contains("Usually the process has ended") && why.contains("recorded by"), "{why}");
-    assert!(text(&["why", port, "3"]).starts_with("n3 at "), "its number is enough");
+    assert!(text(&["why", port, "3"]).starts_with("n3 at "), "a bare node number must be accepted");
 }
 
-/// Each process at a port is a node of its own.
+/// Each process that reuses a port is a separate node.
 #[test]
-fn a_port_stands_for_its_last_process() {
+fn port_selects_most_recent_process() {
     let first = Member::start(1, None);
     let mut last = Member::start(2, Some(&first));
     let address = last.address();
@@ -53,7 +53,7 @@ fn a_port_stands_for_its_last_process() {
 }
 
 #[test]
-fn commands_for_one_node_say_that_it_is_down() {
+fn commands_report_when_target_node_is_down() {
     let members = cluster();
     let port = &members[1].port();
     for command in [
@@ -61,13 +61,17 @@ fn commands_for_one_node_say_that_it_is_down() {
         &["request", port, "order.placed", "{}", "--to", "3"],
         &["bench", port, "3"],
     ] {
-        assert_eq!(failure(command), (4, "devts: n3 is down: ask `devts why`\n".into()), "{command:?}");
+        assert_eq!(
+            failure(command),
+            (4, "devts: n3 is down; run `devts why` for details\n".into()),
+            "{command:?}"
+        );
     }
 }
 
-/// JSON, the live page and metrics show whole ids.
+/// JSON output, metrics and the live page show full hex ids, so users will paste them.
 #[test]
-fn a_whole_id_is_no_number() {
+fn full_hex_id_is_not_parsed_as_decimal() {
     let ten = Member::start(10, None);
     let sixteen = Member::start(16, Some(&ten));
     ten.wait_for(2);
@@ -75,23 +79,23 @@ fn a_whole_id_is_no_number() {
     assert!(text(&stats).starts_with("queues of n16"));
     sixteen.kill();
     ten.wait_for(1);
-    assert_eq!(failure(&stats), (4, "devts: n16 is down: ask `devts why`\n".into()));
+    assert_eq!(failure(&stats), (4, "devts: n16 is down; run `devts why` for details\n".into()));
 }
 
 #[test]
-fn a_node_that_is_down_lends_its_name_to_no_other() {
+fn ambiguous_name_is_rejected_even_if_one_match_is_down() {
     let number = Member::start(1234, None);
     let random = Member::start(0x1234_0000_0000_0001, Some(&number));
     number.wait_for(2);
     random.kill();
     number.wait_for(1);
     let (code, error) = failure(&["stats", &number.port(), "1234"]);
-    assert_eq!((code, error.contains("\"1234\" stands for several nodes")), (4, true), "{error}");
+    assert_eq!((code, error.contains("\"1234\" matches several nodes")), (4, true), "{error}");
     assert!(text(&["stats", &number.port(), "n1234"]).starts_with("queues of n1234"));
 }
 
 #[test]
-fn a_frozen_node_does_not_answer() {
+fn commands_report_unresponsive_frozen_node() {
     for command in [
         &["stats", "--timeout", "1"][..],
         &["stats"], // the node is removed from the view before the timeout
@@ -101,14 +105,14 @@ fn a_frozen_node_does_not_answer() {
         let second = Member::start(2, Some(&first));
         first.wait_for(2);
         let _frozen = second.freeze();
-        let expected = "devts: n2 does not answer: ask another member with `devts why`\n";
+        let expected = "devts: n2 does not answer; run `devts why` against another member\n";
         assert_eq!(failure(&[command, &[&first.port(), "2"]].concat()), (1, expected.into()), "{command:?}");
     }
 }
 
-/// The question to the other frozen node takes longer than this one stays in the view.
+/// Node 3 is removed from the view while the query to node 2, which is also frozen, is still pending.
 #[test]
-fn why_knows_what_happened_while_it_waited() {
+fn why_includes_changes_made_while_waiting_for_responses() {
     let first = Member::start(1, None);
     let [second, third] = [2, 3].map(|id| Member::start(id, Some(&first)));
     first.wait_for(3);
@@ -127,9 +131,9 @@ fn why_knows_what_happened_while_it_waited() {
     assert!(why.contains("n3 at ") && why.contains("has been down for"), "{why}");
 }
 
-/// Its disk or its turns may be slow, and the other members see nothing of that.
+/// Other members cannot see that a node's disk or handlers are slow, so `why` must query the node itself.
 #[test]
-fn why_has_the_warnings_of_the_node_itself() {
+fn why_includes_warnings_logged_by_the_node() {
     let first = Member::start(1, None);
     let second = Member::start(2, Some(&first));
     first.wait_for(2);
@@ -140,7 +144,7 @@ fn why_has_the_warnings_of_the_node_itself() {
 }
 
 #[test]
-fn a_frozen_node_accepts_connections() {
+fn joining_through_frozen_node_suggests_it_is_frozen() {
     let member = Member::start(1, None);
     let _frozen = member.freeze();
     let (code, error) = failure(&["members", &member.port(), "--timeout", "1"]);
@@ -150,7 +154,7 @@ fn a_frozen_node_accepts_connections() {
 }
 
 #[test]
-fn json_has_the_same() {
+fn members_why_and_stats_support_json_output() {
     let members = cluster();
     let port = &members[0].port();
     let nodes = json(&["members", port]);
@@ -174,7 +178,7 @@ fn json_has_the_same() {
 }
 
 #[test]
-fn stats_are_those_of_the_member_at_the_address() {
+fn stats_defaults_to_member_at_address() {
     let members = cluster();
     assert!(text(&["stats", &members[1].port()]).starts_with("queues of n2"));
     let stats = text(&["stats", &members[1].port(), "n1"]);
@@ -184,13 +188,15 @@ fn stats_are_those_of_the_member_at_the_address() {
     assert_eq!(guests, 1, "{stats}");
 }
 
-/// Accepts connections at a port of its own and passes their bytes on to the member, as a tunnel of ssh does.
+/// Starts a TCP proxy to the member, like an SSH tunnel, and returns the proxy's port.
 fn tunnel(to: &Member) -> String {
-    let (listener, to) = (TcpListener::bind("127.0.0.1:0").unwrap(), to.address());
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let to = to.address();
     let port = listener.local_addr().unwrap().port().to_string();
     std::thread::spawn(move || {
         for near in listener.incoming() {
-            let (near, far) = (near.unwrap(), TcpStream::connect(to).unwrap());
+            let near = near.unwrap();
+            let far = TcpStream::connect(to).unwrap();
             for (mut from, mut into) in [(near.try_clone().unwrap(), far.try_clone().unwrap()), (far, near)] {
                 std::thread::spawn(move || {
                     let _ = std::io::copy(&mut from, &mut into);
@@ -203,7 +209,7 @@ fn tunnel(to: &Member) -> String {
 }
 
 #[test]
-fn stats_are_those_of_the_member_behind_a_tunnel() {
+fn stats_defaults_to_member_behind_tunnel() {
     let [first, second] = cluster();
     for (member, name) in [(&first, "n1"), (&second, "n2")] {
         assert!(text(&["stats", &tunnel(member)]).starts_with(&format!("queues of {name}")));
@@ -211,22 +217,23 @@ fn stats_are_those_of_the_member_behind_a_tunnel() {
 }
 
 #[test]
-fn nodes_have_names_of_machines() {
+fn nodes_can_be_selected_by_host_name_and_port() {
     let [first, second] = cluster();
     for name in ["localhost", "LOCALHOST", "127.0.0.1", "tcp://127.0.0.1"] {
         let why = text(&["why", &first.port(), &format!("{name}:{}", second.port())]);
         assert!(why.starts_with("n2 at "), "{name}: {why}");
     }
-    let unknown = format!("{}:2233", "x".repeat(64)); // too long to be asked for
+    let unknown = format!("{}:2233", "x".repeat(64)); // an oversized label fails without a DNS query
     let (code, error) = failure(&["why", &first.port(), &unknown]);
     assert_eq!((code, error.contains(&format!("cannot resolve {unknown}: "))), (4, true), "{error}");
 }
 
-/// A process that was started again at its port is a new node.
+/// A process that restarts on the same port is a new node.
 #[test]
-fn the_member_at_an_address_comes_before_earlier_processes() {
+fn address_selects_current_member_over_previous_processes() {
     let [first, second] = cluster();
-    let (port, address) = (second.port(), second.address());
+    let port = second.port();
+    let address = second.address();
     second.kill();
     first.wait_for(1);
     let again = devts::join(first.address(), Quiet).bind(address).node_id(NodeId::new(4).unwrap());
@@ -237,11 +244,14 @@ fn the_member_at_an_address_comes_before_earlier_processes() {
     let [why, others] = [output.stdout, output.stderr].map(|text| String::from_utf8(text).unwrap());
     assert!(why.starts_with(&format!("n4 at {address} ")), "{why}");
     assert!(others.contains(&format!("n2 at {address} (down for ")), "{others}");
-    assert!(text(&["stats", &first.port(), &port]).starts_with("queues of n4"), "only a member has queues");
+    assert!(
+        text(&["stats", &first.port(), &port]).starts_with("queues of n4"),
+        "the port must select the current member"
+    );
 }
 
 #[test]
-fn a_newcomer_does_not_know_for_how_long_a_node_has_been_down() {
+fn downtime_is_unknown_to_member_that_joined_later() {
     let [first, _second] = cluster();
     let newcomer = Member::start(4, Some(&first));
     let list = text(&["members", &newcomer.port()]);
@@ -250,7 +260,7 @@ fn a_newcomer_does_not_know_for_how_long_a_node_has_been_down() {
 }
 
 #[test]
-fn nothing_is_left_behind() {
+fn command_leaves_no_guest_entry_behind() {
     let [first, second] = cluster();
     text(&["members", &first.port()]);
     first.wait_for(2);
@@ -258,12 +268,12 @@ fn nothing_is_left_behind() {
     assert_eq!(
         text(&["members", &first.port(), "--all"]).lines().count(),
         4,
-        "the guests before are not listed"
+        "guests that have left must not be listed"
     );
 }
 
 #[test]
-fn exit_codes_tell_what_is_wrong() {
+fn exit_codes_distinguish_failure_causes() {
     let member = Member::start(7, None);
     let (code, error) = failure(&["why", &member.port(), "5c1e"]);
     assert_eq!(code, 4, "{error}");
@@ -283,7 +293,7 @@ fn exit_codes_tell_what_is_wrong() {
 
     for text in ["", "foo:bar", "foo", "99999", "http://foo:2233", "2233,foo:0"] {
         let (code, error) = failure(&["members", text]);
-        assert_eq!((code, error.contains("not an address") && error.contains(text)), (2, true), "{error}");
+        assert_eq!((code, error.contains("invalid address") && error.contains(text)), (2, true), "{error}");
     }
 
     let (code, error) = failure(&["members"]);
@@ -291,7 +301,7 @@ fn exit_codes_tell_what_is_wrong() {
 }
 
 #[test]
-fn a_cluster_with_a_key_needs_it() {
+fn encrypted_cluster_requires_key() {
     let file = std::env::temp_dir().join(format!("devts-look-{}", std::process::id()));
     std::fs::write(&file, Keyring::generate().unwrap()).unwrap();
     let member = Member::of(devts::join((), Quiet).security(Keyring::from_file(&file).unwrap()));
@@ -302,9 +312,10 @@ fn a_cluster_with_a_key_needs_it() {
     std::fs::remove_file(&file).unwrap();
 }
 
-/// The service of `examples/deploy` has the same settings, so people who take over its environment need no options.
+/// The service in `examples/deploy` uses the same variables, so the command needs no options in its
+/// environment.
 #[test]
-fn the_environment_has_the_key_and_the_name_of_the_cluster() {
+fn key_and_cluster_name_are_read_from_environment() {
     let file = std::env::temp_dir().join(format!("devts-look-settings-{}", std::process::id()));
     std::fs::write(&file, Keyring::generate().unwrap()).unwrap();
     let security = Keyring::from_file(&file).unwrap();
@@ -317,14 +328,14 @@ fn the_environment_has_the_key_and_the_name_of_the_cluster() {
     let (code, list) = run("store\r", &[]);
     assert_eq!((code, list.contains("quiet")), (Some(0), true), "{list}");
     let (code, error) = run("orders", &[]);
-    assert_eq!((code, error.contains("from the variable DEVTS_CLUSTER")), (Some(3), true), "{error}");
-    assert_eq!(run("orders", &["--cluster", "store"]), (Some(0), list), "options go first");
+    assert_eq!((code, error.contains("read from DEVTS_CLUSTER")), (Some(3), true), "{error}");
+    assert_eq!(run("orders", &["--cluster", "store"]), (Some(0), list), "options override the environment");
     std::fs::remove_file(&file).unwrap();
 }
 
 #[cfg(target_os = "linux")]
 #[test]
-fn a_machine_stands_for_its_only_node() {
+fn host_name_selects_the_only_node_on_that_host() {
     let first = Member::start(1, None);
     let second =
         Member::of(devts::join(first.address(), Quiet).node_id(NodeId::new(2).unwrap()).bind("127.0.0.2:0"));
@@ -335,17 +346,18 @@ fn a_machine_stands_for_its_only_node() {
     let third = Member::start(3, Some(&second));
     first.wait_for(3);
     let (code, error) = failure(&["stats", port, "127.0.0.1"]);
-    assert_eq!((code, error.contains("stands for several nodes: n1 at ")), (4, true), "{error}");
+    assert_eq!((code, error.contains("matches several nodes: n1 at ")), (4, true), "{error}");
     third.kill();
 }
 
-/// Such an address leads nowhere without its interface. A machine without IPv6 has none.
+/// A link-local address is unusable without its interface. The test is skipped on machines without IPv6.
 #[cfg(target_os = "linux")]
 #[test]
 fn a_link_local_address_keeps_its_interface() {
     let all = std::fs::read_to_string("/proc/net/if_inet6").unwrap_or_default();
     let Some(line) = all.lines().find(|line| line.starts_with("fe80")) else { return };
-    let (ip, interface) = (line.split_whitespace().next().unwrap(), line.split_whitespace().last().unwrap());
+    let ip = line.split_whitespace().next().unwrap();
+    let interface = line.split_whitespace().last().unwrap();
     let ip = std::net::Ipv6Addr::from(u128::from_str_radix(ip, 16).unwrap());
     let file = std::env::temp_dir().join(format!("devts-look-local-{}", std::process::id()));
     std::fs::write(&file, Keyring::generate().unwrap()).unwrap();
@@ -358,7 +370,7 @@ fn a_link_local_address_keeps_its_interface() {
 }
 
 #[test]
-fn a_cluster_with_certificates_needs_one() {
+fn cluster_with_certificates_requires_client_certificate() {
     let directory = std::env::temp_dir().join(format!("devts-look-certificates-{}", std::process::id()));
     let [authority, certificate, key] = ["ca.pem", "own.pem", "own.key"].map(|name| directory.join(name));
     let mut params = rcgen::CertificateParams::default();
@@ -381,18 +393,18 @@ fn a_cluster_with_certificates_needs_one() {
 }
 
 #[test]
-fn a_long_turn_delays_no_answer() {
+fn stats_responds_while_node_is_busy() {
     let member = Member::start(1, None);
     let node = member.node.clone();
     member.spawn(async move {
         let turn = node.call(|_, cx| Box::pin(cx.sleep(Duration::from_secs(600))));
-        assert!(turn.await.is_err(), "the test ends first");
+        assert!(turn.await.is_err(), "the turn must outlast the test");
     });
     assert!(text(&["stats", &member.port()]).starts_with("queues of n1"));
 }
 
 #[test]
-fn shells_can_complete_the_commands() {
+fn completion_script_contains_commands_and_flags() {
     let script = text(&["completions", "bash"]);
     assert!(["members", "why", "--watch", "--json"].iter().all(|word| script.contains(word)));
 }

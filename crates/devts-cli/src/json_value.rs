@@ -1,29 +1,32 @@
-//! Values in CBOR, as JSON.
+//! Converts arbitrary CBOR values to JSON for display.
 
 use serde::de::{Deserialize, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 use serde::{Serialize, Serializer};
 use serde_json::{Map, Number, Value};
 use std::fmt;
 
-/// Any value of another program. What JSON lacks becomes text: bytes as hexadecimal digits, long numbers, infinity, and keys of maps.
+/// A CBOR value of unknown type, converted to JSON.
+///
+/// Anything that JSON cannot represent becomes a string: byte strings (in hex), very large integers,
+/// non-finite floats and non-string map keys.
 #[derive(Debug)]
-pub(crate) struct Shown(pub(crate) Value);
+pub(crate) struct JsonValue(pub(crate) Value);
 
-impl Serialize for Shown {
+impl Serialize for JsonValue {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         self.0.serialize(serializer)
     }
 }
 
-impl<'de> Deserialize<'de> for Shown {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Shown, D::Error> {
-        deserializer.deserialize_any(Reader).map(Shown)
+impl<'de> Deserialize<'de> for JsonValue {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<JsonValue, D::Error> {
+        deserializer.deserialize_any(Reader).map(JsonValue)
     }
 }
 
 struct Reader;
 
-/// The number, or its text.
+/// Converts a number to JSON, falling back to a string if JSON cannot represent it.
 fn number<N: fmt::Display + Copy>(value: N, as_json: impl FnOnce(N) -> Option<Number>) -> Value {
     as_json(value).map_or_else(|| value.to_string().into(), Value::Number)
 }
@@ -73,7 +76,7 @@ impl<'de> Visitor<'de> for Reader {
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Value, A::Error> {
         let mut list = Vec::new();
-        while let Some(Shown(item)) = items.next_element()? {
+        while let Some(JsonValue(item)) = items.next_element()? {
             list.push(item);
         }
         Ok(list.into())
@@ -81,7 +84,7 @@ impl<'de> Visitor<'de> for Reader {
 
     fn visit_map<A: MapAccess<'de>>(self, mut items: A) -> Result<Value, A::Error> {
         let mut map = Map::new();
-        while let Some((Shown(key), Shown(value))) = items.next_entry()? {
+        while let Some((JsonValue(key), JsonValue(value))) = items.next_entry()? {
             let key = if let Value::String(text) = key { text } else { key.to_string() };
             map.insert(key, value);
         }
@@ -89,7 +92,7 @@ impl<'de> Visitor<'de> for Reader {
     }
 }
 
-/// Bytes as hexadecimal digits.
+/// Encodes bytes as lowercase hex.
 pub(crate) fn digits(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
