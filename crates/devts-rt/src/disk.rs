@@ -1,4 +1,4 @@
-//! The files of a node: a directory of the file system, or one on a simulated disk.
+//! The storage interface of a node, and its implementation on the real file system.
 
 use std::any::Any;
 use std::fmt::Debug;
@@ -7,53 +7,55 @@ use std::io::{self, ErrorKind, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
-/// A directory of files. All calls block, so devts makes them in [`Runtime::blocking`](crate::Runtime::blocking).
+/// A directory in which a node stores its files. All methods block, so devts calls them outside the executor,
+/// as with [`Runtime::blocking`](crate::Runtime::blocking).
 ///
-/// Only what was synced survives a power loss: the content of a file after [`File::sync`], and its name after
-/// [`Disk::sync`].
+/// Only synced data survives a power loss. A file's content is durable after [`File::sync`], and its
+/// directory entry is durable after [`Disk::sync`].
 pub trait Disk: Send + Sync + Debug + 'static {
-    /// Opens a file, and creates it if it does not exist.
+    /// Opens a file, creating it if it does not exist.
     fn open(&self, name: &str) -> io::Result<Box<dyn File>>;
-    /// The whole content of a file. `NotFound` if it does not exist.
+    /// Reads a whole file. Fails with `NotFound` if the file does not exist.
     fn read(&self, name: &str) -> io::Result<Vec<u8>> {
         match self.list()?.iter().any(|existing| existing == name) {
             true => self.open(name)?.read(),
             false => Err(ErrorKind::NotFound.into()),
         }
     }
-    /// The names of all files.
+    /// Returns the names of all files in the directory.
     fn list(&self) -> io::Result<Vec<String>>;
     /// Removes a file.
     fn remove(&self, name: &str) -> io::Result<()>;
-    /// Renames a file, and replaces an existing file `to`.
+    /// Renames a file, replacing `to` if it exists.
     fn rename(&self, from: &str, to: &str) -> io::Result<()>;
-    /// Makes all names durable.
+    /// Fsyncs the directory, which makes earlier creations, renames and removals durable.
     fn sync(&self) -> io::Result<()>;
-    /// Locks a file for this process until the result is dropped. `WouldBlock` if another process has it.
+    /// Takes an exclusive lock on a file, which is held until the returned guard is dropped. Fails with
+    /// `WouldBlock` if the file is already locked.
     fn lock(&self, name: &str) -> io::Result<Lock>;
 }
 
-/// A locked file. Dropping it unlocks the file.
+/// A guard that releases a file lock when dropped.
 pub type Lock = Box<dyn Any + Send + Sync>;
 
 /// An open file.
 pub trait File: Send + Sync + Debug + 'static {
-    /// The whole content.
+    /// Reads the whole file.
     fn read(&self) -> io::Result<Vec<u8>>;
     /// Writes all bytes at `offset`, and extends the file if necessary.
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()>;
-    /// Shortens the file, or extends it with zeros.
+    /// Truncates the file, or extends it with zeros.
     fn set_len(&self, len: u64) -> io::Result<()>;
-    /// Makes the content and its length durable.
+    /// Fsyncs the file, which makes its content and length durable.
     fn sync(&self) -> io::Result<()>;
 }
 
-/// Whether a write has failed because its disk is full, or the quota of its user.
+/// Returns whether `error` means that the disk is full or the user's quota is exceeded.
 pub fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded)
 }
 
-/// Opens a directory of the file system, and creates it with all above it if it does not exist.
+/// Opens a directory on the real file system, creating it and any missing parents.
 ///
 /// A relative path is resolved once, so a later change of the working directory does not move the data.
 pub fn directory(path: &Path) -> io::Result<Arc<dyn Disk>> {
@@ -65,13 +67,13 @@ pub fn directory(path: &Path) -> io::Result<Arc<dyn Disk>> {
             ErrorKind::AlreadyExists => ErrorKind::NotADirectory.into(),
             _ => error,
         })?;
-        // The new names must survive a power loss, too.
-        new.iter().filter_map(|path| path.parent()).try_for_each(sync_names)?;
+        // Fsync the parent of each new directory, so that the directories survive a power loss too.
+        new.iter().filter_map(|path| path.parent()).try_for_each(sync_directory)?;
     }
-    Ok(Arc::new(Directory { path: path.to_path_buf(), names: Mutex::default() }))
+    Ok(Arc::new(Directory { path: path.to_path_buf(), handle: Mutex::default() }))
 }
 
-/// The absolute form of a path, or the path itself if it has none.
+/// Makes a path absolute, or returns it unchanged if that fails.
 pub(crate) fn absolute(path: &Path) -> PathBuf {
     std::path::absolute(path).unwrap_or_else(|_| path.to_path_buf())
 }
@@ -84,7 +86,8 @@ fn locked() -> MutexGuard<'static, Vec<PathBuf>> {
     LOCKED.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Whether this process holds a lock in a directory of the file system. Blocks. For diagnostics only.
+/// Returns whether this process holds a file lock in `directory`. This function blocks, and is meant for
+/// diagnostics only.
 #[doc(hidden)]
 pub fn is_locked_by_this_process(directory: &Path) -> bool {
     fs::canonicalize(directory).is_ok_and(|directory| locked().contains(&directory))
@@ -112,13 +115,14 @@ impl Drop for LockedHere {
 #[derive(Debug)]
 struct Directory {
     path: PathBuf,
-    /// Open while a file is locked, so that a sync needs no free file descriptor.
-    names: Mutex<Weak<fs::File>>,
+    /// A handle to the directory itself. It stays open while a file is locked, so that an fsync still works
+    /// when the process has run out of file descriptors.
+    handle: Mutex<Weak<fs::File>>,
 }
 
 impl Directory {
-    fn names(&self) -> MutexGuard<'_, Weak<fs::File>> {
-        self.names.lock().unwrap_or_else(PoisonError::into_inner)
+    fn handle(&self) -> MutexGuard<'_, Weak<fs::File>> {
+        self.handle.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn file(&self, name: &str) -> io::Result<fs::File> {
@@ -151,10 +155,10 @@ impl Disk for Directory {
     }
 
     fn sync(&self) -> io::Result<()> {
-        let open = self.names().upgrade();
+        let open = self.handle().upgrade();
         match open {
-            Some(names) => sync(&names),
-            None => sync_names(&self.path),
+            Some(handle) => sync(&handle),
+            None => sync_directory(&self.path),
         }
     }
 
@@ -163,21 +167,22 @@ impl Disk for Directory {
         match try_lock(&file) {
             Err(error) if error.kind() == ErrorKind::Unsupported => log::warn!(
                 target: "devts",
-                "{}: there are no file locks here, so make sure that only one process uses this directory",
+                "{}: file locks are not supported here; make sure that only one process uses this directory",
                 self.path.display()
             ),
             locked => locked?,
         }
-        let names = open_names(&self.path)?.map(Arc::new);
-        *self.names() = names.as_ref().map(Arc::downgrade).unwrap_or_default();
+        let handle = open_directory(&self.path)?.map(Arc::new);
+        *self.handle() = handle.as_ref().map(Arc::downgrade).unwrap_or_default();
         let registered = fs::canonicalize(&self.path).ok().map(LockedHere::register);
-        Ok(Box::new((file, names, registered)))
+        Ok(Box::new((file, handle, registered)))
     }
 }
 
 impl File for fs::File {
     fn read(&self) -> io::Result<Vec<u8>> {
-        let (mut file, mut content) = (self, Vec::new());
+        let mut file = self;
+        let mut content = Vec::new();
         file.seek(SeekFrom::Start(0))?;
         file.read_to_end(&mut content)?;
         Ok(content)
@@ -198,26 +203,30 @@ impl File for fs::File {
     }
 }
 
-/// Opens a directory to sync its names. Other systems than Unix cannot do that, and need not.
-fn open_names(directory: &Path) -> io::Result<Option<fs::File>> {
+/// Opens a directory for fsync. Returns `None` on non-Unix systems, where this is neither possible nor
+/// needed.
+fn open_directory(directory: &Path) -> io::Result<Option<fs::File>> {
     let here = if directory.as_os_str().is_empty() { Path::new(".") } else { directory };
     cfg!(unix).then(|| fs::File::open(here)).transpose()
 }
 
-fn sync_names(directory: &Path) -> io::Result<()> {
-    open_names(directory)?.map_or(Ok(()), |names| sync(&names))
+fn sync_directory(directory: &Path) -> io::Result<()> {
+    open_directory(directory)?.map_or(Ok(()), |handle| sync(&handle))
 }
 
-/// Syncs the names of a directory. Some file systems, such as shared folders of virtual machines, cannot do that and refuse it. Their hosts write the
-/// names on their own.
-fn sync(names: &fs::File) -> io::Result<()> {
-    names.sync_all().or_else(|error| match error.kind() {
+/// Fsyncs a directory. Some file systems, such as the shared folders of virtual machines, do not support
+/// this. That error is ignored, because the host persists the directory entries itself.
+fn sync(handle: &fs::File) -> io::Result<()> {
+    handle.sync_all().or_else(|error| match error.kind() {
         ErrorKind::InvalidInput | ErrorKind::Unsupported => Ok(()),
         _ => Err(error),
     })
 }
 
-/// Locks a file. Rust 1.88 has no such call: there this trait stands in for it, and has no locks.
+/// Tries to lock a file.
+///
+/// `File::try_lock` does not exist in Rust 1.88. There, the call resolves to the fallback trait below, which
+/// reports `Unsupported`. On newer versions the inherent method takes precedence.
 fn try_lock(file: &fs::File) -> io::Result<()> {
     #[allow(dead_code, reason = "used by Rust 1.88 only")]
     trait Unlocked {
@@ -226,21 +235,18 @@ fn try_lock(file: &fs::File) -> io::Result<()> {
         }
     }
     impl Unlocked for fs::File {}
-    #[allow(clippy::incompatible_msrv, reason = "the trait above has it for Rust 1.88")]
-    #[allow(
-        clippy::useless_conversion,
-        reason = "the call of the standard library has an error type of its own"
-    )]
+    #[allow(clippy::incompatible_msrv, reason = "the trait above is the fallback for Rust 1.88")]
+    #[allow(clippy::useless_conversion, reason = "the standard library's `try_lock` has its own error type")]
     file.try_lock().map_err(io::Error::from)
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{directory, sync_names};
+    use super::{directory, sync_directory};
     use std::io::ErrorKind;
 
     #[test]
-    fn a_directory_keeps_files_and_is_locked_once() {
+    fn directory_stores_files_and_locks_exclusively() {
         let path = std::env::temp_dir().join(format!("devts-rt-disk-{}", std::process::id()));
         let disk = directory(&path.join("new")).unwrap();
         let file = disk.open("a").unwrap();
@@ -259,13 +265,13 @@ mod tests {
         disk.remove("b").unwrap();
         std::fs::remove_dir_all(&path).unwrap();
     }
-    /// The files of `/proc` are on no disk.
+    /// `/proc` is not backed by a disk and rejects fsync.
     #[cfg(target_os = "linux")]
     #[test]
-    fn a_directory_that_cannot_be_synced_is_used() {
+    fn unsupported_directory_fsync_is_ignored() {
         let proc = std::path::Path::new("/proc");
         let refused = std::fs::File::open(proc).unwrap().sync_all().unwrap_err();
         assert_eq!(refused.kind(), ErrorKind::InvalidInput);
-        sync_names(proc).unwrap();
+        sync_directory(proc).unwrap();
     }
 }

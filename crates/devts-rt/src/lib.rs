@@ -1,7 +1,9 @@
-//! The interface between devts and a runtime: tasks, time, randomness and byte streams.
+//! The interface between devts and an async runtime: tasks, timers, randomness, byte streams and files.
 //!
-//! A runtime adapter implements [`Runtime`] and [`Transport`], and tests itself with [`conformance`]. devts builds all else on
-//! runtime-neutral crates: channels, locks, cancellation.
+//! Applications normally use an existing adapter, such as `devts-tokio` or `devts-smol`. To support another
+//! runtime, implement [`Runtime`] and [`Transport`], and test the implementation with the [`conformance`]
+//! suite. Everything else that devts needs, such as channels, locks and cancellation, comes from
+//! runtime-independent crates.
 
 pub mod conformance;
 mod disk;
@@ -21,49 +23,57 @@ use std::sync::{Arc, Once};
 use std::task::Waker;
 use std::time::Duration;
 
-/// A boxed future. Boxing costs 0.2 µs a spawn.
+/// A boxed future that can be sent between threads. Boxing adds about 0.2 µs per spawn.
 pub type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send + 'static>>;
 
-/// A runtime adapter: runs tasks, tells the time and opens streams. Each node holds one as `Arc<dyn Runtime>`.
+/// An adapter for an async runtime, which provides tasks, time, networking and storage. Each node holds its
+/// adapter as an `Arc<dyn Runtime>`.
 pub trait Runtime: Send + Sync + Debug + 'static {
-    /// The name in logs: `smol`, `tokio` or `sim`.
+    /// Returns the name of the runtime for use in logs, such as `smol`, `tokio` or `sim`.
     fn name(&self) -> &'static str;
-    /// Runs a future as a detached task. Works from any thread, inside or outside of a runtime.
+    /// Spawns a detached task. This must work from any thread, inside or outside the runtime.
     fn spawn(&self, future: BoxFuture<()>);
-    /// Completes after this duration. The future can be created and polled on any thread. Dropping it cancels it.
+    /// Returns a future that completes after `duration`. The future can be created and polled on any thread,
+    /// and dropping it cancels the timer.
     fn sleep(&self, duration: Duration) -> BoxFuture<()>;
-    /// Wakes a task that could go on, once other tasks, timers and sockets have had their turn. By default at once, for executors that look at
-    /// timers and sockets all the time.
+    /// Wakes a yielding task after other tasks, timers and I/O have had a chance to run.
+    ///
+    /// The default implementation wakes the task immediately, which suits executors that poll timers and I/O
+    /// continuously.
     fn wake_later(&self, waker: &Waker) {
         waker.wake_by_ref();
     }
-    /// The monotonic time since a fixed moment that the adapter chooses.
+    /// Returns the monotonic time elapsed since a fixed point chosen by the adapter.
     fn now(&self) -> Duration;
-    /// The wall time since the Unix epoch. Used for timestamps, never for waiting.
+    /// Returns the wall-clock time since the Unix epoch. It is used for timestamps, never for timeouts.
     fn wall(&self) -> Duration;
-    /// Runs blocking work outside of the executor, and completes when it has run.
+    /// Runs blocking work outside the executor, and returns a future that completes when the work is done.
     ///
     /// Dropping the future does not stop the work. If the work panics, the future panics.
     fn blocking(&self, work: Box<dyn FnOnce() + Send + 'static>) -> BoxFuture<()>;
-    /// Runs work that writes log lines: a logger can block, so this is no work for the executor. A simulated runtime runs it at once.
+    /// Runs work that writes log lines. A logger may block, so the default implementation uses
+    /// [`blocking`](Runtime::blocking). A simulated runtime runs the work inline.
     fn logging(&self, work: Box<dyn FnOnce() + Send + 'static>) {
         drop(self.blocking(work));
     }
-    /// Does the same as `blocking` for work that waits for a disk. Other blocking work must not hold it up, so an adapter with real threads uses
-    /// [`on_own_thread`].
+    /// Like [`blocking`](Runtime::blocking), but for disk I/O.
+    ///
+    /// Disk I/O must not queue behind other blocking work, so an adapter with real threads should implement
+    /// this with [`on_own_thread`].
     fn blocking_disk(&self, work: Work) -> BoxFuture<()> {
         self.blocking(work)
     }
     /// Fills the buffer with random bytes.
     fn fill_random(&self, buffer: &mut [u8]) -> io::Result<()>;
-    /// The transport of this runtime.
+    /// Returns the network transport of this runtime.
     fn transport(&self) -> Arc<dyn Transport>;
-    /// Opens a directory for a node's files, and creates it if it does not exist. Blocks. By default it is one of the file system.
+    /// Opens a node's data directory, creating it if it does not exist. This method blocks. The default
+    /// implementation uses the real file system.
     fn disk(&self, path: &Path) -> io::Result<Arc<dyn Disk>> {
         directory(path)
     }
-    /// The path by which logs and errors refer to the directory that [`disk`](Runtime::disk) opens. By default
-    /// it is the absolute path. A runtime with a virtual file system returns `path` unchanged.
+    /// Returns the path that logs and errors show for the directory opened by [`disk`](Runtime::disk). The
+    /// default is the absolute path. A runtime with a virtual file system returns `path` unchanged.
     ///
     /// ```
     /// # fn log(runtime: &dyn devts_rt::Runtime) {
@@ -75,7 +85,7 @@ pub trait Runtime: Send + Sync + Debug + 'static {
     }
 }
 
-/// So that an `Arc<dyn Runtime>` can be passed wherever a runtime is expected.
+/// Lets an `Arc<dyn Runtime>` be passed wherever a runtime is expected.
 impl<R: Runtime + ?Sized> Runtime for Arc<R> {
     fn name(&self) -> &'static str {
         (**self).name()
@@ -130,18 +140,20 @@ impl<R: Runtime + ?Sized> Runtime for Arc<R> {
     }
 }
 
-/// How many unsent bytes the system may buffer for a stream.
+/// The maximum number of unsent bytes that the OS may buffer for a stream (`TCP_NOTSENT_LOWAT`).
 ///
-/// An urgent frame waits until these bytes are sent: 130 ms at 1 Mbit/s. With the system's default buffers it would wait for
-/// seconds.
+/// An urgent frame has to wait behind these bytes, which takes 130 ms at 1 Mbit/s. With the default socket
+/// buffers it would wait for seconds.
 pub const UNSENT: u32 = 16 * 1024;
 
-/// How many connections the system may keep until a listener accepts them, if its own limit is not lower.
+/// The listen backlog: how many connections may wait to be accepted. The OS may impose a lower limit.
 ///
-/// Further ones are dropped, and the peer tries again after a second. The usual limit of 128 is too low when a large cluster restarts.
+/// Connection attempts beyond the backlog are dropped, and the peer retries after a second. The usual backlog
+/// of 128 is too small when a large cluster restarts.
 pub const BACKLOG: i32 = 4096;
 
-/// Ignores an error of a socket option that only makes connections faster. The first such error is logged.
+/// Ignores a failure to set a socket option that only affects performance. The first failure in the process
+/// is logged at debug level.
 pub fn optional(option: &str, set: io::Result<()>) {
     static LOGGED: Once = Once::new();
     if let Err(error) = set {
@@ -153,30 +165,35 @@ pub fn optional(option: &str, set: io::Result<()>) {
 
 /// Opens byte streams, listens for them, and resolves names.
 ///
-/// Every stream sets `TCP_NODELAY`, since Nagle's algorithm with delayed acknowledgements adds 40 ms to a request, and limits
-/// the unsent bytes to [`UNSENT`] with `TCP_NOTSENT_LOWAT`. Listeners have a queue of [`BACKLOG`] connections. Systems that
-/// lack these options are accepted.
+/// Streams should set `TCP_NODELAY`, because Nagle's algorithm combined with delayed ACKs adds 40 ms to a
+/// request. They should also set `TCP_NOTSENT_LOWAT` to [`UNSENT`], and listeners should use a backlog of
+/// [`BACKLOG`]. It is not an error if the OS does not support one of these options.
 pub trait Transport: Send + Sync + Debug + 'static {
-    /// Listens on an address. Port 0 takes a free port.
+    /// Binds a listener to `address`. If the port is 0, a free port is assigned.
     fn listen(&self, address: SocketAddr) -> BoxFuture<io::Result<Box<dyn Listener>>>;
-    /// Connects to an address. `ConnectionRefused` means that the machine is reachable, but no process listens on the port.
+    /// Connects to an address. `ConnectionRefused` means that the machine is reachable, but no process
+    /// listens on the port.
     fn connect(&self, address: SocketAddr) -> BoxFuture<io::Result<Box<dyn Stream>>>;
     /// Resolves a `host:port` to its current addresses.
     fn resolve(&self, name: String) -> BoxFuture<io::Result<Vec<SocketAddr>>>;
 }
 
-/// An accepted stream, and the address that it comes from.
+/// An accepted stream and the address of its peer.
 pub type Accepted = (Box<dyn Stream>, SocketAddr);
 
-/// A bound port. Dropping it frees the port.
+/// A listening socket. Dropping it releases the port.
 pub trait Listener: Send + Sync + Debug + 'static {
-    /// The address on which it listens.
+    /// Returns the local address of the listener.
     fn address(&self) -> SocketAddr;
-    /// Waits for the next connection. Cancel-safe: dropping the future loses no connection.
+    /// Waits for the next incoming connection.
+    ///
+    /// # Cancel safety
+    ///
+    /// Implementations must be cancel safe: dropping the future must not lose a connection.
     fn accept(&self) -> Pin<Box<dyn Future<Output = io::Result<Accepted>> + Send + '_>>;
 }
 
-/// A byte stream in both directions. Dropping it closes it.
+/// A bidirectional byte stream. Dropping the stream closes it.
 pub trait Stream: AsyncRead + AsyncWrite + Send + Sync + Unpin + Debug + 'static {}
 
 impl<S: AsyncRead + AsyncWrite + Send + Sync + Unpin + Debug + 'static> Stream for S {}

@@ -1,4 +1,5 @@
-//! Threads for work that waits for a disk. Other blocking work can fill those of a runtime, and must not hold up a write.
+//! A dedicated thread pool for disk I/O. Other blocking work can saturate the runtime's own pool, and must
+//! not delay a write.
 
 use crate::BoxFuture;
 use futures_util::task::AtomicWaker;
@@ -11,17 +12,17 @@ use std::task::Poll;
 use std::thread;
 use std::time::Duration;
 
-/// A thread without work ends after this time.
+/// An idle thread exits after this time.
 const IDLE: Duration = Duration::from_secs(10);
 
-/// What [`on_own_thread`] runs.
+/// A blocking closure, as accepted by [`on_own_thread`].
 pub type Work = Box<dyn FnOnce() + Send + 'static>;
 
 #[derive(Default)]
 struct Pool {
-    /// Each has a thread that is about to take it.
+    /// Work that has not started yet. For each item, a thread has already been woken or spawned.
     work: VecDeque<Work>,
-    /// The threads that wait for work.
+    /// The number of threads that are waiting for work.
     idle: usize,
 }
 
@@ -32,40 +33,44 @@ fn pool() -> MutexGuard<'static, Pool> {
     POOL.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Tells the waiting task that its work has ended, also by a panic.
+/// Notifies the waiting task when its work has returned or panicked.
 #[derive(Default)]
-struct End {
-    is_over: AtomicBool,
+struct Completion {
+    is_done: AtomicBool,
     waker: AtomicWaker,
 }
 
-/// Runs the work on a thread that has no other, and completes when it has ended. It begins at once.
+/// Runs `work` on an idle thread, spawning a new thread if necessary, so that it never queues behind other
+/// work.
+///
+/// The work starts immediately. The returned future completes when the work has returned or panicked.
 ///
 /// # Errors
 ///
-/// Returns the work if the system has no thread left.
+/// Returns `work` to the caller if a thread cannot be spawned.
 pub fn on_own_thread(work: Work) -> Result<BoxFuture<()>, Work> {
     let mut pool = pool();
+    // Each queued item already has a claim on one idle thread.
     let needs_thread = pool.idle <= pool.work.len();
-    if needs_thread && thread::Builder::new().name("devts-disk".into()).spawn(serve).is_err() {
+    if needs_thread && thread::Builder::new().name("devts-disk".into()).spawn(run_worker).is_err() {
         return Err(work);
     }
-    let end = Arc::new(End::default());
-    let ended = end.clone();
+    let completion = Arc::new(Completion::default());
+    let waiter = completion.clone();
     pool.work.push_back(Box::new(move || {
         _ = catch_unwind(AssertUnwindSafe(work)); // the panic hook has reported it
-        end.is_over.store(true, SeqCst);
-        end.waker.wake();
+        completion.is_done.store(true, SeqCst);
+        completion.waker.wake();
     }));
     drop(pool);
     HAS_WORK.notify_one();
     Ok(Box::pin(poll_fn(move |cx| {
-        ended.waker.register(cx.waker());
-        if ended.is_over.load(SeqCst) { Poll::Ready(()) } else { Poll::Pending }
+        waiter.waker.register(cx.waker());
+        if waiter.is_done.load(SeqCst) { Poll::Ready(()) } else { Poll::Pending }
     })))
 }
 
-fn serve() {
+fn run_worker() {
     let mut pool = pool();
     loop {
         while let Some(work) = pool.work.pop_front() {

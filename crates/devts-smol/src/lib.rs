@@ -1,4 +1,5 @@
-//! The runtime adapter for smol. It uses async-io, async-executor and blocking, as smol applications do.
+//! The devts runtime adapter for smol. It is built on async-io, async-executor and blocking, like smol
+//! itself.
 //!
 //! ```
 //! use devts_rt::Runtime;
@@ -20,8 +21,9 @@
 //! | [`Smol::with_threads`] | a new one | the given number |
 //! | [`Smol::with_executor`] | yours | those on which you run it |
 //!
-//! One thread, smol's own default, suffices for nodes with short handlers. While a thread is in [`block_on`], it replaces one of
-//! them: two threads would share the work of one, and wake each other for every message.
+//! One thread, which is also smol's default, is enough for nodes with short handlers. A thread that calls
+//! [`block_on`] temporarily replaces one of the adapter's threads. Otherwise the two threads would wake each
+//! other for every message.
 
 mod reactor;
 mod signal;
@@ -43,83 +45,89 @@ pub use signal::ctrl_c;
 /// The runtime adapter for smol. Clones share one executor.
 #[derive(Clone, Debug)]
 pub struct Smol {
-    executor: Held,
+    executor: ExecutorRef,
     origin: Instant,
-    /// The threads that this adapter started. They end when the last clone is dropped.
+    /// The threads spawned by this adapter. They exit when the last clone is dropped.
     threads: Option<threads::Threads>,
 }
 
-/// Tasks can hold the adapter, so it holds the user's executor weakly: otherwise dropping that executor would not end it.
+/// A reference to the executor. A user's executor is held weakly, because its tasks can hold the adapter, and
+/// that cycle would keep the executor alive after the user drops it.
 #[derive(Clone, Debug)]
-enum Held {
-    Ours(Arc<Executor<'static>>),
-    Theirs(Weak<Executor<'static>>),
+enum ExecutorRef {
+    Owned(Arc<Executor<'static>>),
+    External(Weak<Executor<'static>>),
 }
 
-impl Held {
+impl ExecutorRef {
     fn get(&self) -> Option<Arc<Executor<'static>>> {
         match self {
-            Held::Ours(executor) => Some(executor.clone()),
-            Held::Theirs(executor) => executor.upgrade(),
+            ExecutorRef::Owned(executor) => Some(executor.clone()),
+            ExecutorRef::External(executor) => executor.upgrade(),
         }
     }
 }
 
 impl Smol {
-    /// The adapter that the whole process shares, with `SMOL_THREADS` threads or one.
+    /// Returns the process-wide adapter. Its thread count is read from `SMOL_THREADS` and defaults to one.
     ///
-    /// The first call starts it. It runs until the process ends.
+    /// The first call starts the adapter, which then runs until the process exits.
     ///
     /// # Errors
     ///
-    /// When the system has no thread or file descriptor left. The next call tries again.
+    /// Returns an error if the process has run out of threads or file descriptors. The next call retries.
     pub fn global() -> io::Result<Smol> {
         static GLOBAL: Mutex<Option<Smol>> = Mutex::new(None);
         let mut global = GLOBAL.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(smol) = &*global {
             return Ok(smol.clone());
         }
-        let smol = Smol::with_threads(threads::wanted())?;
+        let smol = Smol::with_threads(threads::configured_count())?;
         Ok(global.insert(smol).clone())
     }
 
-    /// Creates an adapter with a new executor on this many threads.
+    /// Creates an adapter with a new executor that runs on `count` threads.
     ///
-    /// When the last clone is dropped, the threads end and unfinished tasks are dropped.
+    /// When the last clone is dropped, the threads exit and unfinished tasks are dropped.
     ///
     /// # Errors
     ///
-    /// When the system has no thread or file descriptor left, or with `InvalidInput` if `count` is 0.
+    /// Returns `InvalidInput` if `count` is 0, and another error if the process has run out of threads or
+    /// file descriptors.
     pub fn with_threads(count: usize) -> io::Result<Smol> {
         if count == 0 {
-            let text = "a smol runtime cannot run with 0 threads: give it at least one";
+            let text = "cannot start a smol runtime with 0 threads: at least one is required";
             return Err(io::Error::new(io::ErrorKind::InvalidInput, text));
         }
         reactor::start()?;
         let executor = Arc::new(Executor::new());
         let threads = threads::Threads::start(count, &executor)?;
-        Ok(Smol { executor: Held::Ours(executor), origin: Instant::now(), threads: Some(threads) })
+        Ok(Smol { executor: ExecutorRef::Owned(executor), origin: Instant::now(), threads: Some(threads) })
     }
 
-    /// Creates an adapter on your executor. Tasks run only while you run it: `async_io::block_on(executor.run(..))`.
+    /// Creates an adapter that spawns tasks on your executor. The tasks only make progress while you run the
+    /// executor, for example with `async_io::block_on(executor.run(..))`.
     ///
-    /// The adapter does not keep the executor alive. When you drop the executor, its tasks are dropped and new ones do not run.
+    /// The adapter does not keep the executor alive. When you drop the executor, its tasks are dropped and
+    /// new ones do not run.
     ///
     /// # Errors
     ///
-    /// When the system has no thread or file descriptor left for async-io.
+    /// Returns an error if async-io cannot start because the process has run out of threads or file
+    /// descriptors.
     pub fn with_executor(executor: Arc<Executor<'static>>) -> io::Result<Smol> {
         reactor::start()?;
-        let executor = Held::Theirs(Arc::downgrade(&executor));
+        let executor = ExecutorRef::External(Arc::downgrade(&executor));
         Ok(Smol { executor, origin: Instant::now(), threads: None })
     }
 
-    /// Runs a future on this thread, together with the executor's tasks, timers and sockets.
+    /// Runs a future to completion on the current thread, while also driving the executor's tasks, timers and
+    /// sockets.
     ///
-    /// Meanwhile one of the adapter's own threads pauses, so a future that blocks its thread delays other tasks. Do not call
-    /// this inside a task.
+    /// One of the adapter's own threads is paused during the call, so a future that blocks the thread delays
+    /// other tasks. Do not call this from inside a task.
     pub fn block_on<F: Future>(&self, future: F) -> F::Output {
-        let _guest = self.threads.as_ref().map(threads::Threads::relieve);
+        let _paused = self.threads.as_ref().map(threads::Threads::pause_one);
         match self.executor.get() {
             Some(executor) => async_io::block_on(executor.run(future)),
             None => async_io::block_on(future),
@@ -127,11 +135,11 @@ impl Smol {
     }
 }
 
-/// Runs a future on this thread with the process's shared adapter. See [`Smol::block_on`].
+/// Runs a future to completion on the current thread, using the process-wide adapter. See [`Smol::block_on`].
 ///
 /// # Errors
 ///
-/// When the system has no thread or file descriptor left.
+/// Returns an error if the process has run out of threads or file descriptors.
 pub fn block_on<F: Future>(future: F) -> io::Result<F::Output> {
     Ok(Smol::global()?.block_on(future))
 }
@@ -178,7 +186,7 @@ impl Runtime for Smol {
     }
 }
 
-/// Running blocking work. Dropping it detaches the task, which would be cancelled otherwise.
+/// A handle to blocking work that detaches the task on drop. A plain `blocking::Task` would cancel it.
 struct Blocking(Option<blocking::Task<()>>);
 
 impl Future for Blocking {

@@ -1,4 +1,4 @@
-//! Starts async-io's reactor, of which each process has one.
+//! Starts the process-wide reactor of async-io.
 
 use std::any::Any;
 use std::future::Future;
@@ -8,9 +8,10 @@ use std::pin::pin;
 use std::task::{Context, Waker};
 use std::time::Duration;
 
-/// Starts the reactor unless it runs.
+/// Starts the reactor if it is not running yet.
 ///
-/// async-io starts it at its first use, and panics if that fails. Starting it here turns the panic into an error.
+/// async-io starts its reactor lazily and panics if that fails. Forcing the start here lets us return an
+/// error instead.
 pub(crate) fn start() -> io::Result<()> {
     catch_unwind(|| {
         let timer = pin!(async_io::Timer::after(Duration::from_secs(3_600)));
@@ -19,8 +20,8 @@ pub(crate) fn start() -> io::Result<()> {
     .map_err(|panic| {
         let why = message(&*panic).unwrap_or("no reason given");
         io::Error::other(format!(
-            "cannot start async-io: {why}. Usually the process has no file descriptor or thread left: raise its limits (`ulimit -n`, \
-             `ulimit -u`)"
+            "cannot start async-io: {why}. The process probably has no file descriptor or thread left; \
+             raise its limits with `ulimit -n` and `ulimit -u`"
         ))
     })
 }

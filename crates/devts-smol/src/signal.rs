@@ -1,4 +1,4 @@
-//! Waits for a signal that asks the process to end.
+//! Waits for a shutdown signal.
 
 use async_signal::{Signal, Signals};
 use futures_util::StreamExt;
@@ -6,18 +6,18 @@ use std::future::Future;
 use std::io;
 
 #[cfg(unix)]
-const ENDS: &[Signal] = &[Signal::Int, Signal::Term];
+const SHUTDOWN_SIGNALS: &[Signal] = &[Signal::Int, Signal::Term];
 #[cfg(not(unix))]
-const ENDS: &[Signal] = &[Signal::Int];
+const SHUTDOWN_SIGNALS: &[Signal] = &[Signal::Int];
 
-/// Completes on ctrl-c, and on Unix also on `SIGTERM`.
+/// Returns a future that completes on Ctrl-C or, on Unix, on `SIGTERM`.
 ///
-/// It catches signals from the call on, not from the first poll.
+/// The signal handlers are registered when this function is called, not when the future is first polled.
 ///
 /// # Errors
 ///
 /// The future returns an error if the signals cannot be registered.
 pub fn ctrl_c() -> impl Future<Output = io::Result<()>> + Send + 'static {
-    let signals = Signals::new(ENDS);
+    let signals = Signals::new(SHUTDOWN_SIGNALS);
     async move { signals?.next().await.map_or(Ok(()), |signal| signal.map(drop)) }
 }

@@ -1,4 +1,4 @@
-//! TCP with async-io.
+//! The TCP transport, implemented with async-io.
 
 use async_io::Async;
 use devts_rt::{Accepted, BoxFuture, Listener, Stream, Transport, optional};
@@ -11,10 +11,11 @@ use std::task::{Context, Poll, ready};
 
 /// How many reads or writes may succeed in a row before the task yields.
 ///
-/// async-io never yields by itself, so on one thread a peer that sends without pause would block all other tasks.
-const TURNS: u8 = 64;
+/// async-io has no cooperative scheduling budget. Without this limit, a peer that sends continuously would
+/// starve all other tasks on a single-threaded executor.
+const POLL_BUDGET: u8 = 64;
 
-/// The transport of the adapter.
+/// The TCP transport of the smol adapter.
 #[derive(Debug)]
 pub(crate) struct Tcp;
 
@@ -23,9 +24,9 @@ impl Transport for Tcp {
         Box::pin(async move {
             let listener = Async::<TcpListener>::bind(address)?;
             let socket = socket2::SockRef::from(listener.get_ref());
-            optional("the queue of connections", socket.listen(devts_rt::BACKLOG));
+            optional("the listen backlog", socket.listen(devts_rt::BACKLOG));
             let address = listener.get_ref().local_addr()?;
-            Ok(Box::new(Port { listener, address }) as Box<dyn Listener>)
+            Ok(Box::new(SmolListener { listener, address }) as Box<dyn Listener>)
         })
     }
 
@@ -47,12 +48,12 @@ impl Transport for Tcp {
 }
 
 #[derive(Debug)]
-struct Port {
+struct SmolListener {
     listener: Async<TcpListener>,
     address: SocketAddr,
 }
 
-impl Listener for Port {
+impl Listener for SmolListener {
     fn address(&self) -> SocketAddr {
         self.address
     }
@@ -69,8 +70,8 @@ impl Listener for Port {
 #[derive(Debug)]
 struct Connection {
     socket: Async<TcpStream>,
-    reads: Turns,
-    writes: Turns,
+    reads: Budget,
+    writes: Budget,
 }
 
 impl Connection {
@@ -81,24 +82,28 @@ impl Connection {
             "TCP_NOTSENT_LOWAT",
             socket2::SockRef::from(socket.get_ref()).set_tcp_notsent_lowat(devts_rt::UNSENT),
         );
-        Connection { socket, reads: Turns(TURNS), writes: Turns(TURNS) }
+        Connection { socket, reads: Budget(POLL_BUDGET), writes: Budget(POLL_BUDGET) }
     }
 }
 
-/// How often one direction may still succeed before it yields.
+/// The number of reads or writes that may still succeed before the task has to yield.
 #[derive(Debug)]
-struct Turns(u8);
+struct Budget(u8);
 
-impl Turns {
-    /// Calls `go`, or yields if no turns are left. A pending call refills them.
-    fn take<T>(&mut self, cx: &mut Context<'_>, go: impl FnOnce(&mut Context<'_>) -> Poll<T>) -> Poll<T> {
+impl Budget {
+    /// Polls `operation`, or yields if the budget is used up. The budget is reset whenever the task yields.
+    fn take<T>(
+        &mut self,
+        cx: &mut Context<'_>,
+        operation: impl FnOnce(&mut Context<'_>) -> Poll<T>,
+    ) -> Poll<T> {
         if self.0 == 0 {
-            self.0 = TURNS;
+            self.0 = POLL_BUDGET;
             cx.waker().wake_by_ref();
             return Poll::Pending;
         }
-        let polled = go(cx);
-        self.0 = if polled.is_ready() { self.0 - 1 } else { TURNS };
+        let polled = operation(cx);
+        self.0 = if polled.is_ready() { self.0 - 1 } else { POLL_BUDGET };
         polled
     }
 }
@@ -140,7 +145,8 @@ impl AsyncWrite for Connection {
 
     fn poll_close(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         ready!(self.as_mut().poll_flush(cx))?;
-        // async-io's own close only flushes. Some systems report an error if the peer has closed the connection already.
+        // async-io's `poll_close` only flushes, so shut down the write half explicitly. Some systems report
+        // `NotConnected` if the peer has already closed the connection.
         match self.socket.get_ref().shutdown(Shutdown::Write) {
             Err(error) if error.kind() == io::ErrorKind::NotConnected => Poll::Ready(Ok(())),
             ended => Poll::Ready(ended),
@@ -157,17 +163,18 @@ mod tests {
     use std::os::unix::net::UnixStream;
     use std::pin::Pin;
 
-    /// A Unix socket refuses all TCP options.
+    /// Wraps a Unix socket, on which setting any TCP option fails.
     fn without_options(socket: UnixStream) -> Connection {
         let socket = std::net::TcpStream::from(OwnedFd::from(socket));
-        Connection::new(async_io::Async::new(socket).expect("it can be registered"))
+        Connection::new(async_io::Async::new(socket).expect("failed to register the socket"))
     }
 
     #[test]
-    fn a_refused_option_does_not_end_a_connection() {
+    fn connection_works_when_socket_options_are_unsupported() {
         let talk = async {
             let (here, there) = UnixStream::pair().unwrap();
-            let (mut here, mut there) = (without_options(here), without_options(there));
+            let mut here = without_options(here);
+            let mut there = without_options(there);
             let mut buffer = [0; 8];
             let written = poll_fn(|cx| Pin::new(&mut here).poll_write(cx, b"hello")).await.unwrap();
             let read = poll_fn(|cx| Pin::new(&mut there).poll_read(cx, &mut buffer)).await.unwrap();

@@ -8,56 +8,60 @@ use std::panic::catch_unwind;
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::thread;
 
-/// Running threads. They end when the last clone is dropped, which closes their channel.
+/// A handle to the worker threads. Dropping the last clone closes their channel, which makes them exit.
 #[derive(Clone, Debug)]
 pub(crate) struct Threads {
-    relieved: Sender<()>,
-    guests: Arc<Guests>,
+    pause_sender: Sender<()>,
+    external: Arc<ExternalThreads>,
 }
 
 impl Threads {
-    /// Starts all threads, or none if one cannot be started.
+    /// Spawns `count` threads. If any spawn fails, the threads that were already started exit.
     pub(crate) fn start(count: usize, executor: &Arc<Executor<'static>>) -> io::Result<Threads> {
-        let (relieved, relief) = async_channel::bounded(1);
-        let guests = Arc::new(Guests::default());
+        let (pause_sender, pause_requests) = async_channel::bounded(1);
+        let external = Arc::new(ExternalThreads::default());
         for number in 0..count {
-            let (executor, relief, guests) = (Arc::clone(executor), relief.clone(), Arc::clone(&guests));
+            let executor = Arc::clone(executor);
+            let pause_requests = pause_requests.clone();
+            let external = Arc::clone(&external);
             let name = format!("devts-smol-{number}");
-            thread::Builder::new().name(name).spawn(move || run(&executor, &relief, &guests))?;
+            thread::Builder::new().name(name).spawn(move || run(&executor, &pause_requests, &external))?;
         }
-        Ok(Threads { relieved, guests })
+        Ok(Threads { pause_sender, external })
     }
 
     /// Pauses one thread while the caller runs the executor in its place.
     ///
-    /// Otherwise the two threads would wake each other for every event, which doubles the latency of a request on loopback.
-    pub(crate) fn relieve(&self) -> Guest {
-        self.guests.change(|count| count + 1);
-        // If the channel is full, a thread is pausing already.
-        let _ = self.relieved.try_send(());
-        Guest(Arc::clone(&self.guests))
+    /// Otherwise the two threads would wake each other for every event, which doubles the latency of a
+    /// request on loopback.
+    pub(crate) fn pause_one(&self) -> PauseGuard {
+        self.external.change(|count| count + 1);
+        // If the channel is full, a pause request is already pending.
+        let _ = self.pause_sender.try_send(());
+        PauseGuard(Arc::clone(&self.external))
     }
 }
 
-fn run(executor: &Executor<'static>, relief: &Receiver<()>, guests: &Guests) {
+fn run(executor: &Executor<'static>, pause_requests: &Receiver<()>, external: &ExternalThreads) {
     loop {
-        // The executor catches panics of tasks, but a task's destructor may panic too. That must not end the thread.
-        match catch_unwind(|| async_io::block_on(executor.run(relief.recv()))) {
-            Ok(Ok(())) => guests.wait_for_none(),
+        // The executor catches panics in tasks, but a task's destructor may panic too. The thread must
+        // survive that.
+        match catch_unwind(|| async_io::block_on(executor.run(pause_requests.recv()))) {
+            Ok(Ok(())) => external.wait_for_none(),
             Ok(Err(_closed)) => return,
             Err(_panic) => (),
         }
     }
 }
 
-/// The number of user threads that run the executor now.
+/// The number of user threads that are currently running the executor in `block_on`.
 #[derive(Debug, Default)]
-struct Guests {
+struct ExternalThreads {
     count: Mutex<usize>,
     changed: Condvar,
 }
 
-impl Guests {
+impl ExternalThreads {
     fn change(&self, to: impl FnOnce(usize) -> usize) {
         let mut count = self.count.lock().unwrap_or_else(PoisonError::into_inner);
         *count = to(*count);
@@ -70,17 +74,18 @@ impl Guests {
     }
 }
 
-/// A user thread that runs the executor. Dropping this resumes the paused thread.
-pub(crate) struct Guest(Arc<Guests>);
+/// A guard held by a user thread while it runs the executor. Dropping the last guard resumes the paused
+/// thread.
+pub(crate) struct PauseGuard(Arc<ExternalThreads>);
 
-impl Drop for Guest {
+impl Drop for PauseGuard {
     fn drop(&mut self) {
         self.0.change(|count| count - 1);
     }
 }
 
-/// The number of threads in `SMOL_THREADS`, the variable that smol itself reads.
-pub(crate) fn wanted() -> usize {
-    let wanted = std::env::var("SMOL_THREADS").ok().and_then(|count| count.parse().ok());
-    wanted.map_or(1, NonZeroUsize::get)
+/// Reads the thread count from `SMOL_THREADS`, the variable that smol itself uses. Defaults to one.
+pub(crate) fn configured_count() -> usize {
+    let count = std::env::var("SMOL_THREADS").ok().and_then(|count| count.parse().ok());
+    count.map_or(1, NonZeroUsize::get)
 }

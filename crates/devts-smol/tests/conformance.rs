@@ -14,41 +14,42 @@ fn shared(runtime: &Smol) -> Arc<dyn Runtime> {
 }
 
 fn block_on(future: BoxFuture<()>) {
-    devts_smol::block_on(future).expect("async-io runs");
+    devts_smol::block_on(future).expect("failed to start async-io");
 }
 
 mod global {
     use super::*;
 
-    devts_rt::conformance_tests!(shared(&Smol::global().expect("a thread can be had")), block_on);
+    devts_rt::conformance_tests!(shared(&Smol::global().expect("failed to start the runtime")), block_on);
 }
 
 mod two_threads {
     use super::*;
 
-    static RUNTIME: LazyLock<Smol> = LazyLock::new(|| Smol::with_threads(2).expect("two threads can be had"));
+    static RUNTIME: LazyLock<Smol> =
+        LazyLock::new(|| Smol::with_threads(2).expect("failed to start the runtime"));
 
     devts_rt::conformance_tests!(shared(&RUNTIME), park_on);
 }
 
-/// The user's executor runs on the thread of each test, while the test lasts.
-mod given_executor {
+/// Each test runs the user's executor on its own thread.
+mod external_executor {
     use super::*;
 
     static EXECUTOR: LazyLock<Arc<Executor<'static>>> = LazyLock::new(Arc::default);
     static RUNTIME: LazyLock<Smol> =
-        LazyLock::new(|| Smol::with_executor(Arc::clone(&EXECUTOR)).expect("async-io runs"));
+        LazyLock::new(|| Smol::with_executor(Arc::clone(&EXECUTOR)).expect("failed to start async-io"));
 
     devts_rt::conformance_tests!(shared(&RUNTIME), |future| smol::block_on(EXECUTOR.run(future)));
 }
 
-/// The user's executor runs on another thread than the caller.
-mod given_executor_elsewhere {
+/// The user's executor runs on a different thread from the caller.
+mod external_executor_on_other_thread {
     use super::*;
 
     static RUNTIME: LazyLock<Smol> = LazyLock::new(|| {
         let executor = Arc::new(smol::Executor::new());
-        let runtime = Smol::with_executor(Arc::clone(&executor)).expect("async-io runs");
+        let runtime = Smol::with_executor(Arc::clone(&executor)).expect("failed to start async-io");
         thread::spawn(move || smol::block_on(executor.run(pending::<()>())));
         runtime
     });
@@ -57,8 +58,8 @@ mod given_executor_elsewhere {
 }
 
 #[test]
-fn threads_end_with_the_last_clone_and_drop_their_tasks() {
-    let runtime = Smol::with_threads(2).expect("two threads can be had");
+fn dropping_last_clone_stops_threads_and_drops_tasks() {
+    let runtime = Smol::with_threads(2).expect("failed to start the runtime");
     let (held, dropped) = mpsc::channel::<()>();
     runtime.spawn(Box::pin(async move {
         pending::<()>().await;
@@ -70,9 +71,9 @@ fn threads_end_with_the_last_clone_and_drop_their_tasks() {
 }
 
 #[test]
-fn a_given_executor_drops_its_tasks_when_its_owner_drops_it() {
+fn dropping_external_executor_drops_its_tasks() {
     let executor = Arc::new(Executor::new());
-    let runtime = Smol::with_executor(Arc::clone(&executor)).expect("async-io runs");
+    let runtime = Smol::with_executor(Arc::clone(&executor)).expect("failed to start async-io");
     let (held, dropped) = mpsc::channel::<()>();
     let kept = runtime.clone();
     runtime.spawn(Box::pin(async move {
@@ -82,28 +83,28 @@ fn a_given_executor_drops_its_tasks_when_its_owner_drops_it() {
     smol::block_on(executor.run(async {}));
     drop(executor);
     assert_eq!(dropped.try_recv(), Err(mpsc::TryRecvError::Disconnected));
-    runtime.spawn(Box::pin(async { panic!("nothing runs on an executor that is gone") }));
+    runtime.spawn(Box::pin(async { panic!("a task ran on a dropped executor") }));
     assert_eq!(runtime.block_on(async { 1 }), 1);
 }
 
 #[test]
-fn tasks_run_on_when_block_on_ends() {
-    let runtime = Smol::with_threads(1).expect("a thread can be had");
+fn tasks_keep_running_after_block_on_returns() {
+    let runtime = Smol::with_threads(1).expect("failed to start the runtime");
     for _ in 0..200 {
         let (done, ended) = mpsc::channel();
         let sleep = runtime.sleep(Duration::from_micros(300));
         runtime.block_on(async {
             runtime.spawn(Box::pin(async move {
                 sleep.await;
-                done.send(()).expect("the test waits");
+                done.send(()).expect("the receiver was dropped");
             }));
         });
-        ended.recv_timeout(Duration::from_secs(60)).expect("the runtime's own thread is back");
+        ended.recv_timeout(Duration::from_secs(60)).expect("the worker thread did not resume");
     }
 }
 
 #[test]
-fn no_threads_is_an_error() {
-    let error = Smol::with_threads(0).expect_err("nothing would ever run");
+fn zero_threads_is_an_error() {
+    let error = Smol::with_threads(0).expect_err("zero threads must be rejected");
     assert_eq!(error.kind(), std::io::ErrorKind::InvalidInput);
 }

@@ -4,11 +4,13 @@
 use std::process::Command;
 
 #[test]
-fn ctrl_c_hears_both_signals() {
+fn ctrl_c_completes_on_sigint_and_sigterm() {
     for signal in ["-INT", "-TERM"] {
         let asked = devts_smol::ctrl_c();
         let me = std::process::id().to_string();
-        assert!(Command::new("kill").args([signal, &me]).status().expect("kill(1) is there").success());
-        devts_smol::block_on(asked).expect("async-io runs").expect("the signals were registered");
+        assert!(Command::new("kill").args([signal, &me]).status().expect("failed to run kill").success());
+        devts_smol::block_on(asked)
+            .expect("failed to start async-io")
+            .expect("failed to register signal handlers");
     }
 }

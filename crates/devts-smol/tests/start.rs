@@ -1,4 +1,5 @@
-//! Starting without a free file descriptor is an error, not a panic. The test runs itself again in a process that has none left.
+//! Checks that starting the adapter returns an error instead of panicking when no file descriptor is
+//! available. The test re-executes itself in a child process with a low descriptor limit.
 #![cfg(unix)]
 
 use devts_smol::Smol;
@@ -12,10 +13,10 @@ fn a_start_without_free_file_descriptors_returns_an_error() {
     if std::env::var_os(CHILD).is_some() {
         return starts_without_descriptors();
     }
-    let me = std::env::current_exe().expect("a test has a file");
+    let me = std::env::current_exe().expect("failed to locate the test binary");
     let script = "ulimit -n 64; exec \"$0\" --exact a_start_without_free_file_descriptors_returns_an_error";
     let child =
-        Command::new("sh").args(["-c", script]).arg(me).env(CHILD, "1").output().expect("sh(1) is there");
+        Command::new("sh").args(["-c", script]).arg(me).env(CHILD, "1").output().expect("failed to run sh");
     assert!(child.status.success(), "{child:?}");
 }
 
@@ -24,7 +25,7 @@ fn starts_without_descriptors() {
     for _ in 0..2 {
         let error = Smol::global().expect_err("epoll needs a descriptor");
         assert!(error.to_string().contains("no file descriptor"), "{error}");
-        let error = devts_smol::block_on(async {}).expect_err("here as well");
+        let error = devts_smol::block_on(async {}).expect_err("epoll needs a descriptor");
         assert!(error.to_string().contains("no file descriptor"), "{error}");
     }
 }

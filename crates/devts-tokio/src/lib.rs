@@ -1,4 +1,4 @@
-//! The runtime adapter for tokio. It works inside the runtime and on any other thread.
+//! The devts runtime adapter for tokio. It can be used from inside the runtime and from any other thread.
 //!
 //! ```
 //! use devts_rt::Runtime;
@@ -14,17 +14,17 @@
 //! # }
 //! ```
 //!
-//! The adapter does not keep its runtime alive. When the runtime ends, its tasks are dropped and new ones do not run. A thread
-//! outside that still waits for a sleep panics then, as with tokio's own timers.
+//! The adapter does not keep its runtime alive. When the runtime shuts down, its tasks are dropped and new
+//! tasks do not run. As with tokio's own timers, a sleep that is still being awaited on another thread then
+//! panics.
 
 mod enter;
-mod handover;
 mod no_runtime;
 mod signal;
 mod tcp;
+mod watchdog;
 
 use devts_rt::{BoxFuture, Runtime, Transport, Work, on_own_thread};
-use handover::InUse;
 use std::future::{Future, pending};
 use std::io;
 use std::panic::resume_unwind;
@@ -34,6 +34,7 @@ use std::task::{Context, Waker};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::runtime::{Builder, Handle};
 use tokio::time::Instant;
+use watchdog::Registration;
 
 pub use no_runtime::{Missing, NoRuntime};
 pub use signal::ctrl_c;
@@ -43,47 +44,49 @@ pub use signal::ctrl_c;
 pub struct Tokio {
     handle: Handle,
     origin: Instant,
-    in_use: Option<Arc<InUse>>,
+    registration: Option<Arc<Registration>>,
 }
 
 impl Tokio {
-    /// Uses the runtime of the caller.
+    /// Creates an adapter for the current tokio runtime.
     ///
     /// # Errors
     ///
-    /// When the caller is outside of a tokio runtime, or its runtime [lacks a driver](Tokio::from_handle).
+    /// Returns an error if called outside a tokio runtime, or if the runtime [is missing a
+    /// driver](Tokio::from_handle).
     pub fn current() -> Result<Tokio, NoRuntime> {
         let handle = Handle::try_current().map_err(|_| NoRuntime { missing: Missing::Context })?;
         Tokio::from_handle(handle)
     }
 
-    /// Uses this runtime, of any flavour.
+    /// Creates an adapter for the given runtime, which may be current-thread or multi-thread.
     ///
     /// # Errors
     ///
-    /// When the runtime was built without its time or I/O driver, or has ended.
+    /// Returns an error if the runtime was built without the time driver or the I/O driver, or has shut down.
     ///
-    /// tokio reports a missing driver only by a panic. It is caught here, but the application's panic hook still prints it, and
-    /// with `panic = "abort"` the process ends.
+    /// Tokio only reports a missing driver by panicking. This function catches the panic, but the panic hook
+    /// still prints it, and with `panic = "abort"` the process aborts.
     pub fn from_handle(handle: Handle) -> Result<Tokio, NoRuntime> {
         no_runtime::probe(&handle)?;
         let origin = enter::within(&handle, Instant::now);
-        let in_use = InUse::new(&handle);
-        Ok(Tokio { handle, origin, in_use })
+        let registration = Registration::new(&handle);
+        Ok(Tokio { handle, origin, registration })
     }
 }
 
-/// Builds a multi-thread runtime with all drivers, and runs a future on it.
+/// Builds a multi-thread runtime with all drivers enabled, and runs a future to completion on it.
 ///
-/// When the future ends, its tasks are dropped. Blocking work that still runs is not waited for.
+/// When the future completes, all remaining tasks are dropped. This function does not wait for blocking work
+/// that is still running.
 ///
 /// # Errors
 ///
-/// When the system has no thread or file descriptor left.
+/// Returns an error if the process has run out of threads or file descriptors.
 ///
 /// # Panics
 ///
-/// When called inside a tokio runtime. Use `.await` there.
+/// Panics if called from inside a tokio runtime. Use `.await` there instead.
 pub fn block_on<F: Future>(future: F) -> io::Result<F::Output> {
     let runtime = Builder::new_multi_thread().enable_all().build()?;
     let output = runtime.block_on(future);
@@ -105,16 +108,17 @@ impl Runtime for Tokio {
     }
 
     fn wake_later(&self, waker: &Waker) {
-        if self.in_use.is_some() {
-            return waker.wake_by_ref(); // another thread looks at timers and sockets, and may take the task over
+        if self.registration.is_some() {
+            return waker.wake_by_ref(); // another worker polls timers and I/O, and can steal the task
         }
-        // tokio looks at them before it wakes a task that yields. Otherwise it does so only once in 61 tasks.
+        // Tokio polls timers and I/O before it resumes a task that called `yield_now`. After a plain wake-up,
+        // it would only poll them once every 61 tasks.
         let mut yielded = pin!(tokio::task::yield_now());
         let _pending = yielded.as_mut().poll(&mut Context::from_waker(waker));
     }
 
     fn now(&self) -> Duration {
-        // tokio's clock, so that `now` agrees with sleeps when a test pauses the time.
+        // Use tokio's clock, so that `now` stays consistent with sleeps when a test pauses time.
         self.origin.elapsed()
     }
 
@@ -128,7 +132,8 @@ impl Runtime for Tokio {
             match task.await.map_err(tokio::task::JoinError::try_into_panic) {
                 Ok(()) => (),
                 Err(Ok(panic)) => resume_unwind(panic),
-                // The runtime ended before the work began. The future must not claim that it ran.
+                // The runtime shut down before the work started. Completing would wrongly signal that the
+                // work has run.
                 Err(Err(_)) => pending().await,
             }
         })

@@ -7,15 +7,15 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 use tokio::runtime::{Handle, is_rt_shutdown_err};
 
-/// A node cannot run here: there is no tokio runtime, or it lacks something.
+/// The error returned when there is no tokio runtime, or the runtime cannot run a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct NoRuntime {
-    /// What is missing.
+    /// The requirement that is not met.
     pub missing: Missing,
 }
 
-/// What a node lacks to run on tokio.
+/// The reason why a node cannot run on tokio.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Missing {
@@ -25,7 +25,7 @@ pub enum Missing {
     TimeDriver,
     /// The runtime was built without `enable_io`.
     IoDriver,
-    /// The runtime has ended or is shutting down.
+    /// The runtime has shut down or is shutting down.
     Life,
 }
 
@@ -33,16 +33,16 @@ impl fmt::Display for NoRuntime {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self.missing {
             Missing::Context => {
-                "not called inside a tokio runtime: call it from `#[tokio::main]` or a task, or give the runtime with \
+                "not called inside a tokio runtime: call it from `#[tokio::main]` or a task, or pass a runtime with \
                  `Tokio::from_handle(runtime.handle().clone())`"
             }
             Missing::TimeDriver => {
-                "this tokio runtime has no timers: build it with `Builder::enable_all()` or `enable_time()`"
+                "timers are disabled on this tokio runtime: build it with `Builder::enable_all()` or `enable_time()`"
             }
             Missing::IoDriver => {
-                "this tokio runtime has no sockets: build it with `Builder::enable_all()` or `enable_io()`"
+                "I/O is disabled on this tokio runtime: build it with `Builder::enable_all()` or `enable_io()`"
             }
-            Missing::Life => "this tokio runtime has ended: start the node before its runtime is shut down",
+            Missing::Life => "this tokio runtime has shut down: start the node while its runtime is still running",
         })
     }
 }
@@ -55,7 +55,7 @@ impl From<NoRuntime> for io::Error {
     }
 }
 
-/// Creates a timer and a socket inside the runtime, which panics if their driver is missing.
+/// Checks the drivers by creating a timer and a socket. Tokio panics if the corresponding driver is missing.
 pub(crate) fn probe(handle: &Handle) -> Result<(), NoRuntime> {
     let missing = |missing| NoRuntime { missing };
     let timer = || drop(tokio::time::sleep(Duration::ZERO));
@@ -69,7 +69,7 @@ pub(crate) fn probe(handle: &Handle) -> Result<(), NoRuntime> {
     }
 }
 
-/// Creates a socket without taking a port.
+/// Creates a socket without binding a port.
 #[cfg(unix)]
 fn socket() -> io::Result<()> {
     tokio::net::UnixDatagram::unbound().map(drop)

@@ -1,37 +1,42 @@
-//! Waits for a signal that asks the process to end.
+//! Waits for a shutdown signal.
 
 use std::future::Future;
 use std::io;
 
-/// Completes on ctrl-c, and on Unix also on `SIGTERM`. Call it inside a tokio runtime.
+/// Returns a future that completes on Ctrl-C or, on Unix, on `SIGTERM`. Must be called inside a tokio
+/// runtime.
 ///
-/// It catches signals from the call on, not from the first poll.
+/// The signal handlers are registered when this function is called, not when the future is first polled.
 ///
 /// # Errors
 ///
 /// The future returns an error if this was called outside of a runtime, or the signals cannot be registered.
 pub fn ctrl_c() -> impl Future<Output = io::Result<()>> + Send + 'static {
-    let ends = crate::Tokio::current().map_err(io::Error::from).and_then(|_| Ends::listen());
-    async move { ends?.first().await }
+    let signals = crate::Tokio::current().map_err(io::Error::from).and_then(|_| ShutdownSignals::listen());
+    async move { signals?.first().await }
 }
 
 #[cfg(unix)]
-struct Ends {
+struct ShutdownSignals {
     interrupt: tokio::signal::unix::Signal,
     terminate: tokio::signal::unix::Signal,
 }
 
 #[cfg(unix)]
-impl Ends {
-    fn listen() -> io::Result<Ends> {
+impl ShutdownSignals {
+    fn listen() -> io::Result<ShutdownSignals> {
         use tokio::signal::unix::{SignalKind, signal};
-        Ok(Ends { interrupt: signal(SignalKind::interrupt())?, terminate: signal(SignalKind::terminate())? })
+        Ok(ShutdownSignals {
+            interrupt: signal(SignalKind::interrupt())?,
+            terminate: signal(SignalKind::terminate())?,
+        })
     }
 
     async fn first(mut self) -> io::Result<()> {
         std::future::poll_fn(|cx| {
-            // Both are polled, so that both wake the task.
-            let (interrupt, terminate) = (self.interrupt.poll_recv(cx), self.terminate.poll_recv(cx));
+            // Poll both signals, so that either of them wakes the task.
+            let interrupt = self.interrupt.poll_recv(cx);
+            let terminate = self.terminate.poll_recv(cx);
             if interrupt.is_ready() { interrupt } else { terminate }
         })
         .await;
@@ -40,12 +45,12 @@ impl Ends {
 }
 
 #[cfg(windows)]
-struct Ends(tokio::signal::windows::CtrlC);
+struct ShutdownSignals(tokio::signal::windows::CtrlC);
 
 #[cfg(windows)]
-impl Ends {
-    fn listen() -> io::Result<Ends> {
-        tokio::signal::windows::ctrl_c().map(Ends)
+impl ShutdownSignals {
+    fn listen() -> io::Result<ShutdownSignals> {
+        tokio::signal::windows::ctrl_c().map(ShutdownSignals)
     }
 
     async fn first(mut self) -> io::Result<()> {

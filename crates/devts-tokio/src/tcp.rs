@@ -1,4 +1,4 @@
-//! TCP with tokio.
+//! The TCP transport, implemented with tokio.
 
 use crate::enter::polled_within;
 use devts_rt::{Accepted, BoxFuture, Listener, Stream, Transport, optional};
@@ -12,7 +12,8 @@ use tokio::io::{AsyncRead as _, AsyncWrite as _, ReadBuf};
 use tokio::net::{TcpListener, TcpStream, lookup_host};
 use tokio::runtime::Handle;
 
-/// The transport of the adapter. It holds the handle, since callers can be outside of the runtime.
+/// The TCP transport of the tokio adapter. It keeps a runtime handle because it may be called from outside
+/// the runtime.
 #[derive(Debug)]
 pub(crate) struct Tcp {
     pub(crate) handle: Handle,
@@ -23,9 +24,9 @@ impl Transport for Tcp {
         let handle = self.handle.clone();
         Box::pin(async move {
             let listener = polled_within(&handle, TcpListener::bind(address)).await?;
-            optional("the queue of connections", socket2::SockRef::from(&listener).listen(devts_rt::BACKLOG));
+            optional("the listen backlog", socket2::SockRef::from(&listener).listen(devts_rt::BACKLOG));
             let address = listener.local_addr()?;
-            Ok(Box::new(Port { handle, listener, address }) as Box<dyn Listener>)
+            Ok(Box::new(TokioListener { handle, listener, address }) as Box<dyn Listener>)
         })
     }
 
@@ -44,13 +45,13 @@ impl Transport for Tcp {
 }
 
 #[derive(Debug)]
-struct Port {
+struct TokioListener {
     handle: Handle,
     listener: TcpListener,
     address: SocketAddr,
 }
 
-impl Listener for Port {
+impl Listener for TokioListener {
     fn address(&self) -> SocketAddr {
         self.address
     }
@@ -63,7 +64,8 @@ impl Listener for Port {
     }
 }
 
-/// A connection. An existing socket works outside of the runtime's context.
+/// A TCP connection. It needs no runtime handle, because an existing socket works outside the runtime
+/// context.
 #[derive(Debug)]
 struct Connection {
     socket: TcpStream,
@@ -120,18 +122,19 @@ mod tests {
     use std::os::unix::net::UnixStream;
     use std::pin::Pin;
 
-    /// A Unix socket refuses all TCP options.
+    /// Wraps a Unix socket, on which setting any TCP option fails.
     fn without_options(socket: UnixStream) -> Connection {
         let socket = std::net::TcpStream::from(OwnedFd::from(socket));
-        socket.set_nonblocking(true).expect("every socket can");
-        Connection::new(tokio::net::TcpStream::from_std(socket).expect("it can be registered"))
+        socket.set_nonblocking(true).expect("failed to set non-blocking mode");
+        Connection::new(tokio::net::TcpStream::from_std(socket).expect("failed to register the socket"))
     }
 
     #[test]
-    fn a_refused_option_does_not_end_a_connection() {
+    fn connection_works_when_socket_options_are_unsupported() {
         let talk = async {
             let (here, there) = UnixStream::pair().unwrap();
-            let (mut here, mut there) = (without_options(here), without_options(there));
+            let mut here = without_options(here);
+            let mut there = without_options(there);
             let mut buffer = [0; 8];
             let written = poll_fn(|cx| Pin::new(&mut here).poll_write(cx, b"hello")).await.unwrap();
             let read = poll_fn(|cx| Pin::new(&mut there).poll_read(cx, &mut buffer)).await.unwrap();

@@ -1,4 +1,5 @@
-//! Timers and sockets while tasks block their threads or never wait. No check depends on the machine's speed.
+//! Checks that timers and disk I/O make progress while other tasks block their threads or stay busy. The
+//! tests do not depend on the speed of the machine.
 
 use devts_rt::{BoxFuture, Runtime};
 use devts_tokio::Tokio;
@@ -12,7 +13,7 @@ use tokio::runtime::Builder;
 
 const MILLISECOND: Duration = Duration::from_millis(1);
 
-/// The first timer is fired by the thread that waits for all of them, and its task blocks that thread.
+/// The worker that polls the time driver fires the first timer, and is then blocked by that timer's task.
 #[test]
 fn timers_fire_while_a_thread_is_blocked() {
     let runtime = Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
@@ -33,16 +34,17 @@ fn timers_fire_while_a_thread_is_blocked() {
     runtime.shutdown_background();
 }
 
-/// Each round takes longer than the timer.
+/// Each round takes longer than the timer's duration, so the timer is due after the first round.
 #[test]
-fn a_timer_fires_after_a_few_rounds_of_a_task_that_never_waits() {
+fn busy_task_does_not_starve_timers() {
     for threads in [0, 1] {
         let mut builder =
             if threads == 0 { Builder::new_current_thread() } else { Builder::new_multi_thread() };
         let runtime = builder.worker_threads(1).enable_all().build().unwrap();
         let adapter = Tokio::from_handle(runtime.handle().clone()).unwrap();
         let fired = Arc::new(AtomicBool::new(false));
-        let (seen, sleep) = (fired.clone(), adapter.sleep(MILLISECOND));
+        let seen = fired.clone();
+        let sleep = adapter.sleep(MILLISECOND);
         adapter.spawn(Box::pin(async move {
             sleep.await;
             seen.store(true, Relaxed);
@@ -71,9 +73,9 @@ fn a_timer_fires_after_a_few_rounds_of_a_task_that_never_waits() {
     }
 }
 
-/// Else closures that take long would keep a node from its disk, and end its leases.
+/// Otherwise, long-running blocking closures would delay a node's disk writes and cause its leases to expire.
 #[test]
-fn work_for_a_disk_runs_while_other_work_has_all_threads() {
+fn disk_work_runs_while_blocking_pool_is_saturated() {
     let runtime = Builder::new_multi_thread().max_blocking_threads(1).enable_all().build().unwrap();
     let adapter = Tokio::from_handle(runtime.handle().clone()).unwrap();
     let (end, ended) = mpsc::channel::<()>();
@@ -84,7 +86,7 @@ fn work_for_a_disk_runs_while_other_work_has_all_threads() {
         runtime.block_on(work);
         assert_eq!(is_done.try_recv(), Ok(number));
     }
-    runtime.block_on(adapter.blocking_disk(Box::new(|| panic!("planted"))));
+    runtime.block_on(adapter.blocking_disk(Box::new(|| panic!("intentional panic"))));
     drop(end);
     runtime.block_on(long);
 }

@@ -1,4 +1,4 @@
-//! The conformance suite, run for each flavour of runtime, inside and outside of it.
+//! Runs the conformance suite on both runtime flavours, from inside and from outside the runtime.
 
 use devts_rt::conformance::park_on;
 use devts_rt::{BoxFuture, Runtime};
@@ -9,15 +9,15 @@ use std::thread;
 use tokio::runtime::{Builder, Runtime as TokioRuntime};
 
 fn adapter(runtime: &TokioRuntime) -> Arc<dyn Runtime> {
-    Arc::new(Tokio::from_handle(runtime.handle().clone()).expect("all drivers are there"))
+    Arc::new(Tokio::from_handle(runtime.handle().clone()).expect("all drivers are enabled"))
 }
 
 fn multi_thread() -> TokioRuntime {
-    Builder::new_multi_thread().worker_threads(2).enable_all().build().expect("threads can be had")
+    Builder::new_multi_thread().worker_threads(2).enable_all().build().expect("failed to build the runtime")
 }
 
 fn current_thread() -> TokioRuntime {
-    Builder::new_current_thread().enable_all().build().expect("descriptors can be had")
+    Builder::new_current_thread().enable_all().build().expect("failed to build the runtime")
 }
 
 mod multi_thread_inside {
@@ -42,7 +42,7 @@ mod current_thread_inside {
     use super::*;
 
     #[test]
-    fn all_checks_pass_on_one_runtime_that_only_block_on_drives() {
+    fn all_checks_pass_on_runtime_driven_only_by_block_on() {
         let runtime = current_thread();
         devts_rt::conformance::check_all(adapter(&runtime), |future| runtime.block_on(future));
     }
@@ -58,7 +58,7 @@ mod current_thread_outside {
 
     static RUNTIME: LazyLock<Tokio> = LazyLock::new(|| {
         let runtime = current_thread();
-        let adapter = Tokio::from_handle(runtime.handle().clone()).expect("all drivers are there");
+        let adapter = Tokio::from_handle(runtime.handle().clone()).expect("all drivers are enabled");
         thread::spawn(move || runtime.block_on(pending::<()>()));
         adapter
     });

@@ -4,20 +4,21 @@
 use std::process::Command;
 
 #[test]
-fn ctrl_c_hears_both_signals() {
+fn ctrl_c_completes_on_sigint_and_sigterm() {
     for signal in ["-INT", "-TERM"] {
         let heard = devts_tokio::block_on(async {
             let asked = devts_tokio::ctrl_c();
             let me = std::process::id().to_string();
-            assert!(Command::new("kill").args([signal, &me]).status().expect("kill(1) is there").success());
+            assert!(Command::new("kill").args([signal, &me]).status().expect("failed to run kill").success());
             asked.await
         });
-        heard.expect("threads can be had").expect("the signals were registered");
+        heard.expect("failed to build the runtime").expect("failed to register signal handlers");
     }
 }
 
 #[test]
 fn ctrl_c_outside_of_a_runtime_returns_an_error() {
-    let error = devts_rt::conformance::park_on(devts_tokio::ctrl_c()).expect_err("nothing could listen");
+    let error = devts_rt::conformance::park_on(devts_tokio::ctrl_c())
+        .expect_err("`ctrl_c` must fail outside a runtime");
     assert!(error.to_string().contains("inside a tokio runtime"), "{error}");
 }

@@ -1,6 +1,6 @@
-//! The checks of `listen`, `accept`, `connect` and `resolve`.
+//! Checks for `listen`, `accept`, `connect` and `resolve`.
 
-use super::tools::{ANY_PORT, ArcRuntime, close, on, pattern, read_to_end, write_all};
+use super::tools::{ANY_PORT, ArcRuntime, close, pattern, read_to_end, run_as_task, write_all};
 use futures_util::future::{join, join_all};
 use std::collections::HashSet;
 use std::io::ErrorKind;
@@ -19,7 +19,7 @@ pub(super) async fn listen_gives_its_address(runtime: ArcRuntime) {
 pub(super) async fn listen_in_use_is_refused(runtime: ArcRuntime) {
     let listener = runtime.transport().listen(ANY_PORT).await.expect("listen on a free port");
     let error =
-        runtime.transport().listen(listener.address()).await.expect_err("a second listener on the same port");
+        runtime.transport().listen(listener.address()).await.expect_err("binding a port twice must fail");
     assert_eq!(error.kind(), ErrorKind::AddrInUse, "{error}");
 }
 
@@ -35,7 +35,7 @@ pub(super) async fn listen_dropped_frees_the_port(runtime: ArcRuntime) {
 }
 
 pub(super) async fn connect_refused_is_told(runtime: ArcRuntime) {
-    // Another process can take the free port before the connection attempt.
+    // Retry, because another process may bind the free port before we connect to it.
     for _ in 0..5 {
         let listener = runtime.transport().listen(ANY_PORT).await.expect("listen on a free port");
         let address = listener.address();
@@ -54,10 +54,10 @@ pub(super) async fn accept_dropped_loses_none(runtime: ArcRuntime) {
     let address = listener.address();
     let clients = (0..CLIENTS).map(|_| runtime.transport().connect(address));
     let clients = join_all(clients).await;
-    assert!(clients.iter().all(Result::is_ok), "{CLIENTS} connections before the first `accept`");
+    assert!(clients.iter().all(Result::is_ok), "the backlog must hold {CLIENTS} connections");
     let mut from = HashSet::new();
     while from.len() < CLIENTS {
-        // Polled once and dropped, ready or not.
+        // Poll the future once and drop it, to exercise cancel safety.
         let polled = listener.accept().as_mut().poll(&mut Context::from_waker(Waker::noop()));
         match polled {
             Poll::Ready(accepted) => assert!(from.insert(accepted.expect("accept a connection").1)),
@@ -82,7 +82,7 @@ pub(super) async fn connections_many(runtime: ArcRuntime) {
     }));
     let clients = (0..CLIENTS).map(|number| {
         let connect = runtime.transport().connect(address);
-        on(&runtime, async move {
+        run_as_task(&runtime, async move {
             let mut conn = connect.await.expect("connect to an open port");
             let sent = pattern(number, 3_000);
             write_all(&mut conn, &sent).await;
@@ -90,23 +90,21 @@ pub(super) async fn connections_many(runtime: ArcRuntime) {
             read_to_end(&mut conn).await == sent
         })
     });
-    assert!(
-        join_all(clients).await.iter().all(|same| *same),
-        "a client received other bytes than it had sent"
-    );
+    assert!(join_all(clients).await.iter().all(|same| *same), "the echoed bytes differ from the bytes sent");
 }
 
 pub(super) async fn resolve_gives_addresses(runtime: ArcRuntime) {
     let resolve = |name: &str| runtime.transport().resolve(name.to_owned());
     let number = resolve("127.0.0.1:80").await.expect("resolve an IP address");
-    assert_eq!(number, ["127.0.0.1:80".parse().expect("an address")]);
+    assert_eq!(number, ["127.0.0.1:80".parse().expect("valid address")]);
     let local = resolve("localhost:0").await.expect("resolve localhost");
     assert!(!local.is_empty(), "resolving a name without an address must fail");
     assert!(local.iter().all(|address| address.ip().is_loopback() && address.port() == 0), "{local:?}");
 }
 
 pub(super) async fn resolve_nonsense_fails(runtime: ArcRuntime) {
-    // A label may have 63 bytes, so a longer one fails without a resolver, which could invent an answer.
+    // A DNS label is limited to 63 bytes, so this name fails locally. Some DNS servers would return an
+    // address even for a name that does not exist.
     let impossible = format!("{}.invalid:80", "x".repeat(64));
     for name in [impossible.as_str(), "no-port.invalid", "127.0.0.1:99999", ""] {
         let resolved = runtime.transport().resolve(name.to_owned()).await;

@@ -1,4 +1,4 @@
-//! The conformance suite for runtime adapters: one named check for each promise of [`Runtime`].
+//! A conformance suite for runtime adapters, with one named check for each requirement of [`Runtime`].
 //!
 //! ```
 //! # use devts_rt::{BoxFuture, Runtime};
@@ -12,8 +12,9 @@
 //! # fn main() {}
 //! ```
 //!
-//! This writes one `#[test]` for each check. [`check`] runs one check by its name, [`check_all`] runs all. A check that hangs
-//! fails after a minute. No check asserts a speed.
+//! The macro generates one `#[test]` per check. You can also run a single check by name with [`check`], or
+//! all checks with [`check_all`]. A check that hangs fails after one minute. The checks do not measure
+//! performance.
 
 mod connecting;
 mod random;
@@ -28,20 +29,20 @@ use std::sync::Arc;
 
 pub use tools::park_on;
 
-/// A check of one promise of [`Runtime`].
+/// A check of one requirement of [`Runtime`].
 #[derive(Clone, Copy)]
 pub struct Check {
-    /// The name, which is also the name of its `#[test]`.
+    /// The name of the check and of its generated `#[test]`.
     pub name: &'static str,
-    /// Whether the check uses threads or system sockets of its own.
+    /// Whether the check spawns OS threads or opens OS sockets directly, bypassing the runtime.
     pub threads: bool,
     run: fn(Arc<dyn Runtime>) -> BoxFuture<()>,
 }
 
 impl Check {
-    /// Runs the check. The future panics if the runtime breaks the promise, or after a minute.
+    /// Runs the check. The returned future panics if the check fails or takes longer than one minute.
     pub fn run(&self, runtime: Arc<dyn Runtime>) -> BoxFuture<()> {
-        Box::pin(tools::bounded(self.name, (self.run)(runtime)))
+        Box::pin(tools::with_timeout(self.name, (self.run)(runtime)))
     }
 }
 
@@ -51,32 +52,38 @@ impl fmt::Debug for Check {
     }
 }
 
-/// Runs the check with this name.
+/// Runs the check named `name`.
 ///
 /// # Panics
 ///
-/// If the runtime breaks the promise, or there is no such check.
+/// Panics if the check fails, or if there is no check with this name.
 pub fn check(name: &str, runtime: Arc<dyn Runtime>, block_on: impl FnOnce(BoxFuture<()>)) {
     let check = CHECKS.iter().find(|check| check.name == name);
-    block_on(check.unwrap_or_else(|| panic!("no check is called `{name}`: see `CHECKS`")).run(runtime));
+    block_on(
+        check
+            .unwrap_or_else(|| panic!("unknown check `{name}`: see `CHECKS` for the available names"))
+            .run(runtime),
+    );
 }
 
 /// Runs all checks, one after another.
 ///
 /// # Panics
 ///
-/// If the runtime breaks a promise.
+/// Panics if a check fails.
 pub fn check_all(runtime: Arc<dyn Runtime>, block_on: impl Fn(BoxFuture<()>)) {
     for check in CHECKS {
         block_on(check.run(Arc::clone(&runtime)));
     }
 }
 
-/// Writes one `#[test]` for each check into the current module.
+/// Generates one `#[test]` per check in the current module.
 ///
-/// The first argument is an expression for the runtime (`Arc<dyn Runtime>`), the second one for its `block_on`, a function that
-/// takes a `BoxFuture<()>`. Each test evaluates both. For a runtime that only works on one thread, write `one thread,` first:
-/// checks that need more threads are left out.
+/// The first argument is an expression that evaluates to an `Arc<dyn Runtime>`. The second is a function that
+/// runs a `BoxFuture<()>` to completion. Both are evaluated once per test.
+///
+/// For a runtime that only works on a single thread, put `one thread,` before the arguments. This omits the
+/// checks that need other threads.
 #[macro_export]
 macro_rules! conformance_tests {
     (one thread, $runtime:expr, $block_on:expr $(,)?) => {
@@ -114,7 +121,8 @@ macro_rules! __conformance_tests_of_one_thread {
     };
 }
 
-/// Passes the list of all checks to the given macro: first those that need one thread, then the others.
+/// Invokes the given macro with two lists: the single-threaded checks, and the checks that need other
+/// threads.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! __each_check {

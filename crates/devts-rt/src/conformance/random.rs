@@ -1,4 +1,4 @@
-//! The check of `fill_random`. It detects a constant source, but not a weak one.
+//! Checks `fill_random`. This detects a constant source of randomness, but not a weak one.
 
 use super::tools::ArcRuntime;
 
@@ -9,9 +9,9 @@ pub(super) async fn random_differs(runtime: ArcRuntime) {
         buffer
     };
     let draws: Vec<_> = (0..8).map(|_| draw()).collect();
-    for (at, one) in draws.iter().enumerate() {
-        assert_ne!(*one, [0; 32], "the buffer was not filled");
-        assert!(!draws[..at].contains(one), "two draws of 32 bytes are equal");
+    for (index, sample) in draws.iter().enumerate() {
+        assert_ne!(*sample, [0; 32], "the buffer was not filled");
+        assert!(!draws[..index].contains(sample), "two random 32-byte buffers are equal");
     }
     runtime.fill_random(&mut []).expect("an empty buffer needs no random bytes");
 }

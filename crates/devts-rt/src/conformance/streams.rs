@@ -1,8 +1,8 @@
-//! The checks of byte streams: order, closing, and backpressure.
+//! Checks for byte streams: ordering, closing and backpressure.
 
 use super::tools::{
-    ANY_PORT, ArcRuntime, Conn, close, on, outside, pair, park_on, pattern, read, read_to_end, write,
-    write_all,
+    ANY_PORT, ArcRuntime, Conn, close, pair, park_on, pattern, read, read_to_end, run_as_task, run_on_thread,
+    write, write_all,
 };
 use futures_io::{AsyncRead, AsyncWrite};
 use futures_util::future::{Either, join, select};
@@ -16,9 +16,10 @@ use std::time::Duration;
 
 const MEBIBYTE: usize = 1024 * 1024;
 
-/// Writes all bytes and reads as many, in one task, as a node does with its links.
+/// Writes `out` while reading the same number of bytes, all in one task, as a node does on its links.
 async fn exchange(conn: &mut Conn, out: &[u8]) -> io::Result<Vec<u8>> {
-    let (mut sent, mut received) = (0, Vec::with_capacity(out.len()));
+    let mut sent = 0;
+    let mut received = Vec::with_capacity(out.len());
     let mut buffer = vec![0; 16 * 1024];
     poll_fn(|cx| {
         loop {
@@ -49,98 +50,99 @@ async fn exchange(conn: &mut Conn, out: &[u8]) -> io::Result<Vec<u8>> {
 }
 
 pub(super) async fn stream_both_ways_at_once(runtime: ArcRuntime) {
-    let (mut one, mut other) = pair(&runtime).await;
-    let (there, back) = (pattern(1, MEBIBYTE), pattern(2, MEBIBYTE));
-    let (there_sent, back_sent) = (there.clone(), back.clone());
-    let one =
-        on(
-            &runtime,
-            async move { exchange(&mut one, &there_sent).await.expect("exchange bytes with the peer") },
-        );
-    let other =
-        on(
-            &runtime,
-            async move { exchange(&mut other, &back_sent).await.expect("exchange bytes with the peer") },
-        );
-    let (back_got, there_got) = join(one, other).await;
-    assert!(there_got == there && back_got == back, "bytes were lost, repeated or reordered");
+    let (mut client, mut server) = pair(&runtime).await;
+    let upstream = pattern(1, MEBIBYTE);
+    let downstream = pattern(2, MEBIBYTE);
+    let upstream_sent = upstream.clone();
+    let downstream_sent = downstream.clone();
+    let client = run_as_task(&runtime, async move {
+        exchange(&mut client, &upstream_sent).await.expect("exchange bytes with the peer")
+    });
+    let server = run_as_task(&runtime, async move {
+        exchange(&mut server, &downstream_sent).await.expect("exchange bytes with the peer")
+    });
+    let (downstream_received, upstream_received) = join(client, server).await;
+    assert!(
+        upstream_received == upstream && downstream_received == downstream,
+        "bytes were lost, repeated or reordered"
+    );
 }
 
 pub(super) async fn stream_half_closes(runtime: ArcRuntime) {
-    let (mut one, mut other) = pair(&runtime).await;
-    write_all(&mut one, b"question").await;
-    close(&mut one).await;
-    assert_eq!(read_to_end(&mut other).await, b"question");
+    let (mut client, mut server) = pair(&runtime).await;
+    write_all(&mut client, b"question").await;
+    close(&mut client).await;
+    assert_eq!(read_to_end(&mut server).await, b"question");
     // The other direction stays open.
     let answer = pattern(3, MEBIBYTE / 4);
     let expected = answer.clone();
-    let answered = on(&runtime, async move {
-        write_all(&mut other, &answer).await;
-        close(&mut other).await;
-        other
+    let answered = run_as_task(&runtime, async move {
+        write_all(&mut server, &answer).await;
+        close(&mut server).await;
+        server
     });
-    let (_other, got) = join(answered, read_to_end(&mut one)).await;
+    let (_other, got) = join(answered, read_to_end(&mut client)).await;
     assert!(got == expected, "bytes were lost after the other direction was closed");
 }
 
 pub(super) async fn stream_dropped_is_eof(runtime: ArcRuntime) {
-    let (one, mut other) = pair(&runtime).await;
-    drop(one);
-    assert_eq!(read_to_end(&mut other).await, b"");
-    let (mut one, mut other) = pair(&runtime).await;
-    write_all(&mut one, b"last bytes").await;
-    drop(one);
-    assert_eq!(read_to_end(&mut other).await, b"last bytes", "bytes written before the drop were lost");
+    let (client, mut server) = pair(&runtime).await;
+    drop(client);
+    assert_eq!(read_to_end(&mut server).await, b"");
+    let (mut client, mut server) = pair(&runtime).await;
+    write_all(&mut client, b"last bytes").await;
+    drop(client);
+    assert_eq!(read_to_end(&mut server).await, b"last bytes", "bytes written before the drop were lost");
 }
 
 pub(super) async fn stream_reset_is_told(runtime: ArcRuntime) {
-    let (mut one, mut other) = pair(&runtime).await;
-    write_all(&mut one, &pattern(4, 64 * 1024)).await;
-    assert!(read(&mut other, &mut [0]).await.is_ok_and(|count| count == 1));
+    let (mut client, mut server) = pair(&runtime).await;
+    write_all(&mut client, &pattern(4, 64 * 1024)).await;
+    assert!(read(&mut server, &mut [0]).await.is_ok_and(|count| count == 1));
     // Dropping a stream with unread data makes TCP send a reset.
-    drop(other);
-    let read = read(&mut one, &mut [0; 16]).await;
+    drop(server);
+    let read = read(&mut client, &mut [0; 16]).await;
     assert!(matches!(read, Ok(0) | Err(_)), "a read after the reset returned {read:?}");
     let block = vec![0; 64 * 1024];
-    while write(&mut one, &block).await.is_ok() {
+    while write(&mut client, &block).await.is_ok() {
         runtime.sleep(Duration::from_millis(1)).await;
     }
 }
 
 pub(super) async fn stream_vectored_keeps_order(runtime: ArcRuntime) {
-    let (mut one, mut other) = pair(&runtime).await;
+    let (mut client, mut server) = pair(&runtime).await;
     let sent = pattern(5, MEBIBYTE);
     let bytes = sent.clone();
-    let writer = on(&runtime, async move {
+    let writer = run_as_task(&runtime, async move {
         let mut at = 0;
         while at < bytes.len() {
             let rest = &bytes[at..];
             let (head, tail) = rest.split_at(rest.len() / 3);
             let parts = [IoSlice::new(head), IoSlice::new(&[]), IoSlice::new(tail)];
-            at += poll_fn(|cx| Pin::new(&mut one).poll_write_vectored(cx, &parts))
+            at += poll_fn(|cx| Pin::new(&mut client).poll_write_vectored(cx, &parts))
                 .await
                 .expect("write to a peer that reads");
         }
     });
-    let ((), got) = join(writer, read_to_end(&mut other)).await;
+    let ((), got) = join(writer, read_to_end(&mut server)).await;
     assert!(got == sent, "a vectored write reordered its parts");
 }
 
 pub(super) async fn stream_pushes_back(runtime: ArcRuntime) {
-    let (mut one, mut other) = pair(&runtime).await;
+    let (mut client, mut server) = pair(&runtime).await;
     let block = vec![7; MEBIBYTE];
     let mut written = 0;
     loop {
-        // A write that waits this long is held back by backpressure.
-        match select(pin!(write(&mut one, &block)), runtime.sleep(Duration::from_millis(300))).await {
+        // Treat a write that is pending for 300 ms as blocked by backpressure.
+        match select(pin!(write(&mut client, &block)), runtime.sleep(Duration::from_millis(300))).await {
             Either::Left((count, _)) => written += count.expect("exchange bytes with the peer"),
             Either::Right(_) => break,
         }
         assert!(written < 256 * MEBIBYTE, "{written} bytes were accepted although the peer does not read");
     }
-    let reader = on(&runtime, async move { read_to_end(&mut other).await.len() });
-    close(&mut one).await;
-    assert_eq!(reader.await, written, "a cancelled write has written bytes");
+    let reader = run_as_task(&runtime, async move { read_to_end(&mut server).await.len() });
+    close(&mut client).await;
+    assert_eq!(reader.await, written, "a cancelled write must not write any bytes");
 }
 
 pub(super) async fn stream_lets_others_run(runtime: ArcRuntime) {
@@ -150,7 +152,7 @@ pub(super) async fn stream_lets_others_run(runtime: ArcRuntime) {
     std::thread::spawn(move || while flood.write_all(&[0; 64 * 1024]).is_ok() {});
     let enough = Arc::new(AtomicBool::new(false));
     let stop = Arc::clone(&enough);
-    let reader = on(&runtime, async move {
+    let reader = run_as_task(&runtime, async move {
         let mut buffer = [0; 64];
         while !stop.load(Ordering::SeqCst) {
             read(&mut conn, &mut buffer).await.expect("read from a peer that keeps writing");
@@ -158,7 +160,7 @@ pub(super) async fn stream_lets_others_run(runtime: ArcRuntime) {
     });
     // The stream is always readable, and its reader must still let other tasks run.
     let inner = Arc::clone(&runtime);
-    let others = on(&runtime, async move {
+    let others = run_as_task(&runtime, async move {
         for _ in 0..5 {
             inner.sleep(Duration::from_millis(1)).await;
         }
@@ -169,11 +171,11 @@ pub(super) async fn stream_lets_others_run(runtime: ArcRuntime) {
 
 pub(super) async fn stream_from_a_plain_thread(runtime: ArcRuntime) {
     let talk = async move {
-        let (mut one, mut other) = pair(&runtime).await;
+        let (mut client, mut server) = pair(&runtime).await;
         let resolved = runtime.transport().resolve("localhost:1".to_owned()).await;
-        write_all(&mut one, b"from outside").await;
-        close(&mut one).await;
-        (read_to_end(&mut other).await, resolved.is_ok())
+        write_all(&mut client, b"from outside").await;
+        close(&mut client).await;
+        (read_to_end(&mut server).await, resolved.is_ok())
     };
-    assert_eq!(outside(move || park_on(talk)).await, (b"from outside".to_vec(), true));
+    assert_eq!(run_on_thread(move || park_on(talk)).await, (b"from outside".to_vec(), true));
 }

@@ -1,6 +1,6 @@
-//! The checks of `spawn` and `blocking`, including panics.
+//! Checks for `spawn` and `blocking`, including panic handling.
 
-use super::tools::{ArcRuntime, LIMIT, Slot, on, outside, park_on};
+use super::tools::{ArcRuntime, LIMIT, Slot, park_on, run_as_task, run_on_thread};
 use futures_util::FutureExt;
 use futures_util::future::join_all;
 use std::panic::{AssertUnwindSafe, resume_unwind};
@@ -11,7 +11,7 @@ use std::time::Duration;
 
 /// Panics without calling the panic hook, whose message would look like a failed test.
 fn quiet_panic() {
-    resume_unwind(Box::new("a panic on purpose"));
+    resume_unwind(Box::new("intentional panic"));
 }
 
 pub(super) async fn spawn_runs_detached(runtime: ArcRuntime) {
@@ -27,17 +27,17 @@ pub(super) async fn spawn_runs_detached(runtime: ArcRuntime) {
 
 pub(super) async fn spawn_from_inside_a_task(runtime: ArcRuntime) {
     let inner = Arc::clone(&runtime);
-    let sum = on(&runtime, async move { 40 + on(&inner, async { 2 }).await }).await;
+    let sum = run_as_task(&runtime, async move { 40 + run_as_task(&inner, async { 2 }).await }).await;
     assert_eq!(sum, 42);
 }
 
 pub(super) async fn spawn_from_a_plain_thread(runtime: ArcRuntime) {
-    let answer = outside(move || park_on(on(&runtime, async { 42 }))).await;
+    let answer = run_on_thread(move || park_on(run_as_task(&runtime, async { 42 }))).await;
     assert_eq!(answer, 42);
 }
 
 pub(super) async fn spawn_many(runtime: ArcRuntime) {
-    let tasks = (0..1_000_u64).map(|number| on(&runtime, async move { number }));
+    let tasks = (0..1_000_u64).map(|number| run_as_task(&runtime, async move { number }));
     assert_eq!(join_all(tasks).await.iter().sum::<u64>(), 499_500);
 }
 
@@ -45,12 +45,17 @@ pub(super) async fn spawn_panic_stays_in_its_task(runtime: ArcRuntime) {
     for _ in 0..16 {
         runtime.spawn(Box::pin(async { quiet_panic() }));
         let sleep = runtime.sleep(Duration::from_millis(1));
-        assert_eq!(on(&runtime, sleep.map(|()| 7)).await, 7, "a task failed after another one had panicked");
+        assert_eq!(
+            run_as_task(&runtime, sleep.map(|()| 7)).await,
+            7,
+            "a task failed after another one had panicked"
+        );
     }
 }
 
 pub(super) async fn blocking_runs_off_the_executor(runtime: ArcRuntime) {
-    // The work waits for two messages of a task, which runs only if the work does not block the executor.
+    // The blocking work waits for two messages from a task. That task can only run if the work is not
+    // blocking the executor.
     let (step, steps) = mpsc::channel();
     let answered = Arc::new(AtomicBool::new(false));
     let answer = Arc::clone(&answered);
@@ -64,7 +69,7 @@ pub(super) async fn blocking_runs_off_the_executor(runtime: ArcRuntime) {
         sleep.await;
         let _ = step.send(());
     }));
-    on(&runtime, work).await;
+    run_as_task(&runtime, work).await;
     assert!(answered.load(Ordering::SeqCst), "no task ran while blocking work ran");
 }
 
@@ -85,7 +90,7 @@ pub(super) async fn blocking_panic_arrives(runtime: ArcRuntime) {
     for _ in 0..4 {
         let work = AssertUnwindSafe(runtime.blocking(Box::new(quiet_panic)));
         let panic = work.catch_unwind().await.expect_err("the future must panic if its work panics");
-        assert_eq!(panic.downcast_ref(), Some(&"a panic on purpose"), "the panic has another payload");
+        assert_eq!(panic.downcast_ref(), Some(&"intentional panic"), "the panic payload was not preserved");
     }
     runtime.blocking(Box::new(|| ())).await;
 }
@@ -107,6 +112,6 @@ pub(super) async fn blocking_dropped_still_runs(runtime: ArcRuntime) {
 pub(super) async fn blocking_from_a_plain_thread(runtime: ArcRuntime) {
     let slot = Slot::new();
     let result = slot.clone();
-    outside(move || park_on(runtime.blocking(Box::new(move || result.put(7))))).await;
+    run_on_thread(move || park_on(runtime.blocking(Box::new(move || result.put(7))))).await;
     assert_eq!(slot.take().await, 7);
 }

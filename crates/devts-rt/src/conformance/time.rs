@@ -1,6 +1,6 @@
-//! The checks of `sleep`, `now` and `wall`. They read the runtime's clock, which may be simulated.
+//! Checks for `sleep`, `now` and `wall`. They use the runtime's clock, which may be simulated.
 
-use super::tools::{ArcRuntime, on, outside, park_on};
+use super::tools::{ArcRuntime, park_on, run_as_task, run_on_thread};
 use futures_util::future::{Either, join_all, select};
 use std::future::Future;
 use std::sync::Arc;
@@ -30,7 +30,7 @@ pub(super) async fn sleep_is_never_early(runtime: ArcRuntime) {
         let start = runtime.now();
         runtime.sleep(length).await;
         let passed = runtime.now() - start;
-        assert!(passed >= length, "a sleep of {length:?} ended after {passed:?}");
+        assert!(passed >= length, "a sleep of {length:?} completed after {passed:?}");
     }
 }
 
@@ -41,16 +41,19 @@ pub(super) async fn sleep_of_zero_ends(runtime: ArcRuntime) {
 }
 
 pub(super) async fn sleep_shorter_ends_first(runtime: ArcRuntime) {
-    // The shorter sleep is created and polled last, and must still end first.
+    // The shorter sleep is created and polled last, but must still complete first.
     let long = runtime.sleep(HOUR);
     let short = runtime.sleep(Duration::from_millis(10));
-    let first = on(&runtime, select(long, short)).await;
-    assert!(matches!(first, Either::Right(_)), "a sleep of an hour ended before one of 10 ms");
+    let first = run_as_task(&runtime, select(long, short)).await;
+    assert!(matches!(first, Either::Right(_)), "a sleep of an hour completed before a sleep of 10 ms");
 }
 
 pub(super) async fn sleep_without_end_waits(runtime: ArcRuntime) {
     let mut sleep = runtime.sleep(Duration::MAX);
-    assert!(poll_once(&mut sleep, Waker::noop()).is_pending(), "a sleep of `Duration::MAX` ended at once");
+    assert!(
+        poll_once(&mut sleep, Waker::noop()).is_pending(),
+        "a sleep of `Duration::MAX` completed immediately"
+    );
 }
 
 pub(super) async fn sleep_dropped_is_cancelled(runtime: ArcRuntime) {
@@ -58,7 +61,7 @@ pub(super) async fn sleep_dropped_is_cancelled(runtime: ArcRuntime) {
     let waker = Waker::from(Arc::clone(&count));
     for _ in 0..100 {
         let mut sleep = runtime.sleep(HOUR);
-        assert!(poll_once(&mut sleep, &waker).is_pending(), "a sleep of an hour ended at once");
+        assert!(poll_once(&mut sleep, &waker).is_pending(), "a sleep of an hour completed immediately");
     }
     drop(waker);
     while Arc::strong_count(&count) > 1 {
@@ -69,23 +72,23 @@ pub(super) async fn sleep_dropped_is_cancelled(runtime: ArcRuntime) {
 
 pub(super) async fn sleep_from_a_plain_thread(runtime: ArcRuntime) {
     let length = Duration::from_millis(5);
-    let passed = outside(move || {
+    let passed = run_on_thread(move || {
         let start = runtime.now();
         park_on(runtime.sleep(length));
         runtime.now() - start
     })
     .await;
-    assert!(passed >= length, "a sleep of {length:?} ended after {passed:?}");
+    assert!(passed >= length, "a sleep of {length:?} completed after {passed:?}");
 }
 
 pub(super) async fn sleep_crosses_threads(runtime: ArcRuntime) {
-    // Created inside and polled outside, then the other way round.
+    // Create a sleep inside the runtime and poll it outside, then do the reverse.
     let maker = Arc::clone(&runtime);
-    let (inside,) = on(&runtime, async move { (maker.sleep(Duration::from_millis(5)),) }).await;
-    outside(move || park_on(inside)).await;
+    let (inside,) = run_as_task(&runtime, async move { (maker.sleep(Duration::from_millis(5)),) }).await;
+    run_on_thread(move || park_on(inside)).await;
     let maker = Arc::clone(&runtime);
-    let outside = outside(move || maker.sleep(Duration::from_millis(5))).await;
-    on(&runtime, outside).await;
+    let created_outside = run_on_thread(move || maker.sleep(Duration::from_millis(5))).await;
+    run_as_task(&runtime, created_outside).await;
 }
 
 pub(super) async fn sleep_many(runtime: ArcRuntime) {
@@ -110,11 +113,11 @@ pub(super) async fn now_is_monotonic(runtime: ArcRuntime) {
 pub(super) async fn now_is_one_for_all_threads(runtime: ArcRuntime) {
     let before = runtime.now();
     let other = Arc::clone(&runtime);
-    let there = outside(move || other.now()).await;
+    let there = run_on_thread(move || other.now()).await;
     assert!(there >= before && runtime.now() >= there, "two threads read different clocks");
 }
 
 pub(super) async fn wall_is_sane(runtime: ArcRuntime) {
     let year = runtime.wall().as_secs() / (365 * 24 * 3_600) + 1970;
-    assert!((2020..2120).contains(&year), "the wall clock says {year}");
+    assert!((2020..2120).contains(&year), "the wall clock reports the implausible year {year}");
 }

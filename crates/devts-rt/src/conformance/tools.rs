@@ -1,4 +1,5 @@
-//! Helpers of the checks. They use no runtime, so that a broken one fails the check instead of hanging it.
+//! Helpers for the checks. The timeout does not depend on the runtime under test, so a broken runtime fails a
+//! check instead of hanging it.
 
 use crate::{BoxFuture, Runtime, Stream};
 use futures_io::{AsyncRead, AsyncWrite};
@@ -15,10 +16,10 @@ use std::task::{Context, Poll, Wake, Waker};
 use std::thread::{self, Thread};
 use std::time::Duration;
 
-/// A check that takes longer has failed. Generous, for loaded machines.
+/// The timeout for a single check. It is generous so that checks also pass on loaded machines.
 pub(super) const LIMIT: Duration = Duration::from_secs(60);
 
-/// A port that the system chooses.
+/// The loopback address with a port chosen by the OS.
 pub(super) const ANY_PORT: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
 
 pub(super) type ArcRuntime = Arc<dyn Runtime>;
@@ -43,9 +44,9 @@ pub fn park_on<F: Future>(future: F) -> F::Output {
 }
 
 /// A one-shot channel that can be filled on any thread.
-pub(super) struct Slot<T>(Arc<Place<T>>);
+pub(super) struct Slot<T>(Arc<SlotState<T>>);
 
-struct Place<T> {
+struct SlotState<T> {
     value: Mutex<Option<T>>,
     waker: AtomicWaker,
 }
@@ -58,7 +59,7 @@ impl<T> Clone for Slot<T> {
 
 impl<T> Slot<T> {
     pub(super) fn new() -> Self {
-        Slot(Arc::new(Place { value: Mutex::new(None), waker: AtomicWaker::new() }))
+        Slot(Arc::new(SlotState { value: Mutex::new(None), waker: AtomicWaker::new() }))
     }
 
     pub(super) fn put(&self, value: T) {
@@ -76,8 +77,9 @@ impl<T> Slot<T> {
     }
 }
 
-/// Runs the check, and panics after [`LIMIT`]. A thread measures the time, since the runtime's timers may be broken.
-pub(super) async fn bounded(name: &'static str, check: BoxFuture<()>) {
+/// Runs a check and panics if it exceeds [`LIMIT`]. A separate thread keeps the time, since the runtime's
+/// timers may be broken.
+pub(super) async fn with_timeout(name: &'static str, check: BoxFuture<()>) {
     let late = Slot::new();
     let alarm = late.clone();
     let (done, ended) = mpsc::channel::<()>();
@@ -88,11 +90,11 @@ pub(super) async fn bounded(name: &'static str, check: BoxFuture<()>) {
     });
     let in_time = matches!(future::select(check, pin!(late.take())).await, Either::Left(_));
     drop(done);
-    assert!(in_time, "{name} did not end within {LIMIT:?}");
+    assert!(in_time, "{name} did not complete within {LIMIT:?}");
 }
 
 /// Runs the future as a task of the runtime, and returns its output.
-pub(super) async fn on<T: Send + 'static>(
+pub(super) async fn run_as_task<T: Send + 'static>(
     runtime: &ArcRuntime,
     task: impl Future<Output = T> + Send + 'static,
 ) -> T {
@@ -102,15 +104,15 @@ pub(super) async fn on<T: Send + 'static>(
     slot.take().await
 }
 
-/// Runs the closure on a thread outside of any runtime, and returns its output or passes its panic on.
-pub(super) async fn outside<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+/// Runs the closure on a new thread outside any runtime, and returns its output or propagates its panic.
+pub(super) async fn run_on_thread<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     let slot = Slot::new();
     let result = slot.clone();
     thread::spawn(move || result.put(catch_unwind(AssertUnwindSafe(work))));
     slot.take().await.unwrap_or_else(|panic| resume_unwind(panic))
 }
 
-/// The connecting and the accepting end of a new connection.
+/// Opens a connection and returns its client end and its server end.
 pub(super) async fn pair(runtime: &ArcRuntime) -> (Conn, Conn) {
     let transport = runtime.transport();
     let listener = transport.listen(ANY_PORT).await.expect("listen on a free port of 127.0.0.1");
@@ -124,12 +126,12 @@ pub(super) async fn pair(runtime: &ArcRuntime) -> (Conn, Conn) {
     (connected.expect("connect to an open port"), accepted)
 }
 
-/// One read, of at most the buffer.
+/// Performs a single read.
 pub(super) async fn read(conn: &mut Conn, buffer: &mut [u8]) -> io::Result<usize> {
     poll_fn(|cx| Pin::new(&mut *conn).poll_read(cx, buffer)).await
 }
 
-/// One write, of at least one byte.
+/// Performs a single write, which may be partial.
 pub(super) async fn write(conn: &mut Conn, bytes: &[u8]) -> io::Result<usize> {
     poll_fn(|cx| Pin::new(&mut *conn).poll_write(cx, bytes)).await
 }
@@ -142,12 +144,12 @@ pub(super) async fn write_all(conn: &mut Conn, mut bytes: &[u8]) {
     }
 }
 
-/// Closes the sending direction only.
+/// Shuts down the write half of the connection.
 pub(super) async fn close(conn: &mut Conn) {
     poll_fn(|cx| Pin::new(&mut *conn).poll_close(cx)).await.expect("close an open stream");
 }
 
-/// Reads until the peer closes its sending direction.
+/// Reads until the peer shuts down its write half.
 pub(super) async fn read_to_end(conn: &mut Conn) -> Vec<u8> {
     let mut all = Vec::new();
     let mut buffer = vec![0; 64 * 1024];
@@ -159,7 +161,7 @@ pub(super) async fn read_to_end(conn: &mut Conn) -> Vec<u8> {
     }
 }
 
-/// Pseudo-random bytes, which show lost, repeated and reordered parts.
+/// Generates pseudo-random bytes, so that lost, duplicated or reordered data can be detected.
 pub(super) fn pattern(seed: u32, length: usize) -> Vec<u8> {
     let mut state = seed.wrapping_mul(2_654_435_761).wrapping_add(1);
     let mut next = || {
