@@ -1,4 +1,4 @@
-//! Fuzzes an engine with the bytes of one peer.
+//! Fuzzes an engine with arbitrary input from one peer.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| devts_fuzz::fuzzed::peer::play(data));

@@ -1,4 +1,4 @@
-//! Fuzzes fault plans and stories.
+//! Fuzzes the simulator's parsers for fault plans and scenarios.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| devts_fuzz::plans::play(data));

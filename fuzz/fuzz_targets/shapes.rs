@@ -1,4 +1,4 @@
-//! Fuzzes the types of events that peers send as text.
+//! Fuzzes the parsing and comparison of the event schemas that peers send as text.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| devts_fuzz::shape::play(data));

@@ -1,4 +1,5 @@
-//! The bodies of the targets, which the tests of the crates replay the found inputs with.
+//! The bodies of the fuzz targets. They are shared with the crates' tests, which replay the inputs that the
+//! fuzzer has found.
 
 #[path = "../../crates/devts-tests/tests/it/fuzzed.rs"]
 pub mod files;

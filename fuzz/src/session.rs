@@ -1,5 +1,5 @@
-//! Where the tests of sessions have it.
+//! Provides `session::pair` at the module path that the shared fuzz code expects.
 
-#[allow(dead_code, reason = "those tests use the rest")]
+#[allow(dead_code, reason = "the rest is used by the session tests")]
 #[path = "../../crates/devts-proto/tests/it/session/pair.rs"]
 pub mod pair;

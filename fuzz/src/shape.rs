@@ -1,4 +1,5 @@
-//! The shapes of types, which peers send as text. The modules are private in `devts`.
+//! Fuzzes the event schemas that peers send as text. The modules are private in `devts`, so they are included
+//! by path.
 
 #[allow(dead_code, reason = "devts uses the rest")]
 #[path = "../../crates/devts/src/shape/form.rs"]
@@ -9,7 +10,7 @@ mod misread;
 
 use form::Form;
 
-/// Compares the shape in the first line with that in the second.
+/// Parses the first line and the rest of the input as two schemas, and compares them.
 pub fn play(data: &[u8]) {
     let text = String::from_utf8_lossy(data);
     let (given, taken) = text.split_once('\n').unwrap_or((&text, "{a:u8,b:(str,?i64),c:[<A|B:u8>]}"));

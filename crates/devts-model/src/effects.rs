@@ -1,30 +1,31 @@
-//! The effects of each step.
+//! State transitions: applies a [`Step`] to a [`World`].
 
 use crate::node::{Frame, Node};
 use crate::world::{Step, World, id, life, number};
 use std::sync::Arc;
 
-/// The time between two checks of neighbours' views, in halves of a grace. In the engine it is 20, but no rule waits
-/// for longer than this.
+/// The anti-entropy interval, in ticks. The engine uses the equivalent of 20 ticks, but 12 is enough here
+/// because no rule waits longer than that.
 const CHECK_EVERY: u8 = 12;
 
-/// The limit of turns of each node in one round. With more, nodes would change their views endlessly.
+/// The maximum number of turns per node in one round. Reaching this limit means that the views never
+/// stabilize.
 const MAX_TURNS: usize = 20;
 
-/// The permutation of the nodes with this number.
+/// Returns the `order`-th permutation of `0..count`, in lexicographic order.
 fn permutation(count: usize, mut order: usize) -> Vec<usize> {
     let mut left: Vec<usize> = (0..count).collect();
     let mut take = |left: &mut Vec<usize>| {
-        let of: usize = (1..left.len()).product();
-        let at = order / of;
-        order %= of;
-        left.remove(at)
+        let block_size: usize = (1..left.len()).product();
+        let index = order / block_size;
+        order %= block_size;
+        left.remove(index)
     };
     (0..count).map(|_| take(&mut left)).collect()
 }
 
 impl World {
-    /// Performs one of [`World::steps`].
+    /// Returns the state that results from `step`, which must be one of [`World::steps`].
     pub fn take(&self, step: Step) -> World {
         let mut next = self.clone();
         match step {
@@ -32,25 +33,27 @@ impl World {
             Step::Restart(number) => next.restart(number),
             Step::Cut(a, b) => next.cut(a, b),
             Step::Heal(a, b) => next.heal(a, b),
-            Step::Refused(of, at) => next.refuse(of, at),
+            Step::Refused(target, dialler) => next.refuse(target, dialler),
             Step::Connect(a, b) => next.connect(a, b),
             Step::Deliver(from, to) => next.deliver(from, to),
-            Step::Look(number) => next.look(number),
+            Step::Timer(number) => next.fire_timer(number),
             Step::Round(order, after_timer, all) => next.round(order, after_timer, all),
-            Step::Pass => next.pass(),
+            Step::Tick => next.tick(),
         }
         next.settle();
         next
     }
 
-    pub(crate) fn half(&self) -> core::time::Duration {
+    /// Returns the length of a tick: half a grace period.
+    pub(crate) fn tick_length(&self) -> core::time::Duration {
         self.settings.config.grace / 2
     }
 
     fn note_fault(&mut self) {
-        (self.quiet, self.untouched) = (0, false);
+        self.quiet = 0;
+        self.untouched = false;
         let all = self.nodes.len();
-        self.was_apart |= self.nodes.iter().any(Option::is_none) || self.reach(0).len() < all;
+        self.was_partitioned |= self.nodes.iter().any(Option::is_none) || self.reach(0).len() < all;
     }
 
     fn crash(&mut self, number: usize) {
@@ -64,7 +67,7 @@ impl World {
         self.faults.restarts -= 1;
         self.boots[number] += 1;
         let life = life(number, self.boots[number]);
-        let node = Node::new(life, &self.settings.config, self.settings.mistake);
+        let node = Node::new(life, &self.settings.config, self.settings.bug);
         self.nodes[number] = Some(Arc::new(node));
         self.note_fault();
     }
@@ -85,9 +88,9 @@ impl World {
         }
     }
 
-    fn refuse(&mut self, of: usize, at: usize) {
-        let node = Arc::make_mut(self.nodes[at].as_mut().expect("it lives"));
-        let peer = node.peers.get_mut(&id(of)).expect("it is known");
+    fn refuse(&mut self, target: usize, dialler: usize) {
+        let node = Arc::make_mut(self.nodes[dialler].as_mut().expect("the node is running"));
+        let peer = node.peers.get_mut(&id(target)).expect("the peer is known");
         peer.liveness.refused();
         peer.liveness.refused();
     }
@@ -95,23 +98,23 @@ impl World {
     fn connect(&mut self, a: usize, b: usize) {
         let claim =
             |world: &World, number: usize| world.nodes[number].as_ref().map(|node| node.members.me().clone());
-        let (Some(of_a), Some(of_b)) = (claim(self, a), claim(self, b)) else { return };
+        let (Some(a_side), Some(b_side)) = (claim(self, a), claim(self, b)) else { return };
         let now = self.now;
-        for (number, claim) in [(a, &of_b), (b, &of_a)] {
-            let node = Arc::make_mut(self.nodes[number].as_mut().expect("it lives"));
-            node.greeted(now, claim);
+        for (number, claim) in [(a, &b_side), (b, &a_side)] {
+            let node = Arc::make_mut(self.nodes[number].as_mut().expect("the node is running"));
+            node.on_handshake(now, claim);
             node.link_up(now, claim.life);
         }
     }
 
     fn deliver(&mut self, from: usize, to: usize) {
         let count = self.nodes.len();
-        let frame = self.wires[from * count + to].pop_front().expect("something is under way");
-        let node = Arc::make_mut(self.nodes[to].as_mut().expect("links end with their nodes"));
+        let frame = self.wires[from * count + to].pop_front().expect("a frame is in flight");
+        let node = Arc::make_mut(self.nodes[to].as_mut().expect("a crashed node has no links"));
         node.receive(self.now, id(from), frame, &self.settings.config);
     }
 
-    fn look(&mut self, number: usize) {
+    fn fire_timer(&mut self, number: usize) {
         let looked = self.nodes[number].as_ref().and_then(|node| self.after_timer(node));
         if let Some(node) = looked {
             self.nodes[number] = Some(Arc::new(node));
@@ -119,7 +122,8 @@ impl World {
         }
     }
 
-    fn hear(&mut self, to: usize) {
+    /// Delivers all frames that are in flight to node `to`.
+    fn deliver_all_to(&mut self, to: usize) {
         let count = self.nodes.len();
         for from in 0..count {
             while self.nodes[to].is_some() && !self.wires[from * count + to].is_empty() {
@@ -134,28 +138,29 @@ impl World {
         let turns = order.len() * if all { MAX_TURNS } else { 1 };
         for number in order.iter().copied().cycle().take(turns) {
             let others = self.pairs().filter(|(a, b)| *a == number || *b == number);
-            let lacking: Vec<_> = others.filter(|pair| self.lack_link(*pair)).collect();
-            for (a, b) in lacking {
+            let unlinked: Vec<_> = others.filter(|pair| self.needs_link(*pair)).collect();
+            for (a, b) in unlinked {
                 self.connect(a, b);
                 self.settle();
             }
             if after_timer {
-                self.look(number);
+                self.fire_timer(number);
             }
-            self.hear(number);
-            self.look(number);
-            if !all || self.is_at_rest() {
+            self.deliver_all_to(number);
+            self.fire_timer(number);
+            if !all || self.is_quiescent() {
                 return;
             }
         }
     }
 
-    /// Advances the time by half a grace. All links carry heartbeats.
-    fn pass(&mut self) {
-        let half = self.half();
-        self.now = self.now + half;
-        let heard = if self.settings.grain.late { self.now - half / 2 } else { self.now };
-        (self.quiet, self.changes) = (self.quiet + 1, 0);
+    /// Advances the clock by one tick, during which every link carries heartbeats.
+    fn tick(&mut self) {
+        let tick_length = self.tick_length();
+        self.now = self.now + tick_length;
+        let heard = if self.settings.granularity.late { self.now - tick_length / 2 } else { self.now };
+        self.quiet += 1;
+        self.changes = 0;
         for node in self.nodes.iter_mut().flatten() {
             let node = Arc::make_mut(node);
             node.peers.values_mut().filter(|peer| peer.linked).for_each(|peer| peer.liveness.heard(heard));
@@ -165,15 +170,16 @@ impl World {
         }
     }
 
-    /// `Engine::on_digest`: neighbours with different views exchange them.
+    /// Mirrors `Engine::on_digest`: neighbours whose views differ send each other their full view.
     fn compare(&mut self) {
         for (a, b) in self.pairs() {
-            let (Some(of_a), Some(of_b)) = (&self.nodes[a], &self.nodes[b]) else { continue };
-            if !of_a.is_linked(id(b)) || of_a.digest() == of_b.digest() {
+            let (Some(a_side), Some(b_side)) = (&self.nodes[a], &self.nodes[b]) else { continue };
+            if !a_side.is_linked(id(b)) || a_side.digest() == b_side.digest() {
                 continue;
             }
-            for (number, life) in [(a, of_b.me()), (b, of_a.me())] {
-                Arc::make_mut(self.nodes[number].as_mut().expect("it lives")).send_full_view(self.now, life);
+            for (number, life) in [(a, b_side.me()), (b, a_side.me())] {
+                Arc::make_mut(self.nodes[number].as_mut().expect("the node is running"))
+                    .send_full_view(self.now, life);
             }
         }
     }
@@ -183,12 +189,12 @@ impl World {
         for (from, to) in [(a, b), (b, a)] {
             self.wires[from * count + to].clear();
             if self.is_linked(from, to) {
-                Arc::make_mut(self.nodes[from].as_mut().expect("it is linked")).link_down(id(to));
+                Arc::make_mut(self.nodes[from].as_mut().expect("a linked node is running")).link_down(id(to));
             }
         }
     }
 
-    /// Puts the sent frames on their way, and ends the links that nodes have closed.
+    /// Moves each node's outgoing frames onto the wires, and tears down the links that the nodes have closed.
     fn settle(&mut self) {
         let count = self.nodes.len();
         for number in 0..count {
@@ -197,7 +203,8 @@ impl World {
                 continue;
             }
             let node = Arc::make_mut(node);
-            let (out, closed) = (std::mem::take(&mut node.out), std::mem::take(&mut node.closed));
+            let out = std::mem::take(&mut node.out);
+            let closed = std::mem::take(&mut node.closed);
             let changes = std::mem::take(&mut node.changes);
             node.sent_own = false;
             node.evidence.forget_facts();
@@ -207,11 +214,12 @@ impl World {
             }
             closed.into_iter().for_each(|other| self.unlink(number, self::number(other)));
         }
-        self.drop_old_news();
+        self.drop_stale_reports();
     }
 
-    /// Drops reports in transit that their receivers already have. They would have no effect.
-    fn drop_old_news(&mut self) {
+    /// Drops in-flight reports that the receiver already has. They would have no effect, and would only
+    /// enlarge the state space.
+    fn drop_stale_reports(&mut self) {
         let count = self.nodes.len();
         for (place, wire) in self.wires.iter_mut().enumerate() {
             let Some(node) = self.nodes[place % count].as_ref().filter(|_| !wire.is_empty()) else {
@@ -219,7 +227,7 @@ impl World {
             };
             for frame in wire.iter_mut() {
                 if let Frame::Reports(reports) = frame {
-                    reports.retain(|report| node.is_news(report));
+                    reports.retain(|report| node.is_new_report(report));
                 }
             }
             wire.retain(|frame| !matches!(frame, Frame::Reports(reports) if reports.is_empty()));

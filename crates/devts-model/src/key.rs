@@ -1,5 +1,7 @@
-//! Equality of states. It ignores the absolute time, the age of facts that are too old to matter, and absolute values
-//! of numbers that are only compared. So the number of states is finite, although nodes report and refute without end.
+//! Defines when two states are equal, by reducing a state to a canonical key.
+//!
+//! The key omits the absolute time, caps ages that are too old to affect any rule, and replaces counters by
+//! their rank. This keeps the state space finite, even though nodes can report and refute indefinitely.
 
 use crate::node::{Frame, Node, Peer};
 use crate::world::World;
@@ -8,7 +10,7 @@ use devts_proto::member::State;
 use devts_proto::{Instant, Life, NodeId};
 use std::hash::{Hash, Hasher};
 
-/// The highest age that a rule considers (4 graces), in quarters of a grace.
+/// The greatest age that any rule distinguishes (four grace periods), in quarters of a grace period.
 const MAX_AGE: u128 = 16;
 
 impl PartialEq for World {
@@ -23,8 +25,8 @@ impl Hash for World {
     }
 }
 
-/// All occurring incarnations and report numbers, sorted. The first value of each pair identifies the life, or the
-/// observer and subject. The key uses the rank of a number instead of its value.
+/// All incarnation numbers and report numbers that occur in a state, sorted. The first element of each pair
+/// identifies the counter: a `Life`, or an observer and its subject.
 #[derive(Default)]
 struct Ranks {
     incarnations: Vec<(u64, u64)>,
@@ -67,35 +69,35 @@ impl Ranks {
     }
 
     fn add_incarnation(&mut self, life: Life, incarnation: u32) {
-        self.incarnations.push((of_life(life), u64::from(incarnation)));
+        self.incarnations.push((life_key(life), u64::from(incarnation)));
     }
 
     fn add_report(&mut self, report: &Report) {
         self.add_incarnation(report.subject, report.incarnation);
-        self.reports.push(of_report(report));
+        self.reports.push(report_key(report));
     }
 
     fn incarnation(&self, life: Life, incarnation: u32) -> u8 {
-        rank(&self.incarnations, (of_life(life), u64::from(incarnation)))
+        rank(&self.incarnations, (life_key(life), u64::from(incarnation)))
     }
 
     fn number(&self, report: &Report) -> u8 {
-        rank(&self.reports, of_report(report))
+        rank(&self.reports, report_key(report))
     }
 }
 
-fn of_life(life: Life) -> u64 {
+fn life_key(life: Life) -> u64 {
     life.node.get() << 32 | life.boot
 }
 
-fn of_report(report: &Report) -> (u64, u64) {
+fn report_key(report: &Report) -> (u64, u64) {
     let number = report.observer.boot << 48 | report.number;
     (report.observer.node.get() << 32 | report.subject.node.get(), number)
 }
 
-/// The rank of a number among those with the same first value.
+/// Returns the rank of `number` among the values of the same counter.
 fn rank(numbers: &[(u64, u64)], number: (u64, u64)) -> u8 {
-    let at = numbers.binary_search(&number).expect("all were added");
+    let at = numbers.binary_search(&number).expect("every number was collected");
     numbers[..at].iter().rev().take_while(|other| other.0 == number.0).count() as u8
 }
 
@@ -103,7 +105,7 @@ fn all(count: usize) -> impl Iterator<Item = NodeId> {
     (1..=count as u64).map(|number| NodeId::new(number).expect("not zero"))
 }
 
-/// Encodes the relevant parts of a state.
+/// Builds the canonical key of a state.
 struct Key<'w> {
     world: &'w World,
     ranks: Ranks,
@@ -121,7 +123,7 @@ fn key(world: &World) -> Vec<u8> {
         world.quiet,
         world.changes,
     ]);
-    key.bytes.extend([u8::from(world.was_apart), u8::from(world.untouched)]);
+    key.bytes.extend([u8::from(world.was_partitioned), u8::from(world.untouched)]);
     key.bytes.extend(&world.boots);
     world.cuts.iter().for_each(|(a, b)| key.bytes.extend([*a as u8, *b as u8]));
     for node in &world.nodes {
@@ -159,7 +161,8 @@ impl Key<'_> {
     }
 
     fn peer(&mut self, peer: &Peer) {
-        let (config, now) = (&self.world.settings.config, self.world.now);
+        let config = &self.world.settings.config;
+        let now = self.world.now;
         self.bytes.extend([
             peer.life.boot as u8,
             u8::from(peer.linked),
@@ -169,7 +172,8 @@ impl Key<'_> {
             .push(peer.down_at.map_or(0xff, |incarnation| self.ranks.incarnation(peer.life, incarnation)));
         match peer.liveness.heard_at() {
             Some(at) => self.age(at),
-            // The time until the next verdict shows the age of the silence.
+            // The peer has never been heard, so derive the length of the silence from the time until its next
+            // deadline.
             None => self.until(peer.liveness.deadline(now, config)),
         }
     }

@@ -1,14 +1,18 @@
-//! A model of membership for a model checker, which tries every order of crashes, cuts, heals, restarts, messages and
-//! timers. Uses the real rules ([`devts_proto::member`]), and imitates the parts of the engine that apply them: the real ones also need links
-//! and timers, which would multiply the states to visit.
+//! A model of the membership protocol, for a model checker that explores every interleaving of crashes,
+//! restarts, link failures, messages and timers.
 //!
-//! [`World`] is a state, [`World::steps`] lists the possible next steps, and [`World::take`] performs one.
-//! `docs/internals/testing.md` describes what the model leaves out, and why that does no harm.
+//! The model uses the real membership rules from [`devts_proto::member`], but reimplements the parts of the
+//! engine that apply them. The real engine also manages links and timers, which would make the state space
+//! too large.
+//!
+//! [`World`] is a state, [`World::steps`] lists the enabled transitions, and [`World::take`] applies one.
+//! Time advances in *ticks* of half a grace period. `docs/internals/testing.md` lists what the model leaves
+//! out.
 
 mod effects;
 mod key;
 mod node;
 mod world;
 
-pub use node::{Frame, Mistake, Node};
-pub use world::{Faults, Grain, Step, World};
+pub use node::{Bug, Frame, Node};
+pub use world::{Faults, Granularity, Step, World};

@@ -1,4 +1,5 @@
-//! One node: the real view and evidence, and an imitation of the functions of `devts_proto::engine` that use them.
+//! A model node: the real `Members` and `Evidence`, driven by simplified versions of the functions in
+//! `devts_proto::engine`.
 
 use bytes::Bytes;
 use devts_proto::claim::{Claim, Report, Sight};
@@ -9,33 +10,34 @@ use devts_proto::member::{
 use devts_proto::{Instant, Life, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The frames that membership needs.
+/// The subset of frames that the membership protocol uses.
 #[derive(Clone, Debug)]
 pub enum Frame {
     /// Claims about the sender or other nodes.
     Members(Vec<Claim>),
-    /// Reports of observers.
+    /// Failure detector reports.
     Reports(Vec<Report>),
-    /// Sent on a new link: the sender had declared the receiver failed, at this incarnation.
+    /// Sent on a new link to notify the receiver that the sender had declared it failed at this incarnation
+    /// number.
     WasDown(Life, u32),
 }
 
-/// A planted mistake in the rules, which the model checker must find.
+/// A deliberate bug in the rules, used to verify that the model checker finds violations.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Mistake {
-    /// The rule `NobodyHears` removes no member.
+pub enum Bug {
+    /// The `NobodyHears` rule never removes a member.
     OnlyMostLost,
-    /// A member is removed although other members hear it.
+    /// A member is removed even though other members still hear from it.
     WitnessesIgnored,
-    /// A failed member never returns.
+    /// A failed member is never readmitted.
     NoReturn,
-    /// Peers that still list a failed member get no correction.
+    /// A peer that still lists a failed member is not corrected.
     NoCorrection,
-    /// A member does not refute its removal while other observers hear it.
+    /// A member does not refute its removal if some observer still hears from it.
     NoRefutation,
 }
 
-/// The state of another node.
+/// What a node tracks about one peer.
 #[derive(Clone, Debug)]
 pub(crate) struct Peer {
     pub(crate) life: Life,
@@ -44,7 +46,7 @@ pub(crate) struct Peer {
     pub(crate) down_at: Option<u32>,
 }
 
-/// One node, see the module.
+/// The state of one node in the model.
 #[derive(Clone, Debug)]
 pub struct Node {
     pub(crate) members: Members,
@@ -57,21 +59,22 @@ pub struct Node {
     pub(crate) closed: Vec<NodeId>,
     /// The number of view changes in this step.
     pub(crate) changes: u8,
-    /// Whether this step sent a claim or report of this node's own.
+    /// Whether the node originated a claim or report in this step, as opposed to forwarding one.
     pub(crate) sent_own: bool,
-    mistake: Option<Mistake>,
+    bug: Option<Bug>,
 }
 
-/// The claim of a new process about itself.
+/// Returns the initial claim of a newly started process.
 pub(crate) fn first_claim(life: Life) -> Claim {
     let address = std::net::SocketAddr::from(([127, 0, 0, 1], 1));
-    let (kind, info) = (String::new(), Bytes::new());
+    let kind = String::new();
+    let info = Bytes::new();
     Claim { life, incarnation: 0, revision: 0, left: false, ready: true, address, kind, info }
 }
 
 impl Node {
-    /// A new process without known members.
-    pub(crate) fn new(life: Life, config: &Config, mistake: Option<Mistake>) -> Node {
+    /// Creates a node that knows no other members.
+    pub(crate) fn new(life: Life, config: &Config, bug: Option<Bug>) -> Node {
         Node {
             members: Members::new(first_claim(life), config.max_members),
             evidence: Evidence::new(config.grace, config.silent_after),
@@ -81,11 +84,11 @@ impl Node {
             closed: Vec::new(),
             changes: 0,
             sent_own: false,
-            mistake,
+            bug,
         }
     }
 
-    /// The lives in the view.
+    /// Returns the members in this node's view.
     pub fn view(&self) -> BTreeSet<Life> {
         self.members.view().map(|claim| claim.life).collect()
     }
@@ -98,16 +101,17 @@ impl Node {
         self.peers.get(&node).is_some_and(|peer| peer.linked)
     }
 
-    // ---- links ---------------------------------------------------------------------------------------------
+    // ---- links
+    // ---------------------------------------------------------------------------------------------
 
-    /// Learns the claim of the peer in a handshake (`on_hello`, `admit_peer`).
-    pub(crate) fn greeted(&mut self, now: Instant, claim: &Claim) {
+    /// Records the peer's claim from a handshake. Mirrors `on_hello` and `admit_peer`.
+    pub(crate) fn on_handshake(&mut self, now: Instant, claim: &Claim) {
         self.learn_claim(now, Some(claim.life.node), claim);
     }
 
-    /// Activates a link (`activate`, `send_resume`, `member_returned`, `sync_new_link`).
+    /// Activates a link. Mirrors `activate`, `send_resume`, `member_returned` and `sync_new_link`.
     pub(crate) fn link_up(&mut self, now: Instant, life: Life) {
-        let peer = self.peers.get_mut(&life.node).expect("its claim was learnt");
+        let peer = self.peers.get_mut(&life.node).expect("the handshake recorded the peer");
         peer.linked = true;
         peer.liveness.linked(now);
         if let Some(incarnation) = peer.down_at {
@@ -117,15 +121,16 @@ impl Node {
         self.send_full_view(now, life);
     }
 
-    /// Records that a link has ended.
+    /// Records that the link to `node` has closed.
     pub(crate) fn link_down(&mut self, node: NodeId) {
         if let Some(peer) = self.peers.get_mut(&node) {
             peer.linked = false;
         }
     }
 
-    /// Whether the node has neither this report nor a later one.
-    pub(crate) fn is_news(&self, report: &Report) -> bool {
+    /// Returns whether `report` is newer than the last known report from the same observer about the same
+    /// subject.
+    pub(crate) fn is_new_report(&self, report: &Report) -> bool {
         let before = self.evidence.last_report(report.observer.node, report.subject.node);
         before.is_none_or(|before| {
             (before.observer.boot, before.number) < (report.observer.boot, report.number)
@@ -142,12 +147,12 @@ impl Node {
         }
     }
 
-    /// The view as neighbours compare it.
+    /// Returns the summary of the view that neighbours compare during anti-entropy.
     pub(crate) fn digest(&self) -> Vec<(Life, u32)> {
         self.members.view().map(|claim| (claim.life, claim.incarnation)).collect()
     }
 
-    /// `Engine::send_full_view`.
+    /// Mirrors `Engine::send_full_view`.
     pub(crate) fn send_full_view(&mut self, now: Instant, peer: Life) {
         let claims = self.members.view().filter(|claim| claim.life != peer).cloned().collect();
         self.out.push((peer.node, Frame::Members(claims)));
@@ -157,9 +162,10 @@ impl Node {
         }
     }
 
-    // ---- frames --------------------------------------------------------------------------------------------
+    // ---- frames
+    // --------------------------------------------------------------------------------------------
 
-    /// `Engine::on_frame`.
+    /// Mirrors `Engine::on_frame`.
     pub(crate) fn receive(&mut self, now: Instant, from: NodeId, frame: Frame, config: &Config) {
         match frame {
             Frame::Members(claims) => {
@@ -217,11 +223,11 @@ impl Node {
     }
 
     fn member_returned(&mut self, now: Instant, life: Life) {
-        if self.mistake == Some(Mistake::NoReturn) {
+        if self.bug == Some(Bug::NoReturn) {
             return;
         }
         if self.members.rejoin(life).is_some() {
-            let peer = self.peers.get_mut(&life.node).expect("remembered lives keep their peer");
+            let peer = self.peers.get_mut(&life.node).expect("a remembered member keeps its peer entry");
             peer.down_at = None;
             if !peer.linked {
                 peer.liveness = Liveness::new(now);
@@ -237,9 +243,9 @@ impl Node {
         self.broadcast(None, &Frame::Members(vec![me]));
     }
 
-    /// `Engine::correct_claims`.
+    /// Mirrors `Engine::correct_claims`.
     fn correct_claims(&mut self, now: Instant, to: NodeId, claims: &[Claim]) {
-        if self.mistake == Some(Mistake::NoCorrection) {
+        if self.bug == Some(Bug::NoCorrection) {
             return;
         }
         let me = self.me();
@@ -256,18 +262,19 @@ impl Node {
         }
     }
 
-    // ---- reports and verdicts ------------------------------------------------------------------------------
+    // ---- reports and verdicts
+    // ------------------------------------------------------------------------------
 
-    /// `Engine::on_reports`.
+    /// Mirrors `Engine::on_reports`.
     fn on_reports(&mut self, now: Instant, from: NodeId, reports: &[Report]) {
         let me = self.me().node;
         let known = |node: NodeId| node == me || self.members.get(node).is_some();
         let concern = |report: &&Report| {
             report.observer.node != me && known(report.observer.node) && known(report.subject.node)
         };
-        let of_members: Vec<Report> = reports.iter().filter(concern).copied().collect();
+        let about_members: Vec<Report> = reports.iter().filter(concern).copied().collect();
         let new = |report: &Report| self.evidence.record(now, *report) != Novelty::Old;
-        let news: Vec<Report> = of_members.into_iter().filter(new).collect();
+        let news: Vec<Report> = about_members.into_iter().filter(new).collect();
         self.forward_reports(from, &news);
         let subjects: BTreeSet<NodeId> = news.iter().map(|report| report.subject.node).collect();
         for subject in subjects {
@@ -294,15 +301,16 @@ impl Node {
         }
     }
 
-    /// Whether the timer can have an effect: a peer is silent, or there are reports.
+    /// Returns whether firing the timer could change anything, which requires a silent peer or a stored
+    /// report.
     pub(crate) fn may_have_effect(&self, now: Instant, config: &Config) -> bool {
         let silent = |peer: &Peer| peer.liveness.health(now, config) == Health::Silent;
         let reported = |node: &NodeId| self.evidence.reports_on(*node).1.next().is_some();
         self.peers.iter().any(|(node, peer)| silent(peer) || reported(node)) || reported(&self.me().node)
     }
 
-    /// `Engine::evaluate`: runs the timer.
-    pub(crate) fn look(&mut self, now: Instant, config: &Config) {
+    /// Fires the failure detector's timer. Mirrors `Engine::evaluate`.
+    pub(crate) fn fire_timer(&mut self, now: Instant, config: &Config) {
         let mut version = None;
         while version != Some(self.members.version()) {
             version = Some(self.members.version());
@@ -317,7 +325,7 @@ impl Node {
         for node in nodes {
             let Some(sight) = self.changed_observation(now, node, config) else { continue };
             let me = self.me();
-            let claim = self.members.alive(node).expect("just found");
+            let claim = self.members.alive(node).expect("an observed member is alive");
             news.push(self.evidence.report(now, me, claim, sight));
         }
         self.sent_own |= !news.is_empty();
@@ -365,18 +373,19 @@ impl Node {
         let liveness = self.peers.get(&node).map(|peer| &peer.liveness);
         let mut heard =
             liveness.filter(|liveness| !liveness.is_gone()).and_then(|liveness| liveness.heard_at());
-        let mut deaf = BTreeSet::new();
-        if self.mistake == Some(Mistake::WitnessesIgnored) {
+        let mut ignored = BTreeSet::new();
+        if self.bug == Some(Bug::WitnessesIgnored) {
             let says_ok = |node: &NodeId| {
                 self.evidence.observation(*node, &claim).is_some_and(|(sight, _)| sight == Sight::Ok)
             };
-            deaf = observers.iter().copied().filter(says_ok).collect();
+            ignored = observers.iter().copied().filter(says_ok).collect();
             heard = None;
         }
-        let (me, members) = (self.me().node, &self.members);
-        let counts = |life: Life| members.is_alive(life) && !deaf.contains(&life.node);
+        let me = self.me().node;
+        let members = &self.members;
+        let counts = |life: Life| members.is_alive(life) && !ignored.contains(&life.node);
         match self.evidence.evaluate(now, &claim, &observers, (me, heard), counts) {
-            Evaluation::Down(Rule::NobodyHears, _) if self.mistake == Some(Mistake::OnlyMostLost) => {}
+            Evaluation::Down(Rule::NobodyHears, _) if self.bug == Some(Bug::OnlyMostLost) => {}
             Evaluation::Down(rule, tally) => {
                 self.evidence.removed(now, node, (rule, tally));
                 self.fail(now, node);
@@ -402,7 +411,7 @@ impl Node {
         let hears = |node: &NodeId| {
             self.evidence.observation(*node, &me).is_some_and(|(sight, _)| sight == Sight::Ok)
         };
-        if self.mistake == Some(Mistake::NoRefutation) && observers.iter().any(hears) {
+        if self.bug == Some(Bug::NoRefutation) && observers.iter().any(hears) {
             return;
         }
         let members = &self.members;

@@ -1,94 +1,96 @@
-//! The state of all nodes and frames in transit, and the possible next steps. Time passes by half a grace, and only
-//! when nothing else is left to happen.
+//! The global state (all nodes and the frames in flight) and its enabled transitions. The clock only advances
+//! when no frame, dial or timer is pending.
 
-use crate::node::{Frame, Mistake, Node};
+use crate::node::{Bug, Frame, Node};
 use devts_proto::config::Config;
 use devts_proto::{Instant, Life, NodeId};
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
-/// The number of remaining faults of each kind.
+/// The fault budget: how many more faults of each type may occur.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Faults {
-    /// A process crashes.
+    /// Process crashes.
     pub crashes: u8,
-    /// A crashed process starts again, as a newer life.
+    /// Restarts of a crashed process, with a higher boot number.
     pub restarts: u8,
-    /// Two nodes lose their connection, and the frames in transit.
+    /// Link failures between two nodes. Frames in flight are lost.
     pub cuts: u8,
-    /// A cut ends.
+    /// Repairs of a failed link.
     pub heals: u8,
 }
 
-/// The granularity of the steps. With the finest one, four nodes have too many states.
+/// The granularity of the steps. At the finest granularity, four nodes produce too many states.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Grain {
-    /// Whether each frame, timer and link is a step of its own. Otherwise a step is a round, in which the nodes take
-    /// turns in any order. In its turn a node gets its links, receives all frames and runs its timer, or runs the timer
-    /// first.
+pub struct Granularity {
+    /// Whether each frame delivery, timer and new link is a separate step. If not, a step is a round in which
+    /// the nodes take turns in some order. On its turn, a node establishes its links, optionally fires its
+    /// timer, receives all pending frames, and fires its timer.
     pub frames: bool,
-    /// Whether faults can occur while frames are in transit. In rounds this is after the first turn.
+    /// Whether faults can occur while frames are in flight. With rounds, this means after the first node's
+    /// turn.
     pub abrupt: bool,
-    /// Whether dials can be refused. Otherwise nodes notice a lost peer only by its silence.
+    /// Whether dials can be refused. If not, a node detects a lost peer only by timeout.
     pub refusals: bool,
-    /// Whether heartbeats arrive a quarter of a grace before the end of each step, instead of at its end.
+    /// Whether heartbeats arrive in the middle of a tick instead of at its end.
     pub late: bool,
 }
 
-/// A step. Nodes are numbered from 0.
+/// A state transition. Nodes are numbered from 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Step {
     /// The node crashes.
     Crash(usize),
-    /// The node starts again.
+    /// The node restarts.
     Restart(usize),
-    /// The connection between two nodes is cut.
+    /// The link between two nodes fails.
     Cut(usize, usize),
-    /// The cut ends.
+    /// The link between two nodes is repaired.
     Heal(usize, usize),
-    /// A dial of the second node to the first one is refused.
+    /// The second node dials the first, and the connection is refused.
     Refused(usize, usize),
-    /// Two nodes get a link.
+    /// Two nodes establish a link.
     Connect(usize, usize),
-    /// The next frame from one node to the other arrives.
+    /// The next frame from the first node is delivered to the second.
     Deliver(usize, usize),
-    /// The node's timer fires and has an effect.
-    Look(usize),
-    /// A round. The nodes take turns in the permutation with this number, and run their timers first or receive first.
-    /// Either all nodes take turns, or only the first one.
+    /// The node's timer fires and changes its state.
+    Timer(usize),
+    /// A round. The fields are the index of the permutation in which the nodes take turns, whether each node
+    /// fires its timer before receiving, and whether all nodes take a turn or only the first.
     Round(usize, bool, bool),
-    /// Half a grace passes.
-    Pass,
+    /// The clock advances by half a grace period.
+    Tick,
 }
 
-/// The settings, equal in all states.
+/// The parameters shared by all states.
 #[derive(Debug)]
 pub(crate) struct Settings {
     pub(crate) config: Config,
-    /// The end of the exploration, in halves of a grace after the last fault.
+    /// How many ticks after the last fault the exploration stops.
     pub(crate) until: u8,
-    pub(crate) grain: Grain,
-    pub(crate) mistake: Option<Mistake>,
+    pub(crate) granularity: Granularity,
+    pub(crate) bug: Option<Bug>,
 }
 
-/// The state of the model, see the module.
+/// A global state of the model.
 #[derive(Clone, Debug)]
 pub struct World {
     pub(crate) settings: Arc<Settings>,
     pub(crate) nodes: Vec<Option<Arc<Node>>>,
-    /// The number of starts of each node.
+    /// The boot number of each node.
     pub(crate) boots: Vec<u8>,
-    /// The pairs without a connection, the lower number first.
+    /// The pairs of nodes that cannot communicate, with the lower number first.
     pub(crate) cuts: BTreeSet<(usize, usize)>,
     pub(crate) wires: Vec<VecDeque<Frame>>,
     pub(crate) faults: Faults,
     pub(crate) now: Instant,
-    /// The time since the last fault, in halves of a grace.
+    /// The number of ticks since the last fault.
     pub(crate) quiet: u8,
-    /// The number of view changes since time last passed.
+    /// The number of view changes since the last tick.
     pub(crate) changes: u8,
-    /// Whether a node was ever down, or two nodes had no path to each other.
-    pub(crate) was_apart: bool,
+    /// Whether a node has ever been down, or the cluster has ever been partitioned.
+    pub(crate) was_partitioned: bool,
+    /// Whether no fault has occurred yet.
     pub(crate) untouched: bool,
 }
 
@@ -105,23 +107,23 @@ pub(crate) fn life(number: usize, boot: u8) -> Life {
 }
 
 impl World {
-    /// A full mesh of `count` nodes.
-    pub fn new(count: usize, faults: Faults, until: u8, grain: Grain, mistake: Option<Mistake>) -> World {
+    /// Creates a healthy full mesh of `count` nodes.
+    pub fn new(count: usize, faults: Faults, until: u8, granularity: Granularity, bug: Option<Bug>) -> World {
         let config = Config::default();
         let now = Instant::from_origin(config.grace * 100);
         let mut nodes: Vec<Node> =
-            (0..count).map(|number| Node::new(life(number, 1), &config, mistake)).collect();
+            (0..count).map(|number| Node::new(life(number, 1), &config, bug)).collect();
         let claims: Vec<_> = nodes.iter().map(|node| node.members.me().clone()).collect();
         for node in &mut nodes {
             let me = node.me();
             let others = || claims.iter().filter(|claim| claim.life != me);
-            others().for_each(|claim| node.greeted(now, claim));
+            others().for_each(|claim| node.on_handshake(now, claim));
             others().for_each(|claim| node.link_up(now, claim.life));
             node.out.clear();
             node.changes = 0;
         }
         World {
-            settings: Arc::new(Settings { config, until, grain, mistake }),
+            settings: Arc::new(Settings { config, until, granularity, bug }),
             nodes: nodes.into_iter().map(|node| Some(Arc::new(node))).collect(),
             boots: vec![1; count],
             cuts: BTreeSet::new(),
@@ -130,39 +132,40 @@ impl World {
             now,
             quiet: until,
             changes: 0,
-            was_apart: false,
+            was_partitioned: false,
             untouched: true,
         }
     }
 
-    // ---- properties ----------------------------------------------------------------------------------------
+    // ---- properties
+    // ----------------------------------------------------------------------------------------
 
-    /// The time since the last fault, in halves of a grace.
+    /// Returns the number of ticks since the last fault.
     pub fn quiet(&self) -> u8 {
         self.quiet
     }
 
-    /// The number of view changes since time last passed.
+    /// Returns the number of view changes since the last tick.
     pub fn changes(&self) -> u8 {
         self.changes
     }
 
-    /// Whether a node was ever down, or two nodes had no path to each other.
-    pub fn was_apart(&self) -> bool {
-        self.was_apart
+    /// Returns whether a node has ever been down, or the cluster has ever been partitioned.
+    pub fn was_partitioned(&self) -> bool {
+        self.was_partitioned
     }
 
-    /// Whether a view lacks a living node.
-    pub fn lacks_member(&self) -> bool {
+    /// Returns whether a running node is missing from some view.
+    pub fn is_member_missing(&self) -> bool {
         self.living().any(|(_, node)| self.living().any(|(_, other)| !node.view().contains(&other.me())))
     }
 
-    /// Whether each view contains exactly the living nodes that have a path to its node.
+    /// Returns whether each node's view contains exactly the running nodes that it can reach.
     pub fn is_correct(&self) -> bool {
         self.living().all(|(number, node)| node.view() == self.reach(number))
     }
 
-    /// Whether a restarted node runs.
+    /// Returns whether any running node has been restarted.
     pub fn has_restarted(&self) -> bool {
         self.living().any(|(_, node)| node.me().boot > 1)
     }
@@ -198,34 +201,35 @@ impl World {
         (0..count).flat_map(move |a| (a + 1..count).map(move |b| (a, b)))
     }
 
-    // ---- possible steps ------------------------------------------------------------------------------------
+    // ---- possible steps
+    // ------------------------------------------------------------------------------------
 
-    /// Lists all possible steps.
+    /// Appends all enabled transitions to `steps`.
     pub fn steps(&self, steps: &mut Vec<Step>) {
         let before = steps.len();
         self.immediate_steps(steps);
         if steps.len() == before && self.quiet < self.settings.until {
-            steps.push(Step::Pass);
+            steps.push(Step::Tick);
         }
-        if self.settings.grain.refusals {
+        if self.settings.granularity.refusals {
             self.refusal_steps(steps);
         }
-        if self.settings.grain.abrupt || matches!(steps[before..], [] | [Step::Pass]) {
+        if self.settings.granularity.abrupt || matches!(steps[before..], [] | [Step::Tick]) {
             self.fault_steps(steps);
         }
     }
 
-    /// Lists the steps that need neither a fault nor time.
+    /// Appends the transitions that are neither a fault nor a tick.
     fn immediate_steps(&self, steps: &mut Vec<Step>) {
         let count = self.nodes.len();
-        if !self.settings.grain.frames {
-            let orders = if self.is_at_rest() { 0 } else { (1..=count).product() };
+        if !self.settings.granularity.frames {
+            let orders = if self.is_quiescent() { 0 } else { (1..=count).product() };
             let rounds = (0..orders)
                 .flat_map(|order| [Step::Round(order, false, true), Step::Round(order, true, true)]);
             let turns = (0..orders).step_by((1..count).product());
             let turns =
                 turns.flat_map(|order| [Step::Round(order, false, false), Step::Round(order, true, false)]);
-            steps.extend(rounds.chain(turns.filter(|_| self.settings.grain.abrupt)));
+            steps.extend(rounds.chain(turns.filter(|_| self.settings.granularity.abrupt)));
             return;
         }
         for (from, to) in (0..count).flat_map(|from| (0..count).map(move |to| (from, to))) {
@@ -233,29 +237,29 @@ impl World {
                 steps.push(Step::Deliver(from, to));
             }
         }
-        steps.extend(self.pairs().filter(|pair| self.lack_link(*pair)).map(|(a, b)| Step::Connect(a, b)));
+        steps.extend(self.pairs().filter(|pair| self.needs_link(*pair)).map(|(a, b)| Step::Connect(a, b)));
         let looking = self.living().filter(|(_, node)| self.after_timer(node).is_some());
-        steps.extend(looking.map(|(number, _)| Step::Look(number)));
+        steps.extend(looking.map(|(number, _)| Step::Timer(number)));
     }
 
-    pub(crate) fn is_at_rest(&self) -> bool {
+    pub(crate) fn is_quiescent(&self) -> bool {
         self.wires.iter().all(VecDeque::is_empty)
-            && !self.pairs().any(|pair| self.lack_link(pair))
+            && !self.pairs().any(|pair| self.needs_link(pair))
             && self.living().all(|(_, node)| self.after_timer(node).is_none())
     }
 
-    pub(crate) fn lack_link(&self, (a, b): (usize, usize)) -> bool {
+    pub(crate) fn needs_link(&self, (a, b): (usize, usize)) -> bool {
         let there = self.nodes[a].is_some() && self.nodes[b].is_some();
         there && !self.is_cut(a, b) && !self.is_linked(a, b)
     }
 
-    /// The node after its timer has fired, if that has an effect.
+    /// Returns the state of `node` after its timer fires, or `None` if firing it would change nothing.
     pub(crate) fn after_timer(&self, node: &Arc<Node>) -> Option<Node> {
         if !node.may_have_effect(self.now, &self.settings.config) {
             return None;
         }
         let mut after = Node::clone(node);
-        after.look(self.now, &self.settings.config);
+        after.fire_timer(self.now, &self.settings.config);
         let doubts = |node: &Node| -> Vec<Option<Instant>> {
             (0..self.nodes.len()).map(|number| node.evidence.reports_on(id(number)).0).collect()
         };
@@ -265,11 +269,11 @@ impl World {
     fn refusal_steps(&self, steps: &mut Vec<Step>) {
         for (number, node) in self.living() {
             for (other, peer) in &node.peers {
-                let recent = peer.liveness.heard_at().is_some_and(|at| at + self.half() > self.now);
+                let recent = peer.liveness.heard_at().is_some_and(|at| at + self.tick_length() > self.now);
                 let alive = node.members.is_alive(peer.life);
                 let silent = peer.liveness.health(self.now, &self.settings.config)
                     == devts_proto::member::Health::Silent;
-                let there = self.is_there(number, *other, peer.life);
+                let there = self.is_reachable(number, *other, peer.life);
                 if recent && alive && !silent && !peer.linked && !there {
                     steps.push(Step::Refused(self::number(*other), number));
                 }
@@ -277,13 +281,14 @@ impl World {
         }
     }
 
-    fn is_there(&self, from: usize, to: NodeId, life: Life) -> bool {
+    fn is_reachable(&self, from: usize, to: NodeId, life: Life) -> bool {
         let to = number(to);
         !self.is_cut(from, to) && self.nodes[to].as_ref().is_some_and(|node| node.me() == life)
     }
 
     fn fault_steps(&self, steps: &mut Vec<Step>) {
-        // Before the first fault all nodes are equal, so one is enough.
+        // Before the first fault all nodes are symmetric, so it is enough to explore a fault of the first
+        // node or the first pair.
         let first = |number: usize| !self.untouched || number == 0;
         for (number, node) in self.nodes.iter().enumerate() {
             if node.is_some() && self.faults.crashes > 0 && first(number) {

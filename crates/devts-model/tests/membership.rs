@@ -1,28 +1,28 @@
-//! Checks that views become correct and stay so, in every order of steps. Also checks that the model finds planted
-//! mistakes in the rules.
+//! Model-checks that views converge and stay correct in every interleaving. Also checks that the model
+//! detects deliberate bugs in the rules.
 #![allow(clippy::print_stdout, reason = "prints the number of states")]
 
-use devts_model::{Faults, Grain, Mistake, Step, World};
+use devts_model::{Bug, Faults, Granularity, Step, World};
 use stateright::{Checker, HasDiscoveries, Model, Property};
 use std::time::Instant;
 
-/// How soon views must be correct after the last fault, in halves of a grace (10 s).
+/// The number of ticks after the last fault within which views must converge (10 s).
 const CORRECT_AFTER: u8 = 20;
-/// How much longer they are checked. No rule waits for longer.
+/// The number of additional ticks for which views must stay correct. No rule waits longer than this.
 const CHECKED_FOR: u8 = 6;
-/// The limit of view changes while no time passes. With more, nodes change their views endlessly.
+/// The maximum number of view changes within one tick. Reaching it is treated as a livelock.
 const MAX_CHANGES: u8 = 24;
 
-const ALL: Grain = Grain { frames: true, abrupt: true, refusals: true, late: true };
-const ROUNDS: Grain = Grain { frames: false, abrupt: false, refusals: false, late: false };
-const LATE_ROUNDS: Grain = Grain { late: true, ..ROUNDS };
-const ABRUPT_ROUNDS: Grain = Grain { abrupt: true, ..ROUNDS };
+const ALL: Granularity = Granularity { frames: true, abrupt: true, refusals: true, late: true };
+const ROUNDS: Granularity = Granularity { frames: false, abrupt: false, refusals: false, late: false };
+const LATE_ROUNDS: Granularity = Granularity { late: true, ..ROUNDS };
+const ABRUPT_ROUNDS: Granularity = Granularity { abrupt: true, ..ROUNDS };
 
 struct Cluster {
     nodes: usize,
     faults: Faults,
-    grain: Grain,
-    mistake: Option<Mistake>,
+    granularity: Granularity,
+    bug: Option<Bug>,
 }
 
 impl Model for Cluster {
@@ -30,7 +30,7 @@ impl Model for Cluster {
     type Action = Step;
 
     fn init_states(&self) -> Vec<World> {
-        vec![World::new(self.nodes, self.faults, CORRECT_AFTER + CHECKED_FOR, self.grain, self.mistake)]
+        vec![World::new(self.nodes, self.faults, CORRECT_AFTER + CHECKED_FOR, self.granularity, self.bug)]
     }
 
     fn actions(&self, world: &World, steps: &mut Vec<Step>) {
@@ -50,7 +50,7 @@ impl Model for Cluster {
                 world.changes() < MAX_CHANGES
             }),
             Property::always("no reachable member is removed", |_, world: &World| {
-                world.was_apart() || !world.lacks_member()
+                world.was_partitioned() || !world.is_member_missing()
             }),
         ]
     }
@@ -60,109 +60,118 @@ fn faults(crashes: u8, restarts: u8, cuts: u8, heals: u8) -> Faults {
     Faults { crashes, restarts, cuts, heals }
 }
 
-/// Runs the model checker. Returns a broken property with its steps.
-fn broken(cluster: Cluster) -> Option<String> {
-    let (nodes, faults, grain) = (cluster.nodes, cluster.faults, cluster.grain);
+/// Runs the model checker, and returns the first violated property together with its counterexample.
+fn violation(cluster: Cluster) -> Option<String> {
+    let nodes = cluster.nodes;
+    let faults = cluster.faults;
+    let granularity = cluster.granularity;
     let begun = Instant::now();
     let checker = cluster.checker().threads(2).finish_when(HasDiscoveries::AnyFailures).spawn_dfs().join();
-    let (states, steps) = (checker.unique_state_count(), checker.state_count());
-    println!("{nodes} nodes, {faults:?}, {grain:?}: {states} states, {steps} steps, {:?}", begun.elapsed());
+    let states = checker.unique_state_count();
+    let steps = checker.state_count();
+    println!(
+        "{nodes} nodes, {faults:?}, {granularity:?}: {states} states, {steps} steps, {:?}",
+        begun.elapsed()
+    );
     let (name, path) = checker.discoveries().into_iter().next()?;
-    Some(format!("does not hold: {name}, after {:?}", path.into_actions()))
+    Some(format!("property violated: {name}; counterexample: {:?}", path.into_actions()))
 }
 
-fn holds(nodes: usize, faults: Faults, grain: Grain) {
-    assert_eq!(broken(Cluster { nodes, faults, grain, mistake: None }), None);
+fn assert_holds(nodes: usize, faults: Faults, granularity: Granularity) {
+    assert_eq!(violation(Cluster { nodes, faults, granularity, bug: None }), None);
 }
 
-fn is_found(mistake: Mistake, nodes: usize, faults: Faults, grain: Grain) {
-    let broken = broken(Cluster { nodes, faults, grain, mistake: Some(mistake) });
-    println!("{mistake:?}: {}", broken.expect("the model finds this mistake"));
+fn assert_detected(bug: Bug, nodes: usize, faults: Faults, granularity: Granularity) {
+    let violation = violation(Cluster { nodes, faults, granularity, bug: Some(bug) });
+    println!("{bug:?}: {}", violation.expect("the model checker must find this bug"));
 }
 
-// ---- the rules -----------------------------------------------------------------------------------------------
+// ---- the rules
+// -----------------------------------------------------------------------------------------------
 
 #[test]
-fn three_nodes_one_of_which_crashes_and_starts_again() {
-    holds(3, faults(1, 1, 0, 0), ALL);
-}
-
-#[test]
-fn three_nodes_two_of_which_lose_each_other() {
-    holds(3, faults(0, 0, 1, 0), ALL);
+fn three_nodes_converge_after_crash_and_restart() {
+    assert_holds(3, faults(1, 1, 0, 0), ALL);
 }
 
 #[test]
-fn three_nodes_in_rounds() {
-    holds(3, faults(0, 0, 2, 1), ROUNDS);
-    holds(3, faults(1, 1, 1, 0), ROUNDS);
-    holds(3, faults(0, 0, 1, 1), LATE_ROUNDS);
+fn three_nodes_converge_after_link_failure() {
+    assert_holds(3, faults(0, 0, 1, 0), ALL);
 }
 
 #[test]
-fn four_nodes_one_of_which_crashes() {
-    holds(4, faults(1, 0, 0, 0), ALL);
+fn three_nodes_converge_after_several_faults() {
+    assert_holds(3, faults(0, 0, 2, 1), ROUNDS);
+    assert_holds(3, faults(1, 1, 1, 0), ROUNDS);
+    assert_holds(3, faults(0, 0, 1, 1), LATE_ROUNDS);
 }
 
 #[test]
-fn four_nodes_in_rounds() {
-    holds(4, faults(1, 1, 0, 0), ROUNDS);
-    holds(4, faults(0, 0, 1, 1), ROUNDS);
+fn four_nodes_converge_after_crash() {
+    assert_holds(4, faults(1, 0, 0, 0), ALL);
 }
 
-/// They take minutes.
+#[test]
+fn four_nodes_converge_after_restart_or_link_repair() {
+    assert_holds(4, faults(1, 1, 0, 0), ROUNDS);
+    assert_holds(4, faults(0, 0, 1, 1), ROUNDS);
+}
+
+/// Configurations that take minutes to explore.
 mod nightly {
     use super::*;
 
     #[test]
-    #[ignore = "in the nightly run"]
-    fn three_nodes_in_every_order() {
-        holds(3, faults(0, 0, 1, 1), ALL);
+    #[ignore = "slow; runs nightly"]
+    fn three_nodes_converge_after_link_repair_in_every_interleaving() {
+        assert_holds(3, faults(0, 0, 1, 1), ALL);
     }
 
     #[test]
-    #[ignore = "in the nightly run"]
-    fn three_nodes_and_more_faults() {
-        holds(3, faults(1, 1, 1, 1), LATE_ROUNDS);
-        holds(3, faults(0, 0, 2, 2), LATE_ROUNDS);
-        holds(3, faults(1, 1, 1, 0), ABRUPT_ROUNDS);
-        holds(3, faults(0, 0, 2, 1), ABRUPT_ROUNDS);
+    #[ignore = "slow; runs nightly"]
+    fn three_nodes_converge_after_many_faults() {
+        assert_holds(3, faults(1, 1, 1, 1), LATE_ROUNDS);
+        assert_holds(3, faults(0, 0, 2, 2), LATE_ROUNDS);
+        assert_holds(3, faults(1, 1, 1, 0), ABRUPT_ROUNDS);
+        assert_holds(3, faults(0, 0, 2, 1), ABRUPT_ROUNDS);
     }
 
     #[test]
-    #[ignore = "in the nightly run"]
-    fn four_nodes_and_more_faults() {
-        holds(4, faults(1, 1, 0, 0), ABRUPT_ROUNDS);
-        holds(4, faults(0, 0, 1, 1), LATE_ROUNDS);
-        holds(4, faults(1, 1, 1, 1), ROUNDS);
-        holds(4, faults(0, 0, 2, 2), ROUNDS);
+    #[ignore = "slow; runs nightly"]
+    fn four_nodes_converge_after_many_faults() {
+        assert_holds(4, faults(1, 1, 0, 0), ABRUPT_ROUNDS);
+        assert_holds(4, faults(0, 0, 1, 1), LATE_ROUNDS);
+        assert_holds(4, faults(1, 1, 1, 1), ROUNDS);
+        assert_holds(4, faults(0, 0, 2, 2), ROUNDS);
     }
 }
 
-// ---- the model can fail --------------------------------------------------------------------------------------
+// ---- the model detects deliberate bugs
+// -----------------------------------------------------------------------
 
 #[test]
-fn finds_a_missing_rule() {
-    is_found(Mistake::OnlyMostLost, 3, faults(1, 0, 1, 0), ROUNDS);
+fn model_detects_missing_removal_rule() {
+    assert_detected(Bug::OnlyMostLost, 3, faults(1, 0, 1, 0), ROUNDS);
 }
 
 #[test]
-fn finds_ignored_witnesses() {
-    is_found(Mistake::WitnessesIgnored, 3, faults(0, 0, 1, 0), ROUNDS);
+fn model_detects_removal_of_reachable_member() {
+    assert_detected(Bug::WitnessesIgnored, 3, faults(0, 0, 1, 0), ROUNDS);
 }
 
 #[test]
-fn finds_members_that_never_return() {
-    is_found(Mistake::NoReturn, 3, faults(0, 0, 2, 1), ROUNDS);
+fn model_detects_missing_readmission() {
+    assert_detected(Bug::NoReturn, 3, faults(0, 0, 2, 1), ROUNDS);
 }
 
 #[test]
-fn finds_missing_corrections() {
-    is_found(Mistake::NoCorrection, 3, faults(1, 1, 1, 0), ROUNDS);
+fn model_detects_missing_corrections() {
+    assert_detected(Bug::NoCorrection, 3, faults(1, 1, 1, 0), ROUNDS);
 }
 
-/// Without a refutation a removed member would return nowhere while others hear it.
+/// Without a refutation, a member that one node has removed would never be readmitted there, even though
+/// other nodes still hear from it.
 #[test]
-fn finds_missing_refutations() {
-    is_found(Mistake::NoRefutation, 3, faults(1, 1, 1, 0), ROUNDS);
+fn model_detects_missing_refutations() {
+    assert_detected(Bug::NoRefutation, 3, faults(1, 1, 1, 0), ROUNDS);
 }

@@ -1,4 +1,5 @@
-//! When acknowledgements are written: with other frames, at once if a caller waits, and otherwise late and together.
+//! Tests the timing of acknowledgements. They are piggybacked on other frames, sent immediately if a caller
+//! is waiting, and otherwise delayed and batched.
 
 use crate::world::{World, cluster, id};
 use devts_proto::Config;
@@ -8,7 +9,7 @@ use std::time::Duration;
 const SECOND: Duration = Duration::from_secs(1);
 
 #[test]
-fn a_request_and_its_reply_take_one_write_each() {
+fn acks_are_piggybacked_on_requests_and_replies() {
     let mut world = cluster(2);
     world.run(SECOND);
     let before = world.hosts[0].writes + world.hosts[1].writes;
@@ -18,25 +19,25 @@ fn a_request_and_its_reply_take_one_write_each() {
     }
     assert_eq!(world.hosts[0].seen.replies.len(), 100);
     let writes = world.hosts[0].writes + world.hosts[1].writes - before;
-    assert!((200..=210).contains(&writes), "{writes} writes, of which a few are heartbeats");
+    assert!((200..=210).contains(&writes), "{writes} writes; expected 200 plus a few heartbeats");
 }
 
 #[test]
-fn a_caller_that_waits_for_a_receipt_gets_it_after_one_round_trip() {
+fn confirmed_send_completes_after_one_round_trip() {
     let mut world = cluster(2);
     world.run(SECOND);
     for receipt in 0..3 {
         let sent = world.now;
         world.hosts[0].engine.send_confirmed(id(2), 0, &[0; 8], receipt).unwrap();
-        world.perform(0);
+        world.drive(0);
         world.run(SECOND / 10);
-        let came = sent + 2 * world.latency;
-        assert_eq!(world.hosts[0].seen.receipts.last(), Some(&(receipt, came)));
+        let delivered = sent + 2 * world.latency;
+        assert_eq!(world.hosts[0].seen.receipts.last(), Some(&(receipt, delivered)));
     }
 }
 
 #[test]
-fn a_caller_that_waits_for_room_gets_it_after_one_round_trip() {
+fn full_session_regains_capacity_after_one_round_trip() {
     let mut config = Config::default();
     config.session = 128 << 10;
     let mut world = World::with(1, config);
@@ -47,17 +48,22 @@ fn a_caller_that_waits_for_room_gets_it_after_one_round_trip() {
         let refused =
             (0..200).map(|_| world.hosts[0].engine.send(id(2), 0, &[0; 1000])).find_map(Result::err);
         assert_eq!(refused, Some(CallError::Full));
-        let (full, rooms) = (world.now, world.hosts[0].seen.rooms);
-        world.perform(0);
-        while world.hosts[0].seen.rooms == rooms {
+        let full = world.now;
+        let capacity_signals = world.hosts[0].seen.capacity_signals;
+        world.drive(0);
+        while world.hosts[0].seen.capacity_signals == capacity_signals {
             world.run(Duration::from_millis(1));
-            assert!(world.now <= full + 3 * world.latency, "no room after {:?}", world.now.since(full));
+            assert!(
+                world.now <= full + 3 * world.latency,
+                "the session is still full after {:?}",
+                world.now.since(full)
+            );
         }
     }
 }
 
 #[test]
-fn nodes_that_compare_their_positions_while_events_flow_come_to_an_end() {
+fn position_exchange_traffic_does_not_grow_under_load() {
     let mut world = cluster(3);
     world.latency = Duration::from_millis(50);
     world.run(SECOND);

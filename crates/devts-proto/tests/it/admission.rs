@@ -1,6 +1,6 @@
-//! The user's rule on peers: where it is asked, and what a refused node learns.
+//! Tests the user-defined admission rule: when it is consulted, and what a rejected node observes.
 
-use crate::local_node::{LocalNode, encoded, greeting};
+use crate::local_node::{LocalNode, encoded, handshake_frames};
 use crate::world::{World, id};
 use bytes::Bytes;
 use devts_proto::checksum::crc32c;
@@ -9,14 +9,14 @@ use devts_proto::engine::{Output, Refusal};
 use devts_proto::wire::{Decoder, Frame, KNOWS_NOT_ADMITTED, RefuseCode};
 use std::time::Duration;
 
-/// Refuses node 3.
+/// An admission rule that rejects node 3.
 fn rule(claim: &Claim, names: &[String]) -> Result<(), String> {
     assert_eq!(names, ["n".to_string()]);
-    if claim.life.node == id(3) { Err("no place for 3".into()) } else { Ok(()) }
+    if claim.life.node == id(3) { Err("node 3 is not allowed".into()) } else { Ok(()) }
 }
 
 #[test]
-fn a_node_that_the_rule_refuses_does_not_join() {
+fn node_rejected_by_admission_rule_does_not_join() {
     for must_join in [false, true] {
         let mut world = World::new(1);
         world.certificates = (0..3).map(|host| (host, vec!["n".to_string()])).collect();
@@ -35,9 +35,10 @@ fn a_node_that_the_rule_refuses_does_not_join() {
     }
 }
 
-/// The certificate of node 3 is renewed with a wrong name, or that of the others is and node 3 refuses them. The links end later.
+/// Either node 3 or both other nodes renew their certificate with a name that the other side rejects. The
+/// rule takes effect when the existing links break and have to be re-established.
 #[test]
-fn a_member_that_is_refused_by_all_others_finds_itself_alone() {
+fn member_rejected_by_all_peers_becomes_isolated() {
     let second = Duration::from_secs(1);
     for renewed in [&[2][..], &[0, 1]] {
         let mut world = World::new(1);
@@ -57,7 +58,7 @@ fn a_member_that_is_refused_by_all_others_finds_itself_alone() {
         }
         assert!(world.views_agree());
         renew(&mut world, renewed, "wrong");
-        (0..2).for_each(|host| world.cut(host, 2));
+        (0..2).for_each(|host| world.break_streams(host, 2));
         let is_alone = |world: &World| world.view(2) == [id(3)] && world.view(0) == [id(1), id(2)];
         assert!(world.run_until(10 * second, is_alone), "{renewed:?}");
         let changes = world.hosts[2].seen.changes.len();
@@ -68,14 +69,14 @@ fn a_member_that_is_refused_by_all_others_finds_itself_alone() {
     }
 }
 
-/// Node 1 refuses node 3, and node 2 admits it.
+/// Node 1 rejects node 3, but node 2 admits it and can relay between them.
 #[test]
-fn a_member_that_only_one_refuses_stays_linked_to_it_through_others() {
+fn member_rejected_by_one_peer_stays_connected_through_relay() {
     let mut world = World::new(1);
     world.start(1, &[]);
-    world.hosts[0]
-        .engine
-        .admit_by(|claim, _| if claim.life.node == id(3) { Err("no place for 3".into()) } else { Ok(()) });
+    world.hosts[0].engine.admit_by(|claim, _| {
+        if claim.life.node == id(3) { Err("node 3 is not allowed".into()) } else { Ok(()) }
+    });
     world.start(2, &[0]);
     world.run(Duration::from_secs(1));
     world.start(3, &[1]);
@@ -88,7 +89,7 @@ fn a_member_that_only_one_refuses_stays_linked_to_it_through_others() {
 }
 
 #[test]
-fn a_joiner_does_not_join_through_a_seed_that_its_rule_refuses() {
+fn joiner_applies_its_admission_rule_to_seeds() {
     let mut world = World::new(1);
     world.certificates = (0..3).map(|host| (host, vec!["n".to_string()])).collect();
     world.start(3, &[]);
@@ -99,14 +100,17 @@ fn a_joiner_does_not_join_through_a_seed_that_its_rule_refuses() {
         world.run(Duration::from_secs(60));
         let seen = &world.hosts[joiner].seen;
         assert_eq!((seen.refused[0], seen.joined.is_some()), (Refusal::NotAdmitted, seeds.len() == 2));
-        assert!(seen.joined.is_none() || seen.refused.len() == 1, "a member learns it once");
+        assert!(
+            seen.joined.is_none() || seen.refused.len() == 1,
+            "a node that joins reports the refusal only once"
+        );
         world.leave(joiner);
     }
 }
 
-/// Members that cannot reach each other directly know nothing of the other's certificate.
+/// Members that are connected through a relay never see each other's certificate.
 #[test]
-fn the_rule_is_not_asked_about_relayed_links() {
+fn admission_rule_is_skipped_for_relayed_links() {
     let mut world = World::new(1);
     world.certificates = (0..3).map(|host| (host, vec!["n".to_string()])).collect();
     world.blocked.extend([(0, 2)]);
@@ -121,20 +125,20 @@ fn the_rule_is_not_asked_about_relayed_links() {
 }
 
 #[test]
-fn older_nodes_get_a_refusal_that_they_know() {
+fn older_nodes_receive_backward_compatible_refusal_code() {
     for (features, expected) in [(0, RefuseCode::ClusterFull), (KNOWS_NOT_ADMITTED, RefuseCode::NotAdmitted)]
     {
         let mut local = LocalNode::new();
-        local.engine.admit_by(|_, _| Err("nobody".into()));
+        local.engine.admit_by(|_, _| Err("rejected".into()));
         let link = local.accept();
-        let [Frame::Hello(mut hello), claim, _] = greeting(2) else { unreachable!() };
+        let [Frame::Hello(mut hello), claim, _] = handshake_frames(2) else { unreachable!() };
         hello.features = features;
         let bytes = [encoded(&Frame::Hello(hello)), encoded(&claim)].concat();
         local.engine.handle_received(local.now, link, Bytes::from(bytes));
         let last = loop {
             match local.engine.poll_output(local.now) {
                 Output::Close { last, .. } => break last,
-                Output::Wait(_) => panic!("the link stays"),
+                Output::Wait(_) => panic!("the link was not closed"),
                 _ => {}
             }
         };
@@ -146,6 +150,6 @@ fn older_nodes_get_a_refusal_that_they_know() {
             Frame::Refuse { reason, text, .. } => Some((reason, text)),
             _ => None,
         });
-        assert_eq!(refuse, Some((expected, "nobody".into())));
+        assert_eq!(refuse, Some((expected, "rejected".into())));
     }
 }

@@ -1,4 +1,4 @@
-//! A certificate can be bound to node ids. Its node can then use no other id.
+//! Tests certificates that are bound to node ids. A node with such a certificate cannot use any other id.
 
 use crate::world::{World, id};
 use devts_proto::engine::Refusal;
@@ -11,7 +11,7 @@ fn bound_to(nodes: &[u64]) -> Vec<String> {
     nodes.iter().map(|node| format!("urn:devts:node:{}", id(*node))).collect()
 }
 
-/// A cluster of one node with a certificate for each of these ids, and the certificates of the next hosts.
+/// Starts node 1. Host `i` will present a certificate that is bound to the ids in `certificates[i]`.
 fn world(certificates: &[&[u64]]) -> World {
     let mut world = World::new(1);
     world.certificates = certificates.iter().map(|nodes| bound_to(nodes)).enumerate().collect();
@@ -20,7 +20,7 @@ fn world(certificates: &[&[u64]]) -> World {
 }
 
 #[test]
-fn a_node_joins_with_a_certificate_for_its_id_or_for_none() {
+fn node_joins_with_matching_or_unbound_certificate() {
     let mut world = world(&[&[1], &[7, 2], &[]]);
     for node in 2..=3 {
         world.start_with(node, &[0], true, 1000);
@@ -30,7 +30,7 @@ fn a_node_joins_with_a_certificate_for_its_id_or_for_none() {
 }
 
 #[test]
-fn a_node_with_the_certificate_of_another_id_does_not_join() {
+fn node_with_certificate_for_another_id_cannot_join() {
     for must_join in [false, true] {
         let mut world = world(&[&[1], &[3]]);
         world.start_with(2, &[0], must_join, 1000);
@@ -53,14 +53,15 @@ fn a_joiner_refuses_a_seed_with_the_certificate_of_another_id() {
             (world.hosts[1].seen.refused[0], &world.hosts[1].seen.joined),
             (Refusal::IdMismatch, &None)
         );
-        assert_eq!(world.hosts[0].seen.refused[0], Refusal::IdMismatch, "the seed learns it too");
+        assert_eq!(world.hosts[0].seen.refused[0], Refusal::IdMismatch, "the seed reports the mismatch too");
         assert_eq!(world.view(0), [id(1)]);
     }
 }
 
-/// A newer process normally replaces one with the same id.
+/// Without the certificate check, a process with a higher boot number would replace the member that has the
+/// same id.
 #[test]
-fn a_stranger_cannot_replace_a_member() {
+fn node_with_wrong_certificate_cannot_replace_a_member() {
     let mut world = world(&[&[1], &[2], &[3], &[3]]);
     world.start(2, &[0]);
     world.run(Duration::from_secs(1));
@@ -74,7 +75,7 @@ fn a_stranger_cannot_replace_a_member() {
 }
 
 #[test]
-fn a_malformed_id_is_no_missing_one() {
+fn malformed_certificate_id_is_not_treated_as_unbound() {
     let bound = |name: &str| bound_ids(&[name.to_string()]);
     assert_eq!(bound("urn:devts:node:00000000000000aB"), [Some(id(0xAB))]);
     assert_eq!(bound("URN:devts:node:0000000000000001"), [Some(id(1))]);

@@ -1,4 +1,4 @@
-//! Short-lived nodes with random ids that join, emit and are killed, one after the other: what they cost the others.
+//! Measures what churn costs the permanent members, as short-lived nodes with new ids join, emit and crash.
 
 use crate::world::{World, address, cluster, id};
 use allocation_counter::measure;
@@ -6,7 +6,7 @@ use std::time::Duration;
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// Starts and kills nodes that live for ten seconds each.
+/// Starts `workers` nodes in sequence, and kills each after ten seconds.
 fn churn(world: &mut World, workers: u64) {
     for worker in 0..workers {
         let worker = world.start(1000 + worker * 7919 % 1000, &[0, 1]);
@@ -17,7 +17,8 @@ fn churn(world: &mut World, workers: u64) {
     }
 }
 
-/// The dials of the three permanent nodes in the minute after that, and the bytes that the first one holds.
+/// Returns how many dials the three permanent nodes make in the minute after the churn, and the heap size of
+/// the first node's engine.
 fn cost_after(workers: u64) -> (usize, i64) {
     let mut world = cluster(3);
     churn(&mut world, workers);
@@ -29,12 +30,14 @@ fn cost_after(workers: u64) -> (usize, i64) {
 
 #[test]
 fn the_cost_of_failed_members_is_bounded() {
-    let (few, many) = (cost_after(70), cost_after(170));
+    let few = cost_after(70);
+    let many = cost_after(170);
     assert!(many.0 <= 150 && many.0 <= few.0 * 3 / 2, "dials: {few:?}, {many:?}");
     assert!(many.1 <= few.1 * 5 / 4, "bytes: {few:?}, {many:?}");
 }
 
-/// It restarts without seeds at its old address, so only the others can find it, among a hundred dead nodes.
+/// The node restarts at its old address without seed addresses. The other members have to find it by
+/// dialling, while they also remember a hundred dead nodes.
 #[test]
 fn a_node_restarted_behind_a_partition_is_found_again() {
     let mut world = cluster(4);
@@ -45,7 +48,8 @@ fn a_node_restarted_behind_a_partition_is_found_again() {
     world.blocked.extend([(0, restarted), (1, restarted), (2, restarted)]);
     world.kill(3);
     world.hosts.swap(3, restarted); // the new process listens at the old address
-    (world.hosts[3].address, world.hosts[restarted].address) = (address(3), address(restarted));
+    world.hosts[3].address = address(3);
+    world.hosts[restarted].address = address(restarted);
     world.run(60 * SECOND);
     assert_eq!(world.view(3), [id(4)]);
     world.blocked.clear();

@@ -1,4 +1,4 @@
-//! Clusters with different names stay apart, also when an address of one leads to the other.
+//! Tests that clusters with different names stay separate, even if a node of one dials a node of the other.
 
 use crate::world::{World, address, id};
 use devts_proto::Config;
@@ -13,7 +13,7 @@ fn named(name: &str) -> Config {
     config
 }
 
-/// A world with one node of each cluster, by its index.
+/// Starts two single-node clusters with the given names.
 fn founders(names: [&str; 2]) -> World {
     let mut world = World::new(1);
     for (index, name) in names.into_iter().enumerate() {
@@ -24,27 +24,27 @@ fn founders(names: [&str; 2]) -> World {
 }
 
 #[test]
-fn a_joiner_passes_over_seed_addresses_of_another_cluster() {
+fn joiner_skips_seeds_of_another_cluster() {
     let mut world = founders(["orders", "billing"]);
     world.config = named("orders");
     world.start_with(3, &[1, 0], true, 1000);
     world.run(MINUTE);
     assert_eq!([0, 1, 2].map(|host| world.view(host)), [vec![id(1), id(3)], vec![id(2)], vec![id(1), id(3)]]);
-    assert_eq!(world.hosts[2].seen.refused, [Refusal::NotThatNode], "the joiner learns it once");
+    assert_eq!(world.hosts[2].seen.refused, [Refusal::NotThatNode], "the refusal is reported only once");
 }
 
 #[test]
 fn a_node_that_reaches_only_other_clusters_does_not_join() {
-    for (own, other) in [("orders", "billing"), ("orders", ""), ("", "billing")] {
+    for (joiner_name, cluster_name) in [("orders", "billing"), ("orders", ""), ("", "billing")] {
         for must_join in [false, true] {
-            let mut world = founders([other, other]);
-            world.config = named(own);
+            let mut world = founders([cluster_name, cluster_name]);
+            world.config = named(joiner_name);
             world.start_with(3, &[0], must_join, 1000);
             world.run(Duration::from_secs(1));
             assert_eq!(
                 world.hosts[2].seen.refused.first(),
                 Some(&Refusal::NotThatNode),
-                "{own:?} joins {other:?}"
+                "{joiner_name:?} joins {cluster_name:?}"
             );
             assert_eq!(world.hosts[2].seen.joined, None);
             assert_eq!(world.view(0), [id(1)]);
@@ -52,9 +52,9 @@ fn a_node_that_reaches_only_other_clusters_does_not_join() {
     }
 }
 
-/// The address of a member that ended is given to a node of another cluster, which has the same id.
+/// A crashed member's address is reassigned to a node that has the same id but belongs to another cluster.
 #[test]
-fn an_address_that_changes_hands_does_not_merge_clusters() {
+fn reused_address_does_not_merge_clusters() {
     let mut world = founders(["orders", "billing"]);
     world.config = named("orders");
     let lost = world.start(3, &[0]);

@@ -1,4 +1,5 @@
-//! Dial-back: nodes learn whether others reach them at their advertised address, and unreachable ones stay members.
+//! Tests dial-back, by which a node learns whether peers can reach its advertised address. A node that cannot
+//! be dialled remains a member.
 
 use crate::world::{World, address, id};
 use devts_proto::engine::DialBack;
@@ -29,28 +30,29 @@ fn the_sponsor_dials_a_joiner_back_and_reports_the_result() {
     assert_eq!(
         world.hosts[0].seen.dialled_back,
         [(id(2), address(0), DialBack::Reached)],
-        "the founder learns it once"
+        "the founder is dialled back only once"
     );
     assert!(world.hosts.iter().all(|host| host.engine.counters().misbehaved == 0));
 }
 
 #[test]
-fn a_silent_address_is_dialled_three_times() {
+fn dial_back_tries_unresponsive_address_three_times() {
     let mut world = World::new(1);
     world.start(1, &[]);
     world.start(2, &[]);
-    world.vanish(1);
+    world.power_off(1);
     let host = world.start_at(3, &[0], address(1));
     world.run(SECOND);
     assert_eq!(world.hosts[host].seen.dialled_back, [(id(1), address(1), DialBack::NoAnswer)]);
     assert_eq!(world.dialled[&(0, address(1))], 3);
 }
 
-/// Two members that nobody can dial have a tunnel. It moves to another relay when the first one is gone, however it ended.
+/// Two members that cannot be dialled communicate through a tunnel. The tunnel must fail over to another
+/// relay whether the first relay leaves, crashes or loses power.
 #[test]
 fn undialable_members_stay_linked_when_their_relay_is_gone() {
     for advertised in [nowhere(), address(3)] {
-        for end in [World::leave, World::kill, World::vanish] {
+        for end in [World::leave, World::kill, World::power_off] {
             let mut world = World::new(1);
             world.start(1, &[]);
             let hidden = [2, 3].map(|node| world.start_at(node, &[0], advertised));
@@ -71,9 +73,10 @@ fn undialable_members_stay_linked_when_their_relay_is_gone() {
     }
 }
 
-/// Nobody listens at the advertised IP addresses, as after their machines were replaced. The member that relays the link has seen the real ones.
+/// The advertised IP addresses are stale, as they would be after the machines were replaced. The relay has
+/// seen the real addresses and passes them on.
 #[test]
-fn members_that_advertise_old_addresses_have_a_direct_link() {
+fn members_with_stale_advertised_addresses_connect_directly() {
     let mut world = World::new(1);
     world.start(1, &[]);
     let old = |host: usize| SocketAddr::from(([10, 0, 0, 9], address(host).port()));

@@ -1,7 +1,9 @@
-//! Two processes with one node id. A joiner waits while another process uses its id. If both are members nevertheless, the newer one stays, and
-//! each learns the other's address.
+//! Tests two processes that use the same node id.
+//!
+//! A joiner waits while another process uses its id. If both processes become members anyway, the newer
+//! process wins, and each learns the other's address.
 
-use crate::local_node::{LocalNode, greeting, hello};
+use crate::local_node::{LocalNode, handshake_frames, hello};
 use crate::world::{World, address, cluster, id};
 use devts_proto::engine::{ChangeKind, Output, Refusal, Target};
 use devts_proto::id::NodeId;
@@ -15,7 +17,8 @@ fn nodes(ids: &[u64]) -> Vec<NodeId> {
     ids.iter().copied().map(id).collect()
 }
 
-/// The second process waits for the first, and both learn of each other. No view changes.
+/// Asserts that the second process waits for the first, that both are notified of the conflict, and that no
+/// view changes.
 fn assert_waits(world: &mut World, first: usize, second: usize) {
     let before = joins_and_removals(world);
     world.run(65 * SECOND);
@@ -32,7 +35,7 @@ fn assert_waits(world: &mut World, first: usize, second: usize) {
     assert_eq!(joins_and_removals(world), before);
 }
 
-/// The number of members that were added to a view or removed from one, over all hosts.
+/// Counts the members added to or removed from a view, summed over all hosts.
 fn joins_and_removals(world: &World) -> usize {
     let changes = world.hosts.iter().flat_map(|host| &host.seen.changes);
     changes.filter(|(kind, _)| *kind != ChangeKind::Updated).count()
@@ -47,23 +50,24 @@ fn a_running_process_keeps_its_id_until_it_leaves() {
     assert!(world.run_until(2 * SECOND, World::views_agree));
     let before = joins_and_removals(&world);
     world.run(60 * SECOND);
-    assert_eq!(joins_and_removals(&world), before, "it replaces the first process once");
+    assert_eq!(joins_and_removals(&world), before, "the first process is replaced only once");
 }
 
-/// Once the first has left there is no cluster to join.
+/// After the first process leaves, there is no cluster left to join.
 #[test]
-fn a_second_process_waits_although_the_first_is_its_only_seed() {
+fn duplicate_id_waits_even_if_original_is_its_only_seed() {
     let mut world = cluster(1);
-    world.run(SECOND); // the boot number is the time
+    world.run(SECOND); // boot numbers come from the clock, so this gives the second process a higher one
     let second = world.start(1, &[0]);
     assert_waits(&mut world, 0, second);
     world.leave(0);
     assert!(world.run_until(5 * SECOND, |world| world.hosts[second].seen.joined.is_some()));
 }
 
-/// The second process has a copy of the first one's configuration, whose only seed is the first one itself.
+/// The second process uses a copy of the first process's configuration, in which the only seed address is
+/// that of the first process.
 #[test]
-fn a_second_process_joins_the_others_once_the_first_has_left() {
+fn duplicate_id_joins_after_original_leaves() {
     for must_join in [false, true] {
         let mut world = cluster(3);
         let second = world.start_with(1, &[0], must_join, 5000);
@@ -74,9 +78,9 @@ fn a_second_process_joins_the_others_once_the_first_has_left() {
     }
 }
 
-/// Its clock was set back, so it looks like the older one.
+/// The second process's clock was set back, so it appears to be the older process.
 #[test]
-fn a_second_process_with_a_lower_boot_number_waits_too() {
+fn duplicate_id_with_lower_boot_number_also_waits() {
     let mut world = cluster(3);
     let second = world.start_with(3, &[0], true, 3);
     assert_waits(&mut world, 2, second);
@@ -85,18 +89,18 @@ fn a_second_process_with_a_lower_boot_number_waits_too() {
     assert!(world.life(second).boot > world.life(2).boot);
 }
 
-/// The first process is still in all views when the second one joins.
+/// The crashed process is still in all views when its replacement joins.
 #[test]
 fn a_restarted_process_replaces_a_crashed_one_at_once() {
-    for vanishes in [false, true] {
+    for loses_power in [false, true] {
         let mut world = cluster(3);
-        if vanishes {
-            world.vanish(2)
+        if loses_power {
+            world.power_off(2)
         } else {
             world.kill(2)
         }
         let restarted = world.start(3, &[0, 1]);
-        assert!(world.run_until(SECOND / 10, World::views_agree), "{vanishes}");
+        assert!(world.run_until(SECOND / 10, World::views_agree), "{loses_power}");
         world.run(60 * SECOND);
         assert_eq!(
             (&world.hosts[restarted].seen.older[..], world.hosts[restarted].seen.id_in_use),
@@ -105,8 +109,11 @@ fn a_restarted_process_replaces_a_crashed_one_at_once() {
     }
 }
 
-/// Two supervisors restart a process with the same id within 10 s after it ended or was refused, and after 30 s without a join. `apart`: the
-/// two cannot reach each other. Returns how often the view of a third node changed in ten minutes.
+/// Simulates two supervisors that each run a process with the same id. A supervisor restarts its process
+/// within 10 s if it stops or is refused, or if it has not joined after 30 s. If `apart` is set, the two
+/// processes cannot reach each other.
+///
+/// Returns the number of view changes on a third node over ten minutes.
 fn two_supervisors(apart: bool) -> usize {
     let mut world = cluster(3);
     let start = |world: &mut World| {
@@ -135,14 +142,16 @@ fn two_supervisors(apart: bool) -> usize {
 }
 
 #[test]
-fn two_supervisors_do_not_evict_each_others_processes_for_ever() {
+fn supervised_processes_with_same_id_do_not_keep_evicting_each_other() {
     let changes = [false, true].map(two_supervisors);
     assert!(changes.iter().all(|changes| *changes <= 5), "{changes:?}");
 }
 
-// ---- both are members --------------------------------------------------------------------------------------
+// ---- both are members
+// --------------------------------------------------------------------------------------
 
-/// Starts a second process with this id. It founds its own cluster, since it is isolated at first.
+/// Starts a second process with the id `node`. The process is isolated at first, so it founds its own
+/// cluster.
 fn add_newer_process(world: &mut World, node: u64, seeds: &[usize]) -> usize {
     let second = world.hosts.len();
     let before = world.blocked.clone();
@@ -163,7 +172,7 @@ fn assert_both_learn_of_each_other(world: &World, older: usize, newer: usize) {
 }
 
 #[test]
-fn two_members_with_one_id_learn_of_each_other() {
+fn members_with_same_id_are_both_notified() {
     let mut world = cluster(4);
     let newer = add_newer_process(&mut world, 4, &[0]);
     world.run(10 * SECOND);
@@ -175,7 +184,8 @@ fn two_members_with_one_id_learn_of_each_other() {
     }
 }
 
-/// The older one redirects it to other members, two of which it cannot reach. Once a member has accepted it, the older one stops.
+/// The older process redirects the newer process to three other members, two of which are unreachable. The
+/// older process stops once a member has accepted the newer process.
 #[test]
 fn a_newer_process_is_redirected_until_it_reaches_a_member() {
     let mut world = cluster(4);
@@ -187,7 +197,7 @@ fn a_newer_process_is_redirected_until_it_reaches_a_member() {
 }
 
 #[test]
-fn an_older_process_yields_to_a_newer_one_that_it_cannot_reach() {
+fn older_process_yields_to_unreachable_newer_process() {
     let mut world = cluster(3);
     world.blocked.extend([(2, 3), (3, 2)]);
     let newer = add_newer_process(&mut world, 3, &[0]);
@@ -195,9 +205,9 @@ fn an_older_process_yields_to_a_newer_one_that_it_cannot_reach() {
     assert_eq!(world.hosts[newer].seen.older, []);
 }
 
-/// The members protect a process for ten minutes after it has replaced another one.
+/// After a process has replaced another, the members protect it from being replaced for ten minutes.
 #[test]
-fn a_third_process_waits_for_the_second_which_has_just_replaced_the_first() {
+fn recent_replacement_is_protected_from_third_process() {
     let mut world = cluster(4);
     let second = add_newer_process(&mut world, 4, &[0]);
     world.run(10 * SECOND);
@@ -210,9 +220,10 @@ fn a_third_process_waits_for_the_second_which_has_just_replaced_the_first() {
     assert!(world.run_until(5 * SECOND, World::views_agree));
 }
 
-/// A joiner looks for the other process, which one seed knows, when another cluster admits it through the other seed.
+/// One seed knows of another process with the joiner's id. While the joiner is probing that process, a
+/// different cluster admits it through the second seed.
 #[test]
-fn a_joiner_stops_waiting_for_its_id_once_it_is_a_member() {
+fn joiner_abandons_duplicate_id_check_once_admitted() {
     let mut world = cluster(2);
     world.start(3, &[]);
     let newer = world.start(2, &[2, 0]);
@@ -222,9 +233,9 @@ fn a_joiner_stops_waiting_for_its_id_once_it_is_a_member() {
     assert_eq!(world.view(newer), nodes(&[1, 2, 3]));
 }
 
-/// A cluster admits the joiner through one seed while it asks the other one for a process with its id.
+/// The joiner is admitted through one seed while it is still asking the other seed whether its id is in use.
 #[test]
-fn an_answer_about_the_id_that_arrives_after_the_join_opens_no_link() {
+fn late_duplicate_id_response_does_not_open_link() {
     let mut joiner = LocalNode::joining(Config::default(), 2);
     let [first, second, question] = [1, 2, 3].map(LinkId);
     let answer =
@@ -232,7 +243,7 @@ fn an_answer_about_the_id_that_arrives_after_the_join_opens_no_link() {
     joiner.engine.handle_link_up(joiner.now, first);
     joiner.engine.handle_link_up(joiner.now, second);
     joiner.receive_frame(first, &answer(2, 0));
-    greeting(2)[1..].iter().for_each(|frame| joiner.receive_frame(first, frame));
+    handshake_frames(2)[1..].iter().for_each(|frame| joiner.receive_frame(first, frame));
     joiner.receive_frame(second, &answer(3, 9));
     joiner.engine.handle_link_up(joiner.now, question);
     joiner.receive_frame(first, &Frame::Welcome { baseline: vec![], donors: vec![], last: true });
@@ -241,19 +252,22 @@ fn an_answer_about_the_id_that_arrives_after_the_join_opens_no_link() {
     assert!(joiner.is_closed(question));
 }
 
-/// One member still takes the crashed predecessor for alive when another one has admitted the joiner.
+/// One member has already admitted the joiner, while another member still believes that the joiner's crashed
+/// predecessor is alive.
 #[test]
-fn a_refusal_of_a_joiner_does_not_stop_a_member() {
+fn late_join_refusal_does_not_stop_admitted_member() {
     let mut joiner = LocalNode::joining(Config::default(), 2);
     let [first, second] = [1, 2].map(LinkId);
     joiner.engine.handle_link_up(joiner.now, first);
     joiner.engine.handle_link_up(joiner.now, second);
     joiner.receive_frame(first, &Frame::Hello(Hello { joining: false, ..hello(2) }.into()));
-    greeting(2)[1..].iter().for_each(|frame| joiner.receive_frame(first, frame));
+    handshake_frames(2)[1..].iter().for_each(|frame| joiner.receive_frame(first, frame));
     joiner.receive_frame(first, &Frame::Welcome { baseline: vec![], donors: vec![], last: true });
     assert!(joiner.outputs.contains(&Output::Joined { donors: vec![] }));
     joiner.outputs.clear();
-    let (min_version, max_version, at) = (MIN_VERSION, MAX_VERSION, Some(address(7)));
+    let min_version = MIN_VERSION;
+    let max_version = MAX_VERSION;
+    let at = Some(address(7));
     let refusal =
         Frame::Refuse { reason: Refusal::Superseded, min_version, max_version, text: String::new(), at };
     joiner.receive_frame(second, &refusal);

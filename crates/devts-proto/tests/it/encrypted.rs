@@ -1,4 +1,5 @@
-//! Nodes whose links are all encrypted compute no checksums for events and calls, and understand nodes that do.
+//! Tests that encrypted nodes skip the checksums of events and calls, and still interoperate with nodes that
+//! compute them.
 
 use crate::world::{World, id};
 use devts_proto::checksum::crc32c;
@@ -10,24 +11,24 @@ const EVENTS: u64 = 20;
 const LEN: usize = 10_000;
 
 thread_local! {
-    static SUMMED: Cell<usize> = const { Cell::new(0) };
+    static CHECKSUMMED: Cell<usize> = const { Cell::new(0) };
 }
 
-fn counted(crc: u32, bytes: &[u8]) -> u32 {
-    SUMMED.set(SUMMED.get() + bytes.len());
+fn counting_checksum(crc: u32, bytes: &[u8]) -> u32 {
+    CHECKSUMMED.set(CHECKSUMMED.get() + bytes.len());
     crc32c(crc, bytes)
 }
 
-/// The bytes whose checksum was computed while each of two nodes sent events and a call to the other.
-fn summed(encrypted: [bool; 2]) -> usize {
+/// Returns the number of bytes that were checksummed while two nodes exchanged events and requests.
+fn checksummed_bytes(encrypted: [bool; 2]) -> usize {
     let mut world = World::new(1);
-    world.config.checksum = counted;
+    world.config.checksum = counting_checksum;
     for (host, encrypted) in encrypted.into_iter().enumerate() {
         world.config.encrypted = encrypted;
         world.start(host as u64 + 1, if host == 0 { &[] } else { &[0] });
     }
     world.run(SECOND);
-    SUMMED.set(0);
+    CHECKSUMMED.set(0);
     for host in 0..2 {
         for _ in 0..EVENTS {
             world.emit_sized(host, LEN);
@@ -39,14 +40,14 @@ fn summed(encrypted: [bool; 2]) -> usize {
         assert_eq!(world.events(host, 1 - host), (1..=EVENTS).collect::<Vec<_>>());
         assert_eq!(world.hosts[host].seen.replies.len(), 1);
     }
-    SUMMED.get()
+    CHECKSUMMED.get()
 }
 
 #[test]
-fn only_plaintext_has_checksums() {
+fn payload_checksums_are_skipped_on_encrypted_links() {
     let sent = 2 * EVENTS as usize * LEN;
-    assert!(summed([true, true]) < sent / 10, "what is left is for heartbeats and credit");
+    assert!(checksummed_bytes([true, true]) < sent / 10, "only control frames are checksummed");
     for either in [[true, false], [false, true], [false, false]] {
-        assert!(summed(either) >= 2 * sent, "each event is summed at both ends");
+        assert!(checksummed_bytes(either) >= 2 * sent, "each event is checksummed at both ends");
     }
 }

@@ -1,6 +1,7 @@
-//! Lives that ended: how long they are remembered, for which of them events are kept, and what a member learns that was away meanwhile.
+//! Tests incarnations that have ended: how long they are remembered, whether their events are retained, and
+//! what a member learns about them after a partition.
 
-use crate::local_node::{LocalNode, address, event, greeting, hello, life};
+use crate::local_node::{LocalNode, address, event, handshake_frames, hello, life};
 use crate::world::{World, cluster, id};
 use bytes::Bytes;
 use devts_proto::checksum::crc32c;
@@ -11,10 +12,12 @@ use std::time::Duration;
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// The events of the first ones are no longer kept when it returns.
+/// By the time the member returns, the events of the oldest incarnations have been dropped, so it must report
+/// gaps for them.
 #[test]
-fn a_member_that_was_away_learns_of_every_life_that_emitted_meanwhile() {
-    let (mut world, away) = (cluster(3), 2);
+fn returning_member_gets_events_or_gap_for_every_short_lived_origin() {
+    let mut world = cluster(3);
+    let away = 2;
     world.blocked = [(0, away), (1, away)].into();
     world.run(10 * SECOND);
     let short = (0..100).map(|number| {
@@ -41,11 +44,12 @@ fn a_member_that_was_away_learns_of_every_life_that_emitted_meanwhile() {
     assert!((30..40).contains(&gaps.len()), "{gaps:?}");
 }
 
-/// Each process of a node runs for 20 hours, and passes on what it knows.
+/// Each process runs for 20 hours and passes the ages of ended incarnations on to its successor.
 #[test]
-fn a_node_that_restarts_every_day_forgets_lives_that_ended() {
+fn ended_origins_expire_across_daily_restarts() {
     let me = Me { life: life(1), address: address(1), kind: "local".into(), info: Bytes::new() };
-    let (mut now, mut ages) = (Instant::from_origin(Duration::from_secs(1)), Vec::new());
+    let mut now = Instant::from_origin(Duration::from_secs(1));
+    let mut ages = Vec::new();
     for day in 0..=2 {
         let mut engine = Engine::new(now, Config::default(), me.clone(), 7);
         engine.restore(&[(life(2), 5)].into());
@@ -57,13 +61,13 @@ fn a_node_that_restarts_every_day_forgets_lives_that_ended() {
             engine.handle_timeout(now);
             while !matches!(engine.poll_output(now), Output::Wait(_)) {}
         }
-        assert_eq!(engine.vector().contains_key(&life(2)), day < 2, "it is forgotten after 48 hours");
+        assert_eq!(engine.vector().contains_key(&life(2)), day < 2, "the origin is forgotten after 48 hours");
         ages.extend(engine.ended());
         now = now + Duration::from_secs(4 * 3600);
     }
 }
 
-/// A process of node 1 that has restored something.
+/// Starts a new process of node 1 after calling `restore` on its engine, and runs it for 20 seconds.
 fn restarted(restore: impl FnOnce(&mut Engine)) -> LocalNode {
     let life = Life { node: id(1), boot: 1000 };
     let mut local = LocalNode::prepared((life, "local"), Config::default(), 0, restore);
@@ -71,7 +75,7 @@ fn restarted(restore: impl FnOnce(&mut Engine)) -> LocalNode {
     local
 }
 
-/// The lives whose positions it announces on a new link.
+/// Returns the origins whose positions the node announces on a new link.
 fn announced(local: &mut LocalNode) -> Vec<Life> {
     let link = local.connect(2);
     let have = local.sent(link).into_iter();
@@ -79,12 +83,13 @@ fn announced(local: &mut LocalNode) -> Vec<Life> {
     have.flatten().map(|(origin, _)| origin).collect()
 }
 
-/// All of them count as ended when this process starts. The first one is its own, and nobody else may have those events.
+/// All restored incarnations count as having ended at startup. The oldest is a previous incarnation of this
+/// node, whose events may exist nowhere else.
 #[test]
-fn of_many_restored_lives_the_events_of_the_last_ones_and_its_own_are_kept() {
-    let own = Life { node: id(1), boot: 1 };
+fn restore_retains_events_of_recent_origins_and_own_node() {
+    let previous_self = Life { node: id(1), boot: 1 };
     let others = (2..=100).map(|boot| Life { node: id(200 - boot), boot });
-    let lives: Vec<Life> = core::iter::once(own).chain(others).collect();
+    let lives: Vec<Life> = core::iter::once(previous_self).chain(others).collect();
     let mut local = restarted(|engine| {
         for origin in &lives {
             engine.restore_events(*origin, 1, 1, &event(1));
@@ -99,12 +104,13 @@ fn of_many_restored_lives_the_events_of_the_last_ones_and_its_own_are_kept() {
         assert_eq!(sent.len(), 1, "{sent:?}");
         matches!(sent[0], Frame::Run { .. })
     };
-    assert!(is_kept(own) && is_kept(lives[99]) && !is_kept(lives[1]));
+    assert!(is_kept(previous_self) && is_kept(lives[99]) && !is_kept(lives[1]));
 }
 
-/// A member that was down for ten hours counts those lives as younger, and still announces them.
+/// A member that was down for ten hours considers these incarnations more recent than they are, and still
+/// announces them.
 #[test]
-fn a_joiner_gets_the_positions_of_lives_whose_events_are_no_longer_kept() {
+fn joiner_baseline_includes_expired_origins() {
     let mut local = restarted(|engine| {
         engine.restore(&[(life(5), 7)].into());
         engine.restore_age(life(5), Duration::from_secs(30 * 3600));
@@ -117,19 +123,20 @@ fn a_joiner_gets_the_positions_of_lives_whose_events_are_no_longer_kept() {
     assert!(baseline.expect("node 2 is joining").contains(&(life(5), 7)));
 }
 
-/// The joiner asks no donor for these events, which the donor may lack too.
+/// The joiner must not request the events of expired origins from a donor, since the donor may not have them
+/// either.
 #[test]
-fn a_joiner_knows_which_lives_are_long_over() {
+fn joiner_learns_which_origins_have_expired() {
     let mut joiner = LocalNode::joining(Config::default(), 1);
     let dial = joiner.outputs.iter().find_map(|output| match output {
         Output::Dial { link, .. } => Some(*link),
         _ => None,
     });
-    let link = dial.expect("it has a seed address");
+    let link = dial.expect("the joiner dials its seed address");
     joiner.engine.handle_link_up(joiner.now, link);
     let sponsor = Hello { joining: false, ..hello(2) };
     joiner.receive_frame(link, &Frame::Hello(sponsor.into()));
-    greeting(2)[1..].iter().for_each(|frame| joiner.receive_frame(link, frame));
+    handshake_frames(2)[1..].iter().for_each(|frame| joiner.receive_frame(link, frame));
     let ages = [(life(5), 30 * 3600), (life(6), 20 * 3600)];
     let mut hint = Vec::new();
     Hint::Ended(ages.into()).encode(crc32c, &mut hint);
@@ -141,9 +148,10 @@ fn a_joiner_knows_which_lives_are_long_over() {
     assert_eq!(expired, [false, true, false]);
 }
 
-/// All nodes are replaced one after the other, and the new ones learn of the failed one from the old ones.
+/// The members are replaced one at a time, and each new member learns of the failed node from its
+/// predecessor.
 #[test]
-fn a_failed_member_is_forgotten_in_time_however_often_the_others_restart() {
+fn failed_member_is_forgotten_on_time_despite_rolling_replacement() {
     let mut config = Config::default();
     config.forget_after = 100 * SECOND;
     let mut world = World::with(1, config);
@@ -160,14 +168,15 @@ fn a_failed_member_is_forgotten_in_time_however_often_the_others_restart() {
         last = next;
     }
     let is_known = |world: &World| world.hosts[last].engine.known_of(id(2)).is_some();
-    assert!(is_known(&world), "it may return");
+    assert!(is_known(&world), "the failed member may still return");
     world.run(40 * SECOND);
     assert!(!is_known(&world));
 }
 
-/// One ended each second. Half of those that are remembered are announced, so that no node announces what another one has forgotten.
+/// The incarnations ended one second apart. Only the newer half of those remembered are announced, so that no
+/// node announces an origin that another node has already forgotten.
 #[test]
-fn of_very_many_lives_the_oldest_are_forgotten() {
+fn oldest_origins_are_forgotten_when_limit_is_exceeded() {
     let lives: Vec<Life> = (0..40_000).map(|age| Life { node: id(100_000 + age), boot: 1 }).collect();
     let mut local = restarted(|engine| {
         engine.restore(&lives.iter().map(|origin| (*origin, 5)).collect());

@@ -1,4 +1,5 @@
-//! Origins that ended too long ago to be announced: when a node sends their positions, and which of them are a gap for the receiver.
+//! Tests origins that ended too long ago to be announced regularly: when a node sends their positions, and
+//! when the receiver reports a gap for them.
 
 use crate::local_node::{LocalNode, life};
 use crate::world::id;
@@ -11,7 +12,7 @@ use std::time::Duration;
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// Node 1, which takes states, and its link to node 2 of the kind `peer`.
+/// Creates node 1 with state transfer enabled, and links it to node 2, whose kind is `peer`.
 fn linked(kind: &str, forgotten: impl IntoIterator<Item = (Life, u64)>) -> (LocalNode, LinkId) {
     let mut local = LocalNode::prepared((life(1), kind), Config::default(), 0, |engine| {
         engine.take_states();
@@ -21,7 +22,8 @@ fn linked(kind: &str, forgotten: impl IntoIterator<Item = (Life, u64)>) -> (Loca
     (local, link)
 }
 
-/// Lets seconds pass in which the peer is heard. Returns how many frames with such positions it gets.
+/// Runs for `seconds` with heartbeats from the peer, and returns the number of `Hint::Expired` frames sent to
+/// the peer.
 fn run(local: &mut LocalNode, link: LinkId, seconds: u64) -> usize {
     let frames = (0..seconds).flat_map(|_| {
         local.receive_frame(link, &Frame::Heartbeat);
@@ -31,7 +33,7 @@ fn run(local: &mut LocalNode, link: LinkId, seconds: u64) -> usize {
     frames.filter(|frame| *frame == Frame::Skipped(0xca)).count()
 }
 
-fn tell(local: &mut LocalNode, link: LinkId, has_state: bool, positions: Vec<(Life, u64)>) {
+fn receive_expired(local: &mut LocalNode, link: LinkId, has_state: bool, positions: Vec<(Life, u64)>) {
     let mut hint = Vec::new();
     Hint::Expired { has_state, positions }.encode(crc32c, &mut hint);
     local.receive(link, hint);
@@ -46,30 +48,31 @@ fn gaps(local: &LocalNode) -> Vec<(Life, u64, u64)> {
 }
 
 #[test]
-fn a_link_that_lasts_carries_the_positions_once() {
+fn expired_positions_are_sent_once_per_link() {
     let (mut local, link) = linked("peer", (10..310).map(|node| (life(node), 1)));
     assert_eq!([9, 12, 60].map(|seconds| run(&mut local, link, seconds)), [0, 2, 0]);
 }
 
-/// Nor are its own events a gap, those of a member, or those up to a number that no event has.
+/// Also checks that no gap is reported for the node's own events, for the events of a current member, or for
+/// an invalid position.
 #[test]
-fn the_events_of_an_unknown_origin_are_a_gap_only_if_a_state_of_this_kind_has_them() {
+fn unknown_expired_origin_is_a_gap_only_if_peer_of_same_kind_has_state() {
     for (kind, has_state, unknown) in
         [("peer", true, Some((life(7), 1, 4))), ("peer", false, None), ("other", true, None)]
     {
         let (mut local, link) = linked(kind, [(life(5), 4), (life(6), 2)]);
         local.engine.set_ready();
         let positions = [1, 2, 5, 6, 7].map(|node| (life(node), 4));
-        tell(&mut local, link, has_state, [&positions[..], &[(life(8), u64::MAX)]].concat());
+        receive_expired(&mut local, link, has_state, [&positions[..], &[(life(8), u64::MAX)]].concat());
         run(&mut local, link, 90);
         assert_eq!(gaps(&local), [Some((life(6), 3, 4)), unknown].into_iter().flatten().collect::<Vec<_>>());
     }
 }
 
 #[test]
-fn events_that_a_snapshot_brings_are_no_gap() {
+fn events_covered_by_snapshot_are_not_reported_as_gap() {
     let (mut local, link) = linked("peer", []);
-    tell(&mut local, link, true, (5..9).map(|node| (life(node), 4)).collect());
+    receive_expired(&mut local, link, true, (5..9).map(|node| (life(node), 4)).collect());
     run(&mut local, link, 30);
     local.engine.restored(local.now, &[(life(5), 4)].into());
     local.engine.set_ready();
@@ -79,13 +82,14 @@ fn events_that_a_snapshot_brings_are_no_gap() {
     assert_eq!(gaps(&local), [(life(6), 1, 4)], "a joiner has none, and a member one at a time");
 }
 
-/// It may have had the events of older ones.
+/// Once the table of forgotten origins has overflowed, the node cannot know whether it once had the events of
+/// an older origin.
 #[test]
-fn a_node_that_has_forgotten_very_many_origins_has_a_gap_only_for_younger_ones() {
+fn gaps_are_reported_only_for_recent_origins_after_table_overflow() {
     let started = |boot| Life { node: id(9), boot };
     let (mut local, link) = linked("peer", (0..=Forgotten::MAX as u64).map(|boot| (started(boot), 1)));
     local.engine.set_ready();
-    tell(&mut local, link, true, vec![(started(0), 1), (started(5000), 1)]);
+    receive_expired(&mut local, link, true, vec![(started(0), 1), (started(5000), 1)]);
     run(&mut local, link, 30);
     assert_eq!(gaps(&local), [(started(5000), 1, 1)]);
 }

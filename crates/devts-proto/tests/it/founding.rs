@@ -1,4 +1,5 @@
-//! Founding by a majority: joiners that start together form one cluster, and a minority forms none.
+//! Tests cluster bootstrap by majority vote: nodes that start together form exactly one cluster, and a
+//! minority forms none.
 
 use crate::local_node::{self, LocalNode, hello};
 use crate::world::{World, address, id};
@@ -10,7 +11,7 @@ use std::time::Duration;
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// A world whose nodes expect a cluster of this size.
+/// Returns an empty world whose nodes expect a cluster of `expect` members.
 fn expecting(seed: u64, expect: usize) -> World {
     let mut config = Config::default();
     config.expect = expect;
@@ -26,29 +27,29 @@ fn start(world: &mut World, node: u64, seeds: &[usize]) -> usize {
     world.start_with(node, seeds, true, 1000 + world.now.since_origin().as_millis() as u64)
 }
 
-/// The nodes that founded a cluster.
+/// Returns the hosts that founded a cluster.
 fn founders(world: &World) -> Vec<usize> {
     let founded = |host: &usize| world.hosts[*host].seen.joined.as_ref().is_some_and(Vec::is_empty);
     (0..world.hosts.len()).filter(founded).collect()
 }
 
 #[test]
-fn three_nodes_that_start_at_once_found_one_cluster() {
+fn nodes_starting_together_bootstrap_one_cluster() {
     let mut world = expecting(1, 3);
     start_all(&mut world, 3, &[0, 1, 2]);
     assert!(world.run_until(5 * SECOND, World::views_agree));
-    assert_eq!(founders(&world), [0], "the one with the lowest address");
+    assert_eq!(founders(&world), [0], "the node with the lowest address founds the cluster");
 }
 
 #[test]
-fn a_joiner_that_a_member_has_answered_founds_no_cluster_when_their_link_breaks() {
+fn joiner_does_not_bootstrap_when_link_to_sponsor_breaks() {
     for moment in 6..20 {
         let mut world = World::new(1);
         world.start(1, &[]);
         world.run(SECOND);
         let joiner = world.start(2, &[0]);
         world.run(moment * world.latency / 2);
-        world.cut(0, joiner);
+        world.break_streams(0, joiner);
         world.run(5 * SECOND);
         assert_eq!(
             (founders(&world), world.views_agree()),
@@ -59,7 +60,7 @@ fn a_joiner_that_a_member_has_answered_founds_no_cluster_when_their_link_breaks(
 }
 
 #[test]
-fn a_restarted_node_without_seed_addresses_joins_through_a_member_that_dials_it() {
+fn restarted_node_without_seeds_rejoins_when_dialled() {
     let mut world = expecting(1, 3);
     start(&mut world, 1, &[]);
     (2..4).for_each(|node| _ = start(&mut world, node, &[0]));
@@ -72,7 +73,7 @@ fn a_restarted_node_without_seed_addresses_joins_through_a_member_that_dials_it(
 }
 
 #[test]
-fn a_majority_founds_a_cluster_without_a_node_that_is_down() {
+fn majority_bootstraps_while_one_node_is_down() {
     let mut world = expecting(1, 3);
     start_all(&mut world, 2, &[0, 1, 2]);
     assert!(world.run_until(5 * SECOND, World::views_agree));
@@ -84,7 +85,7 @@ fn a_majority_founds_a_cluster_without_a_node_that_is_down() {
 }
 
 #[test]
-fn a_minority_founds_nothing() {
+fn minority_does_not_bootstrap() {
     for (expect, nodes) in [(3, 1), (4, 2), (5, 2)] {
         let mut world = expecting(1, expect);
         start_all(&mut world, nodes, &[0, 1, 2]);
@@ -94,9 +95,9 @@ fn a_minority_founds_nothing() {
     }
 }
 
-/// Two of five nodes cannot reach the others while all start.
+/// Two of the five nodes are partitioned from the others during startup.
 #[test]
-fn a_minority_that_was_cut_off_joins_later() {
+fn partitioned_minority_joins_after_heal() {
     let mut world = expecting(1, 5);
     let pairs = (0..2).flat_map(|one| (2..5).map(move |other| (one, other)));
     world.blocked = pairs.collect();
@@ -110,7 +111,7 @@ fn a_minority_that_was_cut_off_joins_later() {
 }
 
 #[test]
-fn a_cluster_whose_nodes_all_restart_is_founded_again() {
+fn cluster_bootstraps_again_after_full_restart() {
     let mut world = expecting(1, 3);
     start_all(&mut world, 3, &[0, 1, 2]);
     world.run(10 * SECOND);
@@ -119,7 +120,7 @@ fn a_cluster_whose_nodes_all_restart_is_founded_again() {
     assert_eq!(founders(&world), [0, 3]);
 }
 
-/// Kills the first hosts, and starts their nodes again at the same addresses.
+/// Kills the first `nodes` hosts, and restarts them with the same ids and addresses.
 fn restart(world: &mut World, nodes: usize) {
     (0..nodes).for_each(|host| world.kill(host));
     for node in 0..nodes {
@@ -129,9 +130,10 @@ fn restart(world: &mut World, nodes: usize) {
     }
 }
 
-/// It dials the restarted nodes every second, and none of them can dial it.
+/// The surviving member is behind a firewall. It dials the restarted nodes every second, but they cannot dial
+/// it.
 #[test]
-fn a_majority_founds_a_cluster_although_it_cannot_dial_a_surviving_member() {
+fn majority_bootstraps_when_surviving_member_is_firewalled() {
     let mut world = expecting(1, 3);
     world.firewalled.push(2);
     start_all(&mut world, 3, &[0, 1, 2]);
@@ -140,9 +142,9 @@ fn a_majority_founds_a_cluster_although_it_cannot_dial_a_surviving_member() {
     assert!(world.run_until(10 * SECOND, World::views_agree));
 }
 
-/// The old processes name each other to the new ones, which have their ids.
+/// The new processes have the same ids as the old processes, which redirect them to each other.
 #[test]
-fn new_processes_found_a_cluster_once_all_old_ones_have_stopped() {
+fn new_processes_bootstrap_after_all_old_processes_stop() {
     for expect in [0, 3] {
         let mut world = expecting(1, expect);
         let start_each = |world: &mut World| {
@@ -152,15 +154,15 @@ fn new_processes_found_a_cluster_once_all_old_ones_have_stopped() {
         assert!(world.run_until(10 * SECOND, World::views_agree), "{expect}");
         start_each(&mut world);
         world.run(5 * SECOND);
-        assert_eq!(world.hosts[3].seen.joined, None, "it waits for the old process with its id");
+        assert_eq!(world.hosts[3].seen.joined, None, "the new process waits while its id is in use");
         (0..3).for_each(|host| world.kill(host));
         assert!(world.run_until(15 * SECOND, World::views_agree), "{expect}");
     }
 }
 
-/// A name that all nodes share has only the address of the node itself at first.
+/// Simulates a shared DNS name that initially resolves only to the node that looks it up.
 #[test]
-fn nodes_that_are_alone_look_for_others_every_few_seconds() {
+fn lone_nodes_retry_seeds_every_few_seconds() {
     let mut world = World::new(1);
     (0..2).for_each(|host| _ = world.start(host as u64 + 1, &[host]));
     world.run(SECOND);
@@ -169,7 +171,7 @@ fn nodes_that_are_alone_look_for_others_every_few_seconds() {
     assert!(world.run_until(6 * SECOND, World::views_agree));
 }
 
-/// Only some nodes are seed addresses, and another one has the lowest address.
+/// Only two of the nodes are seeds, and the node with the lowest address is not one of them.
 #[test]
 fn nodes_that_are_not_seeds_count_towards_the_majority() {
     let mut world = expecting(1, 5);
@@ -178,9 +180,9 @@ fn nodes_that_are_not_seeds_count_towards_the_majority() {
     assert_eq!(founders(&world).len(), 1);
 }
 
-/// With random start times, latencies and pairs that cannot connect.
+/// Uses random start times, latencies and blocked pairs.
 #[test]
-fn there_is_at_most_one_founder() {
+fn at_most_one_node_bootstraps_the_cluster() {
     let mut founded = 0;
     for seed in 0..100 {
         let mut rng = Rng::new(seed);
@@ -209,14 +211,14 @@ impl Joiner {
         Joiner(LocalNode::joining(Config::default(), 1))
     }
 
-    /// Opens the link that it dials now, to the node at this port.
+    /// Completes the joiner's pending dial, as if the seed name had resolved to `port`.
     fn open(&mut self, port: u16) -> LinkId {
         let dials = std::mem::take(&mut self.0.outputs).into_iter().filter_map(|output| match output {
             Output::Dial { link, .. } => Some(link),
             _ => None,
         });
         let dials: Vec<LinkId> = dials.collect();
-        assert_eq!(dials.len(), 1, "it is dialled at once");
+        assert_eq!(dials.len(), 1, "the next address is dialled immediately");
         self.0.engine.handle_dialled_address(dials[0], local_node::address(port));
         self.0.engine.handle_link_up(self.0.now, dials[0]);
         self.0.drain();
@@ -228,7 +230,7 @@ impl Joiner {
         self.0.receive_frame(link, &refusal);
     }
 
-    /// The link ends before the other end has greeted.
+    /// Closes the link before the peer has sent its `Hello`.
     fn lose(&mut self, link: LinkId) {
         self.0.engine.handle_link_down(self.0.now, link);
         self.0.drain();
@@ -239,9 +241,10 @@ impl Joiner {
     }
 }
 
-/// Another node that is joining or leaving answers there, this node itself at an address that it does not advertise, or another service.
+/// Each address of the seed name leads to a node that is joining or leaving, to the joiner itself under
+/// another address, or to an unrelated service.
 #[test]
-fn a_joiner_tries_the_other_addresses_of_a_seed_name_before_it_founds_a_cluster() {
+fn joiner_tries_all_addresses_of_seed_name_before_bootstrapping() {
     for reason in [Some(Refusal::Leaving), Some(Refusal::SelfConnect), None] {
         let mut joiner = Joiner::new();
         for port in [1, 2, 3, 1] {
@@ -255,9 +258,9 @@ fn a_joiner_tries_the_other_addresses_of_a_seed_name_before_it_founds_a_cluster(
     }
 }
 
-/// They accept connections and never greet, like frozen processes.
+/// The addresses accept connections but never start the handshake, like frozen processes.
 #[test]
-fn silent_addresses_of_a_seed_name_do_not_add_up() {
+fn timeouts_of_unresponsive_seed_addresses_overlap() {
     let mut joiner = Joiner::new();
     let start = joiner.0.now;
     for port in [1, 2, 3, 4, 5, 6, 1] {
@@ -270,9 +273,10 @@ fn silent_addresses_of_a_seed_name_do_not_add_up() {
     }
 }
 
-/// The member knows an earlier process with the joiner's id, or only its boot number. The others that answer then are joining too.
+/// The member knows a previous process with the joiner's id, or only that process's boot number. All other
+/// nodes that respond are still joining.
 #[test]
-fn a_joiner_that_a_member_has_answered_dials_it_again_before_it_founds_a_cluster() {
+fn joiner_redials_responsive_member_before_bootstrapping() {
     for features in [0, ID_IS_FREE] {
         let mut joiner = Joiner::new();
         let link = joiner.open(1);
@@ -294,7 +298,7 @@ fn a_joiner_that_a_member_has_answered_dials_it_again_before_it_founds_a_cluster
 }
 
 #[test]
-fn another_cluster_behind_a_seed_name_ends_a_join_whichever_address_leads_there() {
+fn join_fails_if_any_address_of_seed_name_is_another_cluster() {
     for place in 0..3 {
         let mut joiner = Joiner::new();
         for (number, port) in [1, 2, 1].into_iter().enumerate() {
@@ -311,9 +315,9 @@ fn another_cluster_behind_a_seed_name_ends_a_join_whichever_address_leads_there(
     }
 }
 
-/// Its only seed address is dialled as often as if the member had never answered.
+/// The joiner must keep dialling its only seed address as often as if the sponsor had never responded.
 #[test]
-fn a_joiner_whose_sponsor_is_killed_joins_soon_after_its_restart() {
+fn joiner_joins_soon_after_crashed_sponsor_restarts() {
     for moment in 6..20 {
         let mut world = World::new(1);
         world.start(1, &[]);

@@ -1,4 +1,5 @@
-//! Several nodes emit at full speed with small histories: no living node gets a gap, and no emitter stalls.
+//! Tests several nodes that emit at full speed with small event histories. No running node may see a gap, and
+//! no emitter may stall.
 
 use crate::local_node::{LocalNode, event, life};
 use crate::world::World;
@@ -9,9 +10,11 @@ use proptest::prelude::*;
 
 const MILLISECOND: Duration = Duration::from_millis(1);
 
-/// The first hosts emit `size` bytes up to six times each millisecond. Returns the longest time in milliseconds that one of them was blocked.
+/// Makes each of the first `emitters` hosts emit up to six events of `size` bytes per millisecond. Returns
+/// the longest time for which an emitter was blocked, in milliseconds.
 fn emit_at_full_speed(world: &mut World, emitters: usize, size: usize, millis: usize) -> usize {
-    let (mut waits, mut longest) = (vec![0; emitters], 0);
+    let mut waits = vec![0; emitters];
+    let mut longest = 0;
     for _ in 0..millis {
         for (host, wait) in waits.iter_mut().enumerate() {
             *wait += 1;
@@ -21,7 +24,7 @@ fn emit_at_full_speed(world: &mut World, emitters: usize, size: usize, millis: u
                     *wait = 0;
                 }
             }
-            world.perform(host);
+            world.drive(host);
             longest = longest.max(*wait);
         }
         world.run(MILLISECOND);
@@ -29,7 +32,7 @@ fn emit_at_full_speed(world: &mut World, emitters: usize, size: usize, millis: u
     longest
 }
 
-/// 24 nodes above the full mesh, with the smallest possible history.
+/// Returns a 24-node cluster that uses a broadcast tree and the smallest possible history.
 fn small_histories() -> World {
     let mut config = Config::default();
     config.full_mesh = 9;
@@ -54,15 +57,19 @@ fn assert_no_event_is_missing(world: &mut World, emitters: usize) {
         let emitted = world.hosts[origin].engine.vector()[&world.life(origin)];
         for host in (0..world.hosts.len()).filter(|host| *host != origin) {
             assert_eq!(world.hosts[host].seen.gaps, []);
-            assert_eq!(world.events(host, origin).len() as u64, emitted, "{host} lacks events of {origin}");
+            assert_eq!(
+                world.events(host, origin).len() as u64,
+                emitted,
+                "host {host} is missing events from host {origin}"
+            );
         }
     }
 }
 
-/// It is longer than the share of one emitter in the history.
+/// The event is larger than one emitter's share of the history.
 #[test]
 #[ignore = "large"]
-fn a_long_event_is_forwarded_before_it_is_evicted() {
+fn large_event_is_forwarded_before_eviction() {
     for dies in [false, true] {
         let mut world = small_histories();
         for host in 1..9 {
@@ -86,7 +93,7 @@ fn a_long_event_is_forwarded_before_it_is_evicted() {
         let itself = crate::world::address(0);
         assert!(
             dies || !world.dialled.keys().any(|(_, address)| *address == itself),
-            "nobody needs a direct link to the emitter"
+            "no node should have to dial the emitter"
         );
     }
 }
@@ -96,7 +103,7 @@ fn emitters_at_full_speed_do_not_block_each_other() {
     for emitters in [1, 4, 8] {
         let mut world = small_histories();
         let longest = emit_at_full_speed(&mut world, emitters, 8192, 100);
-        assert!(longest <= 20, "{emitters} emit, and one was blocked for {longest} ms");
+        assert!(longest <= 20, "with {emitters} emitters, one was blocked for {longest} ms");
         assert_no_event_is_missing(&mut world, emitters);
     }
 }
@@ -104,22 +111,22 @@ fn emitters_at_full_speed_do_not_block_each_other() {
 #[test]
 fn repeated_acknowledgement_requests_cover_the_last_event() {
     let mut world = small_histories();
-    // The first round builds the tree, after idle links were closed.
+    // The first iteration builds the broadcast tree, after the idle links have been closed.
     for _ in 0..2 {
         world.run(Duration::from_secs(60));
         for _ in 0..20 {
             world.emit(0);
             world.hosts[0].engine.hasten();
-            world.perform(0);
+            world.drive(0);
             world.run(MILLISECOND);
         }
         assert!(world.run_until(50 * MILLISECOND, |world| world.hosts[0].engine.is_flushed()));
     }
 }
 
-/// The other link takes one long event after the other.
+/// While the slow link is sending one large event, the fast link keeps receiving more of them.
 #[test]
-fn a_slow_link_keeps_no_more_than_the_event_that_it_is_sending() {
+fn slow_link_pins_only_the_event_being_sent() {
     let mut config = Config::default();
     config.history = 1 << 20;
     let mut local = LocalNode::with(config);
@@ -144,9 +151,9 @@ fn a_slow_link_keeps_no_more_than_the_event_that_it_is_sending() {
     assert!(held < 4 << 20, "{held}");
 }
 
-/// They have the same position, and stalled at different times.
+/// Both receivers have the same position, but stalled at different times.
 #[test]
-fn two_receivers_that_stall_at_one_event_are_both_excluded() {
+fn receivers_stalled_at_same_position_are_both_excluded() {
     let mut config = Config::default();
     config.history = 1 << 20;
     let mut local = LocalNode::with(config);
@@ -169,9 +176,9 @@ fn two_receivers_that_stall_at_one_event_are_both_excluded() {
     assert!(local.engine.may_emit());
 }
 
-/// It takes longer than `slow_after`.
+/// Sending the event takes longer than `slow_after`.
 #[test]
-fn the_longest_event_passes_a_slow_link() {
+fn maximum_size_event_is_delivered_over_slow_link() {
     let mut local = LocalNode::new();
     let link = local.connect(2);
     local.receive_frame(link, &Frame::Have(vec![(life(1), 0)]));
@@ -183,7 +190,7 @@ fn the_longest_event_passes_a_slow_link() {
         for frame in local.sent_within(link, 512 << 10) {
             match frame {
                 Frame::Fragment { bytes, .. } => received += bytes.len(),
-                Frame::Gap { .. } => panic!("it was evicted after {received} bytes"),
+                Frame::Gap { .. } => panic!("the event was evicted after {received} bytes"),
                 _ => {}
             }
         }
@@ -208,8 +215,8 @@ fn a_want_frame_acknowledges_the_events_before_it() {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 10, max_shrink_iters: 8, ..ProptestConfig::default() })]
 
-    /// All start at once, before they know each other's load. The first burst is more than the histories hold, so much of it is repaired. After
-    /// that no emitter stalls.
+    /// All emitters start at once, before they know each other's load. The first burst overflows the
+    /// histories, so many events have to be repaired. After that, no emitter may stall.
     #[test]
     #[ignore = "large"]
     fn all_emitters_make_progress_after_a_burst(
@@ -223,9 +230,12 @@ proptest! {
         latency in 1..13u64,
     ) {
         // The first burst must arrive within two seconds, since receivers are excluded after `slow_after`.
-        let (history, window) = (1 << history, 1 << window.max(history - 4));
+        let window = 1 << window.max(history - 4);
+        let history = 1 << history;
         let mut config = Config::default();
-        (config.full_mesh, config.history, config.receive_window) = (full_mesh, history, window);
+        config.full_mesh = full_mesh;
+        config.history = history;
+        config.receive_window = window;
         let mut world = cluster(seed, config, count);
         world.latency = Duration::from_millis(latency);
         let emitters = emitters.min(count as usize);
@@ -233,17 +243,20 @@ proptest! {
         let all_flushed = |world: &World| (0..emitters).all(|host| world.hosts[host].engine.is_flushed());
         prop_assert!(world.run_until(Duration::from_secs(4), all_flushed));
         let longest = emit_at_full_speed(&mut world, emitters, size, 100);
-        // A whole history passes each link, one window at a time, each in at most two round trips. Above the full mesh it passes up to three links one after the other.
-        let (turns, links) = (1 + history / window, if count as usize > full_mesh { 3 } else { 1 });
+        // In the worst case, a full history has to cross each link one window at a time, and each window
+        // takes up to two round trips. In a broadcast tree, it crosses up to three links in sequence.
+        let turns = 1 + history / window;
+        let links = if count as usize > full_mesh { 3 } else { 1 };
         let most = 20 + turns * links * 4 * latency as usize;
-        prop_assert!(longest <= most, "one was blocked for {longest} ms");
+        prop_assert!(longest <= most, "an emitter was blocked for {longest} ms");
         assert_no_event_is_missing(&mut world, emitters);
     }
 
-    /// Although histories are full, they still hold what a node missed when its link comes back.
+    /// Even when the histories are full, they must still hold the events that a node missed by the time it
+    /// reconnects.
     #[test]
     #[ignore = "large"]
-    fn short_cuts_lose_no_event_while_all_emit(
+    fn brief_disconnects_lose_no_events_under_load(
         seed in any::<u64>(),
         count in 3..20u64,
         emitters in 1..8usize,
@@ -254,14 +267,15 @@ proptest! {
         cuts in proptest::collection::vec((0..20usize, 0..20usize, 1..30usize), 1..8),
     ) {
         let mut config = Config::default();
-        (config.full_mesh, config.history) = (full_mesh, 1 << history);
+        config.full_mesh = full_mesh;
+        config.history = 1 << history;
         let mut world = cluster(seed, config, count);
         world.latency = Duration::from_millis(latency);
         let emitters = emitters.min(count as usize);
         emit_at_full_speed(&mut world, emitters, size, 20);
         for (a, b, millis) in cuts {
             emit_at_full_speed(&mut world, emitters, size, millis);
-            world.cut(a % count as usize, b % count as usize);
+            world.break_streams(a % count as usize, b % count as usize);
         }
         emit_at_full_speed(&mut world, emitters, size, 30);
         world.run(Duration::from_secs(5));
@@ -269,40 +283,44 @@ proptest! {
     }
 }
 
-/// The first burst is more than the histories hold, so forwarders evict events before they have sent them.
+/// The first burst overflows the histories, so forwarders evict events before they have sent them.
 #[test]
-fn events_that_one_forwarder_evicted_come_from_another() {
+fn events_evicted_by_one_forwarder_are_fetched_from_another() {
     let mut config = Config::default();
-    (config.full_mesh, config.history) = (2, 1 << 20);
+    config.full_mesh = 2;
+    config.history = 1 << 20;
     let mut world = cluster(1, config, 7);
     world.latency = 3 * MILLISECOND;
     let longest = emit_at_full_speed(&mut world, 7, 21_840, 100);
-    assert!(longest <= 20, "one was blocked for {longest} ms");
+    assert!(longest <= 20, "an emitter was blocked for {longest} ms");
     assert_no_event_is_missing(&mut world, 7);
 }
 
 #[test]
-fn lost_links_lose_no_event_while_histories_are_full() {
+fn broken_links_lose_no_events_while_histories_are_full() {
     let mut config = Config::default();
-    (config.full_mesh, config.history) = (2, 1 << 20);
+    config.full_mesh = 2;
+    config.history = 1 << 20;
     let mut world = cluster(14, config, 6);
     emit_at_full_speed(&mut world, 4, 2000, 20);
     world.run(Duration::from_secs(1));
     for round in 0..30 {
         emit_at_full_speed(&mut world, 4, 2000, 10);
-        world.cut(round % 6, (round + 1 + round / 6) % 6);
+        world.break_streams(round % 6, (round + 1 + round / 6) % 6);
     }
     world.run(Duration::from_secs(5));
     assert_no_event_is_missing(&mut world, 4);
 }
 
-/// With little credit its own events and the forwarded ones share the links.
+/// Credit is scarce, so each node's own events compete with forwarded events for its links.
 #[test]
-fn a_forwarder_that_emits_too_delays_no_emitter() {
+fn emitting_forwarder_does_not_block_other_emitters() {
     let mut config = Config::default();
-    (config.full_mesh, config.history, config.receive_window) = (2, 4 << 20, 128 << 10);
+    config.full_mesh = 2;
+    config.history = 4 << 20;
+    config.receive_window = 128 << 10;
     let mut world = cluster(1108, config, 8);
     let longest = emit_at_full_speed(&mut world, 4, 39_153, 300);
-    assert!(longest <= 100, "one was blocked for {longest} ms");
+    assert!(longest <= 100, "an emitter was blocked for {longest} ms");
     assert_no_event_is_missing(&mut world, 4);
 }

@@ -1,4 +1,4 @@
-//! Guests see the cluster, and no member depends on them.
+//! Tests that guests can observe the cluster, and that no member depends on a guest.
 
 use crate::world::{World, address, cluster, id};
 use devts_proto::Config;
@@ -7,8 +7,8 @@ use std::time::Duration;
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// Lets node 100 join as a guest.
-fn visit(world: &mut World) -> usize {
+/// Joins node 100 as a guest and returns its host index.
+fn join_guest(world: &mut World) -> usize {
     world.kind = GUEST;
     let guest = world.start_with(100, &[0], true, 1000);
     world.kind = "test";
@@ -16,11 +16,12 @@ fn visit(world: &mut World) -> usize {
     guest
 }
 
-/// The only other member decides. With a vote of the guest it would have to wait for it.
+/// The one remaining member decides alone. If the guest counted as an observer, the member would have to wait
+/// for its report.
 #[test]
-fn a_guest_sees_failures_and_has_no_vote() {
+fn guest_sees_failures_but_is_not_an_observer() {
     let mut world = cluster(2);
-    let guest = visit(&mut world);
+    let guest = join_guest(&mut world);
     world.kill(1);
     assert!(world.run_until(5 * SECOND, |world| world.view(guest) == [id(1), id(100)]));
     assert_eq!([0, guest].map(|host| world.failed(host)), [[id(2)], [id(2)]]);
@@ -31,23 +32,23 @@ fn a_guest_sees_failures_and_has_no_vote() {
     assert_eq!(observers.collect::<Vec<_>>(), [1]);
 }
 
-/// A guest that cannot reach a member reports that to nobody, and keeps the member in its view.
+/// A guest that cannot reach a member neither reports it nor removes it from its own view.
 #[test]
-fn a_guest_accuses_nobody() {
+fn guest_does_not_report_unreachable_members() {
     let mut world = cluster(2);
-    let guest = visit(&mut world);
-    world.cut(guest, 1);
+    let guest = join_guest(&mut world);
+    world.break_streams(guest, 1);
     world.blocked.extend([(guest, 1)]);
     world.run(60 * SECOND);
     assert_eq!([0, 1, guest].map(|host| world.failed(host)), [[], [], []]);
     assert_eq!(world.hosts[1].engine.counters().refuted, 0);
 }
 
-/// It reaches node 1, and also the others, which node 1 has lost.
+/// The guest can reach both sides of the partition.
 #[test]
 fn a_guest_does_not_hide_a_partition() {
     let mut world = cluster(3);
-    visit(&mut world);
+    join_guest(&mut world);
     world.blocked = [(0, 1), (0, 2)].into();
     let is_split = |world: &World| world.view(0) == [1, 100].map(id) && world.view(1) == [2, 3, 100].map(id);
     assert!(world.run_until(10 * SECOND, is_split), "{:?} {:?}", world.view(0), world.view(1));
@@ -61,9 +62,9 @@ fn a_guest_does_not_hide_a_partition() {
 }
 
 #[test]
-fn a_guest_that_is_gone_is_soon_forgotten() {
+fn failed_guest_is_forgotten_quickly() {
     let mut world = cluster(3);
-    let guest = visit(&mut world);
+    let guest = join_guest(&mut world);
     world.kill(guest);
     world.kill(2);
     assert!(world.run_until(5 * SECOND, |world| world.view(0).len() == 2));
@@ -72,11 +73,11 @@ fn a_guest_that_is_gone_is_soon_forgotten() {
     assert_eq!([known(100), known(3)], [false, true]);
 }
 
-/// The first process names members that can admit the second one, and a guest cannot.
+/// The first process redirects the second process to members that can admit it, which excludes guests.
 #[test]
-fn a_second_process_is_not_redirected_to_a_guest() {
+fn duplicate_id_is_not_redirected_to_guest() {
     let mut world = cluster(1);
-    visit(&mut world);
+    join_guest(&mut world);
     let second = world.start(1, &[0]);
     world.run(5 * SECOND);
     assert_eq!(world.hosts[second].seen.id_in_use, Some(address(0)));
@@ -85,33 +86,34 @@ fn a_second_process_is_not_redirected_to_a_guest() {
 }
 
 #[test]
-fn nobody_joins_through_a_guest() {
+fn guest_cannot_sponsor_a_joiner() {
     let mut world = cluster(1);
-    let guest = visit(&mut world);
+    let guest = join_guest(&mut world);
     let joiner = world.start_with(2, &[guest], true, 1000);
     world.run(10 * SECOND);
     assert_eq!((world.hosts[joiner].seen.joined.as_ref(), world.view(0).len()), (None, 2));
 }
 
-/// 24 members above the full mesh, which forward events for others, and a guest.
-fn visited_broadcast_tree(history: usize) -> (World, usize) {
+/// Returns a cluster of 24 members that use a broadcast tree, and the host index of a guest.
+fn broadcast_tree_with_guest(history: usize) -> (World, usize) {
     let mut config = Config::default();
-    (config.full_mesh, config.history) = (4, history);
+    config.full_mesh = 4;
+    config.history = history;
     let mut world = World::with(3, config);
     world.start(1, &[]);
     for node in 2..=24 {
         world.start(node, &[0]);
         assert!(world.run_until(2 * SECOND, World::views_agree));
     }
-    let guest = visit(&mut world);
+    let guest = join_guest(&mut world);
     world.run(2 * SECOND);
     (world, guest)
 }
 
-/// A guest gets all events, and forwards none.
+/// A guest receives all events, but never forwards any.
 #[test]
 fn a_guest_is_a_leaf_of_every_broadcast_tree() {
-    let (mut world, guest) = visited_broadcast_tree(16 << 20);
+    let (mut world, guest) = broadcast_tree_with_guest(16 << 20);
     for round in 1..=10 {
         (0..24).for_each(|host| _ = world.emit(host));
         world.run(SECOND);
@@ -123,11 +125,11 @@ fn a_guest_is_a_leaf_of_every_broadcast_tree() {
 }
 
 #[test]
-fn a_guest_that_does_not_read_delays_no_emitter() {
+fn stalled_guest_does_not_block_emitters() {
     let mut world = cluster(2);
-    let guest = visit(&mut world);
-    for (mut world, guest) in [(world, guest), visited_broadcast_tree(16 << 20)] {
-        world.hosts[guest].stuck = true;
+    let guest = join_guest(&mut world);
+    for (mut world, guest) in [(world, guest), broadcast_tree_with_guest(16 << 20)] {
+        world.hosts[guest].handlers_stalled = true;
         for _ in 0..400 {
             assert!(world.hosts[0].engine.may_emit());
             world.emit_sized(0, 64 * 1024);
@@ -140,11 +142,11 @@ fn a_guest_that_does_not_read_delays_no_emitter() {
     }
 }
 
-/// Its forwarder would otherwise keep long events of all emitters for it.
+/// Otherwise, the guest's parent in the tree would retain large events from every emitter for it.
 #[test]
-fn a_guest_that_does_not_read_holds_no_events_back() {
-    let (mut world, guest) = visited_broadcast_tree(1 << 20);
-    world.hosts[guest].stuck = true;
+fn stalled_guest_does_not_prevent_eviction() {
+    let (mut world, guest) = broadcast_tree_with_guest(1 << 20);
+    world.hosts[guest].handlers_stalled = true;
     for round in 0..120 {
         world.emit_sized(round % 10, 300_000);
         world.run(Duration::from_millis(50));

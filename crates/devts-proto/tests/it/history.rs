@@ -1,4 +1,5 @@
-//! A history at its limits: holes, duplicates, malformed runs, the last sequence number, and the memory bound.
+//! Tests edge cases of the event history: gaps, duplicates, malformed runs, sequence number overflow and the
+//! memory limit.
 
 use bytes::Bytes;
 use devts_proto::claim::{RunMark, Vector, put_event_header};
@@ -10,14 +11,14 @@ const KIB: usize = 1 << 10;
 const MIB: usize = 1 << 20;
 
 fn life(number: u64) -> Life {
-    Life { node: NodeId::new(number).expect("it is not zero"), boot: 1 }
+    Life { node: NodeId::new(number).expect("not zero"), boot: 1 }
 }
 
 fn history(bound: usize) -> History {
     History::new(life(1), bound, 16 * MIB)
 }
 
-/// `count` events with bodies of `len` bytes.
+/// Encodes `count` events with bodies of `len` bytes.
 fn events(count: usize, len: usize) -> Vec<u8> {
     let mut out = Vec::new();
     for _ in 0..count {
@@ -40,8 +41,9 @@ fn deliver(first: u64, count: u32, events: Bytes) -> Accepted {
 }
 
 #[test]
-fn a_run_after_a_hole_is_not_delivered() {
-    let (mut history, origin) = (history(MIB), life(2));
+fn out_of_order_run_is_not_delivered() {
+    let mut history = history(MIB);
+    let origin = life(2);
     assert_eq!(history.accept(origin, 1, 5, &run(5, 3)), deliver(1, 5, run(5, 3)));
     assert_eq!(history.accept(origin, 7, 1, &run(1, 3)), Accepted::Early { next: 6 });
     assert_eq!(history.position(origin), 5);
@@ -51,13 +53,15 @@ fn a_run_after_a_hole_is_not_delivered() {
 
 #[test]
 fn stored_events_of_any_length_are_kept_in_runs_and_fragments() {
-    let (mut history, origin) = (history(16 * MIB), life(2));
+    let mut history = history(16 * MIB);
+    let origin = life(2);
     let stored = [events(2000, 100), events(1, MAX_RUN), events(3, 3)].concat();
     assert!(history.restore(origin, 1, 2004, &stored));
-    assert!(history.restore(origin, 2003, 4, &events(4, 3)), "the first two of them are known");
+    assert!(history.restore(origin, 2003, 4, &events(4, 3)), "an overlap of two known events is accepted");
     assert!(!history.restore(origin, 2008, 1, &events(1, 3)), "event 2007 is missing");
-    assert!(!history.restore(origin, 2007, 2, &events(1, 3)), "there is one event less");
-    let (mut cursor, mut read) = (Cursor::at(1), Vec::new());
+    assert!(!history.restore(origin, 2007, 2, &events(1, 3)), "the count exceeds the number of events");
+    let mut cursor = Cursor::at(1);
+    let mut read = Vec::new();
     loop {
         match history.read(origin, &mut cursor, usize::MAX) {
             Piece::Run { events, .. } => read.extend_from_slice(events),
@@ -70,19 +74,21 @@ fn stored_events_of_any_length_are_kept_in_runs_and_fragments() {
 }
 
 #[test]
-fn a_large_event_after_a_hole_is_not_assembled() {
-    let (mut history, origin) = (history(MIB), life(2));
+fn out_of_order_fragments_are_not_buffered() {
+    let mut history = history(MIB);
+    let origin = life(2);
     let part = Bytes::from(vec![0; 1000]);
     let early = FragmentAccepted::Early { next: 1 };
     assert_eq!(history.accept_fragment(origin, 2, 100_000, 0, &part), early);
     assert_eq!(history.accept_fragment(origin, 1, 100_000, 50, &part), early);
-    assert!(!history.knows(origin), "nothing of it was kept");
+    assert!(!history.knows(origin), "no part of the event is retained");
     assert_eq!(history.bytes(), 0);
 }
 
 #[test]
-fn sequence_numbers_of_an_origin_end_without_a_wrap() {
-    let (mut history, origin) = (history(MIB), life(2));
+fn remote_sequence_numbers_do_not_wrap() {
+    let mut history = history(MIB);
+    let origin = life(2);
     history.skip_to(origin, LAST_SEQUENCE - 2);
     assert_eq!(history.accept(origin, LAST_SEQUENCE - 1, 3, &run(3, 0)), Accepted::Malformed);
     assert_eq!(
@@ -102,18 +108,19 @@ fn sequence_numbers_of_an_origin_end_without_a_wrap() {
 }
 
 #[test]
-fn own_sequence_numbers_end_without_a_wrap() {
+fn local_sequence_numbers_do_not_wrap() {
     let mut history = history(MIB);
     history.skip_to(life(1), LAST_SEQUENCE - 2);
-    assert_eq!(append(&mut history, 3, 1), LAST_SEQUENCE - 2, "three do not fit, none is appended");
+    assert_eq!(append(&mut history, 3, 1), LAST_SEQUENCE - 2, "an overflowing batch is rejected entirely");
     assert_eq!(append(&mut history, 2, 1), LAST_SEQUENCE);
     assert_eq!(history.numbers_left(), 0);
     assert_eq!(append(&mut history, 1, 1), LAST_SEQUENCE);
 }
 
 #[test]
-fn only_the_new_end_of_an_overlapping_run_is_delivered() {
-    let (mut history, origin) = (history(MIB), life(2));
+fn only_new_suffix_of_overlapping_run_is_delivered() {
+    let mut history = history(MIB);
+    let origin = life(2);
     history.accept(origin, 1, 3, &run(3, 10));
     let mut more = events(2, 10);
     more.extend(events(2, 20));
@@ -121,8 +128,9 @@ fn only_the_new_end_of_an_overlapping_run_is_delivered() {
 }
 
 #[test]
-fn malformed_runs_are_rejected_and_leave_nothing() {
-    let (mut history, origin) = (history(MIB), life(2));
+fn malformed_runs_are_rejected_without_side_effects() {
+    let mut history = history(MIB);
+    let origin = life(2);
     let good = run(3, 10);
     let malformed: [(u64, u32, Bytes); 8] = [
         (1, 2, good.clone()),
@@ -142,7 +150,7 @@ fn malformed_runs_are_rejected_and_leave_nothing() {
 }
 
 #[test]
-fn new_own_events_are_not_accepted_from_a_peer() {
+fn peer_cannot_inject_events_for_local_origin() {
     let mut history = history(MIB);
     append(&mut history, 2, 5);
     assert_eq!(history.accept(life(1), 1, 2, &run(2, 5)), Accepted::Known);
@@ -153,7 +161,8 @@ fn new_own_events_are_not_accepted_from_a_peer() {
 
 #[test]
 fn a_large_event_is_assembled_from_the_fragments_of_several_links() {
-    let (mut history, origin) = (history(MIB), life(2));
+    let mut history = history(MIB);
+    let origin = life(2);
     let event = Bytes::from(events(1, 200_000));
     let total = event.len() as u32;
     let add = |history: &mut History, from: usize, to: usize| {
@@ -167,7 +176,7 @@ fn a_large_event_is_assembled_from_the_fragments_of_several_links() {
     );
     assert_eq!(add(&mut history, 70_000, 80_000), FragmentAccepted::Early { next: 1 });
     assert_eq!(add(&mut history, 0, 50_000), more(140_006), "another link starts at the beginning");
-    assert_eq!(add(&mut history, 50_000, 100_000), more(100_006), "and continues beyond that");
+    assert_eq!(add(&mut history, 50_000, 100_000), more(100_006), "overlapping fragments extend the event");
     let delivered = FragmentAccepted::Deliver { first: 1, count: 1, events: event.clone() };
     assert_eq!(add(&mut history, 100_000, 200_006), delivered);
     assert_eq!(add(&mut history, 0, 60_000), FragmentAccepted::Known);
@@ -176,14 +185,23 @@ fn a_large_event_is_assembled_from_the_fragments_of_several_links() {
 
 #[test]
 fn malformed_fragments_are_rejected() {
-    let (mut history, origin) = (history(MIB), life(2));
+    let mut history = history(MIB);
+    let origin = life(2);
     let event = Bytes::from(events(1, 100_000));
     let bad = FragmentAccepted::Malformed;
     assert_eq!(history.accept_fragment(origin, 1, u32::MAX, 0, &event.slice(..10)), bad, "too long");
     assert_eq!(history.accept_fragment(origin, 1, 5, 0, &event.slice(..5)), bad, "shorter than any event");
-    assert_eq!(history.accept_fragment(origin, 1, 100_006, 100_000, &event.slice(..10)), bad, "past its end");
-    assert_eq!(history.accept_fragment(origin, 1, 100_006, 0, &Bytes::new()), bad, "nothing");
-    assert_eq!(history.accept_fragment(origin, 1, 90_000, 0, &event.slice(..90_000)), bad, "another length");
+    assert_eq!(
+        history.accept_fragment(origin, 1, 100_006, 100_000, &event.slice(..10)),
+        bad,
+        "past the end of the event"
+    );
+    assert_eq!(history.accept_fragment(origin, 1, 100_006, 0, &Bytes::new()), bad, "empty fragment");
+    assert_eq!(
+        history.accept_fragment(origin, 1, 90_000, 0, &event.slice(..90_000)),
+        bad,
+        "the total contradicts the header"
+    );
     assert_eq!((history.bytes(), history.position(origin)), (0, 0));
     let missing = FragmentAccepted::More { missing: 10_006 };
     assert_eq!(history.accept_fragment(origin, 1, 100_006, 0, &event.slice(..90_000)), missing);
@@ -192,7 +210,7 @@ fn malformed_fragments_are_rejected() {
 }
 
 #[test]
-fn a_cursor_below_the_floor_moves_to_the_first_retained_event() {
+fn cursor_on_evicted_event_skips_to_first_retained_event() {
     let mut history = history(MIB);
     for _ in 0..8 {
         append(&mut history, 60, 1000);
@@ -208,7 +226,7 @@ fn a_cursor_below_the_floor_moves_to_the_first_retained_event() {
 }
 
 #[test]
-fn an_event_longer_than_the_room_waits_or_is_fragmented() {
+fn event_exceeding_write_capacity_is_deferred_or_fragmented() {
     let mut history = history(MIB);
     append(&mut history, 2, 100);
     let mut cursor = Cursor::at(1);
@@ -225,16 +243,17 @@ fn an_event_longer_than_the_room_waits_or_is_fragmented() {
 }
 
 #[test]
-fn a_received_run_of_long_events_is_not_copied() {
+fn received_run_of_large_events_is_not_copied() {
     let mut history = history(1 << 20);
-    let (long, short) = (run(14, 4000), run(14, 40));
+    let long = run(14, 4000);
+    let short = run(14, 40);
     assert_eq!(history.accept(life(2), 1, 14, &long), deliver(1, 14, long.clone()));
     assert_eq!(history.accept(life(2), 15, 14, &short), deliver(15, 14, short.clone()));
     let mut cursor = Cursor::at(3);
     let Piece::Run { first: 3, count: 12, events } = history.read(life(2), &mut cursor, MAX_RUN) else {
         panic!()
     };
-    assert!(core::ptr::eq(events, &long[long.len() / 7..]), "it is not copied");
+    assert!(core::ptr::eq(events, &long[long.len() / 7..]), "the run must not be copied");
     let Piece::Run { first: 15, count: 14, events } = history.read(life(2), &mut cursor, MAX_RUN) else {
         panic!()
     };
@@ -266,18 +285,19 @@ fn an_origin_with_one_event_uses_little_memory() {
         history.accept(life(number), 1, 1, &run(1, 16));
     }
     assert!(history.bytes() < 300 * KIB, "{}", history.bytes());
-    assert_eq!(history.vector().len(), 65, "the own one is among them");
+    assert_eq!(history.vector().len(), 65, "the vector includes the local origin");
 }
 
 #[test]
-fn a_long_batch_of_own_events_is_not_copied() {
+fn large_local_batch_is_not_copied() {
     let mut history = history(MIB);
     let mut append = |marks: &[(usize, u32)], mut bytes: Vec<u8>| {
-        let (marks, all) =
-            (marks.iter().map(|(start, count)| RunMark { start: *start, count: *count }), bytes.clone());
+        let marks = marks.iter().map(|(start, count)| RunMark { start: *start, count: *count });
+        let all = bytes.clone();
         let before = history.position(life(1));
         history.append(&marks.collect::<Vec<_>>(), &mut bytes);
-        let (mut cursor, mut read) = (Cursor::at(before + 1), Vec::new());
+        let mut cursor = Cursor::at(before + 1);
+        let mut read = Vec::new();
         while let Piece::Run { events, .. } = history.read(life(1), &mut cursor, MAX_RUN) {
             read.extend_from_slice(events);
         }
@@ -285,22 +305,30 @@ fn a_long_batch_of_own_events_is_not_copied() {
         (history.memory(life(1), before + 1).is_some(), bytes.is_empty())
     };
     let run = 15 * 4006;
-    assert_eq!(append(&[(0, 15), (run, 5)], events(20, 4000)), (true, true), "also its short second run");
+    assert_eq!(
+        append(&[(0, 15), (run, 5)], events(20, 4000)),
+        (true, true),
+        "a large batch is shared, including its short second run"
+    );
     assert_eq!(append(&[(0, 10)], events(10, 4000)), (false, false), "a short batch is copied");
-    assert_eq!(append(&[(0, 600)], events(600, 100)), (true, true), "one of short events is not");
-    let mut roomy = Vec::with_capacity(4 * run);
-    roomy.extend(events(15, 4000));
-    assert_eq!(append(&[(0, 15)], roomy), (false, false), "and a batch whose buffer has much spare capacity");
+    assert_eq!(
+        append(&[(0, 600)], events(600, 100)),
+        (true, true),
+        "a large batch of small events is shared"
+    );
+    let mut oversized = Vec::with_capacity(4 * run);
+    oversized.extend(events(15, 4000));
+    assert_eq!(append(&[(0, 15)], oversized), (false, false), "a batch with much spare capacity is copied");
     assert_eq!(history.position(life(1)), 20 + 10 + 600 + 15);
 }
 
 #[test]
-fn the_memory_of_own_events_is_reused() {
+fn buffers_of_local_events_are_reused() {
     for writes in [false, true] {
         let mut history = history(MIB);
         let mut buffer = Vec::with_capacity(256 * KIB);
         let place = buffer.as_ptr();
-        // Each batch is longer than what the history keeps, so the second one replaces the first.
+        // Each batch is larger than what the history retains, so the second batch replaces the first.
         let mut pass = |buffer: &mut Vec<u8>| {
             buffer.extend(events(50, 4000));
             let marks = [(0, 15), (15 * 4006, 15), (30 * 4006, 20)];
@@ -308,21 +336,22 @@ fn the_memory_of_own_events_is_reused() {
             assert_eq!(buffer.len(), 0);
             let memory = history.memory(life(1), last).cloned();
             history.retire(life(1), last);
-            memory.expect("it is shared")
+            memory.expect("the batch is shared, not copied")
         };
-        let written = Some(pass(&mut buffer)).filter(|_| writes); // a link may still write it
-        assert_eq!(buffer.capacity(), 0, "there was no other memory yet");
+        let written = Some(pass(&mut buffer)).filter(|_| writes); // simulates a link that is still writing it
+        assert_eq!(buffer.capacity(), 0, "no buffer was available for reuse yet");
         pass(&mut buffer);
         pass(&mut buffer);
         assert_eq!((buffer.as_ptr(), buffer.capacity()) == (place, 256 * KIB), !writes);
-        assert!(written.is_none_or(|written| written == events(20, 4000)), "it was changed");
+        assert!(written.is_none_or(|written| written == events(20, 4000)), "a buffer in use was overwritten");
     }
 }
 
 #[test]
 fn segments_are_reused() {
     let mut history = history(MIB);
-    let (batch, mut most) = (events(1000, 16), 0);
+    let batch = events(1000, 16);
+    let mut most = 0;
     let mut cursor = Cursor::at(1);
     for turn in 1..=10_000u64 {
         let last = history.append(&[RunMark { start: 0, count: 1000 }], &mut batch.clone());
@@ -336,7 +365,7 @@ fn segments_are_reused() {
 }
 
 #[test]
-fn eviction_keeps_protected_events_and_otherwise_the_bound() {
+fn eviction_enforces_limit_but_spares_protected_events() {
     let mut history = history(MIB);
     for turn in 0..100 {
         history.accept(life(2), 1 + turn * 60, 60, &run(60, 1000));
@@ -380,12 +409,13 @@ fn forgetting_an_origin_frees_its_memory() {
     assert!(history.bytes() <= 8 * 260 * KIB, "only free segments are left");
     append(&mut history, 1, 1);
     history.forget(life(1));
-    assert_eq!(history.position(life(1)), 1, "own events stay");
+    assert_eq!(history.position(life(1)), 1, "the local origin is never forgotten");
 }
 
 #[test]
 fn baseline_and_skip_never_move_a_position_back() {
-    let (mut history, origin) = (history(MIB), life(2));
+    let mut history = history(MIB);
+    let origin = life(2);
     history.skip_to(origin, 0);
     assert!(history.knows(origin));
     history.skip_to(origin, 10);

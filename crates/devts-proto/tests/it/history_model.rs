@@ -1,5 +1,5 @@
-//! Any interleaving of a history's operations, compared with a model. The content of an event follows from its origin and sequence number, so
-//! each reader can check it.
+//! Model-based tests of the event history under random interleavings of its operations. An event's content is
+//! derived from its origin and sequence number, so every reader can verify it.
 
 use bytes::Bytes;
 use devts_proto::claim::{EVENT_HEADER, RunMark, Vector, event_at, put_event_header};
@@ -9,18 +9,19 @@ use devts_proto::id::{Life, NodeId};
 use devts_proto::rng::Rng;
 use proptest::prelude::*;
 
-/// Three origins: the history's own node is the first.
+/// The number of origins. Origin 0 is the node that owns the history under test.
 const ORIGINS: usize = 3;
 const BOUND: usize = 1 << 20;
 const MAX_MESSAGE: usize = 256 << 10;
-/// What each origin may hold beyond the bound after an eviction: free segments and one event in assembly.
+/// How far each origin may exceed the limit after an eviction, for free segments and one partially assembled
+/// event.
 const LARGEST: usize = MAX_MESSAGE + EVENT_HEADER;
 
 fn life(origin: usize) -> Life {
-    Life { node: NodeId::new(origin as u64 + 1).expect("it is not zero"), boot: 9 }
+    Life { node: NodeId::new(origin as u64 + 1).expect("not zero"), boot: 9 }
 }
 
-/// Event `seq` of `origin`, header included: mostly small, sometimes larger than a run.
+/// Returns the encoded event `seq` of `origin`. Most events are small, but some are larger than a run.
 fn event(origin: usize, seq: u64) -> Vec<u8> {
     let mut rng = Rng::new(seq * ORIGINS as u64 + origin as u64);
     let len = match rng.below(1000) {
@@ -39,7 +40,7 @@ fn event(origin: usize, seq: u64) -> Vec<u8> {
     out
 }
 
-/// `events` are exactly events `first..first + count` of `origin`.
+/// Asserts that `events` are exactly the events `first..first + count` of `origin`.
 fn check_run(origin: usize, first: u64, count: u32, events: &[u8]) {
     let mut at = 0;
     for seq in first..first + u64::from(count) {
@@ -51,10 +52,11 @@ fn check_run(origin: usize, first: u64, count: u32, events: &[u8]) {
     assert_eq!(at, events.len());
 }
 
-/// Appends the next `count` own events of `origin` to its history, in runs of random length.
+/// Appends the next `count` events to the history of `origin`, in runs of random length.
 fn emit(history: &mut History, origin: usize, count: u64, rng: &mut Rng) {
     let before = history.position(life(origin));
-    let (mut bytes, mut marks) = (Vec::new(), Vec::<RunMark>::new());
+    let mut bytes = Vec::new();
+    let mut marks = Vec::<RunMark>::new();
     for seq in before + 1..=before + count {
         let next = event(origin, seq);
         match marks.last_mut() {
@@ -68,35 +70,36 @@ fn emit(history: &mut History, origin: usize, count: u64, rng: &mut Rng) {
     assert_eq!(history.append(&marks, &mut bytes), before + count);
 }
 
-/// The longest piece that is read: a short one for every third `room`, as on a slow link.
-fn piece_of(room: usize) -> usize {
-    if room.is_multiple_of(3) { room / 7 + 1 } else { MAX_RUN }
+/// Returns the maximum size of a single read. One in three capacities gets a small size, to simulate a slow
+/// link.
+fn max_piece_len(capacity: usize) -> usize {
+    if capacity.is_multiple_of(3) { capacity / 7 + 1 } else { MAX_RUN }
 }
 
-/// A reader that checks that it gets every event or a gap.
+/// A reader that asserts that it sees every event or a gap in its place.
 #[derive(Default)]
 struct Reader {
     cursor: Option<Cursor>,
-    /// The part of a large event that it has read.
+    /// The fragments read so far of the current large event.
     large: Vec<u8>,
 }
 
 impl Reader {
-    fn step(&mut self, history: &History, origin: usize, room: usize) {
-        let piece = piece_of(room);
+    fn step(&mut self, history: &History, origin: usize, capacity: usize) {
+        let piece = max_piece_len(capacity);
         let cursor = self.cursor.get_or_insert(Cursor::at(1));
         let before = *cursor;
         let position = history.position(life(origin));
-        match history.read_in_pieces(life(origin), cursor, room, piece) {
+        match history.read_in_pieces(life(origin), cursor, capacity, piece) {
             Piece::Run { first, count, events } => {
                 assert_eq!((first, before.offset), (before.next, 0));
                 assert_eq!(*cursor, Cursor::at(first + u64::from(count)));
-                assert!(count > 0 && events.len() <= room.min(piece));
+                assert!(count > 0 && events.len() <= capacity.min(piece));
                 check_run(origin, first, count, events);
             }
             Piece::Fragment { seq, total, offset, bytes } => {
                 assert_eq!((seq, offset), (before.next, before.offset));
-                assert!(!bytes.is_empty() && bytes.len() <= room.min(piece).min(MAX_RUN - 64));
+                assert!(!bytes.is_empty() && bytes.len() <= capacity.min(piece).min(MAX_RUN - 64));
                 assert_eq!(offset as usize, self.large.len());
                 self.large.extend_from_slice(bytes);
                 if self.large.len() == total as usize {
@@ -111,17 +114,21 @@ impl Reader {
             }
             Piece::NoRoom => {
                 let len = event(origin, before.next).len();
-                assert!(room == 0 || (len > room && len <= MAX_RUN && before.offset == 0));
+                assert!(capacity == 0 || (len > capacity && len <= MAX_RUN && before.offset == 0));
                 assert_eq!(*cursor, before);
             }
             Piece::End => {
-                assert!(before.next > position, "it ended at {} of {position}", before.next);
+                assert!(
+                    before.next > position,
+                    "the read stopped at {} before position {position}",
+                    before.next
+                );
                 assert_eq!(*cursor, before);
             }
         }
     }
 
-    /// After a reconnect the peer says where to start.
+    /// Moves the cursor, as happens when a peer reports its position after a reconnect.
     fn seek(&mut self, next: u64) {
         self.cursor = Some(Cursor::at(next));
         self.large.clear();
@@ -134,13 +141,13 @@ enum Action {
         origin: usize,
         count: u64,
     },
-    /// A link of `origin` carries what fits into `room`.
-    Carry {
+    /// A link from `origin` transfers up to `capacity` bytes.
+    Transfer {
         origin: usize,
         link: usize,
-        room: usize,
+        capacity: usize,
     },
-    /// The link is new: it starts `back` before (or `ahead` after) what the receiver has.
+    /// A link reconnects, and resumes `back` events before and `ahead` events after the receiver's position.
     Reconnect {
         origin: usize,
         link: usize,
@@ -150,7 +157,7 @@ enum Action {
     Read {
         origin: usize,
         reader: usize,
-        room: usize,
+        capacity: usize,
     },
     Seek {
         origin: usize,
@@ -178,15 +185,17 @@ enum Action {
 }
 
 fn action() -> impl Strategy<Value = Action> {
-    let (any, other, two) = (0..ORIGINS, 1..ORIGINS, 0..2usize);
-    let room = prop_oneof![4 => 0..200_000usize, 2 => 0..2_000usize, 1 => Just(usize::MAX)];
+    let any = 0..ORIGINS;
+    let other = 1..ORIGINS;
+    let two = 0..2usize;
+    let capacity = prop_oneof![4 => 0..200_000usize, 2 => 0..2_000usize, 1 => Just(usize::MAX)];
     prop_oneof![
         6 => (any.clone(), 1..200u64).prop_map(|(origin, count)| Action::Emit { origin, count }),
-        12 => (other.clone(), two.clone(), room.clone())
-            .prop_map(|(origin, link, room)| Action::Carry { origin, link, room }),
+        12 => (other.clone(), two.clone(), capacity.clone())
+            .prop_map(|(origin, link, capacity)| Action::Transfer { origin, link, capacity }),
         2 => (other.clone(), two.clone(), 0..30u64, 0..3u64)
             .prop_map(|(origin, link, back, ahead)| Action::Reconnect { origin, link, back, ahead }),
-        10 => (any.clone(), two.clone(), room).prop_map(|(origin, reader, room)| Action::Read { origin, reader, room }),
+        10 => (any.clone(), two.clone(), capacity).prop_map(|(origin, reader, capacity)| Action::Read { origin, reader, capacity }),
         1 => (any.clone(), two, 0..300u64).prop_map(|(origin, reader, back)| Action::Seek { origin, reader, back }),
         1 => (any, 0..100u64).prop_map(|(origin, back)| Action::Retire { origin, back }),
         1 => (other.clone(), 0..100u64).prop_map(|(origin, back)| Action::RetireSource { origin, back }),
@@ -196,14 +205,14 @@ fn action() -> impl Strategy<Value = Action> {
     ]
 }
 
-/// One history under test, the histories of the origins it hears from, and the links between.
+/// The history under test, the histories of the remote origins, and the links between them.
 struct Model {
     rng: Rng,
     sources: [History; ORIGINS],
     links: [[Cursor; 2]; ORIGINS],
     history: History,
     readers: [[Reader; 2]; ORIGINS],
-    /// The model: what the history must have.
+    /// The expected position for each origin.
     positions: [u64; ORIGINS],
 }
 
@@ -226,13 +235,13 @@ impl Model {
                 self.positions[0] += count;
             }
             Action::Emit { origin, count } => emit(&mut self.sources[origin], origin, count, &mut self.rng),
-            Action::Carry { origin, link, room } => self.carry(origin, link, room),
+            Action::Transfer { origin, link, capacity } => self.transfer(origin, link, capacity),
             Action::Reconnect { origin, link, back, ahead } => {
                 let next = (self.positions[origin] + 1).saturating_sub(back).max(1) + ahead;
                 self.links[origin][link] = Cursor::at(next);
             }
-            Action::Read { origin, reader, room } => {
-                self.readers[origin][reader].step(&self.history, origin, room)
+            Action::Read { origin, reader, capacity } => {
+                self.readers[origin][reader].step(&self.history, origin, capacity)
             }
             Action::Seek { origin, reader, back } => {
                 self.readers[origin][reader].seek((self.positions[origin] + 1).saturating_sub(back).max(1));
@@ -248,7 +257,7 @@ impl Model {
                 self.history.skip_to(life(origin), self.positions[origin]);
             }
             Action::Forget { origin } => {
-                // A forgotten origin returns, with its position as the baseline.
+                // Let the forgotten origin return, with its previous position as the baseline.
                 self.history.forget(life(origin));
                 assert!(!self.history.knows(life(origin)));
                 self.history.skip_to(life(origin), self.positions[origin]);
@@ -257,10 +266,10 @@ impl Model {
         self.check();
     }
 
-    fn carry(&mut self, origin: usize, link: usize, room: usize) {
+    fn transfer(&mut self, origin: usize, link: usize, capacity: usize) {
         let cursor = &mut self.links[origin][link];
         let position = self.positions[origin];
-        match self.sources[origin].read_in_pieces(life(origin), cursor, room, piece_of(room)) {
+        match self.sources[origin].read_in_pieces(life(origin), cursor, capacity, max_piece_len(capacity)) {
             Piece::Run { first, count, events } => {
                 let last = first + u64::from(count) - 1;
                 let accepted =
@@ -274,7 +283,7 @@ impl Model {
                     }
                     Accepted::Early { next } => assert!(first > next && next == position + 1),
                     Accepted::Known => assert!(last <= position),
-                    Accepted::Malformed => panic!("the run was well formed"),
+                    Accepted::Malformed => panic!("a valid run was rejected as malformed"),
                 }
             }
             Piece::Fragment { seq, total, offset, bytes } => {
@@ -295,10 +304,10 @@ impl Model {
                         *cursor = Cursor::at(next);
                     }
                     FragmentAccepted::Known => assert!(seq <= position),
-                    FragmentAccepted::Malformed => panic!("the fragment was well formed"),
+                    FragmentAccepted::Malformed => panic!("a valid fragment was rejected as malformed"),
                 }
             }
-            // The evicted events are a gap.
+            // The source has evicted these events, so skip them as a gap.
             Piece::Gone { next } if next > position + 1 => {
                 self.positions[origin] = next - 1;
                 self.history.skip_to(life(origin), next - 1);
@@ -327,7 +336,7 @@ impl Model {
         assert_eq!(dropped as u64, after.iter().sum::<u64>() - before.iter().sum::<u64>());
         for origin in 0..ORIGINS {
             let most = protected.get(&life(origin)).map_or(u64::MAX, |upto| before[origin].max(*upto));
-            assert!(after[origin] <= most, "protected events stay");
+            assert!(after[origin] <= most, "protected events must not be evicted");
         }
         if protect.is_none() {
             assert!(self.history.bytes() <= BOUND + ORIGINS * LARGEST);
@@ -345,13 +354,13 @@ impl Model {
         }
     }
 
-    /// Delivers all events. Then every reader reaches the end of the history.
+    /// Delivers all remaining events, and checks that a reader can reach the end of the history.
     fn drain(mut self) {
         for origin in 1..ORIGINS {
             let end = self.sources[origin].position(life(origin));
             self.act(Action::Reconnect { origin, link: 0, back: 0, ahead: 0 });
             while self.links[origin][0].next <= end {
-                self.carry(origin, 0, usize::MAX);
+                self.transfer(origin, 0, usize::MAX);
             }
             assert!(self.positions[origin] >= end);
         }

@@ -1,7 +1,7 @@
-//! One engine and a peer that breaks the protocol: in its handshake, in its frames, in what it claims to have. The engine closes that link,
-//! counts it, and keeps its bounds.
+//! Tests an engine against a peer that violates the protocol with bad handshakes, bad frames or false
+//! positions. The engine must close the link, count the violation, and stay within its memory limits.
 
-use crate::local_node::{LocalNode, address, claim, encoded, greeting, hello, life};
+use crate::local_node::{LocalNode, address, claim, encoded, handshake_frames, hello, life};
 use crate::wire_samples::seal;
 use bytes::Bytes;
 use devts_proto::claim::{Claim, Report, Sight, Vector, put_event_header};
@@ -12,14 +12,14 @@ use devts_proto::{Config, LinkId};
 use std::time::Duration;
 
 #[test]
-fn a_handshake_has_one_time_limit_however_slowly_its_bytes_arrive() {
+fn handshake_timeout_is_not_extended_by_trickling_bytes() {
     let mut local = LocalNode::new();
     let silent = local.accept();
     let slow = local.accept();
     let bytes = encoded(&Frame::Hello(hello(2).into()));
     for byte in &bytes[..10] {
         local.now = local.now + Duration::from_millis(499);
-        local.receive(slow, vec![*byte]); // progress does not extend the limit
+        local.receive(slow, vec![*byte]); // progress does not extend the timeout
     }
     assert!(!local.is_closed(silent));
     local.advance(Duration::from_millis(11));
@@ -28,7 +28,7 @@ fn a_handshake_has_one_time_limit_however_slowly_its_bytes_arrive() {
     local.connect(3);
 }
 
-/// A new link would otherwise continue the broken session, and callers of both nodes would wait for ever.
+/// Otherwise, a new link would resume the broken session, and callers on both nodes would wait forever.
 #[test]
 fn a_broken_session_ends_and_callers_get_an_error() {
     let mut local = LocalNode::new();
@@ -47,7 +47,7 @@ fn a_broken_session_ends_and_callers_get_an_error() {
     assert!(session_generation(&mut local, next) > generation, "the peer learns that the session ended");
 }
 
-/// The generation in the last `Resume` that the local node sent.
+/// Returns the generation in the last `Resume` frame that the local node sent.
 fn session_generation(local: &mut LocalNode, link: LinkId) -> u64 {
     let generation = |frame| match frame {
         Frame::Resume { generation, .. } => Some(generation),
@@ -75,7 +75,7 @@ fn damaged_handshakes_affect_no_other_link_and_add_no_members() {
     let honest = local.connect(2);
     for _ in 0..400 {
         let link = local.accept();
-        let mut bytes: Vec<u8> = greeting(3 + rng.below(3)).iter().flat_map(encoded).collect();
+        let mut bytes: Vec<u8> = handshake_frames(3 + rng.below(3)).iter().flat_map(encoded).collect();
         for _ in 0..1 + rng.below(4) {
             let at = rng.below(bytes.len() as u64) as usize;
             bytes[at] ^= 1 << rng.below(8);
@@ -98,27 +98,29 @@ fn a_connection_from_the_node_itself_is_refused() {
 }
 
 #[test]
-fn a_version_refusal_names_both_version_ranges() {
+fn version_mismatch_error_includes_both_version_ranges() {
     let mut local = LocalNode::new();
     let link = local.accept();
     let mut other = hello(2);
-    (other.min_version, other.max_version) = (7, 9);
+    other.min_version = 7;
+    other.max_version = 9;
     local.receive_frame(link, &Frame::Hello(other.into()));
     assert!(matches!(local.closed[0].1, CloseReason::Refused(Refusal::Version)));
     let link = local.connect(3);
-    let (reason, text) = (Refusal::Version, String::from("too old"));
+    let reason = Refusal::Version;
+    let text = String::from("too old");
     local.receive_frame(link, &Frame::Refuse { reason, min_version: 7, max_version: 9, text, at: None });
     let reason = local.outputs.iter().find_map(|output| match output {
         Output::Refused { refusal: Refusal::Version, text } => Some(text.as_str()),
         _ => None,
     });
-    let own = format!("{MIN_VERSION} to {MAX_VERSION}");
-    assert!(reason.is_some_and(|text| text.contains("7 to 9") && text.contains(&own)), "{reason:?}");
+    let local_range = format!("{MIN_VERSION} to {MAX_VERSION}");
+    assert!(reason.is_some_and(|text| text.contains("7 to 9") && text.contains(&local_range)), "{reason:?}");
 }
 
-/// A cluster answered, so this node founds no other one.
+/// The refusal proves that a cluster exists, so the node must not found another one.
 #[test]
-fn a_refusal_for_a_reason_of_a_later_release_ends_the_join() {
+fn unknown_refusal_code_fails_the_join() {
     let mut joiner = LocalNode::joining(Config::default(), 1);
     joiner.engine.handle_link_up(joiner.now, LinkId(1));
     let text = b"closed on Mondays";
@@ -130,12 +132,13 @@ fn a_refusal_for_a_reason_of_a_later_release_ends_the_join() {
     assert!(!joiner.outputs.iter().any(|output| matches!(output, Output::Joined { .. })));
 }
 
-/// The node that dialled may be of another cluster.
+/// Before the `Hello`, the peer could belong to a different cluster.
 #[test]
 fn a_refusal_before_the_hello_has_no_effect() {
     for (reason, at) in [(Refusal::Superseded, Some(address(9))), (Refusal::ClusterFull, None)] {
         let mut local = LocalNode::new();
-        let (link, text) = (local.accept(), String::new());
+        let link = local.accept();
+        let text = String::new();
         local.outputs.clear();
         local.receive_frame(link, &Frame::Refuse { reason, min_version: 1, max_version: 1, text, at });
         assert!(local.misbehaved(link));
@@ -143,9 +146,10 @@ fn a_refusal_before_the_hello_has_no_effect() {
     }
 }
 
-/// Only false claims can use up all incarnations. Then this life cannot refute any more.
+/// Only forged claims can exhaust the incarnation numbers. After that, the process can no longer refute
+/// reports against it.
 #[test]
-fn a_node_without_further_incarnations_reports_that_it_is_exhausted() {
+fn node_reports_exhausted_incarnation_numbers() {
     let mut local = LocalNode::new();
     let link = local.connect(2);
     let exhausted =
@@ -158,14 +162,14 @@ fn a_node_without_further_incarnations_reports_that_it_is_exhausted() {
 }
 
 #[test]
-fn a_welcome_without_an_end_closes_the_link() {
+fn unbounded_welcome_closes_the_link() {
     for (positions, donors) in [(2000, 0), (0, 2000)] {
         let mut joiner = LocalNode::joining(Config::default(), 1);
         let seed = LinkId(1);
         joiner.engine.handle_link_up(joiner.now, seed);
         let hello = Frame::Hello(Hello { joining: false, ..hello(2) }.into());
         joiner.receive_frame(seed, &hello);
-        greeting(2)[1..].iter().for_each(|frame| joiner.receive_frame(seed, frame));
+        handshake_frames(2)[1..].iter().for_each(|frame| joiner.receive_frame(seed, frame));
         let part = Frame::Welcome {
             baseline: (0..positions).map(|node| (life(10 + node), 1)).collect(),
             donors: (0..donors).map(|node| life(10 + node).node).collect(),
@@ -175,7 +179,7 @@ fn a_welcome_without_an_end_closes_the_link() {
             joiner.receive_frame(seed, &part);
             !joiner.is_closed(seed)
         });
-        assert!((50..150).contains(&parts.count()), "a long one is accepted, an endless one is not");
+        assert!((50..150).contains(&parts.count()), "a long welcome is accepted, but only up to a limit");
         assert!(joiner.misbehaved(seed));
     }
 }
@@ -190,13 +194,13 @@ fn fabricated_members_are_limited_by_max_members() {
         local.receive_frame(link, &Frame::Members(claims));
     }
     let most = devts_proto::config::Config::default().max_members;
-    assert_eq!(local.engine.view().count(), most, "the limit of a view");
+    assert_eq!(local.engine.view().count(), most, "the view is capped at `max_members`");
     assert!(local.engine.counters().refused > 60_000);
 }
 
-/// Both sides know five thousand earlier processes. The peer also has events of one that this node has never heard of.
+/// Both nodes know 5 000 past origins. The peer also has events from an origin that this node has never seen.
 #[test]
-fn a_missing_event_is_fetched_however_many_origins_there_were() {
+fn missing_event_is_fetched_despite_thousands_of_past_origins() {
     let mut local = LocalNode::new();
     let link = local.connect(2);
     let earlier: Vector = (10..5010).map(|node| (life(node), 1)).collect();
@@ -232,7 +236,7 @@ fn frames_that_break_the_protocol_close_the_link() {
     for (at, violation) in violations.into_iter().enumerate() {
         let mut local = LocalNode::new();
         let link = local.connect(2);
-        // The session is established once the peer has answered this node's resume.
+        // The session is established once the peer has responded to this node's `Resume`.
         let generation = local.sent(link).iter().find_map(|frame| match frame {
             Frame::Resume { generation, .. } => Some(*generation),
             _ => None,
@@ -251,7 +255,7 @@ fn frames_that_break_the_protocol_close_the_link() {
     }
 }
 
-/// Forty thousand valid frames in random order. Memory stays bounded.
+/// Sends 40 000 well-formed random frames, and also checks that memory stays bounded.
 #[test]
 fn random_frames_after_the_handshake_never_panic() {
     let mut rng = Rng::new(3);
@@ -270,7 +274,7 @@ fn random_frames_after_the_handshake_never_panic() {
 
 fn random_report(rng: &mut Rng) -> Report {
     let observer = 1 + rng.below(9);
-    let sight = Sight::from_number(rng.below(4) as u8).expect("there are four");
+    let sight = Sight::from_number(rng.below(4) as u8).expect("there are four `Sight` values");
     let incarnation = [0, 1, u32::MAX][rng.below(3) as usize];
     let subject = life(1 + (observer + rng.below(8)) % 9);
     Report { observer: life(observer), number: rng.below(5), subject, incarnation, sight }

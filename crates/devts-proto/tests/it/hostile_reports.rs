@@ -1,5 +1,5 @@
-//! One engine and a peer with false reports: no member that the engine hears is removed, and its answers are bounded. Outdated reports of honest
-//! peers are corrected.
+//! Tests an engine against false and outdated failure reports. The engine must not remove a member that it
+//! still hears from, must bound its responses, and must correct the outdated reports of honest peers.
 
 use crate::local_node::{LocalNode, address, claim, encoded, life, report};
 use devts_proto::claim::{Report, Sight};
@@ -16,7 +16,8 @@ fn receive_reports(local: &mut LocalNode, link: LinkId, reports: impl IntoIterat
     local.receive_frame(link, &Frame::Reports(reports.into_iter().collect()));
 }
 
-/// A node in a cluster of nine: an honest peer, a lying one, and six members that the lying one has announced.
+/// Returns a node in a cluster of nine, with its links to an honest peer and a lying peer. The other six
+/// members were announced by the lying peer.
 fn cluster() -> (LocalNode, LinkId, LinkId) {
     let mut local = LocalNode::new();
     let honest = local.connect(HONEST);
@@ -26,22 +27,22 @@ fn cluster() -> (LocalNode, LinkId, LinkId) {
     (local, honest, liar)
 }
 
-/// Half a second, with a heartbeat of this peer.
-fn half_a_second(local: &mut LocalNode, honest: LinkId) {
+/// Advances the clock by half a second and delivers a heartbeat on the given link.
+fn advance_500ms(local: &mut LocalNode, link: LinkId) {
     local.now = local.now + Duration::from_millis(500);
-    local.receive_frame(honest, &Frame::Heartbeat);
+    local.receive_frame(link, &Frame::Heartbeat);
     local.engine.handle_timeout(local.now);
     local.drain();
 }
 
 #[test]
-fn false_reports_do_not_remove_a_member_that_is_heard_here() {
+fn false_reports_do_not_remove_member_that_sends_heartbeats() {
     let (mut local, honest, liar) = cluster();
     for round in 0..120 {
         let sight = [Sight::Lost, Sight::Out, Sight::Undialable][round % 3];
         let number = u64::MAX - 1000 + round as u64;
         receive_reports(&mut local, liar, (3..10).map(|observer| report(observer, number, HONEST, 0, sight)));
-        half_a_second(&mut local, honest);
+        advance_500ms(&mut local, honest);
         local.receive_frame(liar, &Frame::Heartbeat);
         assert!(local.has_member(HONEST), "after round {round}");
     }
@@ -49,7 +50,7 @@ fn false_reports_do_not_remove_a_member_that_is_heard_here() {
 }
 
 #[test]
-fn reports_on_a_future_incarnation_do_not_count() {
+fn reports_about_future_incarnation_are_ignored() {
     let (mut local, honest, liar) = cluster();
     receive_reports(
         &mut local,
@@ -57,28 +58,29 @@ fn reports_on_a_future_incarnation_do_not_count() {
         (3..10).map(|observer| report(observer, 1, HONEST, u32::MAX, Sight::Lost)),
     );
     receive_reports(&mut local, liar, (3..10).map(|observer| report(observer, 1, 1, u32::MAX, Sight::Out)));
-    (0..20).for_each(|_| half_a_second(&mut local, honest));
+    (0..20).for_each(|_| advance_500ms(&mut local, honest));
     assert_eq!(local.engine.counters().suspected, 0);
-    assert_eq!(local.engine.me().incarnation, 0, "it refutes only reports on its own incarnation");
+    assert_eq!(local.engine.me().incarnation, 0, "only reports on the current incarnation are refuted");
 }
 
 /// A peer keeps reporting that it has removed this node.
 #[test]
-fn refutations_are_limited_to_one_per_grace() {
+fn refutations_are_limited_to_one_per_grace_period() {
     let (mut local, honest, liar) = cluster();
     for round in 0..40u32 {
         for number in 0..50 {
-            let (number, incarnation) = (u64::from(round) * 50 + number + 1, local.engine.me().incarnation);
+            let number = u64::from(round) * 50 + number + 1;
+            let incarnation = local.engine.me().incarnation;
             receive_reports(&mut local, liar, [report(LIAR, number, 1, incarnation, Sight::Out)]);
         }
-        half_a_second(&mut local, honest);
+        advance_500ms(&mut local, honest);
     }
     let refutations = local.engine.me().incarnation;
     assert!((1..=21).contains(&refutations), "{refutations} in 20 s");
 }
 
 #[test]
-fn reports_by_or_on_unknown_nodes_are_ignored() {
+fn reports_from_or_about_unknown_nodes_are_ignored() {
     let (mut local, honest, liar) = cluster();
     for first in (0..100_000).step_by(64) {
         let made_up = (first..first + 64).map(|node| {
@@ -89,14 +91,15 @@ fn reports_by_or_on_unknown_nodes_are_ignored() {
     }
     assert_eq!(local.engine.counters().reports_heard, 0);
     assert_eq!(local.engine.facts(NodeId::new(1001).expect("not zero")).count(), 0);
-    half_a_second(&mut local, honest);
+    advance_500ms(&mut local, honest);
     assert!(
         local.sent(honest).iter().all(|frame| !matches!(frame, Frame::Reports(_))),
-        "they are not forwarded"
+        "reports about unknown nodes must not be forwarded"
     );
 }
 
-/// It becomes an observer of the lost member when another member leaves, and does not repeat its report.
+/// The sender becomes an observer of the lost member when another member leaves, and does not repeat its
+/// report.
 #[test]
 fn an_earlier_report_counts_once_its_sender_becomes_an_observer() {
     let rings = |without: u64| {
@@ -105,11 +108,13 @@ fn an_earlier_report_counts_once_its_sender_becomes_an_observer() {
         rings
     };
     let observe = |rings: &Rings, subject: u64| rings.observers(life(subject).node, |_| false);
-    let (before, me) = (rings(0), life(1).node);
+    let before = rings(0);
+    let me = life(1).node;
     let (gone, subject, observer) = (2..=30)
         .flat_map(|gone| (2..=30).filter(move |subject| *subject != gone).map(move |subject| (gone, subject)))
         .find_map(|(gone, subject)| {
-            let (first, then) = (observe(&before, subject), observe(&rings(gone), subject));
+            let first = observe(&before, subject);
+            let then = observe(&rings(gone), subject);
             let new = then.iter().find(|node| !first.contains(node)).filter(|_| !then.contains(&me))?;
             (!first.contains(&me) && !observe(&before, new.get()).contains(&me)).then_some((
                 gone,
@@ -122,7 +127,7 @@ fn an_earlier_report_counts_once_its_sender_becomes_an_observer() {
     let link = local.connect(gone);
     local.receive_frame(link, &Frame::Members((2..=30).filter(|node| *node != gone).map(claim).collect()));
     receive_reports(&mut local, link, [report(observer, 1, subject, 0, Sight::Lost)]);
-    half_a_second(&mut local, link);
+    advance_500ms(&mut local, link);
     assert_eq!(local.engine.view().count(), 30);
     local.receive_frame(link, &Frame::Leave);
     for _ in 0..300 {
@@ -131,13 +136,15 @@ fn an_earlier_report_counts_once_its_sender_becomes_an_observer() {
     assert!(!local.has_member(subject) && local.has_member(observer));
 }
 
-/// Other members may hear it, although their reports have not arrived.
+/// Other members may still hear from the member, even though their reports have not arrived.
 #[test]
 fn a_member_reported_undialable_is_dialled_before_it_is_removed() {
     let mut rings = Rings::default();
     (1..=30).for_each(|node| rings.insert(life(node).node));
-    let (me, three) = (life(1).node, |subject: NodeId| rings.observers(subject, |_| false)[..3].to_vec());
-    // This node neither observes it, also not as a substitute, nor is observed by it.
+    let me = life(1).node;
+    let three = |subject: NodeId| rings.observers(subject, |_| false)[..3].to_vec();
+    // Pick a member that this node does not observe, even as a substitute, and that does not observe this
+    // node.
     let is_far = |node: &NodeId| {
         !rings.observers(*node, |other| three(*node).contains(&other)).contains(&me)
             && !rings.observers(me, |_| false).contains(node)
@@ -159,21 +166,22 @@ fn a_member_reported_undialable_is_dialled_before_it_is_removed() {
     while local.has_member(subject) {
         assert!(
             local.now.since(devts_proto::Instant::ZERO) < Duration::from_secs(20),
-            "it is removed within 20 s"
+            "the member must be removed within 20 s"
         );
         if local.outputs.iter().any(is_dial) {
             waited += 1;
-            receive_reports(&mut local, links[0], [reports[2]]); // it does not shorten the wait
+            receive_reports(&mut local, links[0], [reports[2]]); // a third report must not shorten the wait
         }
-        half_a_second(&mut local, links[0]);
+        advance_500ms(&mut local, links[0]);
         links.iter().for_each(|link| local.receive_frame(*link, &Frame::Heartbeat));
     }
-    assert!(waited >= 2, "it has a second to answer the dial");
+    assert!(waited >= 2, "the member gets one second to accept the dial");
 }
 
-/// A short digest has a long answer. A peer that sends digests without end and reads nothing cannot make this node keep all answers.
+/// A small digest triggers a large response. A peer that keeps sending digests without reading must not make
+/// this node buffer all the responses.
 #[test]
-fn answers_to_endless_view_digests_are_bounded() {
+fn responses_to_digest_flood_are_bounded() {
     let (mut local, _, liar) = cluster();
     for first in (10..1000).step_by(64) {
         local.receive_frame(liar, &Frame::Members((first..first + 64).map(claim).collect()));
@@ -189,9 +197,9 @@ fn answers_to_endless_view_digests_are_bounded() {
     assert!(!local.sent(liar).is_empty(), "a peer that reads is answered again");
 }
 
-/// Otherwise two nodes whose views stay different would answer each other without end.
+/// Otherwise, two nodes whose views never converge would exchange digests forever.
 #[test]
-fn a_digest_that_always_differs_is_answered_once() {
+fn mismatched_digest_is_answered_only_once() {
     let (mut local, _, liar) = cluster();
     local.sent(liar);
     local.receive_frame(liar, &Frame::Digest { view: 17, told: false });
@@ -201,9 +209,9 @@ fn a_digest_that_always_differs_is_answered_once() {
     assert_eq!(digests(&local.sent(liar)), 0);
 }
 
-/// Older reports of the same observers are not kept for it.
+/// Superseded reports from the same observers are not buffered for the peer.
 #[test]
-fn a_peer_that_reads_nothing_gets_only_the_latest_reports() {
+fn stalled_peer_receives_only_latest_reports() {
     let (mut local, honest, liar) = cluster();
     for first in (10..202).step_by(64) {
         local.receive_frame(liar, &Frame::Members((first..first + 64).map(claim).collect()));
@@ -223,13 +231,14 @@ fn a_peer_that_reads_nothing_gets_only_the_latest_reports() {
     });
     assert_eq!(last.map(|reports| reports.iter().filter(|report| report.number == 201).count()), Some(64));
     receive_reports(&mut local, liar, [report(10, 202, 4, 0, Sight::Lost)]);
-    half_a_second(&mut local, liar);
+    advance_500ms(&mut local, liar);
     assert!(local.sent(honest).iter().any(|frame| matches!(frame, Frame::Reports(_))), "new reports follow");
 }
 
-/// An observer reported a member lost, and then heard it again. A neighbour that missed the second report still forwards the first one.
+/// An observer reports a member as lost, and then as alive. A neighbour that missed the second report keeps
+/// forwarding the first.
 #[test]
-fn an_outdated_report_is_answered_with_the_newest() {
+fn stale_report_is_corrected_with_latest_report() {
     let (mut local, honest, other) = cluster();
     receive_reports(&mut local, honest, [report(5, 1, 4, 0, Sight::Lost)]);
     receive_reports(&mut local, honest, [report(5, 2, 4, 0, Sight::Ok)]);
@@ -241,22 +250,23 @@ fn an_outdated_report_is_answered_with_the_newest() {
     };
     local.sent(other);
     assert!(!is_corrected(&mut local), "the newest report may be in flight");
-    (0..3).for_each(|_| half_a_second(&mut local, honest));
+    (0..3).for_each(|_| advance_500ms(&mut local, honest));
     local.sent(other);
     assert!(is_corrected(&mut local));
     receive_reports(&mut local, other, [report(5, 2, 4, 0, Sight::Ok)]);
     assert!(
         local.sent(other).iter().all(|frame| !matches!(frame, Frame::Reports(_))),
-        "and reports do not go back and forth"
+        "a current report must not trigger a response"
     );
 }
 
-/// A small claim of a member that has left has a long answer.
+/// A small outdated claim about a departed member triggers a large response.
 #[test]
-fn answers_to_outdated_claims_of_departed_members_are_bounded() {
+fn responses_to_stale_claims_of_departed_members_are_bounded() {
     let (mut local, _, liar) = cluster();
     let claim_of = |node: u64, info: usize, left: bool, revision: u32| {
-        let (info, claim) = (vec![7; info].into(), claim(node));
+        let info = vec![7; info].into();
+        let claim = claim(node);
         devts_proto::claim::Claim { info, left, revision, ..claim }
     };
     for node in 10..50 {
@@ -272,24 +282,25 @@ fn answers_to_outdated_claims_of_departed_members_are_bounded() {
     assert!((60_000..2_000_000).contains(&sent), "{sent} bytes");
 }
 
-/// No other node may have both reports, and equal views are not compared further.
+/// This node may be the only one that has both reports, and anti-entropy does not exchange reports when the
+/// views are equal.
 #[test]
-fn an_outdated_own_report_is_answered_with_the_newest() {
+fn node_corrects_outdated_copy_of_its_own_report() {
     let (mut local, honest, other) = cluster();
     let own_report = |local: &mut LocalNode, sight: Sight| {
         let sent = local.sent(other).into_iter().filter_map(|frame| match frame {
             Frame::Reports(reports) => Some(reports),
             _ => None,
         });
-        let mut own = sent.flatten().filter(|r| r.observer == life(1) && r.subject == life(HONEST));
-        own.find(|report| report.sight == sight)
+        let mut local_reports = sent.flatten().filter(|r| r.observer == life(1) && r.subject == life(HONEST));
+        local_reports.find(|report| report.sight == sight)
     };
     let mut silent = (0..20).filter_map(|_| {
-        half_a_second(&mut local, other); // the honest peer is silent
+        advance_500ms(&mut local, other); // the honest peer is silent
         own_report(&mut local, Sight::Lost)
     });
-    let lost = silent.next().expect("it was silent for 10 s");
-    (0..8).for_each(|_| half_a_second(&mut local, honest));
+    let lost = silent.next().expect("the silent peer is reported within 10 s");
+    (0..8).for_each(|_| advance_500ms(&mut local, honest));
     local.sent(other);
     receive_reports(&mut local, other, [lost]);
     assert!(own_report(&mut local, Sight::Ok).is_some());

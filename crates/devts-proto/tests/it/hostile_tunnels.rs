@@ -1,10 +1,10 @@
-//! One engine and a peer that sends invalid tunnel frames: wrong paths, wrong ends, wrong offsets, and too much.
+//! Tests an engine against invalid tunnel frames: wrong routes, endpoints and offsets, and floods.
 
 use crate::local_node::{LocalNode, encoded, hello, life};
 use bytes::Bytes;
 use devts_proto::wire::{Frame, Hello, Piped, Route};
 
-/// A tunnel frame from the first node of the path to the one at place `at`.
+/// Encodes a tunnel frame that travels forward along `path` and is addressed to the node at index `at`.
 fn tunnel_frame(path: &[u64], at: u8, number: u64, what: Piped) -> Vec<u8> {
     let way = path.iter().map(|node| life(*node).node).collect();
     let route = Route { way, at, back: false, boot: 1, number };
@@ -15,8 +15,8 @@ fn chunk(bytes: Vec<u8>) -> Piped {
     Piped::Bytes { offset: 0, bytes: bytes.into() }
 }
 
-/// The hello of a node through a tunnel, whose number must be that of the dial.
-fn hello_through(node: u64, dial: u64) -> Vec<u8> {
+/// Encodes a `Hello` for use in a tunnel. To be valid, `dial` must equal the tunnel's number.
+fn tunnelled_hello(node: u64, dial: u64) -> Vec<u8> {
     encoded(&Frame::Hello(Box::new(Hello { dial, ..hello(node) })))
 }
 
@@ -26,7 +26,8 @@ fn ends(sent: &[Frame]) -> usize {
 
 #[test]
 fn a_tunnel_frame_from_the_wrong_hop_closes_the_link() {
-    // The third frame comes from the next node on the path instead of the previous one. The others are for another node.
+    // The third frame comes from the next hop instead of the previous hop. The other frames are addressed to
+    // a different node.
     for (path, at) in [([2, 3, 4], 1), ([2, 1, 3], 2), ([3, 1, 2], 1), ([3, 2, 1], 1)] {
         let mut local = LocalNode::new();
         let link = local.connect(2);
@@ -36,7 +37,7 @@ fn a_tunnel_frame_from_the_wrong_hop_closes_the_link() {
 }
 
 #[test]
-fn a_tunnel_frame_that_cannot_be_forwarded_is_answered() {
+fn unroutable_tunnel_frame_is_answered_with_end_frame() {
     let mut local = LocalNode::new();
     let link = local.connect(2);
     local.sent(link);
@@ -52,7 +53,7 @@ fn a_tunnel_frame_that_cannot_be_forwarded_is_answered() {
         what: Piped::End { broken: Some(1) },
     };
     assert_eq!(local.sent(link), [end]);
-    // An end or credit of an unknown tunnel is ignored, however often it arrives.
+    // `End` and `Credit` frames for an unknown tunnel are ignored, no matter how many arrive.
     for _ in 0..1000 {
         local.receive(link, tunnel_frame(&[2, 1, 3], 1, 1, Piped::End { broken: None }));
         local.receive(link, tunnel_frame(&[3, 2, 1], 2, 1, Piped::Credit { upto: u64::MAX }));
@@ -79,11 +80,11 @@ fn a_handshake_through_a_tunnel_must_match_its_path_and_number() {
     let mut local = LocalNode::new();
     let link = local.connect(2);
     local.sent(link);
-    local.receive(link, tunnel_frame(&[3, 2, 1], 2, 5, chunk(hello_through(4, 5))));
-    local.receive(link, tunnel_frame(&[3, 2, 1], 2, 6, chunk(hello_through(3, 7))));
+    local.receive(link, tunnel_frame(&[3, 2, 1], 2, 5, chunk(tunnelled_hello(4, 5))));
+    local.receive(link, tunnel_frame(&[3, 2, 1], 2, 6, chunk(tunnelled_hello(3, 7))));
     assert_eq!(local.engine.counters().misbehaved, 2);
     assert_eq!(ends(&local.sent(link)), 2);
-    local.receive(link, tunnel_frame(&[3, 2, 1], 2, 8, chunk(hello_through(3, 8))));
+    local.receive(link, tunnel_frame(&[3, 2, 1], 2, 8, chunk(tunnelled_hello(3, 8))));
     let answers_hello =
         |frame: &Frame| matches!(frame, Frame::Pipe { what: Piped::Bytes { offset: 0, .. }, .. });
     assert!(local.sent(link).iter().any(answers_hello), "a valid hello is answered");
@@ -95,7 +96,7 @@ fn a_tunnel_chunk_at_a_wrong_offset_closes_only_its_tunnel() {
     let mut local = LocalNode::new();
     let link = local.connect(2);
     local.sent(link);
-    local.receive(link, tunnel_frame(&[3, 2, 1], 2, 8, chunk(hello_through(3, 8))));
+    local.receive(link, tunnel_frame(&[3, 2, 1], 2, 8, chunk(tunnelled_hello(3, 8))));
     local.sent(link);
     let late = Piped::Bytes { offset: 1 << 40, bytes: Bytes::from_static(b"x") };
     local.receive(link, tunnel_frame(&[3, 2, 1], 2, 8, late.clone()));
@@ -105,11 +106,13 @@ fn a_tunnel_chunk_at_a_wrong_offset_closes_only_its_tunnel() {
     assert_eq!(local.closed, []);
 }
 
-/// The next node on the path reads nothing. What does not fit is dropped, and the sender learns that the tunnel is broken.
+/// The next hop does not read. Chunks that exceed the queue are dropped, and the sender is notified that the
+/// tunnel is broken.
 #[test]
 fn the_forward_queue_of_a_link_is_bounded() {
     let mut local = LocalNode::new();
-    let (from, to) = (local.connect(2), local.connect(3));
+    let from = local.connect(2);
+    let to = local.connect(3);
     local.sent(from);
     local.sent(to);
     for number in 0..1000u64 {

@@ -1,5 +1,5 @@
-//! Random runs of small clusters with cuts, partitions and crashes: events and calls arrive at most once and in order, and nothing is missing in the
-//! end without a report.
+//! Property tests of small clusters under broken links, partitions and crashes. Events and calls must arrive
+//! at most once and in order, and every loss must be reported.
 
 use crate::world::{Seen, World, id};
 use devts_proto::engine::RequestError;
@@ -33,10 +33,11 @@ fn step(hosts: usize) -> impl Strategy<Value = Step> {
     ]
 }
 
-/// The accepted sends from one host to another, in order.
+/// The sends that the engine accepted, in order, for each pair of sender and receiver.
 type Sent = BTreeMap<(usize, usize), Vec<u64>>;
 
-/// Plays the steps on a cluster in which links break, but no process dies. Returns the sends and the number of requests.
+/// Runs the steps on a cluster in which links break but no process crashes. Returns the world, the accepted
+/// sends and the number of requests.
 fn play(seed: u64, hosts: usize, steps: &[Step], blocks: bool) -> (World, Sent, usize) {
     let mut world = World::new(seed);
     world.start(1, &[]);
@@ -58,7 +59,7 @@ fn play(seed: u64, hosts: usize, steps: &[Step], blocks: bool) -> (World, Sent, 
                 let asked = world.request(a, id(b as u64 + 1), at as u64, Duration::from_secs(30));
                 requests += usize::from(asked.is_some());
             }
-            Step::Cut(a, b) => world.cut(a, b),
+            Step::Cut(a, b) => world.break_streams(a, b),
             Step::Block(a, b) if blocks => world.blocked.extend([(a, b)]),
             Step::Block(..) => {}
             Step::Unblock => world.blocked.clear(),
@@ -73,9 +74,10 @@ fn play(seed: u64, hosts: usize, steps: &[Step], blocks: bool) -> (World, Sent, 
 proptest! {
     #![proptest_config(ProptestConfig { cases: 128, ..ProptestConfig::default() })]
 
-    /// Links are cut at any byte and replaced. No member fails, so nothing may be missing.
+    /// Connections break at arbitrary byte offsets and are re-established. No member fails, so nothing may be
+    /// lost.
     #[test]
-    fn cut_links_lose_and_duplicate_nothing(seed in any::<u64>(), steps in proptest::collection::vec(step(3), 1..120)) {
+    fn reconnects_neither_lose_nor_duplicate_messages(seed in any::<u64>(), steps in proptest::collection::vec(step(3), 1..120)) {
         let (world, sent, requests) = play(seed, 3, &steps, false);
         prop_assert!(world.views_agree());
         let mut replies = 0;
@@ -97,7 +99,8 @@ proptest! {
         prop_assert_eq!(replies, requests);
     }
 
-    /// Members also fail and return. The histories still hold all events. Calls arrive at most once and in order, and lost ones are reported.
+    /// Members are also removed and readmitted, but the histories still hold all events. Calls must arrive at
+    /// most once and in order, and lost calls must be reported.
     #[test]
     fn healed_partitions_lose_no_event(seed in any::<u64>(), steps in proptest::collection::vec(step(4), 1..80)) {
         let (world, sent, requests) = play(seed, 4, &steps, true);
@@ -116,24 +119,26 @@ proptest! {
             let wrong = world.hosts[host].seen.replies.iter().find(|(_, _, reply)| matches!(reply, Err(error) if !matches!(error, RequestError::PeerDown | RequestError::Timeout | RequestError::Unreachable)));
             prop_assert!(wrong.is_none(), "{wrong:?}");
         }
-        prop_assert_eq!(replies, requests, "each request ends once");
+        prop_assert_eq!(replies, requests, "each request completes exactly once");
         let all_sent: usize = sent.values().map(Vec::len).sum();
         let got: usize = world.hosts.iter().map(|host| host.seen.sends.len()).sum();
         let reported: usize = world.hosts.iter().map(|host| host.seen.undeliverable).sum();
         prop_assert!(got + reported >= all_sent, "each lost send is reported: {got} + {reported} of {all_sent}");
     }
 
-    /// Processes are killed and started while all emit. Each event arrives at most once and in order, and each missing one is reported as a gap.
+    /// Processes crash and start while all nodes emit. Each event must arrive at most once and in order, and
+    /// each missing event must be reported as a gap.
     #[test]
     fn survivors_agree_on_the_events_of_dead_origins(seed in any::<u64>(), steps in proptest::collection::vec((0u8..12, any::<u16>(), 0u64..4000), 1..100)) {
         crashes(seed, &steps)?;
     }
 }
 
-/// Runs that once failed the property above: a joiner with two seeds, the first run of an origin, a repair with an unasked holder, a sponsor that
-/// dies before its welcome, and two clusters that meet after all emitters have died.
+/// Regression cases for `survivors_agree_on_the_events_of_dead_origins`. They cover a joiner with two seeds,
+/// an origin's first run, a repair that skips a node that has the events, a sponsor that crashes before
+/// sending its `Welcome`, and two clusters that merge after all emitters have crashed.
 #[test]
-fn earlier_counterexamples_pass() {
+fn crash_regression_cases_pass() {
     let found: [(u64, &[Action]); 6] = [
         (
             0,
@@ -205,7 +210,7 @@ fn earlier_counterexamples_pass() {
     }
 }
 
-/// An action, the host that it affects, and the microseconds that pass afterwards.
+/// The type of action, a selector for the affected host, and the number of microseconds to run afterwards.
 type Action = (u8, u16, u64);
 
 fn crashes(seed: u64, steps: &[Action]) -> Result<(), TestCaseError> {
@@ -224,7 +229,7 @@ fn crashes(seed: u64, steps: &[Action]) -> Result<(), TestCaseError> {
                 world.start(next, &alive);
                 next += 1;
             }
-            2 => world.cut(host, alive[usize::from(which / 7) % alive.len()]),
+            2 => world.break_streams(host, alive[usize::from(which / 7) % alive.len()]),
             3..=8 if world.hosts[host].seen.joined.is_some() => {
                 world.emit_sized(host, 8 + usize::from(which % 300));
             }
@@ -237,8 +242,8 @@ fn crashes(seed: u64, steps: &[Action]) -> Result<(), TestCaseError> {
     let alive = world.alive();
     let vectors: Vec<_> = alive.iter().map(|host| world.hosts[*host].engine.vector()).collect();
     for (at, host) in alive.iter().enumerate() {
-        // A gap means that all holders of the event are dead. The exception is a joiner whose sponsor died before announcing it: the others may
-        // have evicted the event.
+        // A gap is only allowed if every node that had the event is dead. Joiners are exempt: if the sponsor
+        // crashed before announcing the joiner, the other members may have evicted the event.
         let gaps = &world.hosts[*host].seen.gaps;
         for (origin, first, last) in gaps.iter().filter(|_| *host < 3) {
             let had = |other: &&usize| {
@@ -247,20 +252,24 @@ fn crashes(seed: u64, steps: &[Action]) -> Result<(), TestCaseError> {
             };
             prop_assert_eq!(alive.iter().find(had), None, "{} {} {}", origin, first, last);
         }
-        // A node that founded its own cluster knows nothing of origins that had died in the other one, unless a living node got any of their events.
-        let given = |origin: &Life| {
-            let given = |seen: &Seen| {
-                seen.events.contains_key(origin) || seen.gaps.iter().any(|(of, ..)| of == origin)
+        // After a merge, a node only learns of the other cluster's dead origins if a surviving node received
+        // their events, so compare only those origins.
+        let is_known = |origin: &Life| {
+            let is_known = |seen: &Seen| {
+                seen.events.contains_key(origin)
+                    || seen.gaps.iter().any(|(gap_origin, ..)| gap_origin == origin)
             };
-            alive.iter().any(|host| given(&world.hosts[*host].seen))
+            alive.iter().any(|host| is_known(&world.hosts[*host].seen))
         };
-        for (origin, position) in vectors[at].iter().filter(|(origin, _)| given(origin)) {
+        for (origin, position) in vectors[at].iter().filter(|(origin, _)| is_known(origin)) {
             for other in &vectors {
-                prop_assert_eq!(other.get(origin).copied().unwrap_or(0), *position, "of {}", origin);
+                prop_assert_eq!(other.get(origin).copied().unwrap_or(0), *position, "position of {}", origin);
             }
             if let Some(events) = world.hosts[*host].seen.events.get(origin) {
                 let reported = |number: u64| {
-                    gaps.iter().any(|(of, first, last)| of == origin && (*first..=*last).contains(&number))
+                    gaps.iter().any(|(gap_origin, first, last)| {
+                        gap_origin == origin && (*first..=*last).contains(&number)
+                    })
                 };
                 let expected: Vec<u64> =
                     (events[0]..=*position).filter(|number| !reported(*number)).collect();

@@ -1,9 +1,10 @@
-//! The parts of the engine form layers. A part gets the layers below it as arguments, and cannot call the engine or a part above it.
+//! Enforces the layering of the engine. A layer receives the layers below it as arguments, and must not use
+//! `Engine` or a higher layer.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// The folders of `src/engine`, the lowest first.
+/// The directories in `src/engine`, from the lowest layer to the highest.
 const LAYERS: [&str; 6] = ["env", "detector", "events", "rpc", "join", "relay"];
 
 fn sources(folder: &Path) -> Vec<PathBuf> {
@@ -18,14 +19,14 @@ fn sources(folder: &Path) -> Vec<PathBuf> {
     files
 }
 
-/// The code without comments and tests.
+/// Returns the source of a file without its comments and tests.
 fn code(path: &Path) -> String {
     let text = fs::read_to_string(path).unwrap();
     let code = text.split("#[cfg(test)]").next().unwrap();
     code.lines().map(|line| line.split("//").next().unwrap()).collect::<Vec<_>>().join("\n")
 }
 
-/// The paths that a file imports from the engine, one for each name.
+/// Returns the items that a file imports from `crate::engine`, one path per item.
 fn imports(path: &Path, layer: &str) -> Vec<String> {
     let is_root_of_layer = path.ends_with(Path::new(layer).join("mod.rs"));
     let above = if is_root_of_layer { "crate::engine".into() } else { format!("crate::engine::{layer}") };
@@ -46,7 +47,7 @@ fn imports(path: &Path, layer: &str) -> Vec<String> {
 }
 
 #[test]
-fn no_part_of_the_engine_uses_one_above_it() {
+fn engine_layers_do_not_import_higher_layers() {
     let engine = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/engine");
     let mut seen = 0;
     for (height, layer) in LAYERS.iter().enumerate() {
@@ -70,7 +71,7 @@ fn no_part_of_the_engine_uses_one_above_it() {
 }
 
 #[test]
-fn event_delivery_tests_for_a_full_mesh_only_in_its_topology() {
+fn only_topology_module_checks_for_full_mesh() {
     let events = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/engine/events");
     let mut files = sources(&events);
     files.retain(|path| code(path).contains("is_mesh"));

@@ -1,7 +1,9 @@
-//! The engine's integration tests, in one program: a module for each topic. `world` simulates clusters of engines in virtual time. `local_node` has
-//! one engine, and the tests play its peers.
+//! The engine's integration tests, compiled as one binary with a module per topic.
+//!
+//! There are two harnesses: `world` simulates a cluster of engines in virtual time, and `local_node` runs a
+//! single engine whose peers are played by the test.
 
-#![allow(clippy::unwrap_used, reason = "a test that panics has failed")]
+#![allow(clippy::unwrap_used, reason = "a panic is the right way for a test to fail")]
 
 mod acks;
 mod admission;

@@ -1,6 +1,7 @@
-//! Malformed frames: each gives a typed error, allocates next to nothing, and yields no frame that was not sent.
+//! Tests that a malformed frame produces a typed error, allocates almost nothing, and never decodes as a
+//! frame that was not sent.
 
-use crate::wire_samples::{decode, encode, frames, fresh, greeted, hello, life, piped, seal};
+use crate::wire_samples::{decode, encode, established, frames, fresh, hello, life, piped, seal};
 use allocation_counter::measure;
 use bytes::Bytes;
 use devts_proto::NodeId;
@@ -9,8 +10,8 @@ use devts_proto::config::{MAX_FRAME, MAX_GREETING};
 use devts_proto::rng::Rng;
 use devts_proto::wire::{DecodeError, Decoder, Frame, LONGEST_WAY, Piped, Route};
 
-/// The error, and how many bytes it took when they come one at a time.
-fn error_of(mut decoder: Decoder, bytes: &[u8]) -> (Option<DecodeError>, usize) {
+/// Feeds `bytes` to the decoder one at a time. Returns the error, if any, and the number of bytes consumed.
+fn first_error(mut decoder: Decoder, bytes: &[u8]) -> (Option<DecodeError>, usize) {
     for (at, byte) in bytes.iter().enumerate() {
         decoder.push(Bytes::copy_from_slice(&[*byte]));
         if let Err(error) = decoder.next() {
@@ -22,21 +23,21 @@ fn error_of(mut decoder: Decoder, bytes: &[u8]) -> (Option<DecodeError>, usize) 
 
 #[test]
 fn a_length_above_the_limit_is_refused_without_an_allocation() {
-    for (decoder, max) in [(fresh as fn() -> Decoder, MAX_GREETING), (greeted, MAX_FRAME)] {
+    for (decoder, max) in [(fresh as fn() -> Decoder, MAX_GREETING), (established, MAX_FRAME)] {
         for len in [u32::MAX, 1 << 31, max as u32 + 1] {
             let error = DecodeError::FrameTooLarge { len: len as usize, max };
             let bytes = Bytes::from(len.to_le_bytes().to_vec());
             let _shared = bytes.clone(); // The first clone allocates the reference count.
             let used = measure(|| assert_eq!(decode(decoder(), [bytes.clone()]), (vec![], Some(error))));
             assert_eq!(used.bytes_total, 0, "a length of {len} allocated");
-            assert_eq!(error_of(decoder(), &len.to_le_bytes()), (Some(error), 4));
+            assert_eq!(first_error(decoder(), &len.to_le_bytes()), (Some(error), 4));
         }
     }
 }
 
 #[test]
 fn memory_for_a_frame_grows_with_the_received_bytes() {
-    let mut decoder = greeted();
+    let mut decoder = established();
     let used = measure(|| {
         decoder.push(Bytes::from_static(&[0, 0, 1, 0, 9]));
         for _ in 0..100 {
@@ -51,7 +52,7 @@ fn memory_for_a_frame_grows_with_the_received_bytes() {
 fn frames_without_a_whole_header_are_refused() {
     for len in 0..5u8 {
         let error = DecodeError::FrameTooShort { len: len.into() };
-        for decoder in [fresh(), greeted()] {
+        for decoder in [fresh(), established()] {
             assert_eq!(decode(decoder, [vec![len, 0, 0, 0]]), (vec![], Some(error)));
         }
     }
@@ -60,20 +61,21 @@ fn frames_without_a_whole_header_are_refused() {
 #[test]
 fn bodies_that_are_too_short_or_too_long_are_refused() {
     for frame in frames() {
-        let (tag, bytes) = (frame.tag(), encode(&frame));
+        let tag = frame.tag();
+        let bytes = encode(&frame);
         let body = &bytes[5..bytes.len() - 4];
-        // A field that takes the rest of a frame may have any length.
+        // A trailing variable-length field accepts any length, so only the fixed prefix can be too short.
         let piece = matches!(frame, Frame::Pipe { what: Piped::Bytes { .. }, .. });
         let open = piece || matches!(frame, Frame::Run { .. } | Frame::Fragment { .. } | Frame::Data { .. });
         let fixed = if open { 9 } else { body.len() };
         for len in 0..fixed {
-            let (none, error) = decode(greeted(), [seal(tag, &body[..len])]);
+            let (none, error) = decode(established(), [seal(tag, &body[..len])]);
             assert_eq!(none, []);
             assert!(matches!(error, Some(DecodeError::Body { frame, .. }) if frame == tag), "{frame:?}");
         }
         let longer = [body, b"x"].concat();
         let error = DecodeError::Body { frame: tag, error: CodecError::Trailing };
-        assert!(open || decode(greeted(), [seal(tag, &longer)]) == (vec![], Some(error)), "{frame:?}");
+        assert!(open || decode(established(), [seal(tag, &longer)]) == (vec![], Some(error)), "{frame:?}");
     }
 }
 
@@ -83,11 +85,11 @@ fn frames_are_decoded_at_any_split() {
     let stream: Vec<u8> = sent.iter().flat_map(encode).collect();
     for at in 0..=stream.len() {
         let chunks = [stream[..at].to_vec(), stream[at..].to_vec()];
-        assert_eq!(decode(greeted(), chunks), (sent.clone(), None), "split at {at}");
+        assert_eq!(decode(established(), chunks), (sent.clone(), None), "split at {at}");
     }
     for size in 1..64 {
         let chunks = stream.chunks(size).map(Bytes::copy_from_slice);
-        assert_eq!(decode(greeted(), chunks), (sent.clone(), None), "in pieces of {size}");
+        assert_eq!(decode(established(), chunks), (sent.clone(), None), "in pieces of {size}");
     }
 }
 
@@ -95,7 +97,7 @@ fn frames_are_decoded_at_any_split() {
 fn chunks_can_be_pushed_before_earlier_ones_are_decoded() {
     let sent = frames();
     let stream: Vec<u8> = sent.iter().flat_map(encode).collect();
-    let mut decoder = greeted();
+    let mut decoder = established();
     stream.chunks(7).for_each(|chunk| decoder.push(Bytes::copy_from_slice(chunk)));
     assert_eq!(decode(decoder, [Bytes::new()]), (sent, None));
 }
@@ -104,31 +106,31 @@ fn chunks_can_be_pushed_before_earlier_ones_are_decoded() {
 fn a_thousand_frames_are_decoded_from_one_chunk() {
     let sent: Vec<Frame> = frames().into_iter().cycle().take(1000).collect();
     let stream: Vec<u8> = sent.iter().flat_map(encode).collect();
-    assert_eq!(decode(greeted(), [stream]), (sent, None));
+    assert_eq!(decode(established(), [stream]), (sent, None));
 }
 
 #[test]
 fn unknown_frames_are_refused_and_unknown_hints_skipped() {
     for tag in (27..0xC0).chain([0]) {
         let error = DecodeError::UnknownFrame(tag);
-        assert_eq!(decode(greeted(), [seal(tag, b"what")]), (vec![], Some(error)));
+        assert_eq!(decode(established(), [seal(tag, b"what")]), (vec![], Some(error)));
     }
     for tag in 0xC0..=0xFF {
         let bytes = [seal(tag, b"a hint"), encode(&Frame::Heartbeat)];
-        assert_eq!(decode(greeted(), bytes), (vec![Frame::Skipped(tag), Frame::Heartbeat], None));
+        assert_eq!(decode(established(), bytes), (vec![Frame::Skipped(tag), Frame::Heartbeat], None));
     }
 }
 
 #[test]
 fn a_flipped_bit_gives_an_error_and_no_frame() {
-    // Enough bytes for any length that a flipped bit can announce.
+    // Append enough data to satisfy any length that a flipped bit could produce.
     let follows = Bytes::from(encode(&Frame::Heartbeat).repeat(MAX_FRAME / 9 + 1));
     for frame in frames() {
         let bytes = encode(&frame);
         for bit in 0..bytes.len() * 8 {
             let mut flipped = bytes.clone();
             flipped[bit / 8] ^= 1 << (bit % 8);
-            let (yielded, error) = decode(greeted(), [flipped.into(), follows.clone()]);
+            let (yielded, error) = decode(established(), [flipped.into(), follows.clone()]);
             assert!(yielded.is_empty() && error.is_some(), "bit {bit} of {frame:?}: {yielded:?}");
         }
     }
@@ -138,7 +140,7 @@ fn a_flipped_bit_gives_an_error_and_no_frame() {
 fn a_decoder_repeats_its_first_error() {
     let mut damaged = encode(&Frame::Heartbeat);
     damaged[5] ^= 1;
-    let mut decoder = greeted();
+    let mut decoder = established();
     decoder.push(damaged.into());
     for _ in 0..3 {
         assert_eq!(decoder.next(), Err(DecodeError::Checksum));
@@ -161,20 +163,20 @@ fn foreign_protocols_are_recognized_after_four_bytes() {
         b"\x16\x03\x03\x00\xf7\x01\x00\x00\xf3\x03\x03",
     ];
     for protocol in protocols {
-        assert_eq!(error_of(fresh(), protocol), (Some(DecodeError::NotDevts), 4), "{protocol:?}");
+        assert_eq!(first_error(fresh(), protocol), (Some(DecodeError::NotDevts), 4), "{protocol:?}");
         assert_eq!(decode(fresh(), [protocol.to_vec()]), (vec![], Some(DecodeError::NotDevts)));
     }
 }
 
 #[test]
 fn the_first_frame_must_be_a_hello_or_a_refusal() {
-    let no_greeting = |bytes: &[u8], at| {
-        assert_eq!(error_of(fresh(), bytes), (Some(DecodeError::NotDevts), at));
+    let assert_not_devts = |bytes: &[u8], at| {
+        assert_eq!(first_error(fresh(), bytes), (Some(DecodeError::NotDevts), at));
         assert_eq!(decode(fresh(), [bytes.to_vec()]), (vec![], Some(DecodeError::NotDevts)));
     };
-    no_greeting(&encode(&Frame::Heartbeat), 5);
-    no_greeting(&seal(0xC0, b"hint"), 5);
-    no_greeting(&seal(1, b"devil, and so on"), 9);
+    assert_not_devts(&encode(&Frame::Heartbeat), 5);
+    assert_not_devts(&seal(0xC0, b"hint"), 5);
+    assert_not_devts(&seal(1, b"devil, and so on"), 9);
     let refusal = &frames()[2];
     assert_eq!(decode(fresh(), [encode(refusal)]), (vec![refusal.clone()], None));
 }
@@ -184,16 +186,16 @@ fn random_bytes_are_refused_within_eleven_bytes() {
     let mut rng = Rng::new(6);
     for _ in 0..2000 {
         let noise: Vec<u8> = (0..64).flat_map(|_| rng.next_u64().to_le_bytes()).collect();
-        let (error, after) = error_of(fresh(), &noise);
+        let (error, after) = first_error(fresh(), &noise);
         assert!(error.is_some() && after <= 11, "{after} bytes of {noise:?}");
     }
 }
 
 #[test]
-fn a_handshake_is_bounded_until_it_is_answered() {
-    let greeting = encode(&Frame::Hello(hello().into()));
-    let fit = MAX_GREETING / greeting.len();
-    let stream = Bytes::from(greeting.repeat(fit + 1));
+fn input_is_limited_until_handshake_completes() {
+    let hello_bytes = encode(&Frame::Hello(hello().into()));
+    let fit = MAX_GREETING / hello_bytes.len();
+    let stream = Bytes::from(hello_bytes.repeat(fit + 1));
     let (frames, error) = decode(fresh(), [stream.clone()]);
     assert_eq!((frames.len(), error), (fit, Some(DecodeError::GreetingTooLong)));
 
@@ -204,11 +206,11 @@ fn a_handshake_is_bounded_until_it_is_answered() {
     assert_eq!(decode(decoder, [Bytes::new()]).0.len(), fit);
 }
 
-/// The error of a frame with this type and body, which must not make the decoder allocate.
+/// Returns the error for a frame with this type and body, and asserts that decoding allocates little memory.
 fn refused(tag: u8, body: &[u8]) -> CodecError {
     let frame = Bytes::from(seal(tag, body));
     let mut error = None;
-    let used = measure(|| error = decode(greeted(), [frame.clone()]).1);
+    let used = measure(|| error = decode(established(), [frame.clone()]).1);
     assert!(used.bytes_max <= 4 * frame.len() as u64 + 64, "{} bytes for type {tag}", used.bytes_max);
     match error {
         Some(DecodeError::Body { error, .. }) => error,
@@ -217,7 +219,7 @@ fn refused(tag: u8, body: &[u8]) -> CodecError {
 }
 
 #[test]
-fn false_list_lengths_are_refused_without_an_allocation() {
+fn bogus_list_lengths_are_rejected_without_allocating() {
     let origin = [life().node.get().to_le_bytes(), life().boot.to_le_bytes()].concat();
     let before: [(u8, &[u8], &[u8]); 4] =
         [(4, &[1], b""), (5, b"", b""), (6, &[&origin[..], &[0, 0]].concat(), b""), (7, b"", b"")];
@@ -243,8 +245,11 @@ fn false_list_lengths_are_refused_without_an_allocation() {
 #[test]
 fn a_frame_with_too_many_claims_is_refused() {
     let claims = encode(&frames()[6]);
-    let one = &claims[6..40]; // It ends within the first claim's address, so the count must be checked first.
-    assert_eq!(refused(5, &[&[65], &one.repeat(66)[..]].concat()), CodecError::Invalid("claim count"));
+    let truncated_claim = &claims[6..40]; // Truncated inside the first claim's address, so the count must be checked first.
+    assert_eq!(
+        refused(5, &[&[65], &truncated_claim.repeat(66)[..]].concat()),
+        CodecError::Invalid("claim count")
+    );
 }
 
 fn numbers(parts: &[&[u8]]) -> Vec<u8> {
@@ -292,16 +297,16 @@ fn type_and_refusal_fields_out_of_range_are_refused() {
     assert_eq!(refused(8, &[0; 24]), CodecError::Invalid("node id"));
 }
 
-/// A report omits what it has in common with the one before it.
+/// Reports are delta-encoded: each omits the fields that it shares with the previous report.
 #[test]
 fn reports_that_omit_too_many_fields_are_refused() {
     let whole = [&[0][..], &[1; 16], &[1], &[2; 16], &[0; 4]].concat();
     let after =
         |count: u8, whole: &[u8], flags| refused(22, &[&[count][..], whole, &[flags], &[1; 40]].concat());
     for flags in [4, 8, 12] {
-        assert_eq!(after(1, &[], flags), CodecError::Invalid("report flags"), "no report is before it");
+        assert_eq!(after(1, &[], flags), CodecError::Invalid("report flags"), "there is no previous report");
     }
-    assert_eq!(after(2, &whole, 12), CodecError::Invalid("report flags"), "it omits everything");
+    assert_eq!(after(2, &whole, 12), CodecError::Invalid("report flags"), "all fields are omitted");
     assert_eq!(after(2, &whole, 16), CodecError::Invalid("report flags"));
 }
 
@@ -324,7 +329,7 @@ fn hello_frames_with_fields_out_of_range_are_refused() {
     assert_eq!(refused(1, &no_dialer), CodecError::Invalid("last link"));
 }
 
-/// The body of a tunnel frame with this path, valid or not.
+/// Encodes the body of a tunnel frame without validating its path.
 fn tunnel_body(way: &[u64], at: u8, rest: &[u8]) -> Vec<u8> {
     let mut body = vec![way.len() as u8];
     way.iter().for_each(|node| body.extend_from_slice(&node.to_le_bytes()));
@@ -336,7 +341,7 @@ fn tunnel_body(way: &[u64], at: u8, rest: &[u8]) -> Vec<u8> {
 }
 
 fn is_refused(tag: u8, body: &[u8]) -> bool {
-    matches!(decode(greeted(), [seal(tag, body)]), (none, Some(DecodeError::Body { .. })) if none.is_empty())
+    matches!(decode(established(), [seal(tag, body)]), (none, Some(DecodeError::Body { .. })) if none.is_empty())
 }
 
 #[test]
@@ -357,15 +362,15 @@ fn invalid_tunnel_paths_are_refused() {
     for ends in [1, 3, 4, 255] {
         assert!(
             is_refused(20, &tunnel_body(&[1, 2, 3], 1, &[ends])),
-            "the broken hop is an end, or beyond it"
+            "the broken hop must be a relay on the path"
         );
     }
     assert!(!is_refused(20, &tunnel_body(&[1, 2, 3], 1, &[2])));
 }
 
-/// Each step goes to the next node on the path, so a frame takes fifteen steps at most.
+/// Each hop advances to the next node on the path, so a frame travels at most fifteen hops.
 #[test]
-fn a_tunnel_path_leads_to_its_end_and_back() {
+fn tunnel_route_can_be_followed_in_both_directions() {
     let Frame::Pipe { route, .. } = piped(1, false, Piped::Credit { upto: 0 }) else {
         panic!("a tunnel frame")
     };
@@ -376,6 +381,6 @@ fn a_tunnel_path_leads_to_its_end_and_back() {
     assert_eq!(steps(route.clone()), [(node(0), node(1)), (node(1), node(2)), (node(2), node(3))]);
     let back = Route { at: 2, back: true, ..route.clone() };
     assert_eq!(steps(back.clone()), [(node(3), node(2)), (node(2), node(1)), (node(1), node(0))]);
-    let answer = back.reversed().expect("it has a sender");
+    let answer = back.reversed().expect("the route has a sender");
     assert_eq!((answer.sender(), answer.receiver(), answer.back), (node(2), node(3), false));
 }

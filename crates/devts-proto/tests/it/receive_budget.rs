@@ -1,6 +1,6 @@
-//! How much peers can send before turns have consumed it, those included that have left.
+//! Tests the receive budget, which limits the unhandled data from all peers, including peers that have left.
 
-use crate::local_node::{LocalNode, claim, encoded, event, greeting, hello, life};
+use crate::local_node::{LocalNode, claim, encoded, event, handshake_frames, hello, life};
 use bytes::Bytes;
 use devts_proto::claim::Claim;
 use devts_proto::wire::{Frame, Hello};
@@ -10,11 +10,12 @@ const MIB: usize = 1 << 20;
 
 fn start() -> LocalNode {
     let mut config = Config::default();
-    (config.receive_window, config.receive_budget) = (MIB, 4 * MIB);
+    config.receive_window = MIB;
+    config.receive_budget = 4 * MIB;
     LocalNode::with(config)
 }
 
-/// A process that sends events for as long as it has credit.
+/// A peer that sends events for as long as it has credit.
 struct Emitter {
     life: Life,
     link: LinkId,
@@ -27,7 +28,7 @@ impl Emitter {
     fn new(local: &mut LocalNode, node: u64, boot: u64) -> Emitter {
         let life = Life { boot, ..life(node) };
         let link = local.accept();
-        let [_, _, resume] = greeting(node);
+        let [_, _, resume] = handshake_frames(node);
         let hello = Frame::Hello(Hello { life, ..hello(node) }.into());
         let frames = [hello, Frame::Members(vec![Claim { life, ..claim(node) }]), resume];
         local.receive(link, frames.iter().flat_map(encoded).collect());
@@ -45,7 +46,8 @@ impl Emitter {
             if (self.sent + events.len()) as u64 > self.credit {
                 return;
             }
-            (self.sent, self.last) = (self.sent + events.len(), self.last + 1);
+            self.sent += events.len();
+            self.last += 1;
             let run = Frame::Run { origin: self.life, first: self.last, count: 1, events: events.clone() };
             local.receive_frame(self.link, &run);
         }
@@ -53,8 +55,9 @@ impl Emitter {
 }
 
 #[test]
-fn what_members_leave_behind_counts_for_the_budget() {
-    let (mut local, mut sent) = (start(), Vec::new());
+fn unhandled_events_of_departed_members_count_against_budget() {
+    let mut local = start();
+    let mut sent = Vec::new();
     for node in 2..32 {
         let mut emitter = Emitter::new(&mut local, node, 1);
         emitter.emit(&mut local);
@@ -62,7 +65,10 @@ fn what_members_leave_behind_counts_for_the_budget() {
         sent.push(emitter.sent);
     }
     assert!(sent[0] > MIB * 9 / 10, "{sent:?}");
-    assert!(sent.iter().sum::<usize>() < 4 * MIB + 30 * MIB / 8, "the least window is an eighth: {sent:?}");
+    assert!(
+        sent.iter().sum::<usize>() < 4 * MIB + 30 * MIB / 8,
+        "each extra peer gets only the minimum window: {sent:?}"
+    );
     for (node, bytes) in (2..32).zip(sent) {
         local.engine.consumed(life(node).node, bytes, 0);
     }
@@ -72,7 +78,7 @@ fn what_members_leave_behind_counts_for_the_budget() {
 }
 
 #[test]
-fn a_restarted_member_gets_no_credit_for_events_of_its_last_process() {
+fn restarted_member_gets_no_credit_for_events_of_previous_process() {
     let mut local = start();
     let mut first = Emitter::new(&mut local, 2, 1);
     first.emit(&mut local);

@@ -1,5 +1,5 @@
-//! Tunnels: two members that cannot connect stay in one view while others reach both, and their messages arrive once and in order,
-//! whatever happens to the relays.
+//! Tests tunnels. Two members that cannot connect directly must stay in each other's view as long as other
+//! members can relay. Their messages must arrive once and in order, even when relays fail.
 
 use crate::world::{World, id};
 use devts_proto::engine::{ChangeKind, RequestError};
@@ -12,14 +12,14 @@ use std::time::Duration;
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// A cluster without traffic in flight.
+/// Returns a cluster with no traffic in flight.
 fn cluster(count: usize) -> World {
     let mut world = crate::world::cluster(count);
     world.run(SECOND);
     world
 }
 
-/// The pairs to block so that each host reaches only the one before it and the one after it.
+/// Returns the pairs to block so that the hosts form a chain.
 fn pairs_apart_in_a_chain(count: usize) -> BTreeSet<(usize, usize)> {
     (0..count).flat_map(|a| (a + 2..count).map(move |b| (a, b))).collect()
 }
@@ -32,7 +32,8 @@ fn assert_no_failures(world: &World) {
     }
 }
 
-/// For each number every host emits an event, and sends a message and a request to every other host.
+/// Runs one round per number, in which every host emits an event and sends a message and a request to every
+/// other host.
 fn exchange(world: &mut World, numbers: RangeInclusive<u64>, pause: Duration) {
     let hosts = world.hosts.len();
     for number in numbers {
@@ -48,7 +49,7 @@ fn exchange(world: &mut World, numbers: RangeInclusive<u64>, pause: Duration) {
     }
 }
 
-/// All messages of [`exchange`] from number 1 have arrived, once and in order.
+/// Asserts that the first `count` rounds of [`exchange`] arrived, once and in order.
 fn assert_all_arrived(world: &World, count: u64) {
     let alive = world.alive();
     for &host in &alive {
@@ -101,12 +102,12 @@ fn a_new_stream_replaces_the_relayed_link() {
     world.run(3 * SECOND);
     let before = relayed(&world);
     world.run(60 * SECOND);
-    assert_eq!(relayed(&world), before, "nothing is relayed after that");
+    assert_eq!(relayed(&world), before, "nothing is relayed once the direct link is back");
     assert_all_arrived(&world, 50);
     assert_no_failures(&world);
 }
 
-/// What was in flight on the tunnel is sent again on the new stream, before later messages.
+/// Data that was in flight in the tunnel is retransmitted on the new stream, ahead of later messages.
 #[test]
 fn traffic_moves_from_a_relayed_link_to_a_new_stream_without_loss() {
     let mut world = cluster(3);
@@ -154,23 +155,24 @@ fn channel_messages_stay_in_order_on_a_relayed_link() {
     world.blocked = [(0, 1)].into();
     world.run(2 * SECOND);
     let channel = world.hosts[0].engine.open(id(2), 0, b"channel").expect("a member");
-    world.perform(0);
+    world.drive(0);
     for number in 0u64..2000 {
         let mut body = number.to_le_bytes().to_vec();
         body.resize(100, 1);
         while world.hosts[0].engine.channel_send(id(2), channel, &body).is_err() {
             world.run(Duration::from_millis(5));
         }
-        world.perform(0);
+        world.drive(0);
     }
     assert!(world.run_until(10 * SECOND, |world| world.hosts[1].seen.channel.len() == 2000));
     assert_eq!(world.hosts[1].seen.channel, (0..2000).collect::<Vec<_>>());
     assert_no_failures(&world);
 }
 
-/// They are more than any window or queue holds. The relay never drops any, since the ends limit each other by credit.
+/// The events exceed every window and queue. The relay never has to drop data, because the endpoints use
+/// credit-based flow control.
 #[test]
-fn large_events_pass_a_relayed_link() {
+fn large_events_are_delivered_over_relayed_link() {
     let mut world = cluster(3);
     world.blocked = [(0, 1)].into();
     world.run(2 * SECOND);
@@ -194,7 +196,7 @@ fn frames_lost_with_a_dead_relay_are_sent_again() {
     exchange(&mut world, 1..=30, Duration::from_millis(100));
     let used = |host: usize| world.hosts[host].engine.counters().frames_relayed;
     let relay = if used(2) > used(3) { 2 } else { 3 };
-    // The last messages are in flight, or at the relay.
+    // Kill the relay while the last messages are in flight or queued there.
     world.emit(0);
     world.send(1, id(1), 31);
     world.run(Duration::from_micros(1500));
@@ -212,7 +214,7 @@ fn frames_lost_with_a_dead_relay_are_sent_again() {
     assert_eq!([0, 1, other].map(|host| world.failed(host)), [[dead], [dead], [dead]]);
 }
 
-/// Other pairs are cut every four seconds.
+/// The set of blocked pairs changes every four seconds.
 #[test]
 fn nothing_is_lost_while_relay_paths_change() {
     let mut world = cluster(4);
@@ -230,7 +232,7 @@ fn nothing_is_lost_while_relay_paths_change() {
     assert_no_failures(&world);
 }
 
-/// Only host 5 can relay. Attempts through the others do not delay the one through it.
+/// Only host 5 can relay. Attempts through the other hosts must not delay the attempt through host 5.
 #[test]
 fn a_working_relay_path_is_found_among_broken_ones() {
     let mut world = cluster(6);
@@ -242,7 +244,8 @@ fn a_working_relay_path_is_found_among_broken_ones() {
     assert!(world.hosts[5].engine.counters().frames_relayed > 0);
 }
 
-/// The relay notices its death at once. The other node finds no other relay, and removes it after the silence limit.
+/// The relay detects the crash immediately. The other endpoint finds no alternative relay, and removes the
+/// node after the silence timeout.
 #[test]
 fn a_node_killed_behind_a_relay_is_removed() {
     let mut world = cluster(3);
@@ -253,7 +256,7 @@ fn a_node_killed_behind_a_relay_is_removed() {
 }
 
 #[test]
-fn a_leave_arrives_over_a_relayed_link() {
+fn leave_notification_is_delivered_over_relayed_link() {
     let mut world = cluster(3);
     world.blocked = [(0, 1)].into();
     world.run(5 * SECOND);
@@ -262,7 +265,7 @@ fn a_leave_arrives_over_a_relayed_link() {
     assert_eq!(world.hosts[1].seen.changes.last(), Some(&(ChangeKind::Left, id(1))));
 }
 
-/// Nobody reaches it, so it is removed as early as without relays.
+/// No member can reach the node, so it must be removed as quickly as it would be without relays.
 #[test]
 fn relays_do_not_keep_a_silent_node_in_the_view() {
     let mut world = cluster(5);
@@ -273,7 +276,7 @@ fn relays_do_not_keep_a_silent_node_in_the_view() {
     }
 }
 
-/// Whether the pairs that are not blocked connect all hosts.
+/// Returns whether the hosts form a connected graph once the `blocked` pairs are removed.
 fn is_connected(count: usize, blocked: &BTreeSet<(usize, usize)>) -> bool {
     let near = |a: usize, b: usize| !blocked.contains(&(a, b)) && !blocked.contains(&(b, a));
     let mut reached = vec![0];
@@ -291,13 +294,14 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(40) })]
 
     #[test]
-    fn everything_arrives_in_any_connected_graph(count in 3usize..8, cuts in 1u64..16, latency in 1u64..25, seed: u64) {
+    fn all_messages_are_delivered_in_any_connected_topology(count in 3usize..8, cuts in 1u64..16, latency in 1u64..25, seed: u64) {
         let mut rng = Rng::new(seed);
         let mut world = cluster(count);
         world.latency = Duration::from_millis(latency);
         prop_assert!(count < LONGEST_WAY);
         for _ in 0..cuts {
-            let (a, b) = (rng.below(count as u64) as usize, rng.below(count as u64) as usize);
+            let a = rng.below(count as u64) as usize;
+            let b = rng.below(count as u64) as usize;
             world.blocked.extend([(a, b)]);
             if a == b || !is_connected(count, &world.blocked) {
                 world.blocked.remove(&(a, b));
@@ -310,8 +314,8 @@ proptest! {
     }
 }
 
-/// Half of the members repeat that they hear the other half. Members that cannot connect get these reports by gossip, and not a second time over
-/// each tunnel.
+/// Two groups of members cannot connect to each other, so their remaining observers keep repeating `ok`
+/// reports. These reports spread by gossip, and must not also be sent through every tunnel.
 #[test]
 fn reports_are_not_sent_over_relayed_links() {
     let mut world = cluster(14);
@@ -319,20 +323,21 @@ fn reports_are_not_sent_over_relayed_links() {
     world.run(10 * SECOND);
     let before = relayed(&world);
     world.run(5 * SECOND);
-    let (pairs, beats) = (world.blocked.len() as u64, 2 * 10);
+    let pairs = world.blocked.len() as u64;
+    let beats = 2 * 10;
     let frames = relayed(&world) - before;
     assert!(frames >= pairs * beats, "both ends of each pair send two heartbeats a second");
     assert!(frames < pairs * beats * 5 / 4, "{frames}, and {} of them heartbeats", pairs * beats);
 }
 
 #[test]
-fn endless_calls_do_not_starve_events_on_a_relayed_link() {
+fn continuous_calls_do_not_starve_events_on_relayed_link() {
     let mut world = cluster(3);
     world.blocked = [(0, 1)].into();
     world.run(3 * SECOND);
     for step in 0..1500 {
         while world.hosts[0].engine.send(id(2), 0, &[1; 30_000]).is_ok() {}
-        world.perform(0);
+        world.drive(0);
         if step == 500 {
             world.emit(0);
         }
@@ -341,12 +346,12 @@ fn endless_calls_do_not_starve_events_on_a_relayed_link() {
     assert_eq!(world.events(1, 0), [1]);
 }
 
-/// A new direct link cannot be opened.
+/// The direct path is blocked too, so the link cannot be re-established.
 #[test]
-fn a_member_whose_idle_link_was_cut_is_reached_through_relays() {
+fn member_is_reached_through_relay_after_idle_link_breaks() {
     let mut world = cluster(40);
     world.run(20 * SECOND);
-    (2..40).for_each(|other| world.cut(0, other));
+    (2..40).for_each(|other| world.break_streams(0, other));
     world.run(Duration::from_micros(1));
     world.blocked = (2..40).map(|other| (0, other)).collect();
     (2..40).for_each(|other| _ = world.send(0, id(other as u64 + 1), 7));
@@ -355,7 +360,8 @@ fn a_member_whose_idle_link_was_cut_is_reached_through_relays() {
     assert_eq!(late, 0);
 }
 
-/// Its last reports on the others say that they are heard. The only member that could forward newer ones is dead.
+/// The node's most recent reports about the other members say that they are alive, and the only member that
+/// could forward newer reports is dead.
 #[test]
 fn a_node_that_loses_its_only_relay_removes_all_others() {
     let mut world = World::new(23);
@@ -369,12 +375,12 @@ fn a_node_that_loses_its_only_relay_removes_all_others() {
     assert!(world.run_until(60 * SECOND, |world| world.view(0).len() == 1 && world.view(2).len() == 20));
 }
 
-/// As on a path with a smaller MTU: heartbeats pass between two nodes and events do not, in one direction or in both.
+/// Simulates an MTU black hole in one or both directions, where heartbeats get through but events do not.
 #[test]
-fn traffic_is_relayed_where_large_packets_are_lost() {
+fn traffic_is_relayed_around_mtu_black_hole() {
     for narrow in [vec![(0, 1)], vec![(1, 0)], vec![(0, 1), (1, 0)]] {
         let mut world = cluster(3);
-        world.narrow = narrow.into_iter().collect();
+        world.mtu_black_holes = narrow.into_iter().collect();
         for number in 1..=120 {
             for (host, other) in [(0, 1), (1, 0)] {
                 world.emit_sized(host, 8000);
@@ -392,18 +398,19 @@ fn traffic_is_relayed_where_large_packets_are_lost() {
     }
 }
 
-/// Without a third node the two are apart, as in a partition: callers get an error, and after the heal nothing is missing.
+/// Without a relay, an MTU black hole acts as a partition: callers get an error, and missed events are
+/// delivered after it heals.
 #[test]
-fn callers_get_an_error_where_large_packets_are_lost_without_a_relay() {
+fn mtu_black_hole_without_relay_fails_requests() {
     let mut world = cluster(2);
-    world.narrow = [(0, 1), (1, 0)].into();
+    world.mtu_black_holes = [(0, 1), (1, 0)].into();
     world.emit_sized(0, 8000);
     world.request(0, id(2), 1, 60 * SECOND);
     assert!(world.run_until(8 * SECOND, |world| !world.hosts[0].seen.replies.is_empty()));
     assert_eq!(world.hosts[0].seen.replies[0].2, Err(RequestError::PeerDown));
     world.run(60 * SECOND);
     assert_eq!([world.view(0).len(), world.view(1).len()], [1, 1]);
-    world.narrow.clear();
+    world.mtu_black_holes.clear();
     assert!(world.run_until(80 * SECOND, World::views_agree));
     world.run(SECOND);
     assert_eq!(world.events(1, 0), [1]);

@@ -1,6 +1,7 @@
-//! Members that return: at once, or later because of flap damping, at another address, and with the events that they missed.
+//! Tests members that return after a failure: immediately or after flap damping, at a new address, and with
+//! missed events.
 
-use crate::local_node::{LocalNode, address, claim, encoded, event, greeting, hello, life, report};
+use crate::local_node::{LocalNode, address, claim, encoded, event, handshake_frames, hello, life, report};
 use bytes::Bytes;
 use devts_proto::claim::{Claim, Sight};
 use devts_proto::engine::{DialFailure, Output, Refusal, Target};
@@ -12,8 +13,9 @@ use std::time::Duration;
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// A tenth of a second. Node 2 answers dials with a refusal because of flap damping, and other nodes do not accept them.
-fn tenth_of_a_second(local: &mut LocalNode) {
+/// Advances the clock by 100 ms and completes all dials. Node 2 responds with a flap damping refusal, and all
+/// other addresses refuse the connection.
+fn advance_100ms(local: &mut LocalNode) {
     local.advance(SECOND / 10);
     for output in std::mem::take(&mut local.outputs) {
         if let Output::Dial { to: Target::Address(to), .. } = output {
@@ -22,7 +24,8 @@ fn tenth_of_a_second(local: &mut LocalNode) {
         match output {
             Output::Dial { link, to: Target::Address(at) } if at == address(2) => {
                 local.engine.handle_link_up(local.now, link);
-                let (reason, text) = (Refusal::Unsteady, String::new());
+                let reason = Refusal::Unsteady;
+                let text = String::new();
                 local.receive_frame(
                     link,
                     &Frame::Refuse { reason, min_version: 1, max_version: 1, text, at: None },
@@ -37,22 +40,23 @@ fn tenth_of_a_second(local: &mut LocalNode) {
     local.drain();
 }
 
-/// Even before it learns that it was removed, and refutes.
+/// The member is readmitted even before it learns of its removal and refutes it.
 #[test]
-fn a_failed_member_returns_with_its_handshake() {
+fn failed_member_is_readmitted_on_handshake() {
     let mut local = LocalNode::new();
     local.connect(2);
     assert!(local.has_member(2));
-    (0..100).for_each(|_| tenth_of_a_second(&mut local));
+    (0..100).for_each(|_| advance_100ms(&mut local));
     assert!(!local.has_member(2));
     local.connect(2);
     assert!(local.has_member(2));
 }
 
 #[test]
-fn a_peer_that_is_behind_learns_this_nodes_position_at_once() {
+fn lagging_peer_is_sent_local_position_immediately() {
     let mut local = LocalNode::new();
-    let (origin, other) = (local.connect(2), local.connect(3));
+    let origin = local.connect(2);
+    let other = local.connect(3);
     let events = Bytes::from(event(1).repeat(5));
     local.receive_frame(origin, &Frame::Run { origin: life(2), first: 1, count: 5, events });
     local.sent(other);
@@ -60,20 +64,21 @@ fn a_peer_that_is_behind_learns_this_nodes_position_at_once() {
     assert!(local.sent(other).contains(&Frame::Have(vec![(life(2), 5)])));
 }
 
-/// Its streams to the old address are closed.
+/// The link to the member's old address closes, which triggers a new dial.
 #[test]
-fn a_member_that_changed_its_address_is_dialled_at_the_new_one() {
+fn member_is_dialled_at_its_new_address() {
     let mut local = LocalNode::new();
-    let (link, other) = (local.connect(2), local.connect(3));
+    let link = local.connect(2);
+    let other = local.connect(3);
     let moved = Claim { revision: 1, address: address(99), ..claim(2) };
     local.receive_frame(other, &Frame::Members(vec![moved]));
     local.engine.handle_link_down(local.now, link);
-    (0..10).for_each(|_| tenth_of_a_second(&mut local));
+    (0..10).for_each(|_| advance_100ms(&mut local));
     assert!(local.dialled.contains(&address(99)) && !local.dialled.contains(&address(2)));
-    assert_eq!(local.engine.view().count(), 3, "it stays one member");
+    assert_eq!(local.engine.view().count(), 3, "the member is not duplicated");
     local.sent(other);
-    local.engine.set_address(address(7)); // this node moves too
-    tenth_of_a_second(&mut local);
+    local.engine.set_address(address(7)); // now change this node's own address
+    advance_100ms(&mut local);
     let announced = local.sent(other).into_iter().find_map(|frame| match frame {
         Frame::Members(claims) => Some((claims[0].life, claims[0].revision, claims[0].address)),
         _ => None,
@@ -81,38 +86,38 @@ fn a_member_that_changed_its_address_is_dialled_at_the_new_one() {
     assert_eq!(announced, Some((life(1), 1, address(7))));
 }
 
-/// Eleven members that report node 2 lost.
+/// Eleven members that keep reporting node 2 as lost.
 struct Accusers {
     links: Vec<(u64, LinkId)>,
     reports: u64,
 }
 
 impl Accusers {
-    /// Lets node 2 fail twice.
+    /// Makes node 2 fail twice, so that flap damping applies to it.
     fn new(local: &mut LocalNode) -> Accusers {
         let mut accusers =
             Accusers { links: (10..21).map(|node| (node, local.connect(node))).collect(), reports: 0 };
         for _ in 0..2 {
             local.connect(2);
             assert!(local.has_member(2));
-            (0..100).for_each(|_| accusers.tenth_of_a_second(local));
+            (0..100).for_each(|_| accusers.advance_100ms(local));
             assert!(!local.has_member(2));
         }
         accusers
     }
 
-    /// See [`tenth_of_a_second`].
-    fn tenth_of_a_second(&mut self, local: &mut LocalNode) {
+    /// Sends a new report from each accuser, then calls [`advance_100ms`].
+    fn advance_100ms(&mut self, local: &mut LocalNode) {
         self.reports += 1;
         for (node, link) in &self.links {
             let lost = report(*node, self.reports, 2, 0, Sight::Lost);
             local.receive_frame(*link, &Frame::Reports(vec![lost]));
         }
-        tenth_of_a_second(local);
+        advance_100ms(local);
     }
 }
 
-/// Its claim does not count until it has returned, but its address does.
+/// The member's claim is ignored until it is readmitted, but the address in its handshake is used.
 #[test]
 fn a_refused_member_is_dialled_at_the_address_in_its_handshake() {
     let mut local = LocalNode::new();
@@ -122,37 +127,38 @@ fn a_refused_member_is_dialled_at_the_address_in_its_handshake() {
     local.receive_frame(link, &Frame::Hello(hello.into()));
     assert!(local.is_closed(link) && !local.has_member(2));
     local.dialled.clear();
-    (0..100).for_each(|_| accusers.tenth_of_a_second(&mut local));
+    (0..100).for_each(|_| accusers.advance_100ms(&mut local));
     assert!(local.dialled.contains(&address(99)) && !local.dialled.contains(&address(2)));
 }
 
-/// Two nodes can refuse each other for flap damping. Each refusal shows the other that the peer is reachable.
+/// Two nodes can refuse each other because of flap damping. Each must count the other's refusal as proof that
+/// it is reachable.
 #[test]
 fn a_refusal_proves_that_a_flapping_member_is_reachable() {
     let mut local = LocalNode::new();
     let mut accusers = Accusers::new(&mut local);
-    let mut tenth_of_a_second = |local: &mut LocalNode| accusers.tenth_of_a_second(local);
+    let mut advance_100ms = |local: &mut LocalNode| accusers.advance_100ms(local);
     let is_refused = |local: &mut LocalNode| {
         let link = local.accept();
-        local.receive(link, greeting(2).iter().flat_map(encoded).collect());
+        local.receive(link, handshake_frames(2).iter().flat_map(encoded).collect());
         local.is_closed(link) && !local.has_member(2)
     };
-    assert!(is_refused(&mut local), "after two failures it must be reachable first");
-    (0..500).for_each(|_| tenth_of_a_second(&mut local));
-    assert!(is_refused(&mut local), "for a minute");
-    (0..200).for_each(|_| tenth_of_a_second(&mut local));
+    assert!(is_refused(&mut local), "flap damping starts after the second failure");
+    (0..500).for_each(|_| advance_100ms(&mut local));
+    assert!(is_refused(&mut local), "flap damping lasts for a minute");
+    (0..200).for_each(|_| advance_100ms(&mut local));
     local.connect(2);
     assert!(local.has_member(2));
-    (0..1100).for_each(|_| tenth_of_a_second(&mut local));
-    assert!(is_refused(&mut local), "after the third failure for two minutes");
-    (0..300).for_each(|_| tenth_of_a_second(&mut local));
+    (0..1100).for_each(|_| advance_100ms(&mut local));
+    assert!(is_refused(&mut local), "flap damping doubles after the third failure");
+    (0..300).for_each(|_| advance_100ms(&mut local));
     local.connect(2);
     assert!(local.has_member(2));
 }
 
-/// One other member still hears all of them, so it is this node's own connection that fails.
+/// One member still hears from all other members, so the fault must be in this node's own connectivity.
 #[test]
-fn an_isolated_node_refuses_no_flapping_member() {
+fn isolated_node_does_not_apply_flap_damping() {
     let mut local = LocalNode::new();
     let links: Vec<LinkId> = (10..21).map(|node| local.connect(node)).collect();
     links[1..].iter().for_each(|link| local.engine.handle_link_down(local.now, *link));
@@ -163,13 +169,13 @@ fn an_isolated_node_refuses_no_flapping_member() {
             let lost = (10..21).map(|node| report(node, number, 2, 0, Sight::Lost));
             let heard = (11..21).map(|node| report(10, number, node, 0, Sight::Ok));
             local.receive_frame(links[0], &Frame::Reports(lost.chain(heard).collect()));
-            tenth_of_a_second(&mut local);
+            advance_100ms(&mut local);
         }
         assert!(!local.has_member(2) && local.has_member(20));
     }
 }
 
-/// A neighbour that forwards the claims and reports of two hundred other members.
+/// A neighbour that forwards the claims and reports of 200 other members.
 struct Gossiper {
     link: LinkId,
     incarnations: BTreeMap<u64, u32>,
@@ -192,14 +198,15 @@ impl Gossiper {
         local.receive_frame(self.link, &Frame::Members(claims.collect()));
     }
 
-    /// These members refute reports that they are lost.
+    /// Raises the incarnation numbers of `nodes`, as if they had refuted reports against them.
     fn refute(&mut self, local: &mut LocalNode, nodes: Range<u64>) {
-        nodes.clone().for_each(|node| *self.incarnations.get_mut(&node).expect("one of them") += 1);
+        nodes.clone().for_each(|node| *self.incarnations.get_mut(&node).expect("a known member") += 1);
         self.claims(local, nodes);
     }
 
-    /// Ten seconds, in which all members are heard, but for one that a hundred observers report lost.
-    fn live(&mut self, local: &mut LocalNode, lost: Option<u64>) {
+    /// Runs for ten seconds in which all members are reported as alive, except for `lost`, which 100
+    /// observers report as lost.
+    fn run_10s(&mut self, local: &mut LocalNode, lost: Option<u64>) {
         for _ in 0..100 {
             self.reports += 1;
             let report =
@@ -208,33 +215,35 @@ impl Gossiper {
             let lost = lost.into_iter().flat_map(|node| (50..150).map(move |observer| (observer, node)));
             let lost = lost.map(|(observer, node)| report(observer, node, Sight::Lost));
             local.receive_frame(self.link, &Frame::Reports(heard.chain(lost).collect()));
-            tenth_of_a_second(local);
+            advance_100ms(local);
         }
     }
 }
 
-/// It refuted together with many others, most of them distant, and some of these have refuted again since.
+/// The member refuted together with many other members. Most of them are not neighbours of this node, and
+/// some have refuted again since.
 #[test]
 fn a_mass_failure_does_not_count_as_a_flap() {
     let mut local = LocalNode::new();
     let mut others = Gossiper::new(&mut local);
     for answer in [150..190, 151..170] {
-        others.live(&mut local, None);
+        others.run_10s(&mut local, None);
         others.refute(&mut local, answer);
     }
-    others.live(&mut local, None);
+    others.run_10s(&mut local, None);
     assert_eq!(local.engine.view().count(), 202);
-    others.live(&mut local, Some(150));
+    others.run_10s(&mut local, Some(150));
     assert!(!local.has_member(150));
     others.refute(&mut local, 150..151);
     assert!(local.has_member(150));
 }
 
-/// Others hear this member, and it may have the missing events.
+/// This node has no link to the member, but other members hear from it, and it may have the missing events.
 #[test]
-fn a_gap_waits_for_a_member_that_cannot_be_asked_yet() {
+fn gap_report_is_delayed_while_potential_source_is_unreachable() {
     let mut local = LocalNode::new();
-    let (_, other) = (local.connect(2), local.connect(3));
+    let _ = local.connect(2);
+    let other = local.connect(3);
     local.receive_frame(other, &Frame::Members(vec![claim(4)]));
     local.receive_frame(other, &Frame::Have(vec![(life(2), 5)]));
     let mut reported = None;
@@ -244,7 +253,7 @@ fn a_gap_waits_for_a_member_that_cannot_be_asked_yet() {
         if tenths == 100 {
             local.receive_frame(other, &Frame::Gap { origin: life(2), next: 6 });
         }
-        tenth_of_a_second(&mut local);
+        advance_100ms(&mut local);
         if reported.is_none() && local.engine.counters().events_missed > 0 {
             reported = Some(tenths / 10);
         }
@@ -253,14 +262,17 @@ fn a_gap_waits_for_a_member_that_cannot_be_asked_yet() {
     assert!(reported.is_some_and(|second| (40..50).contains(&second)), "after {reported:?} s");
 }
 
-/// A peer that was asked just now has time to answer, however long the repair has taken.
+/// A peer that has just been asked gets the full timeout to respond, no matter how long the repair has been
+/// running.
 #[test]
-fn a_request_late_in_a_repair_is_not_repeated_at_once() {
+fn late_repair_request_is_not_retried_immediately() {
     let mut local = LocalNode::new();
-    let (_, other) = (local.connect(2), local.connect(3));
+    let _ = local.connect(2);
+    let other = local.connect(3);
     local.receive_frame(other, &Frame::Members(vec![claim(4)]));
     local.receive_frame(other, &Frame::Have(vec![(life(2), 5)]));
-    let (mut late, mut asked) = (None, Vec::new());
+    let mut late = None;
+    let mut asked = Vec::new();
     for tenths in 0..340 {
         let heard = report(3, tenths + 1, 4, 0, Sight::Ok);
         local.receive_frame(other, &Frame::Reports(vec![heard]));
@@ -273,7 +285,7 @@ fn a_request_late_in_a_repair_is_not_repeated_at_once() {
             }
             _ => {}
         }
-        tenth_of_a_second(&mut local);
+        advance_100ms(&mut local);
         let sent = [Some(other), late].into_iter().flatten().flat_map(|link| local.sent(link));
         let wants = sent.filter(|frame| matches!(frame, Frame::Want { .. })).count();
         asked.extend((0..wants).map(|_| tenths));
@@ -281,53 +293,59 @@ fn a_request_late_in_a_repair_is_not_repeated_at_once() {
     assert_eq!(asked, [39, 255], "each peer is asked once");
 }
 
-/// The next process of node 3 joins.
+/// Connects the next incarnation of node 3.
 fn join_next_life(local: &mut LocalNode) -> LinkId {
     let next = Life { boot: 2, ..life(3) };
     let link = local.accept();
-    let [_, _, resume] = greeting(3);
-    let greeting = [
+    let [_, _, resume] = handshake_frames(3);
+    let handshake = [
         Frame::Hello(Hello { life: next, ..hello(3) }.into()),
         Frame::Members(vec![Claim { life: next, ..claim(3) }]),
         resume,
     ];
-    local.receive(link, greeting.iter().flat_map(encoded).collect());
+    local.receive(link, handshake.iter().flat_map(encoded).collect());
     link
 }
 
-/// What the user gets of the events of both processes.
-fn news(local: &mut LocalNode) -> Vec<String> {
-    let news = std::mem::take(&mut local.outputs).into_iter().filter_map(|output| match output {
+/// Takes the event deliveries and end-of-origin notifications from the node's outputs, and formats them as
+/// strings.
+fn take_deliveries(local: &mut LocalNode) -> Vec<String> {
+    let take_deliveries = std::mem::take(&mut local.outputs).into_iter().filter_map(|output| match output {
         Output::Events { origin, first, .. } => Some(format!("event {first} of {}", origin.boot)),
         Output::Ending { .. } => Some("more follow".into()),
         Output::Ended { .. } => Some("end".into()),
         _ => None,
     });
-    news.collect()
+    take_deliveries.collect()
 }
 
-/// Nobody else has the last event of the earlier process, whose end may have been reported before.
+/// Only the restarted process has the last event of its predecessor, whose end may already have been
+/// reported.
 #[test]
-fn an_end_follows_the_events_on_the_disk_of_the_next_process() {
+fn end_notification_follows_events_recovered_by_restarted_process() {
     for was_removed in [false, true] {
         let mut local = LocalNode::new();
         let run = |origin, first| Frame::Run { origin, first, count: 1, events: event(1).into() };
         let link = local.connect(3);
         local.receive_frame(link, &run(life(3), 1));
-        assert_eq!(news(&mut local), ["event 1 of 1"]);
+        assert_eq!(take_deliveries(&mut local), ["event 1 of 1"]);
         if was_removed {
             local.engine.handle_link_down(local.now, link);
             (0..100).for_each(|_| local.advance(SECOND / 10));
-            assert_eq!(news(&mut local), ["end"]);
+            assert_eq!(take_deliveries(&mut local), ["end"]);
         }
         let link = join_next_life(&mut local);
-        assert!(news(&mut local).is_empty());
+        assert!(take_deliveries(&mut local).is_empty());
         local.receive_frame(link, &Frame::Have(vec![(life(3), 2)]));
         assert!(local.sent(link).contains(&Frame::Want { origin: life(3), from: 2 }));
         let next = Life { boot: 2, ..life(3) };
         local.receive_frame(link, &run(next, 1));
         local.receive_frame(link, &run(life(3), 2));
         let expected = ["more follow", "event 1 of 2", "event 2 of 1", "end"];
-        assert_eq!(news(&mut local), expected[usize::from(!was_removed)..], "removed: {was_removed}");
+        assert_eq!(
+            take_deliveries(&mut local),
+            expected[usize::from(!was_removed)..],
+            "removed: {was_removed}"
+        );
     }
 }

@@ -1,4 +1,4 @@
-//! Receivers whose turns take longer than those of others, while one node emits as fast as it may.
+//! Tests the detection of slow receivers while one node emits as fast as flow control allows.
 
 use crate::world::{World, id};
 use core::time::Duration;
@@ -7,11 +7,11 @@ use devts_proto::Config;
 const STEP: Duration = Duration::from_millis(10);
 const BODY: usize = 1000;
 
-/// The first node emits. The turns of each other one consume so many bytes in a step.
+/// A cluster in which node 1 emits, and each other node consumes a fixed number of bytes per step.
 struct Readers {
     world: World,
     rates: Vec<usize>,
-    /// Whether a reader pauses in a step.
+    /// Given a reader and a step number, returns whether the reader is paused in that step.
     pauses: fn(usize, usize) -> bool,
     steps: usize,
 }
@@ -19,7 +19,8 @@ struct Readers {
 impl Readers {
     fn new(rates: &[usize]) -> Readers {
         let mut config = Config::default();
-        (config.history, config.receive_window) = (1 << 20, 128 << 10);
+        config.history = 1 << 20;
+        config.receive_window = 128 << 10;
         Readers::with(config, rates)
     }
 
@@ -29,12 +30,12 @@ impl Readers {
         for node in 0..rates.len() {
             let host = world.start(node as u64 + 2, &[0]);
             world.run(Duration::from_secs(1));
-            world.hosts[host].stuck = true;
+            world.hosts[host].handlers_stalled = true;
         }
         Readers { world, rates: rates.to_vec(), pauses: |_, _| false, steps: 0 }
     }
 
-    /// How many events this reader has received.
+    /// Returns the number of events that `reader` has received.
     fn received(&self, reader: usize) -> usize {
         let events = &self.world.hosts[reader + 1].seen.events;
         events.get(&self.world.life(0)).map_or(0, Vec::len)
@@ -43,7 +44,8 @@ impl Readers {
     fn consume(&mut self) {
         self.steps += 1;
         for reader in (0..self.rates.len()).filter(|reader| !(self.pauses)(*reader, self.steps)) {
-            let (host, mut left) = (&mut self.world.hosts[reader + 1], self.rates[reader]);
+            let host = &mut self.world.hosts[reader + 1];
+            let mut left = self.rates[reader];
             while left > 0
                 && let Some((via, bytes)) = host.unread.pop_front()
             {
@@ -54,16 +56,16 @@ impl Readers {
                     host.unread.push_front((via, bytes - read));
                 }
             }
-            self.world.perform(reader + 1);
+            self.world.drive(reader + 1);
         }
         self.world.run(STEP);
     }
 
-    /// Returns how many events the first node emits in so many seconds.
+    /// Emits at full speed for `seconds`, and returns the number of events emitted.
     fn emit(&mut self, seconds: usize) -> usize {
         let mut emitted = 0;
         for _ in 0..seconds * 100 {
-            // An emitter that waits for nobody would never stop.
+            // Cap the burst, because an emitter that has excluded all readers is never blocked.
             for _ in 0..1000 {
                 if !self.world.hosts[0].engine.may_emit() {
                     break;
@@ -71,13 +73,14 @@ impl Readers {
                 self.world.emit_sized(0, BODY);
                 emitted += 1;
             }
-            self.world.perform(0);
+            self.world.drive(0);
             self.consume();
         }
         emitted
     }
 
-    /// After some time without new events, every reader has received all of them, or got a gap instead. Returns the missing events of each.
+    /// Runs without new events, then asserts that every reader has received each event or a gap for it.
+    /// Returns the number of events that each reader missed.
     fn settle(&mut self) -> Vec<u64> {
         (0..6000).for_each(|_| self.consume());
         let emitter = self.world.life(0);
@@ -88,26 +91,26 @@ impl Readers {
             assert_eq!(
                 self.received(reader) as u64 + missed,
                 emitted,
-                "reader {reader} lacks events without a gap"
+                "reader {reader} is missing events that were not reported as a gap"
             );
             missed
         };
         (0..self.rates.len()).map(missed).collect()
     }
 
-    /// The nodes for which the emitter does not wait.
+    /// Returns the nodes that the emitter no longer waits for.
     fn excluded(&self) -> Vec<u64> {
         let peers = self.world.hosts[0].engine.peers(self.world.now);
         peers.filter(|peer| peer.is_slow).map(|peer| peer.node.get()).collect()
     }
 
-    /// The number of exclusions by the emitter and all forwarders.
+    /// Returns the total number of exclusions by the emitter and all forwarders.
     fn exclusions(&self) -> u64 {
         self.world.hosts.iter().map(|host| host.engine.counters().slow).sum()
     }
 
-    /// The only reader stops reading until it is excluded. Then it reads so many bytes in a step.
-    fn exclude_the_only_one(rate: usize) -> Readers {
+    /// Stalls a single reader until it is excluded, and then lets it consume `rate` bytes per step.
+    fn with_excluded_reader(rate: usize) -> Readers {
         let mut readers = Readers::new(&[0]);
         readers.emit(5);
         while readers.excluded().is_empty() {
@@ -119,17 +122,16 @@ impl Readers {
 }
 
 #[test]
-fn one_slow_reader_is_excluded_and_delays_no_other() {
+fn slow_reader_is_excluded_without_delaying_others() {
     let alike = Readers::new(&[4000; 3]).emit(60);
     let mut readers = Readers::new(&[4000, 4000, 1000]);
     let emitted = readers.emit(60);
     assert!(emitted * 10 >= alike * 8, "{emitted} events instead of {alike}");
     assert_eq!((readers.excluded(), readers.exclusions()), (vec![4], 1));
-    assert_eq!(readers.settle()[..2], [0, 0], "the others lose nothing");
-    assert_eq!(readers.excluded(), [], "it has caught up");
+    assert_eq!(readers.settle()[..2], [0, 0], "the fast readers lose no events");
+    assert_eq!(readers.excluded(), [], "the receiver has caught up");
 }
 
-/// They are excluded one after the other.
 #[test]
 fn two_slow_readers_are_excluded_one_after_the_other() {
     let mut readers = Readers::new(&[4000, 4000, 1000, 800]);
@@ -138,18 +140,19 @@ fn two_slow_readers_are_excluded_one_after_the_other() {
     assert_eq!(readers.settle()[..2], [0, 0]);
 }
 
-/// Of the two others of the slowest reader one is fast, which is half of them. Then the second one is the slowest.
+/// One of the slowest reader's two peers is fast, which meets the threshold of one half. Once the slowest
+/// reader is excluded, the second reader becomes the slowest.
 #[test]
-fn half_of_the_others_show_that_a_reader_is_slow() {
+fn reader_is_excluded_if_half_of_its_peers_are_much_faster() {
     let mut readers = Readers::new(&[4000, 1000, 800]);
     readers.emit(60);
     assert_eq!(readers.excluded(), [3, 4]);
     assert_eq!(readers.settle()[0], 0);
 }
 
-/// The others have room for more than the emitter may run ahead.
+/// The fast readers can buffer more than the amount by which the emitter may run ahead.
 #[test]
-fn a_slow_reader_is_found_behind_large_buffers() {
+fn slow_reader_is_detected_despite_large_buffers() {
     let mut config = Config::default();
     config.history = 4 << 20;
     let mut readers = Readers::with(config, &[16_000, 16_000, 4000]);
@@ -158,38 +161,40 @@ fn a_slow_reader_is_found_behind_large_buffers() {
 }
 
 #[test]
-fn an_emitter_that_was_suspended_excludes_nobody() {
+fn suspended_emitter_does_not_exclude_readers() {
     let mut config = Config::default();
-    (config.history, config.receive_window) = (1 << 20, 128 << 10);
+    config.history = 1 << 20;
+    config.receive_window = 128 << 10;
     config.slow_after = Duration::from_secs(1);
     for seconds in [1, 2, 10] {
         let mut readers = Readers::with(config.clone(), &[1000; 3]);
         readers.emit(seconds);
-        readers.world.hosts[0].asleep = true;
+        readers.world.hosts[0].suspended = true;
         readers.world.run(Duration::from_secs(2));
-        readers.world.hosts[0].asleep = false;
+        readers.world.hosts[0].suspended = false;
         readers.emit(10);
         assert_eq!((readers.exclusions(), readers.settle()), (0, vec![0; 3]), "after {seconds} s");
     }
 }
 
 #[test]
-fn a_reader_that_is_a_little_slower_sets_the_pace() {
+fn slightly_slower_reader_is_not_excluded() {
     let mut readers = Readers::new(&[4000, 4000, 3800]);
     readers.emit(120);
     assert_eq!((readers.exclusions(), readers.settle()), (0, vec![0; 3]));
 }
 
 #[test]
-fn readers_that_are_all_slow_set_the_pace() {
+fn uniformly_slow_readers_are_not_excluded() {
     let mut readers = Readers::new(&[1000; 3]);
     readers.emit(120);
     assert_eq!((readers.exclusions(), readers.settle()), (0, vec![0; 3]));
 }
 
-/// They take 10 MB/s, and pause for 1.2 s of every 2 s, one after the other. In a pause the others are no faster than in their own.
+/// The readers consume 10 MB/s, and take turns pausing for 1.2 s out of every 2 s. On average, none is faster
+/// than another.
 #[test]
-fn readers_that_pause_set_the_pace() {
+fn readers_with_equal_pauses_are_not_excluded() {
     for count in 1..=2 {
         let mut readers = Readers::with(Config::default(), &vec![100_000; count]);
         readers.pauses = |reader, step| (step + 100 * reader) % 200 < 120;
@@ -198,9 +203,9 @@ fn readers_that_pause_set_the_pace() {
     }
 }
 
-/// The first one takes 10 MB/s between its pauses, which is 4 MB/s in all.
+/// The first reader consumes 10 MB/s between pauses, which averages 4 MB/s.
 #[test]
-fn a_reader_is_compared_with_what_others_take_in_all() {
+fn readers_are_compared_by_average_rate() {
     let mut readers = Readers::with(Config::default(), &[100_000, 30_000]);
     readers.pauses = |reader, step| reader == 0 && step % 200 < 120;
     readers.emit(15);
@@ -208,7 +213,7 @@ fn a_reader_is_compared_with_what_others_take_in_all() {
 }
 
 #[test]
-fn a_slow_reader_with_pauses_is_excluded_among_faster_ones() {
+fn slow_pausing_reader_is_excluded_among_faster_readers() {
     let mut readers = Readers::with(Config::default(), &[50_000, 50_000, 30_000]);
     readers.pauses = |reader, step| reader == 2 && step % 200 < 120;
     readers.emit(15);
@@ -216,19 +221,19 @@ fn a_slow_reader_with_pauses_is_excluded_among_faster_ones() {
     assert_eq!(readers.settle()[..2], [0; 2]);
 }
 
-/// The emitter does not wait for it, but would take the last events with it.
+/// The emitter normally ignores an excluded reader, but its last events would be lost if it stopped first.
 #[test]
-fn an_emitter_that_stops_waits_for_an_excluded_reader() {
-    let mut readers = Readers::exclude_the_only_one(4000);
+fn flush_waits_for_excluded_reader() {
+    let mut readers = Readers::with_excluded_reader(4000);
     assert!(!readers.world.hosts[0].engine.is_flushed());
     assert_eq!(readers.settle(), [0]);
     assert!(readers.world.hosts[0].engine.is_flushed());
 }
 
-/// Some events are always on their way to it.
+/// The reader is never fully caught up, because some events are always in flight.
 #[test]
-fn the_only_reader_counts_again_once_it_keeps_up() {
-    let mut readers = Readers::exclude_the_only_one(10_000);
+fn sole_reader_rejoins_flow_control_once_it_keeps_up() {
+    let mut readers = Readers::with_excluded_reader(10_000);
     readers.world.latency = 2 * STEP;
     for _ in 0..6000 {
         (0..3).for_each(|_| _ = readers.world.emit_sized(0, BODY));
@@ -237,10 +242,12 @@ fn the_only_reader_counts_again_once_it_keeps_up() {
     assert_eq!(readers.excluded(), []);
 }
 
-/// Readers above the full mesh, and one that has no link to the emitter.
+/// Returns readers in a broadcast tree, and the index of a reader that has no link to the emitter.
 fn distant_reader(rate: usize) -> (Readers, usize) {
     let mut config = Config::default();
-    (config.history, config.receive_window, config.full_mesh) = (1 << 20, 128 << 10, 2);
+    config.history = 1 << 20;
+    config.receive_window = 128 << 10;
+    config.full_mesh = 2;
     let mut readers = Readers::with(config, &[rate; 24]);
     readers.world.run(Duration::from_secs(60)); // unneeded links are closed
     let emitter = &readers.world.hosts[0].engine;
@@ -248,18 +255,19 @@ fn distant_reader(rate: usize) -> (Readers, usize) {
     (readers, distant.expect("each node has at most 16 neighbours"))
 }
 
-/// A forwarder decides on it.
+/// The decision whether to exclude the reader is made by a forwarder, not by the emitter.
 #[test]
-fn a_distant_reader_that_is_a_little_slower_sets_the_pace() {
+fn slightly_slower_reader_behind_forwarder_is_not_excluded() {
     let (mut readers, distant) = distant_reader(4000);
     readers.rates[distant] = 3000;
     readers.emit(20);
     assert_eq!((readers.exclusions(), readers.settle()), (0, vec![0; 24]));
 }
 
-/// One reader hangs for good. Another one that was excluded gets new events soon after it continues.
+/// Two readers are excluded. One stays stalled forever, and the other must receive new events soon after it
+/// resumes.
 #[test]
-fn a_reader_that_continues_does_not_wait_for_one_that_hangs() {
+fn resumed_reader_is_not_delayed_by_stalled_reader() {
     let mut readers = Readers::new(&[8000, 8000, 0, 0]);
     readers.emit(20);
     assert_eq!(readers.excluded(), [4, 5]);

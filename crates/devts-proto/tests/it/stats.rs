@@ -1,4 +1,5 @@
-//! The figures that an engine reports: its queues, the lag of its peers, and the parent of each origin.
+//! Tests the statistics that an engine reports: its queues, the lag of its peers, and its parent for each
+//! origin.
 
 use crate::world::{World, cluster, id};
 use devts_proto::Config;
@@ -11,15 +12,15 @@ fn queue(world: &World, host: usize, name: &str) -> Queue {
     world.hosts[host].engine.queues().into_iter().find(|queue| queue.name == name).unwrap()
 }
 
-fn peer(world: &World, host: usize, of: u64) -> PeerStats {
-    world.hosts[host].engine.peers(world.now).find(|peer| peer.node == id(of)).unwrap()
+fn peer(world: &World, host: usize, node: u64) -> PeerStats {
+    world.hosts[host].engine.peers(world.now).find(|peer| peer.node == id(node)).unwrap()
 }
 
 #[test]
 fn the_lag_of_a_stalled_receiver_is_reported() {
     let mut world = cluster(2);
     world.run(SECOND);
-    world.hosts[1].stuck = true;
+    world.hosts[1].handlers_stalled = true;
     for _ in 0..90 {
         world.emit_sized(0, 60 << 10);
         world.send(0, id(2), 7);
@@ -28,11 +29,18 @@ fn the_lag_of_a_stalled_receiver_is_reported() {
     let behind = peer(&world, 0, 2);
     let lag = behind.lag.unwrap();
     assert!((1..90).contains(&lag.events) && lag.bytes >= lag.events * (60 << 10), "{behind:?}");
-    let waits = queue(&world, 0, "unacknowledged");
-    assert!(waits.held as u64 >= lag.events * (60 << 10) && waits.bound == Some(8 << 20), "{waits:?}");
+    let unacknowledged = queue(&world, 0, "unacknowledged");
+    assert!(
+        unacknowledged.held as u64 >= lag.events * (60 << 10) && unacknowledged.bound == Some(8 << 20),
+        "{unacknowledged:?}"
+    );
     let window = queue(&world, 1, "events received");
     assert!(window.fullest > 4_000_000 && window.fullest <= 4 << 20, "{window:?}");
-    assert_eq!(peer(&world, 1, 1).unhandled, window.fullest, "its handlers consume calls");
+    assert_eq!(
+        peer(&world, 1, 1).unhandled,
+        window.fullest,
+        "only events are unhandled, since calls are consumed"
+    );
 }
 
 #[test]
@@ -49,7 +57,7 @@ fn retransmitted_events_and_calls_are_counted() {
     assert_eq!(peer(&world, 0, 2).lag, Some(Lag::new(10, peer(&world, 0, 2).lag.unwrap().bytes)));
     assert!(queue(&world, 0, "session").held > 0);
     world.blocked.clear();
-    world.cut(0, 1);
+    world.break_streams(0, 1);
     world.run(5 * SECOND);
     let peer = peer(&world, 0, 2);
     assert_eq!((peer.lag, peer.calls, peer.events_resent), (Some(Lag::default()), 0, 10), "{peer:?}");
@@ -62,7 +70,7 @@ fn retransmitted_events_and_calls_are_counted() {
 fn requests_beyond_the_bound_are_refused_and_counted() {
     let mut world = cluster(2);
     world.run(SECOND);
-    world.hosts[1].holds = true;
+    world.hosts[1].holds_requests = true;
     for number in 0..300 {
         world.request(0, id(2), number, 20 * SECOND).unwrap();
     }
@@ -95,7 +103,7 @@ fn the_relay_of_a_link_is_reported() {
     assert_eq!(peer(&world, 0, 3).way, Way::Stream);
 }
 
-/// Above the full mesh, where most events come through neighbours, and only neighbours acknowledge.
+/// In a broadcast tree, most events arrive through a forwarder, and only neighbours send acknowledgements.
 #[test]
 fn the_parent_of_each_origin_is_reported() {
     let mut config = Config::default();
@@ -118,10 +126,10 @@ fn the_parent_of_each_origin_is_reported() {
     let direct = feeds.iter().filter(|feed| feed.by == feed.origin).count();
     assert!((4..30).contains(&direct), "{direct} of 39 origins are neighbours");
     let near = engine.peers(world.now).filter(|peer| peer.lag.is_some()).count();
-    assert!((8..30).contains(&near), "{near} acknowledge here");
+    assert!((8..30).contains(&near), "{near} peers send acknowledgements to this node");
 }
 
-/// Events for a failed member are evicted only when the history is full.
+/// Events retained for a failed member are only evicted when the history is full.
 #[test]
 fn evicted_events_are_counted() {
     let mut config = Config::default();
@@ -139,7 +147,8 @@ fn evicted_events_are_counted() {
         assert!(history.held <= 1 << 20, "{history:?}");
         assert!(history.dropped == 0 || number > 8, "{history:?} after {number}");
     }
-    let (history, lacks) = (queue(&world, 0, "history"), peer(&world, 0, 3));
+    let history = queue(&world, 0, "history");
+    let failed_peer = peer(&world, 0, 3);
     assert!((20..40).contains(&history.dropped), "{history:?}");
-    assert!(!lacks.is_member && lacks.lag.unwrap().events == 40, "{lacks:?}");
+    assert!(!failed_peer.is_member && failed_peer.lag.unwrap().events == 40, "{failed_peer:?}");
 }

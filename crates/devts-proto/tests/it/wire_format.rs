@@ -1,12 +1,13 @@
-//! The bytes of each frame. A change here is a new protocol version. The literals come from a separate encoder, written from
-//! `docs/internals/wire.md`.
+//! Golden bytes for each frame. Changing any of them requires a new protocol version. The literals were
+//! produced by an independent encoder written from `docs/internals/wire.md`.
 
-use crate::wire_samples::{decode, encode, frames, greeted, hello, life, seal};
+use crate::wire_samples::{decode, encode, established, frames, hello, life, seal};
 use devts_proto::wire::{
     DecodeError, Decoder, DialBack, Frame, Hint, MAX_VERSION, MIN_VERSION, common_version,
 };
 
-/// In the order of [`frames`]: length, type, the body's fields, checksum.
+/// The encodings of [`frames`], in the same order. Each consists of the length, the type, the body's fields
+/// and the checksum.
 const GOLDEN: &[&str] = &[
     "6a000000 01 646576747300 0100 0300 0500000000000000 11110000000000000700000000000000 \
      02000000 04000000 03 2222000000000000 0600000000000000 11110000000000000700000000000000 \
@@ -80,7 +81,7 @@ fn every_frame_is_encoded_to_its_golden_bytes() {
 #[test]
 fn every_frame_is_decoded_from_its_golden_bytes() {
     for (frame, golden) in frames().into_iter().zip(GOLDEN) {
-        assert_eq!(decode(greeted(), [bytes(golden)]), (vec![frame], None));
+        assert_eq!(decode(established(), [bytes(golden)]), (vec![frame], None));
     }
 }
 
@@ -89,30 +90,31 @@ fn every_frame_type_has_a_sample() {
     let mut tags: Vec<u8> = frames().iter().map(Frame::tag).collect();
     tags.dedup();
     let is_known =
-        |tag: &u8| !matches!(decode(greeted(), [seal(*tag, b"")]).1, Some(DecodeError::UnknownFrame(_)));
+        |tag: &u8| !matches!(decode(established(), [seal(*tag, b"")]).1, Some(DecodeError::UnknownFrame(_)));
     assert_eq!(tags, (1..0xc0).filter(is_known).collect::<Vec<u8>>());
 }
 
-/// A hint has these bytes, which decode to a skipped frame of this type and to the hint.
+/// Asserts that `hint` encodes to `golden`, and that decoding `golden` yields a skipped frame of type
+/// `number` along with the hint.
 #[track_caller]
 fn assert_golden_hint(hint: Hint, number: u8, golden: Vec<u8>) {
     let mut encoded = Vec::new();
     hint.encode(crc32c::crc32c_append, &mut encoded);
     assert_eq!(encoded, golden);
-    let mut decoder = greeted();
+    let mut decoder = established();
     decoder.push(golden.into());
     assert_eq!((decoder.next(), decoder.take_hint()), (Ok(Some(Frame::Skipped(number))), Some(hint)));
 }
 
-/// Older nodes skip it, so it is not among the golden frames above.
+/// This is a hint, which older nodes skip, so it is not part of `GOLDEN`.
 #[test]
-fn the_result_of_a_dial_back_has_golden_bytes_and_may_be_skipped() {
+fn dial_back_hint_matches_golden_bytes() {
     let golden = bytes("0d000000 c1 047f000001581b 03 4e92ff31");
     let hint = Hint::DialledBack { address: hello().address, result: DialBack::OtherNode };
     let mut encoded = Vec::new();
     hint.encode(crc32c::crc32c_append, &mut encoded);
     assert_eq!(encoded, golden);
-    let mut decoder = greeted();
+    let mut decoder = established();
     decoder.push(golden.into());
     assert_eq!(decoder.next(), Ok(Some(Frame::Skipped(0xc1))));
     assert_eq!(decoder.take_hint(), Some(hint));
@@ -121,19 +123,19 @@ fn the_result_of_a_dial_back_has_golden_bytes_and_may_be_skipped() {
 }
 
 #[test]
-fn padding_has_golden_bytes_and_may_be_skipped() {
+fn padding_hint_matches_golden_bytes() {
     assert_golden_hint(Hint::Padding { len: 3 }, 0xc2, seal(0xc2, &[0; 3]));
 }
 
 #[test]
-fn the_shape_of_a_state_has_golden_bytes_and_may_be_skipped() {
+fn state_schema_hint_matches_golden_bytes() {
     let golden = bytes("11000000 c3 057374617465 055b7536345d c93a7f70");
     let hint = Hint::Shape { of: "state".into(), shape: "[u64]".into() };
     assert_golden_hint(hint, 0xc3, golden);
 }
 
 #[test]
-fn the_shape_of_an_info_has_golden_bytes_and_may_be_skipped() {
+fn info_schema_hint_matches_golden_bytes() {
     let golden = bytes("15000000 c4 0700000000000000 04030201 03753634 2add6de4");
     let hint =
         Hint::Info { of: devts_proto::NodeId::new(7).unwrap(), info: 0x0102_0304, shape: "u64".into() };
@@ -141,14 +143,14 @@ fn the_shape_of_an_info_has_golden_bytes_and_may_be_skipped() {
 }
 
 #[test]
-fn an_address_where_a_node_was_seen_has_golden_bytes_and_may_be_skipped() {
+fn seen_at_hint_matches_golden_bytes() {
     let address = "10.0.0.7:2233".parse().unwrap();
     let hint = Hint::SeenAt { node: devts_proto::NodeId::new(7).unwrap(), address };
     assert_golden_hint(hint, 0xc5, seal(0xc5, &bytes("0700000000000000 04 0a000007 b908")));
 }
 
 #[test]
-fn the_ages_of_lives_have_golden_bytes_and_may_be_skipped() {
+fn ended_hint_matches_golden_bytes() {
     let origin = devts_proto::Life { node: devts_proto::NodeId::new(7).unwrap(), boot: 9 };
     let hint = Hint::Ended(vec![(origin, 60)]);
     assert_golden_hint(
@@ -159,13 +161,13 @@ fn the_ages_of_lives_have_golden_bytes_and_may_be_skipped() {
 }
 
 #[test]
-fn the_nodes_that_keep_data_have_golden_bytes_and_may_be_skipped() {
+fn keep_data_hint_matches_golden_bytes() {
     let hint = Hint::KeepData(vec![devts_proto::NodeId::new(7).unwrap()]);
     assert_golden_hint(hint, 0xc9, seal(0xc9, &bytes("01 0700000000000000")));
 }
 
 #[test]
-fn the_positions_of_expired_origins_have_golden_bytes_and_may_be_skipped() {
+fn expired_hint_matches_golden_bytes() {
     let origin = devts_proto::Life { node: devts_proto::NodeId::new(7).unwrap(), boot: 9 };
     let hint = Hint::Expired { has_state: true, positions: vec![(origin, 5)] };
     assert_golden_hint(
@@ -178,12 +180,12 @@ fn the_positions_of_expired_origins_have_golden_bytes_and_may_be_skipped() {
 #[test]
 fn a_reserved_frame_is_skipped() {
     let hint = seal(0xc8, b"hint");
-    assert_eq!(decode(greeted(), [hint]), (vec![Frame::Skipped(0xc8)], None));
+    assert_eq!(decode(established(), [hint]), (vec![Frame::Skipped(0xc8)], None));
     assert_eq!(encode(&Frame::Skipped(0xc8)), []);
 }
 
 #[test]
-fn a_hello_of_later_versions_gives_an_error_with_its_versions() {
+fn hello_from_newer_protocol_reports_its_version_range() {
     let later = bytes("22000000 01 646576747300 0200 0400 776861742076657273696f6e20322073617973 6055b72f");
     let error = DecodeError::Version { min: 2, max: 4 };
     assert_eq!(decode(Decoder::new(crc32c::crc32c_append), [later]), (vec![], Some(error)));
@@ -199,12 +201,12 @@ fn the_newest_common_version_is_chosen() {
 }
 
 #[test]
-fn every_refusal_is_decoded_and_its_text_is_cut_between_characters() {
+fn refusal_text_is_truncated_at_char_boundary() {
     for reason in devts_proto::wire::RefuseCode::ALL {
         let refuse = |text: String| Frame::Refuse { reason, min_version: 1, max_version: 2, text, at: None };
         let sent = encode(&refuse(format!("a{}", "\u{e9}".repeat(200))));
         let received = refuse(format!("a{}", "\u{e9}".repeat(127)));
-        assert_eq!(decode(greeted(), [sent]), (vec![received], None));
+        assert_eq!(decode(established(), [sent]), (vec![received], None));
     }
 }
 
@@ -230,12 +232,12 @@ fn hello_frames_that_differ_in_one_field_differ_in_bytes() {
     for hello in changed {
         let bytes = encode(&Frame::Hello(hello.clone().into()));
         assert_ne!(bytes, plain);
-        assert_eq!(decode(greeted(), [bytes]), (vec![Frame::Hello(hello.into())], None));
+        assert_eq!(decode(established(), [bytes]), (vec![Frame::Hello(hello.into())], None));
     }
 }
 
 #[test]
-fn the_document_has_every_frame() {
+fn wire_format_doc_lists_every_frame() {
     let document = include_str!("../../../../docs/internals/wire.md");
     for frame in frames() {
         let debug = format!("{frame:?}");

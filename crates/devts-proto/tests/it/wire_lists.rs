@@ -1,6 +1,7 @@
-//! Lists longer than a frame, runs written in place, and the copies and allocations of encoding and decoding.
+//! Tests the splitting of long lists across frames, in-place encoding of runs, and how much the codec copies
+//! and allocates.
 
-use crate::wire_samples::{decode, encode, frames, greeted, hello, life, seal};
+use crate::wire_samples::{decode, encode, established, frames, hello, life, seal};
 use allocation_counter::measure;
 use bytes::Bytes;
 use devts_proto::claim::{Claim, TypeEntry, Vector, put_event_header};
@@ -10,9 +11,9 @@ use devts_proto::{Life, NodeId};
 
 const CRC: devts_proto::checksum::Checksum = crc32c::crc32c_append;
 
-/// Decodes `bytes`. None of the frames may be longer than a peer accepts.
+/// Decodes `bytes` and asserts that there is no error, which also proves that no frame is oversized.
 fn all(bytes: Vec<u8>) -> Vec<Frame> {
-    let (frames, error) = decode(greeted(), [bytes]);
+    let (frames, error) = decode(established(), [bytes]);
     assert_eq!(error, None);
     frames
 }
@@ -23,8 +24,8 @@ fn lives(count: u64) -> impl ExactSizeIterator<Item = Life> {
 }
 
 #[test]
-fn a_long_vector_is_split() {
-    let fit = (MAX_FRAME - 64) / 24; // each entry is a life and a number
+fn long_version_vector_is_split_across_frames() {
+    let fit = (MAX_FRAME - 64) / 24; // each entry is a `Life` and a sequence number
     for count in [0, 1, fit as u64 - 1, fit as u64, fit as u64 + 1, 10_000] {
         let vector: Vector = lives(count).map(|life| (life, life.boot * 3)).collect();
         let mut out = Vec::new();
@@ -37,13 +38,15 @@ fn a_long_vector_is_split() {
 }
 
 #[test]
-fn a_long_welcome_is_split_and_its_last_frame_says_so() {
+fn long_welcome_is_split_and_last_frame_is_flagged() {
     for (origins, donors) in [(0, 0), (1, 63), (5000, 3), (3, 5000), (9000, 9000)] {
         let baseline: Vec<_> = lives(origins).map(|life| (life, 7)).collect();
         let donors: Vec<_> = lives(donors).map(|life| life.node).collect();
         let mut out = Vec::new();
         wire::encode_welcome(CRC, &mut out, baseline.iter().copied(), &donors);
-        let (mut all_baseline, mut all_donors, mut lasts) = (vec![], vec![], vec![]);
+        let mut all_baseline = vec![];
+        let mut all_donors = vec![];
+        let mut lasts = vec![];
         for frame in all(out) {
             let Frame::Welcome { baseline, donors, last } = frame else { panic!("{frame:?}") };
             all_baseline.extend(baseline);
@@ -62,7 +65,7 @@ fn longest_claim(life: Life) -> Claim {
         revision: u32::MAX,
         left: true,
         ready: true,
-        address: "[ffff::ffff]:65535".parse().expect("an address"),
+        address: "[ffff::ffff]:65535".parse().expect("valid address"),
         kind: "k".repeat(MAX_NAME),
         info: vec![7; MAX_INFO].into(),
     }
@@ -84,7 +87,7 @@ fn many_claims_are_split_by_count_and_by_bytes() {
 }
 
 #[test]
-fn a_long_type_table_is_split_and_its_indices_continue() {
+fn long_type_table_is_split_with_consecutive_indices() {
     let entry = |n: usize| TypeEntry { name: format!("{n:064}"), version: 1, shape: n as u64, codec: 0 };
     let entries: Vec<_> = (0..5000).map(entry).collect();
     let first = u16::MAX - 4999;
@@ -100,7 +103,7 @@ fn a_long_type_table_is_split_and_its_indices_continue() {
 }
 
 #[test]
-fn a_list_in_a_frame_is_split_too() {
+fn frame_encode_splits_long_lists() {
     let claims: Vec<_> = lives(100).map(longest_claim).collect();
     let pieces = all(encode(&Frame::Members(claims.clone()))).into_iter().flat_map(|frame| match frame {
         Frame::Members(claims) => claims,
@@ -111,9 +114,10 @@ fn a_list_in_a_frame_is_split_too() {
     assert_eq!(all(encode(&welcome)), [welcome]);
 }
 
-/// As many events of `body` bytes as a run may hold.
+/// Returns the largest possible run of events with bodies of `body` bytes, and its event count.
 fn full_run(body: usize) -> (u32, Vec<u8>) {
-    let (mut count, mut events) = (0, Vec::new());
+    let mut count = 0;
+    let mut events = Vec::new();
     while events.len() + 6 + body <= MAX_RUN {
         put_event_header(&mut events, body as u32, 3);
         events.resize(events.len() + body, 0xab);
@@ -123,9 +127,10 @@ fn full_run(body: usize) -> (u32, Vec<u8>) {
 }
 
 #[test]
-fn a_run_written_in_place_equals_one_written_at_once() {
+fn incremental_and_one_shot_run_encodings_match() {
     let (count, events) = full_run(16);
-    let (mut at_once, mut in_place) = (b"before".to_vec(), b"before".to_vec());
+    let mut at_once = b"before".to_vec();
+    let mut in_place = b"before".to_vec();
     wire::encode_run(CRC, &mut at_once, life(), 12, count, &events);
     let run = wire::begin_run(&mut in_place, life(), 12);
     events.chunks(22).for_each(|event| in_place.extend_from_slice(event));
@@ -139,9 +144,11 @@ fn a_run_written_in_place_equals_one_written_at_once() {
 #[test]
 fn borrowed_bodies_are_encoded_like_copied_ones() {
     let (count, events) = full_run(4000);
-    let (events, sum) = (Bytes::from(events), |head: &[u8], rest: &[u8]| CRC(CRC(0, head), rest));
+    let events = Bytes::from(events);
+    let sum = |head: &[u8], rest: &[u8]| CRC(CRC(0, head), rest);
     let body = Body { bytes: &events, memory: Some(&events) };
-    let (mut copied, mut borrowed) = (Vec::new(), Outgoing::default());
+    let mut copied = Vec::new();
+    let mut borrowed = Outgoing::default();
     for at in 1..=2 {
         wire::encode_run(CRC, &mut copied, life(), at, count, &events);
         wire::put_run(&mut borrowed, life(), at, count, body, sum);
@@ -156,7 +163,7 @@ fn borrowed_bodies_are_encoded_like_copied_ones() {
 }
 
 #[test]
-fn the_longest_frames_fit() {
+fn maximum_size_frames_are_accepted() {
     let bytes = vec![1; MAX_RUN];
     let mut out = Vec::new();
     wire::encode_run(CRC, &mut out, life(), 1, 1, &bytes);
@@ -165,7 +172,7 @@ fn the_longest_frames_fit() {
     assert_eq!(all(out).len(), 3);
     let mut longest = hello();
     longest.kind = "k".repeat(MAX_NAME);
-    longest.address = "[ffff::ffff]:65535".parse().expect("an address");
+    longest.address = "[ffff::ffff]:65535".parse().expect("valid address");
     let longest = Frame::Hello(longest.into());
     let decoder = devts_proto::wire::Decoder::new(CRC);
     assert_eq!(decode(decoder, [encode(&longest)]), (vec![longest], None));
@@ -180,7 +187,7 @@ fn bodies_within_one_chunk_are_not_copied() {
     wire::encode_data(CRC, &mut out, 0, 0, &events);
     wire::encode_fragment(CRC, &mut out, life(), 2, 1 << 20, 0, &events);
     let chunk = Bytes::from(out);
-    let (frames, error) = decode(greeted(), [chunk.clone()]);
+    let (frames, error) = decode(established(), [chunk.clone()]);
     assert_eq!((frames.len(), error), (4, None));
     for frame in &frames[1..] {
         let (Frame::Run { events: bytes, .. } | Frame::Data { bytes, .. } | Frame::Fragment { bytes, .. }) =
@@ -196,12 +203,12 @@ fn bodies_within_one_chunk_are_not_copied() {
 fn claims_do_not_keep_received_memory_alive() {
     let members = frames().into_iter().find(|frame| matches!(frame, Frame::Members(_))).unwrap();
     let chunk = Bytes::from(encode(&members));
-    assert_eq!(decode(greeted(), [chunk.clone()]), (vec![members], None));
+    assert_eq!(decode(established(), [chunk.clone()]), (vec![members], None));
     assert!(chunk.is_unique());
 }
 
 #[test]
-fn frames_without_lists_and_texts_allocate_nothing() {
+fn decoding_fixed_size_frames_does_not_allocate() {
     let small = |frame: &Frame| {
         let tag = frame.tag();
         (8..18).contains(&tag) || tag == 3
@@ -209,7 +216,7 @@ fn frames_without_lists_and_texts_allocate_nothing() {
     let small: Vec<Frame> = frames().into_iter().filter(small).collect();
     let chunk = Bytes::from(small.iter().flat_map(encode).collect::<Vec<u8>>());
     let _shared = chunk.clone(); // The first clone allocates the reference count.
-    let mut decoder = greeted();
+    let mut decoder = established();
     let mut count = 0;
     let used = measure(|| {
         decoder.push(chunk.clone());
@@ -221,12 +228,12 @@ fn frames_without_lists_and_texts_allocate_nothing() {
 }
 
 #[test]
-fn a_frame_in_pieces_is_copied_once() {
+fn frame_split_across_chunks_is_copied_once() {
     let (count, events) = full_run(1000);
     let mut out = Vec::new();
     wire::encode_run(CRC, &mut out, life(), 1, count, &events);
     let pieces = [Bytes::copy_from_slice(&out[..40_000]), Bytes::copy_from_slice(&out[40_000..])];
-    let mut decoder = greeted();
+    let mut decoder = established();
     let used = measure(|| {
         for piece in &pieces {
             decoder.push(piece.clone());

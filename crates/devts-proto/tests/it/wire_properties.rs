@@ -1,7 +1,7 @@
-//! Properties of arbitrary frames: they are decoded as they were encoded, at any split. Damaged bytes give a typed error, and use at most four
-//! times their length in memory.
+//! Property tests of the frame codec. Any frame must round-trip, however the stream is split. Corrupted input
+//! must produce a typed error, and use at most four times its length in memory.
 
-use crate::wire_samples::{decode, encode, frames, fresh, greeted, hello, life, seal};
+use crate::wire_samples::{decode, encode, established, frames, fresh, hello, life, seal};
 use allocation_counter::measure;
 use bytes::Bytes;
 use core::net::{IpAddr, SocketAddr};
@@ -34,20 +34,20 @@ fn bytes(sizes: core::ops::Range<usize>) -> impl Strategy<Value = Bytes> {
     vec(any::<u8>(), sizes).prop_map(Bytes::from)
 }
 
-fn greeting() -> impl Strategy<Value = Frame> {
-    let who = (lives(), any::<u32>(), any::<u32>(), any::<bool>(), any::<bool>());
+fn hello_frame() -> impl Strategy<Value = Frame> {
+    let identity = (lives(), any::<u32>(), any::<u32>(), any::<bool>(), any::<bool>());
     let link = (option::of(node()), any::<u64>(), option::of((lives(), any::<u64>())), any::<u64>());
     let versions = (0..=1u16, 1..=u16::MAX, any::<u64>());
-    (versions, who, link, address(), text(255)).prop_map(|(versions, who, link, address, kind)| {
+    (versions, identity, link, address(), text(255)).prop_map(|(versions, identity, link, address, kind)| {
         Frame::Hello(Box::new(Hello {
             min_version: versions.0,
             max_version: versions.1,
             features: versions.2,
-            life: who.0,
-            incarnation: who.1,
-            revision: who.2,
-            joining: who.3,
-            ready: who.4,
+            life: identity.0,
+            incarnation: identity.1,
+            revision: identity.2,
+            joining: identity.3,
+            ready: identity.4,
             expects: link.0,
             dial: link.1,
             last_link: link.2,
@@ -99,7 +99,7 @@ fn cluster_frame() -> impl Strategy<Value = Frame> {
     let types = (lives(), 0..=u16::MAX - 20, vec(entry(), 0..20))
         .prop_map(|(origin, first, entries)| Frame::Types { origin, first, entries });
     prop_oneof![
-        greeting(),
+        hello_frame(),
         refuse,
         resume,
         welcome,
@@ -119,12 +119,12 @@ fn cluster_frame() -> impl Strategy<Value = Frame> {
     ]
 }
 
-/// Often of the same few lives, so that consecutive reports share fields.
+/// Generates reports that often involve the same few nodes, so that consecutive reports share fields.
 fn report() -> impl Strategy<Value = Report> {
     let life = |node| Life { node: NodeId::new(node).expect("not zero"), boot: 1 };
-    let who = || prop_oneof![lives(), (1..4u64).prop_map(life)];
+    let identity = || prop_oneof![lives(), (1..4u64).prop_map(life)];
     let sights = prop::sample::select(&[Sight::Ok, Sight::Lost, Sight::Undialable, Sight::Out][..]);
-    let all = (who(), any::<u64>(), who(), prop_oneof![any::<u32>(), Just(0)], sights);
+    let all = (identity(), any::<u64>(), identity(), prop_oneof![any::<u32>(), Just(0)], sights);
     all.prop_filter("no node observes itself", |(observer, _, subject, ..)| observer.node != subject.node)
         .prop_map(|(observer, number, subject, incarnation, sight)| Report {
             observer,
@@ -186,7 +186,7 @@ fn frame() -> impl Strategy<Value = Frame> {
     prop_oneof![cluster_frame(), stream_frame(), pipe_frame()]
 }
 
-/// Cuts `stream` at these places.
+/// Splits `stream` at the given offsets.
 fn cut(stream: &[u8], places: Vec<prop::sample::Index>) -> Vec<Bytes> {
     let mut at: Vec<usize> = places.iter().map(|place| place.index(stream.len() + 1)).collect();
     at.extend([0, stream.len()]);
@@ -194,7 +194,7 @@ fn cut(stream: &[u8], places: Vec<prop::sample::Index>) -> Vec<Bytes> {
     at.windows(2).map(|ends| Bytes::copy_from_slice(&stream[ends[0]..ends[1]])).collect()
 }
 
-/// Sets, flips, removes or duplicates some of the bytes.
+/// Overwrites, flips, removes or duplicates a few random bytes.
 fn mutate(bytes: &mut Vec<u8>, rng: &mut Rng) {
     for _ in 0..1 + rng.below(4) {
         let at = rng.below(bytes.len() as u64 + 1) as usize;
@@ -209,9 +209,9 @@ fn mutate(bytes: &mut Vec<u8>, rng: &mut Rng) {
     }
 }
 
-/// Decodes `chunks`, which must not use more than four times their length in memory.
+/// Decodes `chunks`, and asserts that doing so uses at most four times their length in memory.
 fn decode_within(decoder: fn() -> Decoder, chunks: Vec<Bytes>) -> (Vec<Frame>, Option<DecodeError>) {
-    let came: usize = chunks.iter().map(Bytes::len).sum();
+    let input_len: usize = chunks.iter().map(Bytes::len).sum();
     let mut most = 0;
     for frame_by_frame in [true, false] {
         let mut decoder = decoder();
@@ -224,7 +224,7 @@ fn decode_within(decoder: fn() -> Decoder, chunks: Vec<Bytes>) -> (Vec<Frame>, O
         });
         most = most.max(used.bytes_max);
     }
-    assert!(most <= 4 * came as u64 + 1024, "{most} bytes for {came}");
+    assert!(most <= 4 * input_len as u64 + 1024, "{most} bytes for {input_len}");
     decode(decoder(), chunks)
 }
 
@@ -232,11 +232,11 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(300) })]
 
     #[test]
-    fn every_frame_is_decoded_as_it_was_encoded(frame in frame()) {
+    fn every_frame_round_trips(frame in frame()) {
         let bytes = encode(&frame);
         for at in 0..=bytes.len().min(600) {
             let chunks = [bytes[..at].to_vec(), bytes[at..].to_vec()];
-            prop_assert_eq!(decode(greeted(), chunks), (vec![frame.clone()], None));
+            prop_assert_eq!(decode(established(), chunks), (vec![frame.clone()], None));
         }
     }
 
@@ -246,20 +246,20 @@ proptest! {
         places in vec(any::<prop::sample::Index>(), 0..40),
     ) {
         let stream: Vec<u8> = sent.iter().flat_map(encode).collect();
-        prop_assert_eq!(decode(greeted(), cut(&stream, places)), (sent, None));
+        prop_assert_eq!(decode(established(), cut(&stream, places)), (sent, None));
     }
 
     #[test]
-    fn damaged_frames_are_never_decoded_as_others(sent in vec(frame(), 1..6), seed: u64) {
+    fn corruption_never_produces_a_different_valid_frame(sent in vec(frame(), 1..6), seed: u64) {
         let mut stream: Vec<u8> = sent.iter().flat_map(encode).collect();
         mutate(&mut stream, &mut Rng::new(seed));
-        let (received, _) = decode_within(greeted, vec![stream.into()]);
+        let (received, _) = decode_within(established, vec![stream.into()]);
         // The mutation may have removed or duplicated whole frames, but it cannot create one.
         prop_assert!(received.iter().all(|frame| sent.contains(frame)));
     }
 
     #[test]
-    fn a_damaged_body_with_a_valid_checksum_gives_one_frame_or_error(
+    fn corrupted_body_with_valid_checksum_yields_one_frame_or_error(
         frame in frame(),
         seed: u64,
         places in vec(any::<prop::sample::Index>(), 0..4),
@@ -268,21 +268,22 @@ proptest! {
         let mut body = bytes[5..bytes.len() - 4].to_vec();
         mutate(&mut body, &mut Rng::new(seed));
         let sealed = seal(frame.tag(), &body);
-        let (received, error) = decode_within(greeted, cut(&sealed, places));
+        let (received, error) = decode_within(established, cut(&sealed, places));
         prop_assert_eq!(received.len() + usize::from(error.is_some()), 1);
         // Each frame has exactly one encoding.
         for frame in received {
-            prop_assert_eq!(decode(greeted(), [encode(&frame)]), (vec![frame], None));
+            prop_assert_eq!(decode(established(), [encode(&frame)]), (vec![frame], None));
         }
     }
 }
 
-/// The frames of a whole handshake.
+/// Returns the encoded frames of a complete handshake.
 fn handshake() -> Vec<Vec<u8>> {
     frames().iter().take(9).map(encode).collect()
 }
 
-/// A handshake with damage anywhere in the stream, or within one frame that has a valid checksum.
+/// Returns a handshake that is corrupted either anywhere in the stream, or inside one frame whose checksum is
+/// then made valid.
 fn mutated_handshake(rng: &mut Rng) -> Vec<u8> {
     let mut handshake = handshake();
     if rng.below(2) == 0 {
@@ -302,15 +303,16 @@ fn mutated_handshake(rng: &mut Rng) -> Vec<u8> {
 #[test]
 fn damaged_handshakes_use_bounded_memory() {
     let mut rng = Rng::new(400);
-    let (mut whole, mut refused) = (0, 0);
+    let mut whole = 0;
+    let mut refused = 0;
     for _ in 0..400 {
         let stream = mutated_handshake(&mut rng);
         let chunks: Vec<Bytes> =
             stream.chunks(1 + rng.below(200) as usize).map(Bytes::copy_from_slice).collect();
-        let ungreeted = decode_within(fresh, chunks.clone());
-        let (received, error) = decode_within(greeted, chunks);
+        let before_handshake = decode_within(fresh, chunks.clone());
+        let (received, error) = decode_within(established, chunks);
         assert!(received.len() <= 12, "{received:?}");
-        assert!(ungreeted.1.is_some() || ungreeted.0.len() >= received.len());
+        assert!(before_handshake.1.is_some() || before_handshake.0.len() >= received.len());
         if error.is_some() { refused += 1 } else { whole += 1 }
     }
     assert!(whole > 0 && refused > 200, "{whole} streams were accepted, {refused} refused");
@@ -318,7 +320,7 @@ fn damaged_handshakes_use_bounded_memory() {
 
 #[test]
 fn an_undamaged_handshake_is_decoded_whole() {
-    let (received, error) = decode_within(greeted, handshake().into_iter().map(Bytes::from).collect());
+    let (received, error) = decode_within(established, handshake().into_iter().map(Bytes::from).collect());
     assert_eq!((received.len(), error), (9, None));
     assert_eq!(received[0], Frame::Hello(hello().into()));
     assert_eq!(hello().life, life());

@@ -1,4 +1,4 @@
-//! Calls and snapshots between the members of a small cluster.
+//! Tests calls and snapshot transfers between the members of a small cluster.
 
 use crate::local_node::{LocalNode, claim};
 use crate::world::{World, cluster, id};
@@ -18,7 +18,7 @@ fn requests_are_answered_or_time_out() {
     world.request(0, id(2), 41, SECOND);
     world.run(SECOND);
     assert_eq!(world.hosts[0].seen.replies[0].2, Ok(42));
-    world.hosts[1].holds = true;
+    world.hosts[1].holds_requests = true;
     world.request(0, id(2), 41, SECOND);
     world.run(Duration::from_millis(999));
     assert_eq!(world.hosts[0].seen.replies.len(), 1);
@@ -27,12 +27,12 @@ fn requests_are_answered_or_time_out() {
 }
 
 #[test]
-fn turns_that_wait_for_each_other_get_a_deadlock_error() {
+fn cyclic_requests_fail_with_deadlock_error() {
     let mut world = cluster(3);
     for host in 0..3 {
-        world.hosts[host].holds = true;
+        world.hosts[host].holds_requests = true;
     }
-    // Each host has a turn that waits for a reply of the next one.
+    // Create a cycle: each host has a handler that waits for a reply from the next host.
     for host in 0..3u64 {
         let next = id((host + 1) % 3 + 1);
         world.request_in(host as usize, next, host, 60 * SECOND, true);
@@ -40,14 +40,14 @@ fn turns_that_wait_for_each_other_get_a_deadlock_error() {
     world.run(Duration::from_millis(50));
     let broken = world.hosts.iter().flat_map(|host| &host.seen.replies);
     let deadlocks = broken.filter(|reply| reply.2 == Err(RequestError::Deadlock)).count();
-    assert!(deadlocks >= 1, "found within two round trips, not at the deadline");
+    assert!(deadlocks >= 1, "the deadlock must be detected long before the timeout");
 }
 
-/// The driver answers some requests itself, also while a turn waits.
+/// The driver responds to some requests itself, even while a handler is blocked.
 #[test]
-fn a_request_that_needs_no_turn_causes_no_deadlock() {
+fn request_handled_by_driver_does_not_deadlock() {
     let mut world = cluster(2);
-    world.hosts[0].holds = true;
+    world.hosts[0].holds_requests = true;
     world.request_in(1, id(1), 7, 60 * SECOND, true);
     world.run(SECOND);
     let request = world.request_in(0, id(2), 41, SECOND, true).unwrap();
@@ -56,10 +56,10 @@ fn a_request_that_needs_no_turn_causes_no_deadlock() {
 }
 
 #[test]
-fn a_chain_of_waiting_turns_is_no_deadlock() {
+fn acyclic_request_chain_is_not_a_deadlock() {
     let mut world = cluster(3);
     for host in 0..3 {
-        world.hosts[host].holds = true;
+        world.hosts[host].holds_requests = true;
     }
     world.request_in(0, id(2), 1, 5 * SECOND, true);
     world.run(Duration::from_millis(10));
@@ -68,7 +68,8 @@ fn a_chain_of_waiting_turns_is_no_deadlock() {
     assert!(world.hosts.iter().all(|host| host.seen.replies.is_empty()));
 }
 
-/// New calls keep coming, so the last refusal is never acknowledged.
+/// New calls keep arriving, so the most recent refusal is always unacknowledged. That must not block the
+/// shutdown.
 #[test]
 fn a_stopping_node_does_not_wait_for_calls_that_it_refused() {
     let mut world = cluster(2);
@@ -91,15 +92,15 @@ fn a_snapshot_of_several_megabytes_is_transferred() {
     world.run(SECOND);
     let vector = world.hosts[1].engine.vector();
     world.hosts[1].engine.ask_state(id(1), 1, vector, false);
-    world.perform(1);
+    world.drive(1);
     world.run(SECOND);
     let (_, state) = &world.hosts[1].seen.states[0];
     assert_eq!(state.len(), 3 << 20);
 }
 
-/// Also on a new link, and after the definition has changed.
+/// Covers both a new link and a schema change on an existing link.
 #[test]
-fn the_shape_of_a_state_arrives_before_its_snapshot() {
+fn state_schema_arrives_before_snapshot() {
     let mut world = World::new(1);
     world.start(1, &[]);
     world.hosts[0].engine.set_shape("state", "u8");
@@ -108,8 +109,8 @@ fn the_shape_of_a_state_arrives_before_its_snapshot() {
     world.hosts[0].engine.set_shape("state", "u16");
     let vector = world.hosts[1].engine.vector();
     world.hosts[1].engine.ask_state(id(1), 1, vector, false);
-    world.perform(0);
-    world.perform(1);
+    world.drive(0);
+    world.drive(1);
     world.run(SECOND);
     assert_eq!(world.hosts[1].seen.shapes, [(id(1), "u8".into(), 0), (id(1), "u16".into(), 0)]);
     assert_eq!((world.hosts[1].seen.states.len(), world.hosts[0].seen.shapes.len()), (1, 0));
@@ -119,19 +120,19 @@ fn the_shape_of_a_state_arrives_before_its_snapshot() {
     assert_eq!(
         world.hosts[1].seen.shapes.last(),
         Some(&(id(1), String::new(), 1)),
-        "a shape that is too long for a frame is left out"
+        "a schema that does not fit into a frame is omitted"
     );
     assert_eq!(world.hosts[2].seen.shapes, [(id(1), String::new(), 0)]);
 }
 
-/// Also over a third node, which passes the claim on.
+/// Also covers a claim that is forwarded by a third node.
 #[test]
-fn the_shape_of_an_info_arrives_before_the_info() {
+fn info_schema_arrives_before_member_info() {
     let mut world = cluster(2);
     let changes = world.hosts[1].seen.changes.len();
     world.hosts[0].engine.set_info(Bytes::from_static(&[7]));
     world.hosts[0].engine.set_shape("info", "u8");
-    world.perform(0);
+    world.drive(0);
     world.run(SECOND);
     let updated = [(ChangeKind::Updated, id(1))];
     assert_eq!(world.hosts[1].seen.changes[changes..], updated);
@@ -143,11 +144,13 @@ fn the_shape_of_an_info_arrives_before_the_info() {
     assert_eq!(world.hosts[2].seen.infos, [(id(1), "u8".into(), 1)]);
 }
 
-/// Node 4 has restarted with another type of info. Node 3 was cut off meanwhile, and still sends what it knows of the earlier process.
+/// Node 4 has restarted with a different info type. Node 3 was partitioned at the time, and still gossips the
+/// claim of the previous process.
 #[test]
-fn an_outdated_info_does_not_replace_the_shape_of_the_current_one() {
+fn stale_claim_does_not_replace_current_info_schema() {
     let mut local = LocalNode::new();
-    let (fresh, returned) = (local.connect(2), local.connect(3));
+    let fresh = local.connect(2);
+    let returned = local.connect(3);
     for (link, boot, info, shape) in [(fresh, 2, "new", "u8"), (returned, 1, "old", "i64")] {
         let hint = Hint::Info { of: id(4), info: crc32c(0, info.as_bytes()), shape: shape.into() };
         let claim = Claim { life: Life { node: id(4), boot }, info: info.into(), ..claim(4) };
@@ -165,7 +168,8 @@ fn an_outdated_info_does_not_replace_the_shape_of_the_current_one() {
     let joiner = local.connect(5);
     let mut out = Outgoing::default();
     while local.engine.transmit(local.now, joiner, &mut out, 1 << 20) {}
-    let (mut decoder, mut hints) = (Decoder::new(crc32c), Vec::new());
+    let mut decoder = Decoder::new(crc32c);
+    let mut hints = Vec::new();
     decoder.greeted();
     decoder.push(out.copy_rest(0).into());
     while let Some(frame) = decoder.next().unwrap() {
@@ -175,7 +179,8 @@ fn an_outdated_info_does_not_replace_the_shape_of_the_current_one() {
     assert!(hints.contains(&passed_on), "{hints:?}");
 }
 
-/// The donor's last events still wait in its batch. The receiver of the snapshot acknowledges them early, which is no violation.
+/// The snapshot includes events that are still in the donor's outgoing batch. The receiver therefore
+/// acknowledges them before they are sent, which must not count as a protocol violation.
 #[test]
 fn a_snapshot_may_contain_events_that_are_not_emitted_yet() {
     let mut world = cluster(3);
@@ -184,7 +189,7 @@ fn a_snapshot_may_contain_events_that_are_not_emitted_yet() {
     world.hosts[0].ahead = 2;
     let vector = world.hosts[1].engine.vector();
     world.hosts[1].engine.ask_state(id(1), 1, vector, false);
-    world.perform(1);
+    world.drive(1);
     world.run(SECOND);
     assert!(world.hosts.iter().all(|host| host.engine.counters().misbehaved == 0));
     (0..3).for_each(|_| _ = world.emit(0));
@@ -194,11 +199,12 @@ fn a_snapshot_may_contain_events_that_are_not_emitted_yet() {
     assert!(world.hosts[0].engine.is_flushed());
 }
 
-/// Its driver answers the question at once, although its turn waits. The probe and the question often arrive one after the other.
+/// The driver responds immediately even though the node's handler is blocked. The deadlock probe often
+/// arrives right after the request, and must not report a cycle.
 #[test]
-fn a_question_to_a_node_whose_turn_waits_is_no_deadlock() {
+fn query_to_node_with_blocked_handler_is_not_a_deadlock() {
     let mut world = cluster(2);
-    world.hosts[0].holds = true;
+    world.hosts[0].holds_requests = true;
     world.request_in(1, id(1), 0, 60 * SECOND, true);
     world.run(SECOND);
     for question in 1..=100 {

@@ -1,4 +1,4 @@
-//! Events in small clusters: delivery, acknowledgements, stalled receivers, and when an origin is forgotten.
+//! Tests events in small clusters: delivery, acknowledgements, stalled receivers and the expiry of origins.
 
 use crate::world::{World, cluster, id};
 use devts_proto::Config;
@@ -24,7 +24,7 @@ fn events_reach_every_member_once_and_in_order() {
 }
 
 #[test]
-fn a_large_event_and_the_next_one_arrive() {
+fn large_event_and_its_successor_are_delivered() {
     let mut world = cluster(3);
     world.emit_sized(0, 16 << 20);
     world.emit(0);
@@ -35,9 +35,9 @@ fn a_large_event_and_the_next_one_arrive() {
     }
 }
 
-/// The initial credit of a link must be enough for it.
+/// The initial credit of a link must cover a run of the maximum size.
 #[test]
-fn the_first_event_on_a_link_may_be_as_long_as_a_run() {
+fn initial_credit_covers_maximum_size_run() {
     for len in [60 << 10, 64 << 10, 65 << 10] {
         let mut world = cluster(2);
         world.emit_sized(0, len);
@@ -45,13 +45,14 @@ fn the_first_event_on_a_link_may_be_as_long_as_a_run() {
     }
 }
 
-/// The receiver has no room left when half of the event is there. It still admits the rest.
+/// The receive window fills up halfway through an event. The receiver must still accept the remaining
+/// fragments.
 #[test]
-fn credit_admits_the_rest_of_a_started_event() {
+fn partially_received_event_completes_when_window_is_full() {
     let mut world = cluster(2);
     world.run(SECOND);
-    // No handler finishes, and the first event takes most of the window.
-    world.hosts[1].stuck = true;
+    // Stall the handlers, so that the first event keeps occupying most of the window.
+    world.hosts[1].handlers_stalled = true;
     world.emit_sized(0, 3500 << 10);
     world.emit_sized(0, 4 << 20);
     world.run(SECOND);
@@ -80,9 +81,9 @@ fn a_healed_partition_merges_and_loses_no_event() {
     assert_eq!(world.events(0, 4), [1]);
 }
 
-/// The joiner keeps its events also for members that its sponsor had removed before.
+/// The joiner must retain its events even for members that its sponsor had already removed.
 #[test]
-fn events_of_a_node_that_joined_a_minority_reach_all_after_the_heal() {
+fn events_from_joiner_in_minority_partition_are_delivered_after_heal() {
     let mut world = cluster(5);
     world.blocked = [(0, 3), (0, 4), (1, 3), (1, 4), (2, 3), (2, 4)].into();
     world.run(10 * SECOND);
@@ -101,12 +102,13 @@ fn events_of_a_node_that_joined_a_minority_reach_all_after_the_heal() {
         assert_eq!(world.hosts[host].seen.gaps, []);
     }
     let rejoined = world.hosts[joiner].seen.changes.iter().any(|(kind, _)| *kind == ChangeKind::Rejoined);
-    assert!(!rejoined, "they are new members for the joiner");
+    assert!(!rejoined, "the joiner must see the majority as new members");
 }
 
-/// Most pairs of thirty members do not observe each other, so nobody notices this cut at first.
+/// In a cluster of 30, most pairs of members do not observe each other, so the broken paths go unnoticed
+/// while they are idle.
 #[test]
-fn a_cut_between_idle_members_loses_no_later_event_or_send() {
+fn unnoticed_partial_partition_loses_no_messages() {
     let mut world = cluster(30);
     world.run(20 * SECOND);
     world.blocked = (20..30).map(|host| (0, host)).collect();
@@ -121,12 +123,14 @@ fn a_cut_between_idle_members_loses_no_later_event_or_send() {
     }
 }
 
-/// Calls within 50 ms, since their callers may wait, and events within 300 ms.
+/// Calls must be acknowledged within 50 ms, because a caller may be waiting, and events within 300 ms.
 #[test]
 fn acknowledgements_are_sent_without_other_traffic() {
     let mut config = Config::default();
-    (config.heartbeat, config.grace) = (20 * SECOND, 20 * SECOND);
-    (config.redial_after, config.silent_after) = (40 * SECOND, 60 * SECOND);
+    config.heartbeat = 20 * SECOND;
+    config.grace = 20 * SECOND;
+    config.redial_after = 40 * SECOND;
+    config.silent_after = 60 * SECOND;
     let mut world = World::with(2, config);
     world.start(1, &[]);
     world.start(2, &[0]);
@@ -139,7 +143,7 @@ fn acknowledgements_are_sent_without_other_traffic() {
     assert!(world.run_until(Duration::from_millis(300), acknowledged));
 }
 
-/// Also the last one, which still waits for credit when the acknowledgement is requested.
+/// The last events are still waiting for credit when the acknowledgement is requested.
 #[test]
 fn an_acknowledgement_request_covers_all_emitted_events() {
     let mut config = Config::default();
@@ -153,25 +157,27 @@ fn an_acknowledgement_request_covers_all_emitted_events() {
         world.emit_sized(0, 8 << 10);
     }
     world.hosts[0].engine.hasten();
-    world.perform(0);
+    world.drive(0);
     assert!(world.run_until(Duration::from_millis(50), |world| world.hosts[0].engine.is_flushed()));
 }
 
-/// They stall one after the other, and are excluded together.
+/// The receivers stall at different times, but must be excluded together.
 #[test]
 fn several_stalled_receivers_delay_an_emitter_only_once() {
     let mut config = Config::lan();
-    (config.history, config.receive_window) = (1 << 20, 128 << 10);
+    config.history = 1 << 20;
+    config.receive_window = 128 << 10;
     let mut world = World::with(1, config);
     world.start(1, &[]);
     for node in 2..6 {
         world.start(node, &[0]);
         world.run(SECOND);
     }
-    let (mut waited, mut stalled) = (Duration::ZERO, 2);
+    let mut waited = Duration::ZERO;
+    let mut stalled = 2;
     for round in 0..20_000 {
         if round % 20 == 0 && stalled < 5 {
-            world.hosts[stalled].stuck = true;
+            world.hosts[stalled].handlers_stalled = true;
             stalled += 1;
         }
         if world.hosts[0].engine.may_emit() {
@@ -179,7 +185,7 @@ fn several_stalled_receivers_delay_an_emitter_only_once() {
         } else {
             waited += SECOND / 1000;
         }
-        world.perform(0);
+        world.drive(0);
         world.run(SECOND / 1000);
     }
     assert!(waited < 7 * SECOND, "{waited:?}");
@@ -188,7 +194,7 @@ fn several_stalled_receivers_delay_an_emitter_only_once() {
 #[test]
 fn a_receiver_that_stops_reading_is_excluded() {
     let mut world = cluster(3);
-    world.hosts[2].stuck = true;
+    world.hosts[2].handlers_stalled = true;
     let mut sent = 0;
     for _ in 0..3000 {
         if world.hosts[0].engine.may_emit() {
@@ -198,13 +204,13 @@ fn a_receiver_that_stops_reading_is_excluded() {
         world.run(Duration::from_millis(5));
     }
     assert!(sent > 1000, "the emitter stops waiting for the stalled receiver: {sent}");
-    assert_eq!(world.events(1, 0).len(), sent, "the others have everything");
+    assert_eq!(world.events(1, 0).len(), sent, "the healthy receiver gets all events");
     assert!(world.hosts[0].engine.history_bytes() < 24 << 20, "memory stays bounded");
     let got = world.events(2, 0).len();
     assert!(got < sent);
 }
 
-/// Three nodes that forget failed and departed origins after a minute.
+/// Returns a cluster of three nodes with `forget_after` set to one minute.
 fn three_nodes_that_forget() -> World {
     let mut config = Config::lan();
     config.forget_after = 60 * SECOND;
@@ -217,8 +223,9 @@ fn three_nodes_that_forget() -> World {
     world
 }
 
-/// Not by a node that joined before the origin was forgotten, nor by one that restores a snapshot with its events. Otherwise later joiners would
-/// request these events, and get a gap.
+/// Neither a node that joined before the origin was forgotten nor a node that restores a snapshot with its
+/// events may advertise the origin again. Otherwise later joiners would request those events and report a
+/// gap.
 #[test]
 fn a_forgotten_origin_is_not_advertised_again() {
     for pause in [40 * SECOND, 70 * SECOND] {
@@ -238,7 +245,7 @@ fn a_forgotten_origin_is_not_advertised_again() {
         assert!(hosts.iter().all(|host| !knows(&world, *host)), "{pause:?}");
         let now = world.now;
         world.hosts[0].engine.restored(now, &known);
-        world.perform(0);
+        world.drive(0);
         world.run(90 * SECOND);
         for host in hosts {
             assert_eq!(world.hosts[host].seen.gaps, [], "host {host}, {pause:?}");
@@ -246,9 +253,10 @@ fn a_forgotten_origin_is_not_advertised_again() {
     }
 }
 
-/// With the positions of a life its age goes to each joiner, which forgets it when the others do.
+/// A joiner receives the age of an ended origin along with its position, so it forgets the origin at the same
+/// time as the other members.
 #[test]
-fn a_life_that_ended_is_forgotten_while_nodes_join_and_leave() {
+fn departed_origin_is_forgotten_despite_churn() {
     let mut world = three_nodes_that_forget();
     let gone = world.life(2);
     world.emit(2);
@@ -264,9 +272,9 @@ fn a_life_that_ended_is_forgotten_while_nodes_join_and_leave() {
     assert!(running.iter().all(|host| !world.hosts[*host].engine.vector().contains_key(&gone)));
 }
 
-/// It has never emitted, and was cut off for longer than `forget_after`.
+/// The node has never emitted an event, and is partitioned for longer than `forget_after`.
 #[test]
-fn an_origin_that_returns_late_is_not_forgotten() {
+fn origin_returning_after_long_partition_is_not_forgotten() {
     let mut world = three_nodes_that_forget();
     let silent = world.life(2);
     world.blocked = [(0, 2), (1, 2)].into();
@@ -291,7 +299,7 @@ fn an_origin_that_failed_long_ago_is_forgotten() {
     let gone = world.life(2);
     world.kill(2);
     world.run(100 * SECOND);
-    assert!(world.hosts[0].engine.vector().contains_key(&gone), "a late copy would still be recognized");
+    assert!(world.hosts[0].engine.vector().contains_key(&gone), "late duplicates must still be recognized");
     world.run(40 * SECOND);
     assert!(!world.hosts[0].engine.vector().contains_key(&gone));
     assert!(world.views_agree());

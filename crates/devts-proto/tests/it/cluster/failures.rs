@@ -1,4 +1,5 @@
-//! Which members the views contain after crashes, silence, cuts and restarts, and how soon.
+//! Tests failure detection: how views change after crashes, timeouts, partitions and restarts, and how
+//! quickly.
 
 use crate::world::{World, address, cluster, id};
 use devts_proto::Config;
@@ -15,16 +16,17 @@ fn a_killed_node_is_removed_from_all_views_at_once() {
     world.kill(4);
     assert!(
         world.run_until(Duration::from_millis(20), World::views_agree),
-        "a reset stream and a refused dial need no timer"
+        "a connection reset followed by a refused dial needs no timeout"
     );
     for host in (0..9).filter(|host| *host != 4) {
         assert_eq!(world.hosts[host].seen.changes.last(), Some(&(ChangeKind::Failed, id(5))));
     }
 }
 
-/// Only the first node has the last event, and the second one loses its link to it.
+/// Only host 0 has the dead member's last event, and the link between host 0 and host 1 breaks at the same
+/// time.
 #[test]
-fn the_last_event_of_a_dead_member_precedes_its_end() {
+fn last_event_of_dead_member_is_delivered_before_end_notification() {
     for full_mesh in [2, 64] {
         let mut config = Config::default();
         config.full_mesh = full_mesh;
@@ -36,7 +38,7 @@ fn the_last_event_of_a_dead_member_precedes_its_end() {
         world.blocked.extend([(1, 2)]);
         world.emit(2);
         assert!(world.run_until(SECOND, |world| world.events(0, 2).len() == 2));
-        world.cut(0, 1);
+        world.break_streams(0, 1);
         world.kill(2);
         world.run(5 * SECOND);
         let dead = world.life(2);
@@ -44,9 +46,10 @@ fn the_last_event_of_a_dead_member_precedes_its_end() {
     }
 }
 
-/// Host 2 requests them from host 1 when that link breaks, so for a moment no linked member has more.
+/// The link breaks while host 2 is fetching the events from host 1, so for a moment no connected member has
+/// any more events.
 #[test]
-fn a_broken_link_does_not_put_the_end_of_a_dead_member_before_its_events() {
+fn end_notification_waits_for_interrupted_repair() {
     let mut world = cluster(3);
     world.run(SECOND);
     world.blocked = [(0, 2)].into();
@@ -55,22 +58,23 @@ fn a_broken_link_does_not_put_the_end_of_a_dead_member_before_its_events() {
     world.kill(0);
     world.blocked.clear();
     assert!(world.run_until(SECOND, |world| !world.events(2, 0).is_empty()));
-    world.cut(1, 2);
+    world.break_streams(1, 2);
     world.run(5 * SECOND);
     assert_eq!(world.hosts[2].seen.ended, [(world.life(0), 10)]);
 }
 
-/// The fault that ends host 0 also breaks the link to the only member with its last event.
+/// Host 0 crashes at the same time as hosts 2 and 3 lose their links to host 1, the only member that has its
+/// last event.
 #[test]
-fn the_end_of_a_dead_member_waits_for_members_without_a_link() {
+fn end_notification_waits_for_disconnected_members() {
     let mut world = cluster(4);
     world.run(SECOND);
     world.blocked = [(0, 2), (0, 3)].into();
     world.emit(0);
     assert!(world.run_until(SECOND, |world| world.events(1, 0).len() == 1));
     world.blocked = [(1, 2), (1, 3)].into();
-    world.cut(1, 2);
-    world.cut(1, 3);
+    world.break_streams(1, 2);
+    world.break_streams(1, 3);
     world.kill(0);
     let is_removed = |world: &World| [2, 3].iter().all(|host| world.view(*host) == [2, 3, 4].map(id));
     assert!(world.run_until(2 * SECOND, is_removed));
@@ -81,21 +85,21 @@ fn the_end_of_a_dead_member_waits_for_members_without_a_link() {
 }
 
 #[test]
-fn a_silent_node_is_removed_after_the_silence_limit() {
+fn silent_node_is_removed_after_timeout() {
     let mut world = cluster(3);
     world.run(SECOND);
     world.blocked = [(0, 2), (1, 2)].into();
-    world.run(Duration::from_millis(1400)); // the last frame came up to one heartbeat earlier
-    assert_eq!(world.view(0).len(), 3, "not before the limit");
+    world.run(Duration::from_millis(1400)); // the silence may have started one heartbeat interval earlier
+    assert_eq!(world.view(0).len(), 3, "no member is removed before the timeout");
     world.run(Duration::from_millis(700));
-    assert_eq!(world.view(0).len(), 2, "both its observers report it lost");
-    assert_eq!(world.view(2).len(), 3, "an isolated node waits two graces for other reports");
+    assert_eq!(world.view(0).len(), 2, "both observers report the node as lost");
+    assert_eq!(world.view(2).len(), 3, "an isolated node waits two grace periods for other reports");
     world.run(2 * SECOND);
-    assert_eq!(world.view(2).len(), 1, "then it removes the others");
+    assert_eq!(world.view(2).len(), 1, "the isolated node eventually removes its peers");
 }
 
 #[test]
-fn a_silent_node_of_thirty_is_removed_from_all_views() {
+fn silent_node_is_removed_from_all_views_in_30_node_cluster() {
     let mut world = cluster(30);
     world.run(20 * SECOND);
     world.blocked = (0..29).map(|host| (host, 29)).collect();
@@ -113,7 +117,8 @@ fn nodes_killed_together_are_removed_in_few_view_changes() {
     assert!(changes.iter().all(|changes| *changes <= 3), "{changes:?}");
 }
 
-/// Above the full mesh. Each survivor removes all dead nodes within eight seconds, in at most three changes of its view.
+/// The cluster is too large for a full mesh. Each survivor must remove all dead nodes within eight seconds
+/// and at most three view changes.
 #[test]
 #[ignore = "large"]
 fn half_of_a_hundred_nodes_are_removed_in_few_view_changes() {
@@ -131,7 +136,7 @@ fn half_of_a_hundred_nodes_are_removed_in_few_view_changes() {
     assert!(changes.iter().all(|changes| *changes <= 3), "{changes:?}");
 }
 
-/// Nobody reports it until other nodes take the places of its observers.
+/// No node reports the failure until substitute observers have been assigned.
 #[test]
 fn a_node_killed_with_all_its_observers_is_removed_from_all_views() {
     let mut world = cluster(40);
@@ -157,26 +162,29 @@ fn a_member_that_leaves_is_reported_as_left() {
     }
 }
 
-/// Otherwise members that this node does not observe would stay in its view for ever.
+/// The returning node must learn of the departures. Otherwise, members that it does not observe would stay in
+/// its view forever.
 #[test]
-fn a_member_cut_off_while_others_left_removes_them() {
-    let (mut world, away) = (cluster(40), 39);
+fn partitioned_member_learns_of_departures_after_heal() {
+    let mut world = cluster(40);
+    let away = 39;
     world.run(SECOND);
     world.blocked = (0..away).map(|host| (host, away)).collect();
     (1..11).for_each(|host| world.leave(host));
-    (0..away).for_each(|host| world.cut(host, away));
+    (0..away).for_each(|host| world.break_streams(host, away));
     world.run(SECOND / 4);
     world.blocked.clear();
     assert!(world.run_until(30 * SECOND, World::views_agree), "{:?}", world.view(away));
     assert_eq!(world.view(away).len(), 30);
 }
 
-/// It still lists an earlier life of each node that restarted and left.
+/// The returning node still lists the previous incarnation of each node that restarted and then left.
 #[test]
-fn a_member_cut_off_while_others_restarted_and_left_removes_them() {
-    let (mut world, away) = (cluster(40), 39);
+fn partitioned_member_removes_nodes_that_restarted_and_left() {
+    let mut world = cluster(40);
+    let away = 39;
     world.run(SECOND);
-    (0..away).for_each(|host| world.cut(host, away));
+    (0..away).for_each(|host| world.break_streams(host, away));
     world.blocked = (0..away).chain(40..50).map(|host| (host, away)).collect();
     (1..11).for_each(|host| world.kill(host));
     let restarted: Vec<usize> = (1..11).map(|host| world.start(host + 1, &[0])).collect();
@@ -189,7 +197,7 @@ fn a_member_cut_off_while_others_restarted_and_left_removes_them() {
 }
 
 #[test]
-fn healed_halves_merge_within_five_seconds_of_the_first_contact() {
+fn healed_partition_merges_within_five_seconds_of_first_contact() {
     for seed in 0..20 {
         let mut world = World::new(seed);
         world.start(1, &[]);
@@ -205,9 +213,10 @@ fn healed_halves_merge_within_five_seconds_of_the_first_contact() {
     }
 }
 
-/// For an isolated member all others fail at once. That is no flap of theirs.
+/// From an isolated member's point of view, all other members fail at once. That must not count towards their
+/// flap damping.
 #[test]
-fn a_returned_member_does_not_count_the_others_as_flapping() {
+fn isolated_member_does_not_treat_peers_as_flapping() {
     let mut world = cluster(12);
     for alone in [11, 5] {
         world.blocked = (0..12).filter(|host| *host != alone).map(|host| (host, alone)).collect();
@@ -217,7 +226,7 @@ fn a_returned_member_does_not_count_the_others_as_flapping() {
     }
 }
 
-/// Flap damping starts above nine members. Three of ten are left here.
+/// Flap damping only applies to clusters of more than nine members. Here, only three of ten members remain.
 #[test]
 fn members_that_failed_long_ago_do_not_count_in_flap_damping() {
     let mut world = cluster(10);
@@ -245,22 +254,22 @@ fn the_old_address_of_a_restarted_node_is_not_dialled() {
     assert!(world.dialled.keys().all(|(_, to)| *to != address(2)), "{:?}", world.dialled);
 }
 
-/// What is sent on the old stream is lost without an error, and new streams work.
+/// The middlebox silently drops all data on the existing connection, but lets new connections through.
 #[test]
-fn a_stream_that_a_middlebox_forgot_is_replaced_without_a_failure() {
+fn connection_dropped_by_middlebox_is_replaced_without_member_failure() {
     let mut world = cluster(3);
     world.forget_streams(0, 1);
     world.emit(0);
     world.run(10 * SECOND);
     assert_eq!([0, 1, 2].map(|host| world.failed(host)), [[], [], []]);
     assert_eq!((world.events(1, 0), world.events(2, 0)), (vec![1], vec![1]));
-    world.kill(2); // it could have relayed
+    world.kill(2); // rule out delivery through a relay
     world.emit(0);
     world.run(SECOND);
     assert_eq!(world.events(1, 0), [1, 2]);
 }
 
-/// Replacing quiet links each second would make no member fail, so only this shows it.
+/// If idle links were re-established every second, no member would fail, so no other test would notice.
 #[test]
 fn an_idle_cluster_keeps_its_links() {
     let mut world = cluster(3);
@@ -273,7 +282,7 @@ fn an_idle_cluster_keeps_its_links() {
     assert_eq!(links(&world), before);
 }
 
-/// Firewalls forget idle connections, often after a minute.
+/// Firewalls drop idle connections, often after a minute.
 #[test]
 fn no_link_is_silent_for_more_than_five_seconds() {
     let mut world = cluster(12);
@@ -286,15 +295,15 @@ fn no_link_is_silent_for_more_than_five_seconds() {
     }
 }
 
-/// Each overdue timer fires once.
+/// After the clock jumps, each overdue timer must fire only once.
 #[test]
-fn a_node_that_slept_for_half_an_hour_dials_nobody() {
+fn long_suspension_does_not_trigger_redials() {
     let mut world = cluster(9);
     world.run(5 * SECOND);
     world.dialled.clear();
     world.now = world.now + 1800 * SECOND;
     world.hosts[0].engine.handle_timeout(world.now);
-    world.perform(0);
-    assert!(world.hosts[0].wake > world.now, "its next deadline is in the future");
-    assert_eq!(world.dialled, [].into(), "the others were not silent");
+    world.drive(0);
+    assert!(world.hosts[0].wake > world.now, "the next deadline must be in the future");
+    assert_eq!(world.dialled, [].into(), "the suspension must not count as peer silence");
 }

@@ -1,4 +1,5 @@
-//! Missing events: which peers they are requested from, and when they are reported as a gap.
+//! Tests the repair of missing events: which peers they are requested from, and when they are reported as a
+//! gap.
 
 use crate::local_node::{LocalNode, event, life};
 use crate::world::{World, cluster};
@@ -11,11 +12,12 @@ use std::time::Duration;
 const SECOND: Duration = Duration::from_secs(1);
 
 #[test]
-fn a_repair_continues_elsewhere_when_the_asked_peer_dies() {
+fn repair_fails_over_when_source_peer_dies() {
     for asked in [1, 2] {
         let mut world = cluster(4);
         world.run(SECOND);
-        // Hosts 1 and 2 get the last events of host 0, which are more than one write. Host 3 gets none.
+        // Hosts 1 and 2 receive the last events of host 0, which are too large for a single write. Host 3
+        // receives none of them.
         world.blocked = [(0, 3)].into();
         (0..10).for_each(|_| _ = world.emit_sized(0, 1 << 20));
         assert!(world.run_until(SECOND, |world| (1..3).all(|host| world.events(host, 0).len() == 10)));
@@ -29,8 +31,9 @@ fn a_repair_continues_elsewhere_when_the_asked_peer_dies() {
     }
 }
 
-/// Host 2 gets from host 1 what host 0 has evicted. Meanwhile host 0 sends its last event, which is out of order and dropped. Host 1 never has that
-/// event, and no later one shows that it is missing.
+/// Host 2 fetches from host 1 the events that host 0 has evicted. Meanwhile, host 0 sends its last event,
+/// which arrives out of order and is dropped. Host 1 never receives that event, and no later event reveals
+/// that it is missing.
 #[test]
 fn an_event_that_arrived_out_of_order_is_requested_again() {
     let mut config = Config::default();
@@ -59,7 +62,7 @@ fn an_event_that_arrived_out_of_order_is_requested_again() {
 }
 
 #[test]
-fn events_that_one_member_got_from_a_dead_origin_reach_all() {
+fn events_of_dead_origin_spread_from_single_holder() {
     let mut world = cluster(4);
     world.run(SECOND);
     // Only host 1 gets the last events of host 0.
@@ -76,9 +79,10 @@ fn events_that_one_member_got_from_a_dead_origin_reach_all() {
     }
 }
 
-/// They are more than the history keeps of events that all members have. The origin dies before the failed member returns.
+/// The events exceed what the history would retain if all members had them. The origin dies before the failed
+/// member returns.
 #[test]
-fn events_that_a_failed_member_misses_are_kept_for_it() {
+fn events_are_retained_for_failed_member() {
     let mut world = cluster(4);
     world.blocked = (0..3).map(|host| (host, 3)).collect();
     world.run(10 * SECOND);
@@ -95,10 +99,10 @@ fn events_that_a_failed_member_misses_are_kept_for_it() {
     assert_eq!((world.events(3, 0).len(), world.hosts[3].seen.gaps.len()), (40, 0));
 }
 
-/// Hosts 1 and 3 cannot connect, and get each other's events through the others. A joiner that has none of them does not count as the last one to
-/// ask.
+/// Hosts 1 and 3 cannot connect, and receive each other's events through other members. A new joiner has none
+/// of these events, but that must not be taken as proof that they are lost.
 #[test]
-fn a_joiner_does_not_turn_a_partial_partition_into_a_gap() {
+fn join_during_partial_partition_causes_no_gap() {
     let mut world = cluster(4);
     for seq in 0..50 {
         world.emit(1);
@@ -116,9 +120,10 @@ fn a_joiner_does_not_turn_a_partial_partition_into_a_gap() {
     assert_eq!(world.hosts[3].seen.gaps, []);
 }
 
-/// The others remove the new node again before the cut heals. The origin still keeps for it what it emitted meanwhile.
+/// The other members remove the joiner again before the partition heals. The origin must still retain the
+/// events that it emitted in the meantime for the joiner.
 #[test]
-fn a_node_that_joins_while_an_origin_is_cut_off_gets_its_events() {
+fn joiner_receives_events_from_origin_that_was_partitioned() {
     for restarts in [true, false] {
         let mut world = cluster(if restarts { 4 } else { 3 });
         world.emit(0);
@@ -139,17 +144,22 @@ fn a_node_that_joins_while_an_origin_is_cut_off_gets_its_events() {
         assert!(world.run_until(70 * SECOND, |world| world.events(2, 0).len() == 6));
         world.run(SECOND);
         world.blocked.retain(|pair| pair.0 != 0);
-        assert!(world.run_until(70 * SECOND, World::views_agree), "the others return through host 0");
+        assert!(
+            world.run_until(70 * SECOND, World::views_agree),
+            "the other members reconnect through host 0"
+        );
         world.run(20 * SECOND);
         assert_eq!(world.hosts[joiner].seen.gaps, [], "restarts: {restarts}");
         assert_eq!(world.events(joiner, 0), [2, 3, 4, 5, 6]);
     }
 }
 
-/// The joiner lacks the earlier events, and is for a moment the only other member in the isolated one's view.
+/// The joiner does not have the earlier events, and for a moment it is the only other member in the isolated
+/// node's view.
 #[test]
-fn an_isolated_member_found_first_by_a_joiner_gets_no_gap() {
-    let (mut world, isolated) = (cluster(4), 3);
+fn isolated_member_reports_no_gap_when_joiner_reaches_it_first() {
+    let mut world = cluster(4);
+    let isolated = 3;
     world.run(SECOND);
     world.blocked = (0..3).map(|host| (host, isolated)).collect();
     world.run(10 * SECOND);
@@ -157,7 +167,10 @@ fn an_isolated_member_found_first_by_a_joiner_gets_no_gap() {
     (0..5).for_each(|_| _ = world.emit(0));
     world.run(SECOND);
     world.start(5, &[1]);
-    assert!(world.run_until(10 * SECOND, |world| world.view(isolated).len() > 1), "the joiner dials it");
+    assert!(
+        world.run_until(10 * SECOND, |world| world.view(isolated).len() > 1),
+        "the joiner dials the isolated node"
+    );
     world.run(SECOND);
     world.blocked.clear();
     assert!(world.run_until(70 * SECOND, World::views_agree));
@@ -166,7 +179,8 @@ fn an_isolated_member_found_first_by_a_joiner_gets_no_gap() {
     assert_eq!(world.events(isolated, 0), [1, 2, 3, 4, 5]);
 }
 
-/// Host 0 emits 2 000 events, twice what a history holds, while these pairs cannot connect.
+/// Emits 2 000 events on host 0, twice the capacity of the history, while the given pairs of hosts are
+/// partitioned.
 fn emit_more_than_a_history_holds(world: &mut World, pairs: &[(usize, usize)]) {
     world.run(SECOND);
     world.blocked = pairs.iter().copied().collect();
@@ -179,14 +193,15 @@ fn emit_more_than_a_history_holds(world: &mut World, pairs: &[(usize, usize)]) {
     assert!(world.run_until(70 * SECOND, World::views_agree));
 }
 
-/// Neither waits for the other one to have them.
+/// Neither member may wait for the other to obtain the events.
 #[test]
-fn two_members_that_miss_the_same_events_get_a_gap_at_once() {
+fn members_missing_the_same_events_report_gap_immediately() {
     let mut world = cluster(3);
     emit_more_than_a_history_holds(&mut world, &[(0, 1), (0, 2)]);
     world.run(SECOND);
-    let (one, other) = (&world.hosts[1].seen.gaps, &world.hosts[2].seen.gaps);
-    assert_eq!((one.len(), other.len()), (1, 1), "{one:?} {other:?}");
+    let first_gaps = &world.hosts[1].seen.gaps;
+    let second_gaps = &world.hosts[2].seen.gaps;
+    assert_eq!((first_gaps.len(), second_gaps.len()), (1, 1), "{first_gaps:?} {second_gaps:?}");
 }
 
 #[test]
@@ -198,43 +213,45 @@ fn events_evicted_while_a_member_was_cut_off_are_reported_as_a_gap() {
     let events = world.events(2, 0);
     let gaps = &world.hosts[2].seen.gaps;
     assert_eq!(gaps.len(), 1, "{gaps:?}");
-    let (of, first, last) = gaps[0];
-    assert_eq!((of, first), (origin, 1));
-    assert_eq!(events, (last + 1..=2000).collect::<Vec<_>>(), "and all events after it");
+    let (gap_origin, first, last) = gaps[0];
+    assert_eq!((gap_origin, first), (origin, 1));
+    assert_eq!(events, (last + 1..=2000).collect::<Vec<_>>(), "all events after the gap are delivered");
 }
 
-/// The only member that has the last event of an ended origin sends it in parts. The first ones follow a gap.
-fn receive_a_part_every_six_seconds(parts: usize) -> LocalNode {
+/// Simulates a slow repair: the only member that has the last event of a departed origin reports a gap for
+/// the earlier events, and then sends up to `parts` fragments, one every six seconds.
+fn receive_slow_fragments(parts: usize) -> LocalNode {
     let mut local = LocalNode::new();
-    let [keeper, ended] = [2, 3].map(|node| local.connect(node));
+    let [holder, ended] = [2, 3].map(|node| local.connect(node));
     local.receive_frame(ended, &Frame::Leave);
-    let (origin, event) = (life(3), Bytes::from(event(200 << 10)));
-    local.receive_frame(keeper, &Frame::Have(vec![(origin, 9)]));
-    local.receive_frame(keeper, &Frame::Gap { origin, next: 9 });
+    let origin = life(3);
+    let event = Bytes::from(event(200 << 10));
+    local.receive_frame(holder, &Frame::Have(vec![(origin, 9)]));
+    local.receive_frame(holder, &Frame::Gap { origin, next: 9 });
     assert!(local.outputs.contains(&Output::Gap { origin, first: 1, last: 8 }));
     let total = event.len() as u32;
     for offset in (0..event.len()).step_by(50_000).take(parts) {
         let bytes = event.slice(offset..event.len().min(offset + 50_000));
         let part = Frame::Fragment { origin, seq: 9, total, offset: offset as u32, bytes };
-        local.receive_frame(keeper, &part);
+        local.receive_frame(holder, &part);
         for _ in 0..12 {
             local.advance(SECOND / 2);
-            local.receive_frame(keeper, &Frame::Heartbeat);
+            local.receive_frame(holder, &Frame::Heartbeat);
         }
     }
-    local.receive_frame(keeper, &Frame::Leave);
+    local.receive_frame(holder, &Frame::Leave);
     local
 }
 
 #[test]
-fn a_long_event_after_a_gap_passes_a_slow_link() {
-    let local = receive_a_part_every_six_seconds(usize::MAX);
+fn large_event_after_gap_is_delivered_over_slow_link() {
+    let local = receive_slow_fragments(usize::MAX);
     assert!(local.outputs.iter().any(|output| matches!(output, Output::Events { first: 9, .. })));
 }
 
 #[test]
-fn a_part_of_an_event_is_dropped_once_the_rest_cannot_arrive() {
-    let mut local = receive_a_part_every_six_seconds(2);
+fn incomplete_event_is_dropped_when_its_source_leaves() {
+    let mut local = receive_slow_fragments(2);
     assert_eq!(local.engine.history_bytes(), 100_000);
     (0..60).for_each(|_| local.advance(SECOND / 2));
     assert_eq!(local.engine.history_bytes(), 0);

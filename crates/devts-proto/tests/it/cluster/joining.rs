@@ -1,4 +1,4 @@
-//! How nodes join: through seeds, by merging clusters, after a restart, and when they are refused.
+//! Tests joining: through seed addresses, by merging clusters, after a restart, and when the join is refused.
 
 use crate::local_node::{LocalNode, report};
 use crate::world::{World, address, cluster, id};
@@ -16,17 +16,22 @@ fn nodes_join_through_any_member() {
     let mut world = cluster(3);
     let last = world.start(4, &[2]);
     assert!(world.run_until(SECOND, World::views_agree));
-    assert_eq!(world.hosts[last].seen.joined, Some(vec![id(3), id(1), id(2)]), "the sponsor first");
+    assert_eq!(
+        world.hosts[last].seen.joined,
+        Some(vec![id(3), id(1), id(2)]),
+        "the sponsor is the first donor"
+    );
     assert_eq!(world.hosts[0].seen.joined, Some(vec![]));
 }
 
-/// Eight seeds are dialled at a time. The others need no timer before one of these dials has ended.
+/// At most eight seed addresses are dialled at a time. The remaining seeds must not arm a timer until one of
+/// those dials completes.
 #[test]
-fn seeds_that_wait_for_a_dial_cause_no_busy_loop() {
+fn queued_seed_dials_do_not_busy_loop() {
     let now = Instant::from_origin(SECOND);
     let me = Me {
         life: Life { node: id(1), boot: 1 },
-        address: "127.0.0.1:1".parse().expect("an address"),
+        address: "127.0.0.1:1".parse().expect("valid address"),
         kind: "test".into(),
         info: Bytes::new(),
     };
@@ -44,28 +49,28 @@ fn seeds_that_wait_for_a_dial_cause_no_busy_loop() {
     assert!(until > now, "the next deadline is not in the future");
 }
 
-/// The address may stand for other nodes later, if it is a name.
+/// If the seed address is a DNS name, it may resolve to other nodes later.
 #[test]
-fn a_node_that_is_alone_dials_its_own_seed_address_every_five_seconds() {
+fn lone_node_redials_its_own_seed_address_every_five_seconds() {
     let mut world = World::new(1);
     world.start(1, &[0]);
     world.run(50 * SECOND);
     assert_eq!(world.dialled[&(0, address(0))], 10);
     world.start(2, &[0]);
     world.run(50 * SECOND);
-    assert_eq!(world.dialled[&(0, address(0))], 11, "it is not alone any more");
+    assert_eq!(world.dialled[&(0, address(0))], 11, "the dialling slows down once a peer has joined");
 }
 
-/// Before it a joiner knows nobody, and ignores reports.
+/// Until it receives the `Welcome` frame, a joiner knows no members and would ignore the reports.
 #[test]
-fn a_joiner_gets_the_standing_reports_after_its_welcome() {
+fn joiner_receives_active_reports_after_welcome() {
     let mut sponsor = LocalNode::new();
     let observer = sponsor.connect(2);
     sponsor.connect(3);
     sponsor.receive_frame(observer, &Frame::Reports(vec![report(2, 1, 3, 0, Sight::Lost)]));
     let joiner = sponsor.connect(4);
     let sent = sponsor.sent(joiner);
-    let place = |is: fn(&Frame) -> bool| sent.iter().position(is).expect("it is sent");
+    let place = |is: fn(&Frame) -> bool| sent.iter().position(is).expect("the frame was sent");
     let welcome = place(|frame| matches!(frame, Frame::Welcome { .. }));
     assert!(welcome < place(|frame| matches!(frame, Frame::Reports(_))), "{sent:?}");
 }
@@ -87,7 +92,7 @@ fn two_nodes_that_dial_each_other_at_once_keep_one_link() {
 }
 
 #[test]
-fn of_two_simultaneous_dials_one_stream_stays() {
+fn simultaneous_dials_leave_one_open_stream() {
     for seed in 0..100 {
         let mut world = World::new(seed);
         world.start(1, &[1]);
@@ -113,9 +118,9 @@ fn nodes_that_started_alone_merge() {
     assert!(world.run_until(10 * SECOND, World::views_agree), "{:?}", world.view(4));
 }
 
-/// Each node's seed address first leads into its own cluster, and later to the other one.
+/// Each node's seed address first points into its own cluster, and later into the other cluster.
 #[test]
-fn two_clusters_merge_once_a_seed_address_leads_to_the_other() {
+fn clusters_merge_when_seed_address_points_to_other_cluster() {
     let mut world = World::new(1);
     for (node, seed) in [(1, 1), (2, 0), (3, 3), (4, 2)] {
         world.start(node, &[seed]);
@@ -130,7 +135,7 @@ fn two_clusters_merge_once_a_seed_address_leads_to_the_other() {
 }
 
 #[test]
-fn a_node_that_must_join_waits_for_a_founder() {
+fn must_join_node_waits_for_existing_cluster() {
     let mut world = World::new(1);
     let waiting = world.start_with(1, &[1], true, 1);
     world.run(10 * SECOND);
@@ -177,17 +182,18 @@ fn a_joiner_gets_all_events_after_its_baseline() {
         assert!(world.hosts[joiner].seen.gaps.is_empty(), "seed {seed}: {:?}", world.hosts[joiner].seen.gaps);
         for origin in 0..3 {
             let events = world.events(joiner, origin);
-            let first = events.first().copied().expect("it got events");
+            let first = events.first().copied().expect("the joiner received events");
             assert_eq!(
                 events,
                 (first..=40).collect::<Vec<_>>(),
-                "seed {seed}: all events after its baseline"
+                "seed {seed}: expected all events after the baseline"
             );
         }
     }
 }
 
-/// Nobody is left to report them, and the joiner has never heard them. In a full mesh and above it.
+/// No other node survives to report the failures, and the joiner has never heard from most members. Covers
+/// both a full mesh and a larger cluster.
 #[test]
 fn a_joiner_removes_all_members_that_died_while_it_joined() {
     for (full_mesh, ms) in [(64, 0), (64, 3), (64, 10), (9, 0), (9, 3), (9, 10)] {
@@ -208,7 +214,7 @@ fn a_joiner_removes_all_members_that_died_while_it_joined() {
 
 /// An address can be reused by a node of another cluster.
 #[test]
-fn a_node_at_a_failed_members_address_stays_in_its_own_cluster() {
+fn node_reusing_failed_members_address_is_not_merged_into_cluster() {
     let mut world = cluster(3);
     world.run(SECOND);
     world.kill(2);
@@ -216,15 +222,15 @@ fn a_node_at_a_failed_members_address_stays_in_its_own_cluster() {
     world.hosts[stranger].address = std::mem::replace(&mut world.hosts[2].address, address(stranger));
     world.run(90 * SECOND);
     assert_eq!([world.view(0).len(), world.view(stranger).len()], [2, 1]);
-    assert!(world.hosts[stranger].engine.counters().refused > 0, "it was dialled");
+    assert!(world.hosts[stranger].engine.counters().refused > 0, "the old cluster dialled the address");
 }
 
 #[test]
-fn a_restarted_node_replaces_its_old_life_at_once() {
+fn restarted_node_replaces_previous_incarnation_immediately() {
     let mut world = cluster(3);
     world.emit(2);
     world.run(SECOND);
-    world.hosts[2].holds = true;
+    world.hosts[2].holds_requests = true;
     world.request(0, id(3), 1, 5 * SECOND);
     world.run(Duration::from_millis(10));
     world.kill(2);
@@ -232,14 +238,14 @@ fn a_restarted_node_replaces_its_old_life_at_once() {
     assert!(world.run_until(SECOND, World::views_agree));
     world.emit(restarted);
     world.run(SECOND);
-    assert_eq!(world.events(0, restarted), [1], "the new life counts its own events");
-    let reply = world.hosts[0].seen.replies.last().cloned().expect("the request ended");
+    assert_eq!(world.events(0, restarted), [1], "sequence numbers restart with the new incarnation");
+    let reply = world.hosts[0].seen.replies.last().cloned().expect("the request completed");
     assert!(matches!(reply.2, Err(RequestError::PeerRestarted | RequestError::PeerDown)), "{reply:?}");
 }
 
-/// The new process starts with the boot number of the old one.
+/// The new process starts with the same boot number as the old process.
 #[test]
-fn a_node_restarted_with_a_frozen_clock_is_a_new_life() {
+fn restart_with_frozen_clock_gets_higher_boot_number() {
     let mut world = cluster(2);
     world.kill(1);
     let restarted = world.start_with(2, &[0], false, world.life(1).boot);
@@ -248,7 +254,7 @@ fn a_node_restarted_with_a_frozen_clock_is_a_new_life() {
 }
 
 #[test]
-fn a_node_restarted_with_its_clock_set_back_takes_a_newer_boot_number() {
+fn restart_with_clock_set_back_gets_higher_boot_number() {
     let mut world = cluster(2);
     world.kill(1);
     let restarted = world.start_with(2, &[0], false, 3);
@@ -256,7 +262,8 @@ fn a_node_restarted_with_its_clock_set_back_takes_a_newer_boot_number() {
     assert!(world.life(restarted).boot > world.life(1).boot);
 }
 
-/// All seeds are dialled at once. The first answer raises the boot number, so the other handshakes start again.
+/// All seed addresses are dialled at once. The first response raises the boot number, so the other handshakes
+/// have to restart.
 #[test]
 fn a_node_restarted_with_its_clock_set_back_repeats_its_handshakes() {
     let mut world = cluster(5);
@@ -267,9 +274,9 @@ fn a_node_restarted_with_its_clock_set_back_repeats_its_handshakes() {
     assert!(world.hosts.iter().all(|host| host.engine.counters().misbehaved == 0));
 }
 
-/// Its sponsor joined after it had left, so it does not know the old boot number.
+/// The sponsor joined after the node had left, so it does not know the node's previous boot number.
 #[test]
-fn a_node_that_left_rejoins_with_its_clock_set_back_through_a_newer_member() {
+fn node_with_clock_set_back_rejoins_through_newer_member() {
     let mut world = cluster(3);
     world.leave(2);
     let newer = world.start(4, &[0]);
@@ -281,7 +288,7 @@ fn a_node_that_left_rejoins_with_its_clock_set_back_through_a_newer_member() {
 }
 
 #[test]
-fn a_change_of_one_member_costs_a_full_mesh_one_message_for_each_other() {
+fn member_update_in_full_mesh_costs_one_message_per_peer() {
     let mut world = cluster(16);
     world.run(10 * SECOND);
     let written = |world: &World| world.hosts.iter().map(|host| host.writes).sum::<usize>();
@@ -289,7 +296,7 @@ fn a_change_of_one_member_costs_a_full_mesh_one_message_for_each_other() {
         let before = written(world);
         if change {
             world.hosts[0].engine.set_info(Bytes::from_static(&[7]));
-            world.perform(0);
+            world.drive(0);
         }
         world.run(4 * world.latency);
         written(world) - before
@@ -302,16 +309,16 @@ fn a_change_of_one_member_costs_a_full_mesh_one_message_for_each_other() {
     );
 }
 
-/// It has dialled a member, which has closed that link meanwhile.
+/// The joiner is suspended after dialling a member, and the member closes the link in the meantime.
 #[test]
-fn a_joiner_that_was_suspended_in_its_handshake_founds_no_cluster() {
+fn joiner_suspended_during_handshake_does_not_bootstrap() {
     for delay in 1..4 {
         let mut world = cluster(1);
         let joiner = world.start(2, &[0]);
         world.run(delay * world.latency);
-        world.hosts[joiner].asleep = true;
+        world.hosts[joiner].suspended = true;
         world.run(10 * SECOND);
-        world.hosts[joiner].asleep = false;
+        world.hosts[joiner].suspended = false;
         assert!(world.run_until(SECOND, |world| world.hosts[joiner].seen.joined.is_some()), "{delay}");
         assert_eq!(world.hosts[joiner].seen.joined, Some(vec![id(1)]), "{delay}");
     }

@@ -1,4 +1,4 @@
-//! Clusters below the full-mesh limit, where every node is linked to every other.
+//! Tests for clusters that are small enough to form a full mesh.
 
 mod calls;
 mod events;

@@ -1,29 +1,31 @@
-//! The decoder of a link. The input is a stream as it comes, or frames with sound lengths and checksums around any content.
+//! Fuzzes the frame decoder. The input is either used as a raw byte stream, or split into frame bodies that
+//! get valid lengths and checksums.
 
 use super::Input;
 use bytes::Bytes;
 use devts_proto::wire::{DecodeError, Decoder, Frame};
 
-/// So that damage reaches the content. `wire_properties` tests the real checksum.
+/// A constant checksum, so that corrupted bodies reach the parser. `wire_properties` tests the real checksum.
 fn no_checksum(_: u32, _: &[u8]) -> u32 {
     0
 }
 
 pub fn play(data: &[u8]) {
     let mut input = Input(data);
-    let (how, pieces) = (input.byte(), 1 + usize::from(input.byte()));
-    let greeted = how & 1 == 0;
-    let stream = if how & 2 == 0 { sealed(input) } else { input.0.to_vec() };
-    let whole = decode(greeted, [&stream[..]]);
-    let split = decode(greeted, stream.chunks(pieces));
-    assert_eq!(whole.0, split.0, "the same frames at any split");
+    let mode = input.byte();
+    let pieces = 1 + usize::from(input.byte());
+    let after_handshake = mode & 1 == 0;
+    let stream = if mode & 2 == 0 { sealed(input) } else { input.0.to_vec() };
+    let whole = decode(after_handshake, [&stream[..]]);
+    let split = decode(after_handshake, stream.chunks(pieces));
+    assert_eq!(whole.0, split.0, "the frames must not depend on how the input is split");
     assert_eq!(whole.1.is_some(), split.1.is_some(), "{:?} {:?}", whole.1, split.1);
     for frame in whole.0 {
         check_encoding(frame);
     }
 }
 
-/// What is accepted has one form only.
+/// Asserts that a decoded frame survives a round trip through the encoder.
 fn check_encoding(frame: Frame) {
     let mut bytes = Vec::new();
     frame.encode(no_checksum, &mut bytes);
@@ -31,7 +33,8 @@ fn check_encoding(frame: Frame) {
     assert_eq!(decode(true, [&bytes[..]]), (expected, None));
 }
 
-/// Each frame is its type, the length of its body in two bytes, and its body.
+/// Converts the input into a framed stream. Each frame is read from the input as a type byte, a two-byte
+/// length and a body.
 fn sealed(mut input: Input<'_>) -> Vec<u8> {
     let mut stream = Vec::new();
     while !input.is_empty() {
@@ -47,11 +50,11 @@ fn sealed(mut input: Input<'_>) -> Vec<u8> {
 }
 
 fn decode<'a>(
-    greeted: bool,
+    after_handshake: bool,
     chunks: impl IntoIterator<Item = &'a [u8]>,
 ) -> (Vec<Frame>, Option<DecodeError>) {
     let mut decoder = Decoder::new(no_checksum);
-    if greeted {
+    if after_handshake {
         decoder.greeted();
     }
     let mut frames = Vec::new();

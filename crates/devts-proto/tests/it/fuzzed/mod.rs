@@ -1,4 +1,5 @@
-//! The bodies of the fuzz targets in `fuzz/`, and the inputs on which they have failed. Each input is a byte string that decides every step.
+//! The bodies of the fuzz targets in `fuzz/`, and regression tests for the inputs on which they failed. Each
+//! input is a byte string that determines every step.
 #![allow(dead_code, unreachable_pub, reason = "the fuzz targets are in another crate")]
 
 pub mod cluster;
@@ -6,7 +7,7 @@ pub mod frames;
 pub mod peer;
 pub mod session;
 
-/// The rest of an input. After its end there are only zeros.
+/// The unread part of the fuzzer's input. Reads past the end return zeros.
 pub struct Input<'a>(pub &'a [u8]);
 
 impl<'a> Input<'a> {
@@ -22,19 +23,19 @@ impl<'a> Input<'a> {
         self.byte() & 1 != 0
     }
 
-    /// At most `len` bytes.
+    /// Consumes up to `len` bytes.
     pub fn take(&mut self, len: usize) -> &'a [u8] {
         let (taken, rest) = self.0.split_at(len.min(self.0.len()));
         self.0 = rest;
         taken
     }
 
-    /// A number below `end`.
+    /// Returns a number in `0..end`.
     pub fn below(&mut self, end: usize) -> usize {
         usize::from(self.byte()) % end
     }
 
-    /// Small numbers, numbers near the greatest one, and some between.
+    /// Returns a number that is small, a power of four, or close to `u64::MAX`.
     pub fn number(&mut self) -> u64 {
         match self.byte() {
             byte @ ..=199 => u64::from(byte),
@@ -49,9 +50,9 @@ mod tests {
     use super::{cluster, frames, peer, session};
     use devts_proto::rng::Rng;
 
-    /// So that the targets go on working between the runs of the fuzzer.
+    /// A smoke test that keeps the fuzz targets working between fuzzing runs.
     #[test]
-    fn random_inputs_find_nothing() {
+    fn fuzz_targets_pass_on_random_inputs() {
         for seed in 0..500 {
             let mut rng = Rng::new(seed);
             let len = rng.below(300);

@@ -1,7 +1,8 @@
-//! One engine and peers that say anything. The input decides their frames, what the node itself does, and how much time passes.
+//! Fuzzes one engine with arbitrary frames from its peers. The input controls those frames, the node's own
+//! actions, and how much time passes.
 
 use super::Input;
-use crate::local_node::{LocalNode, address, claim, encoded, greeting};
+use crate::local_node::{LocalNode, address, claim, encoded, handshake_frames};
 use bytes::Bytes;
 use devts_proto::claim::{Claim, Report, RunMark, Sight, put_event_header};
 use devts_proto::engine::{Call, DialFailure, Outcome, Output, RequestArgs, StateRefusal};
@@ -9,23 +10,23 @@ use devts_proto::wire::{Frame, Piped, RefuseCode, Route};
 use devts_proto::{Config, Life, LinkId, NodeId};
 use std::time::Duration;
 
-const MOST_STEPS: usize = 300;
+const MAX_STEPS: usize = 300;
 const HISTORY: usize = 1 << 20;
 
 pub fn play(data: &[u8]) {
     let mut run = Run::new();
     let mut input = Input(data);
-    for _ in 0..MOST_STEPS {
+    for _ in 0..MAX_STEPS {
         if input.is_empty() {
             break;
         }
         run.step(&mut input);
-        assert!(run.local.engine.history_bytes() <= HISTORY + (1 << 20), "its bound");
+        assert!(run.local.engine.history_bytes() <= HISTORY + (1 << 20), "the history exceeds its limit");
     }
-    run.pass(Duration::from_secs(60));
+    run.advance(Duration::from_secs(60));
 }
 
-/// A link of a peer that has completed the handshake.
+/// A peer that has completed the handshake.
 struct Peer {
     link: LinkId,
     /// The generation of the node's session.
@@ -50,35 +51,39 @@ fn life(input: &mut Input<'_>) -> Life {
 impl Run {
     fn new() -> Run {
         let mut config = Config::default();
-        (config.history, config.receive_window, config.receive_budget) = (HISTORY, 1 << 17, 1 << 18);
+        config.history = HISTORY;
+        config.receive_window = 1 << 17;
+        config.receive_budget = 1 << 18;
         Run { local: LocalNode::with(config), peers: Vec::new() }
     }
 
     fn step(&mut self, input: &mut Input<'_>) {
         match input.below(16) {
             0 => self.connect(input),
-            1 => self.pass(Duration::from_millis(20 * u64::from(input.byte()))),
-            2 => self.act(input),
+            1 => self.advance(Duration::from_millis(20 * u64::from(input.byte()))),
+            2 => self.local_action(input),
             3 => {
                 if let Some(peer) = self.take_peer(input) {
                     self.local.engine.handle_link_down(self.local.now, peer.link);
                 }
             }
-            _ => self.speak(input),
+            _ => self.receive_from_peer(input),
         }
         self.perform(input);
     }
 
-    /// A peer dials and completes the handshake. Its session continues where the node says.
+    /// Connects a peer, completes the handshake, and resumes the session at the offsets that the node
+    /// reports.
     fn connect(&mut self, input: &mut Input<'_>) {
         let node = 2 + input.below(5) as u64;
         let link = self.local.accept();
-        let greeting: Vec<u8> = greeting(node).iter().flat_map(encoded).collect();
-        self.local.receive(link, greeting);
+        let handshake: Vec<u8> = handshake_frames(node).iter().flat_map(encoded).collect();
+        self.local.receive(link, handshake);
         let mut peer = Peer { link, generation: 0, sent: [0; 3] };
         for frame in self.local.sent_within(link, 1 << 16) {
             if let Frame::Resume { generation, received, .. } = frame {
-                (peer.generation, peer.sent) = (generation, received);
+                peer.generation = generation;
+                peer.sent = received;
             }
         }
         let resume =
@@ -92,10 +97,11 @@ impl Run {
         (count > 0).then(|| self.peers.swap_remove(input.below(count)))
     }
 
-    /// Time passes, and no deadline is asked for again once it has passed.
-    fn pass(&mut self, time: Duration) {
+    /// Advances the clock, and asserts that the engine does not busy-loop on an expired deadline.
+    fn advance(&mut self, time: Duration) {
         let end = self.local.now + time;
-        let (mut last, mut again) = (self.local.now, 0);
+        let mut last = self.local.now;
+        let mut again = 0;
         loop {
             let due = self.local.drain();
             if due > end {
@@ -103,17 +109,19 @@ impl Run {
             }
             self.local.now = self.local.now.max(due);
             again = if self.local.now == last { again + 1 } else { 0 };
-            assert!(again < 5, "a deadline that has passed is asked for again: {:#?}", self.local.engine);
+            assert!(again < 5, "the engine keeps returning an expired deadline: {:#?}", self.local.engine);
             last = self.local.now;
             self.local.engine.handle_timeout(last);
         }
         self.local.now = end;
     }
 
-    /// The node does something of its own.
-    fn act(&mut self, input: &mut Input<'_>) {
-        let (to, len) = (node(input), usize::from(input.byte()));
-        let (now, body) = (self.local.now, vec![7; len * len]);
+    /// Performs a local action, such as emitting an event or sending a request.
+    fn local_action(&mut self, input: &mut Input<'_>) {
+        let to = node(input);
+        let len = usize::from(input.byte());
+        let now = self.local.now;
+        let body = vec![7; len * len];
         let engine = &mut self.local.engine;
         match input.below(8) {
             0 if engine.may_emit() => {
@@ -136,11 +144,12 @@ impl Run {
         }
     }
 
-    /// The driver's part: dials, and turns that end at once.
+    /// Acts as the driver: completes dials, and handles events and calls immediately.
     fn perform(&mut self, input: &mut Input<'_>) {
         self.local.drain();
         for output in std::mem::take(&mut self.local.outputs) {
-            let (now, engine) = (self.local.now, &mut self.local.engine);
+            let now = self.local.now;
+            let engine = &mut self.local.engine;
             match output {
                 Output::Dial { link, .. } if input.flag() => {
                     engine.handle_dial_failed(now, link, DialFailure::Refused);
@@ -177,7 +186,7 @@ impl Run {
         }
     }
 
-    fn speak(&mut self, input: &mut Input<'_>) {
+    fn receive_from_peer(&mut self, input: &mut Input<'_>) {
         if self.peers.is_empty() {
             return self.connect(input);
         }
@@ -197,8 +206,9 @@ fn positions(input: &mut Input<'_>) -> Vec<(Life, u64)> {
 }
 
 fn claims(input: &mut Input<'_>) -> Vec<Claim> {
-    let one = |input: &mut Input<'_>| {
-        let (life, flags) = (life(input), input.byte());
+    let random_claim = |input: &mut Input<'_>| {
+        let life = life(input);
+        let flags = input.byte();
         Claim {
             life,
             incarnation: input.number() as u32,
@@ -209,21 +219,23 @@ fn claims(input: &mut Input<'_>) -> Vec<Claim> {
             ..claim(life.node.get())
         }
     };
-    (0..1 + input.below(3)).map(|_| one(input)).collect()
+    (0..1 + input.below(3)).map(|_| random_claim(input)).collect()
 }
 
 fn report(input: &mut Input<'_>) -> Report {
-    let (observer, mut subject) = (life(input), life(input));
+    let observer = life(input);
+    let mut subject = life(input);
     if subject.node == observer.node {
-        subject.node = NodeId::new(7).expect("not zero"); // nobody observes itself
+        subject.node = NodeId::new(7).expect("not zero"); // a node never observes itself
     }
-    let sight = Sight::from_number(input.below(4) as u8).expect("there are four");
+    let sight = Sight::from_number(input.below(4) as u8).expect("there are four `Sight` values");
     Report { observer, number: input.number(), subject, incarnation: input.number() as u32, sight }
 }
 
-/// Events with sound headers, and sometimes a few bytes too many.
+/// Generates events with valid headers, occasionally followed by a stray byte.
 fn events(input: &mut Input<'_>) -> (u32, Bytes) {
-    let (count, len) = (1 + input.below(4), usize::from(input.byte()));
+    let count = 1 + input.below(4);
+    let len = usize::from(input.byte());
     let mut events = Vec::new();
     for _ in 0..count {
         put_event_header(&mut events, len as u32 * 64, input.below(3) as u16);
@@ -233,7 +245,7 @@ fn events(input: &mut Input<'_>) -> (u32, Bytes) {
     (count as u32, events.into())
 }
 
-/// One message of a session: its length, its tag and its fields.
+/// Generates a session message, consisting of a length, a tag and arbitrary fields.
 fn message(input: &mut Input<'_>, lane: u8) -> Bytes {
     let tag = [0, 16, 32][usize::from(lane)] + input.below(7) as u8;
     let len = input.below(32);
@@ -241,19 +253,20 @@ fn message(input: &mut Input<'_>, lane: u8) -> Bytes {
     [&[fields.len() as u8 + 1, tag][..], fields].concat().into()
 }
 
-/// A tunnel frame of the peer, to or from this node or another one.
+/// Generates a tunnel frame with a random route, which may or may not involve this node.
 fn piped(input: &mut Input<'_>) -> Frame {
     let mut way: Vec<NodeId> = (1..=6).map(|node| NodeId::new(node).expect("not zero")).collect();
     way.rotate_left(input.below(6));
     way.truncate(3 + input.below(4));
-    let (place, back) = (input.below(way.len() - 1) as u8, input.flag());
+    let place = input.below(way.len() - 1) as u8;
+    let back = input.flag();
     let at = place + u8::from(!back);
     let route = Route { way, at, back, boot: 1, number: input.below(3) as u64 };
     let offset = input.number().min(u64::MAX - 300);
     let what = match input.below(4) {
         0 => Piped::End { broken: input.flag().then_some(1) },
         1 => Piped::Credit { upto: offset },
-        2 => Piped::Bytes { offset: 0, bytes: greeting(2).iter().flat_map(encoded).collect() },
+        2 => Piped::Bytes { offset: 0, bytes: handshake_frames(2).iter().flat_map(encoded).collect() },
         _ => Piped::Bytes { offset, bytes: Bytes::copy_from_slice(&[&[1], input.take(40)].concat()) },
     };
     Frame::Pipe { route, what }
@@ -290,8 +303,9 @@ fn frame(input: &mut Input<'_>, peer: &Peer) -> Frame {
             depth: input.byte(),
         },
         18 | 19 => {
-            let (origin, first, (count, events)) =
-                (life(input), input.number().clamp(1, 1 << 62), events(input));
+            let origin = life(input);
+            let first = input.number().clamp(1, 1 << 62);
+            let (count, events) = events(input);
             Frame::Run { origin, first, count, events }
         }
         20 => fragment(input),
@@ -311,7 +325,8 @@ fn frame(input: &mut Input<'_>, peer: &Peer) -> Frame {
 }
 
 fn fragment(input: &mut Input<'_>) -> Frame {
-    let (offset, len) = (input.number() as u32 % 100_000, 1 + 200 * usize::from(input.byte()));
+    let offset = input.number() as u32 % 100_000;
+    let len = 1 + 200 * usize::from(input.byte());
     let total = offset + len as u32 + input.number() as u32 % 100_000;
     let bytes = Bytes::from(vec![0; len]);
     Frame::Fragment { origin: life(input), seq: input.number().max(1), total, offset, bytes }

@@ -1,5 +1,5 @@
-//! Two honest sessions and the links between them. The input decides the calls, channels and states, how much of each lane goes, and when links
-//! and sessions end. Then all that is left arrives.
+//! Fuzzes two well-behaved sessions. The input controls the calls, channels and snapshots, how much data each
+//! lane transmits, and when links break and sessions end. Afterwards, all remaining data is delivered.
 
 use super::Input;
 use crate::session::pair::{Pair, small};
@@ -10,12 +10,12 @@ use devts_proto::{ChannelId, RequestId};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-const MOST_STEPS: usize = 500;
+const MAX_STEPS: usize = 500;
 
 pub fn play(data: &[u8]) {
     let mut run = Run { pair: Pair::linked(&small()), ends: Default::default(), next: 0 };
     let mut input = Input(data);
-    for _ in 0..MOST_STEPS {
+    for _ in 0..MAX_STEPS {
         if input.is_empty() {
             break;
         }
@@ -25,19 +25,19 @@ pub fn play(data: &[u8]) {
     run.settle();
 }
 
-/// What one end has done and got.
+/// The operations that are outstanding at one end of the session.
 #[derive(Default)]
 struct End {
-    /// Receipts of sends that are neither delivered nor reported.
+    /// The receipts of sends that have not been confirmed or failed yet.
     sent: Vec<u64>,
-    /// Requests and asks for a state that have not ended.
+    /// Our requests and snapshot requests that have not completed yet.
     requests: Vec<RequestId>,
     asks: Vec<u64>,
     channels: Vec<ChannelId>,
-    /// The peer's, which wait for an answer.
+    /// The peer's requests and snapshot requests that we have not responded to yet.
     asked: Vec<RequestId>,
     states: Vec<u64>,
-    /// The last number that came as a send, and on each channel.
+    /// The last number received in a send, and the last number received on each channel.
     last: u64,
     channel_last: BTreeMap<ChannelId, u64>,
     refuses: bool,
@@ -49,7 +49,7 @@ struct Run {
     next: u64,
 }
 
-/// A body of some length that starts with a number.
+/// Returns a body that consists of `number` followed by `len` bytes of padding.
 fn body(number: u64, len: usize) -> Vec<u8> {
     let mut body = number.to_le_bytes().to_vec();
     body.resize(8 + len, 1);
@@ -62,10 +62,13 @@ fn number(body: &[u8]) -> u64 {
 
 impl Run {
     fn step(&mut self, input: &mut Input<'_>) {
-        let (what, which) = (input.below(20), usize::from(input.byte()));
-        let (at, which) = (which % 2, which / 2);
+        let what = input.below(20);
+        let which = usize::from(input.byte());
+        let at = which % 2;
+        let which = which / 2;
         self.next += 1;
-        let (next, end) = (self.next, &mut self.ends[at]);
+        let next = self.next;
+        let end = &mut self.ends[at];
         match what {
             0 => self.pair.cut(),
             1 => self.pair.link(),
@@ -82,7 +85,8 @@ impl Run {
     }
 
     fn call(&mut self, at: usize, what: usize, which: usize, next: u64) {
-        let (now, end) = (self.pair.now, &mut self.ends[at]);
+        let now = self.pair.now;
+        let end = &mut self.ends[at];
         let session = self.pair.session(at);
         let body = body(next, which * which * 10);
         match what {
@@ -127,15 +131,20 @@ impl Run {
         delivered
     }
 
-    /// Each end has received what the other one sent, once and in order.
+    /// Processes what both ends have received, and asserts that it arrived once and in order.
     fn take(&mut self) {
         for at in 0..2 {
             for ended in std::mem::take(&mut self.pair.ends[at].ended) {
                 let end = &mut self.ends[at];
                 let open = std::mem::take(end);
                 let failed = (ended.receipts, ended.requests, ended.asks);
-                assert_eq!((open.sent, open.requests, open.asks), failed, "all that was open, and once");
-                (end.last, end.refuses) = (open.last, open.refuses);
+                assert_eq!(
+                    (open.sent, open.requests, open.asks),
+                    failed,
+                    "each open operation must fail exactly once"
+                );
+                end.last = open.last;
+                end.refuses = open.refuses;
             }
             for incoming in self.pair.got(at) {
                 self.incoming(at, incoming);
@@ -147,11 +156,11 @@ impl Run {
         let end = &mut self.ends[at];
         let forget = |list: &mut Vec<u64>, number: u64| {
             let known = list.iter().position(|open| *open == number);
-            list.remove(known.expect("it was open"));
+            list.remove(known.expect("the operation was outstanding"));
         };
         match incoming {
             Incoming::Call { call: Call::Send { body, .. }, .. } => {
-                assert!(!end.refuses && number(&body) > end.last, "once and in order");
+                assert!(!end.refuses && number(&body) > end.last, "messages must arrive once and in order");
                 end.last = number(&body);
             }
             Incoming::Call { call: Call::Request { request, .. }, .. } => end.asked.push(request),
@@ -162,7 +171,7 @@ impl Run {
             }
             Incoming::ChannelData { channel, body } => {
                 let last = end.channel_last.entry(channel).or_default();
-                assert!(number(&body) > *last, "once and in order");
+                assert!(number(&body) > *last, "messages must arrive once and in order");
                 *last = number(&body);
                 self.pair.session(at).channel_consumed(channel, body.len());
             }
@@ -174,12 +183,14 @@ impl Run {
                 forget(&mut end.asks, ask);
             }
             Incoming::Delivered { receipt } => forget(&mut end.sent, receipt),
-            Incoming::Refused { receipt, .. } => forget(&mut end.sent, receipt.expect("each has one")),
+            Incoming::Refused { receipt, .. } => {
+                forget(&mut end.sent, receipt.expect("every send has a receipt"))
+            }
             _ => {}
         }
     }
 
-    /// Whether anything was in flight.
+    /// Exchanges pending frames, and returns whether there was any progress.
     fn moves(&mut self) -> bool {
         let both = [0, 1].map(|at| {
             self.pair.pump(at, 64 << 10, 64);
@@ -188,7 +199,7 @@ impl Run {
         both.contains(&true)
     }
 
-    /// Nothing is left open once both ends have answered everything.
+    /// Responds to all pending requests, and asserts that no operation remains outstanding.
     fn settle(&mut self) {
         if !self.pair.up {
             self.pair.link();

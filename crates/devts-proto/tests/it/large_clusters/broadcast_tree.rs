@@ -1,4 +1,5 @@
-//! One node of a broadcast tree, frame by frame: repairs, pruning, forwarding, and what its parent learns of the receivers below it.
+//! Frame-level tests of a single node in a broadcast tree: repair, pruning, forwarding, and the progress that
+//! it reports to its parent.
 
 use crate::local_node::{LocalNode, decoded, event, life};
 use bytes::Bytes;
@@ -11,10 +12,11 @@ use devts_proto::wire::{Frame, Outgoing};
 /// The node that emits the events in these tests.
 const ORIGIN: u64 = 4;
 
-/// Node 1 above the full mesh, and its links to nodes 2, 3 and the origin.
+/// Returns node 1 in broadcast tree mode, with its links to node 2, node 3 and the origin.
 fn node_in_a_tree() -> (LocalNode, LinkId, LinkId, LinkId) {
     let mut config = Config::default();
-    (config.full_mesh, config.history) = (2, 1 << 20);
+    config.full_mesh = 2;
+    config.history = 1 << 20;
     let mut local = LocalNode::with(config);
     let links = [2, 3, ORIGIN].map(|node| local.connect(node));
     local.advance(Duration::ZERO);
@@ -25,7 +27,7 @@ fn node_in_a_tree() -> (LocalNode, LinkId, LinkId, LinkId) {
     (local, links[0], links[1], links[2])
 }
 
-/// A peer sends events of the origin with bodies of this size, each in its own frame.
+/// Delivers `count` of the origin's events on `link`, one per frame, with bodies of `size` bytes.
 fn receive_events(local: &mut LocalNode, link: LinkId, first: u64, count: u32, size: usize) {
     for seq in (first..).take(count as usize) {
         let events = Bytes::from(event(size));
@@ -42,79 +44,80 @@ fn receive_position(local: &mut LocalNode, link: LinkId, seq: u64) {
     local.receive_frame(link, &Frame::Have(vec![(life(ORIGIN), seq)]));
 }
 
-/// Whether the node now prunes this link for the origin's events.
+/// Returns whether the node has just pruned `link` from the origin's tree.
 fn prunes(local: &mut LocalNode, link: LinkId) -> bool {
     local.sent(link).contains(&Frame::Want { origin: life(ORIGIN), from: u64::MAX })
 }
 
-/// What this peer learns of the other receivers of the origin's events below the node: their lowest position, and their number.
+/// Returns the subtree progress that the node reports on `link`: the lowest position among the receivers
+/// below it, and their number.
 fn progress_below(local: &mut LocalNode, link: LinkId) -> Option<(u64, u32)> {
     local.advance(Duration::from_millis(300));
-    let of_others = |frame| match frame {
+    let subtree_progress = |frame| match frame {
         Frame::Behind { upto, members, .. } => Some((upto, members)),
         _ => None,
     };
-    local.sent(link).into_iter().filter_map(of_others).last()
+    local.sent(link).into_iter().filter_map(subtree_progress).last()
 }
 
-/// It has not announced a position, and may be the only peer that still has the missing event.
+/// The peer has not announced a position, but may be the only peer that still has the missing event.
 #[test]
 fn a_repair_asks_the_peer_that_sent_later_events() {
-    let (mut local, one, other, origin) = node_in_a_tree();
-    receive_position(&mut local, one, 2);
-    for link in [one, origin] {
+    let (mut local, first_peer, other_peer, origin) = node_in_a_tree();
+    receive_position(&mut local, first_peer, 2);
+    for link in [first_peer, origin] {
         assert!(local.sent(link).contains(&Frame::Want { origin: life(ORIGIN), from: 1 }));
         local.receive_frame(link, &Frame::Gap { origin: life(ORIGIN), next: 2 });
     }
-    local.sent(other);
-    receive_events(&mut local, other, 2, 1, 100);
-    assert!(local.sent(other).contains(&Frame::Want { origin: life(ORIGIN), from: 1 }));
+    local.sent(other_peer);
+    receive_events(&mut local, other_peer, 2, 1, 100);
+    assert!(local.sent(other_peer).contains(&Frame::Want { origin: life(ORIGIN), from: 1 }));
 }
 
-/// The peer reports a gap only once no neighbour can have the event.
+/// The peer needs this response, because it only reports a gap once no neighbour can have the event.
 #[test]
-fn a_node_answers_that_it_lacks_an_event_unless_it_may_be_in_flight() {
-    let (mut local, one, _, origin) = node_in_a_tree();
-    let lacks = |from, told| Frame::Lacks { origin: life(ORIGIN), from, told };
-    local.receive_frame(one, &lacks(1, false));
-    assert!(local.sent(one).contains(&lacks(1, true)));
+fn node_confirms_missing_event_unless_it_may_be_in_flight() {
+    let (mut local, first_peer, _, origin) = node_in_a_tree();
+    let lacks_frame = |from, told| Frame::Lacks { origin: life(ORIGIN), from, told };
+    local.receive_frame(first_peer, &lacks_frame(1, false));
+    assert!(local.sent(first_peer).contains(&lacks_frame(1, true)));
     receive_events(&mut local, origin, 1, 1, 8);
-    local.receive_frame(one, &lacks(2, false));
-    assert!(!local.sent(one).contains(&lacks(2, true)), "the next event may be in flight");
+    local.receive_frame(first_peer, &lacks_frame(2, false));
+    assert!(!local.sent(first_peer).contains(&lacks_frame(2, true)), "the next event may be in flight");
 }
 
-/// Otherwise one frame would make every node of the cluster report a gap.
+/// Otherwise, a single forged frame would make every node in the cluster report a gap.
 #[test]
 fn a_gap_of_an_unknown_origin_is_not_forwarded() {
-    let (mut local, one, other, _) = node_in_a_tree();
-    local.receive_frame(one, &Frame::Gap { origin: life(99), next: 2 });
+    let (mut local, first_peer, other_peer, _) = node_in_a_tree();
+    local.receive_frame(first_peer, &Frame::Gap { origin: life(99), next: 2 });
     let mut sent = Vec::new();
     for _ in 0..500 {
         local.advance(Duration::from_millis(100));
-        [one, other].iter().for_each(|link| local.receive_frame(*link, &Frame::Heartbeat));
-        sent.extend(local.sent(other));
+        [first_peer, other_peer].iter().for_each(|link| local.receive_frame(*link, &Frame::Heartbeat));
+        sent.extend(local.sent(other_peer));
     }
     let named = |frame: &Frame| matches!(frame, Frame::Have(have) if have.contains(&(life(99), 1)));
     assert!(!sent.iter().any(named));
     assert!(
         local.outputs.iter().any(|output| matches!(output, Output::Gap { .. })),
-        "the node itself reports it"
+        "the node reports the gap locally"
     );
 }
 
 #[test]
 fn a_repeated_gap_frame_does_not_delay_the_gap() {
-    let (mut local, one, other, origin) = node_in_a_tree();
+    let (mut local, first_peer, other_peer, origin) = node_in_a_tree();
     for _ in 0..500 {
-        [other, origin].iter().for_each(|link| local.receive_frame(*link, &Frame::Heartbeat));
-        local.receive_frame(one, &Frame::Gap { origin: life(99), next: 2 });
+        [other_peer, origin].iter().for_each(|link| local.receive_frame(*link, &Frame::Heartbeat));
+        local.receive_frame(first_peer, &Frame::Gap { origin: life(99), next: 2 });
         local.advance(Duration::from_millis(100));
     }
     assert!(local.outputs.iter().any(|output| matches!(output, Output::Gap { .. })));
 }
 
 #[test]
-fn a_peer_that_had_evicted_the_events_is_pruned_once_they_arrive() {
+fn peer_that_evicted_events_is_pruned_after_repair() {
     let (mut local, a, _, origin) = node_in_a_tree();
     receive_position(&mut local, a, 3);
     assert!(local.sent(a).contains(&Frame::Want { origin: life(ORIGIN), from: 1 }));
@@ -124,7 +127,7 @@ fn a_peer_that_had_evicted_the_events_is_pruned_once_they_arrive() {
 }
 
 #[test]
-fn a_repair_continues_after_a_gap_with_the_peer_that_has_later_events() {
+fn repair_resumes_from_same_peer_after_gap() {
     let (mut local, a, b, origin) = node_in_a_tree();
     receive_events(&mut local, origin, 1, 1, 8);
     local.advance(Duration::from_millis(1300));
@@ -134,7 +137,7 @@ fn a_repair_continues_after_a_gap_with_the_peer_that_has_later_events() {
         local.receive_frame(link, &Frame::Gap { origin: life(ORIGIN), next: 4 });
     }
     for _ in 0..20 {
-        local.advance(Duration::from_millis(100)); // a more distant node may have them
+        local.advance(Duration::from_millis(100)); // the node waits in case a more distant node has the events
     }
     let wants: Vec<u64> = local
         .sent(a)
@@ -144,21 +147,21 @@ fn a_repair_continues_after_a_gap_with_the_peer_that_has_later_events() {
             _ => None,
         })
         .collect();
-    assert_eq!(wants, [2, 4], "2 and 3 are lost, and the rest follows");
+    assert_eq!(wants, [2, 4], "events 2 and 3 are lost, so the repair resumes at 4");
 }
 
 #[test]
-fn a_peer_that_sent_events_out_of_order_is_pruned_once_they_arrive() {
+fn peer_that_sent_events_out_of_order_is_pruned_after_repair() {
     let (mut local, a, b, _) = node_in_a_tree();
     receive_position(&mut local, a, 3);
     receive_events(&mut local, b, 3, 1, 8);
-    assert!(!prunes(&mut local, b), "the events before it are requested from a");
+    assert!(!prunes(&mut local, b), "the earlier events are still being fetched from `a`");
     receive_events(&mut local, a, 1, 3, 8);
     assert!(prunes(&mut local, b));
 }
 
 #[test]
-fn a_pruned_link_does_not_even_get_the_first_event() {
+fn link_pruned_before_first_event_receives_no_events() {
     let (mut local, a, b, origin) = node_in_a_tree();
     receive_want(&mut local, a, u64::MAX);
     receive_events(&mut local, origin, 1, 1, 8);
@@ -180,17 +183,17 @@ fn a_parent_learns_of_receivers_that_are_added_later() {
 }
 
 #[test]
-fn an_origin_learns_that_another_peer_is_the_parent() {
+fn origin_is_notified_when_node_changes_parent() {
     let (mut local, a, b, origin) = node_in_a_tree();
     receive_events(&mut local, origin, 1, 1, 8);
     receive_want(&mut local, b, u64::MAX);
-    assert_eq!(progress_below(&mut local, origin), Some((0, 1)), "a receives them from this node");
+    assert_eq!(progress_below(&mut local, origin), Some((0, 1)), "peer `a` is a child of this node");
     receive_events(&mut local, a, 2, 1, 8);
     assert_eq!(progress_below(&mut local, origin), Some((u64::MAX, 0)));
 }
 
 #[test]
-fn an_excluded_receiver_counts_again_once_it_has_caught_up() {
+fn excluded_receiver_rejoins_flow_control_after_catching_up() {
     let (mut local, a, b, origin) = node_in_a_tree();
     receive_want(&mut local, b, u64::MAX);
     receive_events(&mut local, origin, 1, 9, 60_000);
@@ -200,19 +203,19 @@ fn an_excluded_receiver_counts_again_once_it_has_caught_up() {
     assert_eq!(
         progress_below(&mut local, origin),
         Some((u64::MAX, 1)),
-        "a requests old events, so it is excluded"
+        "peer `a` is excluded while it requests old events"
     );
     receive_position(&mut local, a, 10);
     receive_events(&mut local, origin, 11, 1, 8);
     assert_eq!(progress_below(&mut local, origin), Some((10, 1)));
 }
 
-/// It is late, not slow, so the log has no line about it.
+/// The receiver is catching up rather than slow, so no warning is logged.
 #[test]
-fn a_receiver_that_replays_own_events_is_excluded_silently() {
+fn receiver_fetching_old_events_is_excluded_without_warning() {
     let (mut local, a, b, _) = node_in_a_tree();
-    let own = life(1);
-    local.receive_frame(b, &Frame::Want { origin: own, from: u64::MAX });
+    let local_origin = life(1);
+    local.receive_frame(b, &Frame::Want { origin: local_origin, from: u64::MAX });
     (0..9).for_each(|_| _ = local.emit(60_000));
     local.advance(Duration::from_millis(1300));
     local.emit(8);
@@ -220,31 +223,31 @@ fn a_receiver_that_replays_own_events_is_excluded_silently() {
         let mut peers = local.engine.peers(local.now);
         peers.any(|peer| peer.node == life(2).node && peer.is_slow)
     };
-    local.receive_frame(a, &Frame::Want { origin: own, from: 1 });
-    assert!(is_slow(&local), "it lacks old events");
-    local.receive_frame(a, &Frame::Have(vec![(own, 5)]));
-    local.receive_frame(a, &Frame::Have(vec![(own, 10)]));
-    assert!(!is_slow(&local), "it has caught up");
+    local.receive_frame(a, &Frame::Want { origin: local_origin, from: 1 });
+    assert!(is_slow(&local), "the receiver is missing old events");
+    local.receive_frame(a, &Frame::Have(vec![(local_origin, 5)]));
+    local.receive_frame(a, &Frame::Have(vec![(local_origin, 10)]));
+    assert!(!is_slow(&local), "the receiver has caught up");
     assert_eq!(local.engine.counters().slow, 0);
     assert!(!local.outputs.iter().any(|output| matches!(output, Output::Slow { .. })));
 }
 
 #[test]
-fn unexpected_events_use_up_no_credit() {
+fn credit_is_returned_for_discarded_events() {
     let mut local = LocalNode::with(Config::default());
     let link = local.connect(2);
     local.advance(Duration::ZERO);
     let granted = |local: &mut LocalNode| {
-        let of_events = |frame| match frame {
+        let event_credit = |frame| match frame {
             Frame::Credit { events, .. } => Some(events),
             _ => None,
         };
-        local.sent(link).into_iter().filter_map(of_events).max()
+        local.sent(link).into_iter().filter_map(event_credit).max()
     };
     let first = granted(&mut local).expect("the peer gets credit");
-    // The peer does not know yet that the origin has a direct link, or is gone.
+    // The peer forwards events because it does not know yet that the origin has a direct link or has left.
     receive_events(&mut local, link, 1, 2, first as usize / 2 - 100);
-    assert!(granted(&mut local).is_some_and(|now| now > first), "otherwise the link would stall for ever");
+    assert!(granted(&mut local).is_some_and(|now| now > first), "otherwise the link would stall forever");
 }
 
 #[test]
@@ -256,7 +259,7 @@ fn a_single_event_is_not_fragmented_to_fill_a_write() {
     assert!(sent.iter().any(|frame| matches!(frame, Frame::Run { .. })), "{sent:?}");
 }
 
-/// On a slow link each write is small, and calls or own events alone could fill it.
+/// On a slow link each write is small, so calls or the node's own events could fill every write.
 #[test]
 fn calls_and_own_events_do_not_starve_forwarded_events() {
     let (mut local, a, _, origin) = node_in_a_tree();
@@ -271,20 +274,22 @@ fn calls_and_own_events_do_not_starve_forwarded_events() {
         }
         let mut out = Outgoing::default();
         local.engine.transmit(local.now, a, &mut out, 16 << 10);
-        let of_origin = |frame: &Frame| matches!(frame, Frame::Run { origin, .. } if *origin == life(ORIGIN));
-        forwarded |= decoded(&out).iter().any(of_origin);
+        let is_from_origin =
+            |frame: &Frame| matches!(frame, Frame::Run { origin, .. } if *origin == life(ORIGIN));
+        forwarded |= decoded(&out).iter().any(is_from_origin);
     }
     assert!(forwarded);
 }
 
-/// The next event, in the same read, does not evict it.
+/// An event that arrives in the same read must not evict the large event before it is forwarded.
 #[test]
-fn a_long_event_is_forwarded_although_another_follows_it() {
+fn large_event_is_not_evicted_by_its_successor() {
     let (mut local, a, _, origin) = node_in_a_tree();
     let event = event(1_200_000);
     let total = event.len() as u32;
     for (part, bytes) in event.chunks(60_000).enumerate() {
-        let (offset, bytes) = (part as u32 * 60_000, Bytes::copy_from_slice(bytes));
+        let offset = part as u32 * 60_000;
+        let bytes = Bytes::copy_from_slice(bytes);
         local.receive_frame(origin, &Frame::Fragment { origin: life(ORIGIN), seq: 1, total, offset, bytes });
     }
     receive_events(&mut local, origin, 2, 1, 8);
@@ -305,9 +310,9 @@ fn a_busy_node_still_announces_its_positions() {
         local.emit(0);
         receive_events(&mut local, origin, seq, 1, 8);
         local.advance(Duration::from_millis(100));
-        let of_origin = |frame: &Frame| matches!(frame, Frame::Have(have) if have[0].0 == life(ORIGIN));
+        let is_from_origin = |frame: &Frame| matches!(frame, Frame::Have(have) if have[0].0 == life(ORIGIN));
         [a, origin].iter().for_each(|link| _ = local.sent(*link));
-        announced |= local.sent(b).iter().any(of_origin);
+        announced |= local.sent(b).iter().any(is_from_origin);
     }
     assert!(announced);
 }
@@ -329,16 +334,16 @@ fn a_repair_asks_another_peer_when_the_first_does_not_answer() {
 }
 
 #[test]
-fn a_lost_parent_is_not_replaced_by_a_receiver_of_this_node() {
+fn lost_parent_is_not_replaced_by_a_child() {
     let (mut local, a, b, _) = node_in_a_tree();
-    let other = local.connect(5);
+    let other_peer = local.connect(5);
     local.advance(Duration::ZERO);
-    receive_want(&mut local, other, u64::MAX);
+    receive_want(&mut local, other_peer, u64::MAX);
     receive_events(&mut local, a, 1, 5, 8);
     receive_position(&mut local, b, 5);
-    receive_position(&mut local, other, 4);
-    local.sent(other);
+    receive_position(&mut local, other_peer, 4);
+    local.sent(other_peer);
     local.engine.handle_link_down(local.now, a);
     local.drain();
-    assert!(local.sent(other).contains(&Frame::Want { origin: life(ORIGIN), from: 6 }));
+    assert!(local.sent(other_peer).contains(&Frame::Want { origin: life(ORIGIN), from: 6 }));
 }

@@ -1,7 +1,8 @@
-//! Events above the full mesh: the broadcast tree, repairs, acknowledgements and slow receivers.
+//! Tests events in clusters that use a broadcast tree: forwarding, repair, acknowledgements and slow
+//! receivers.
 
 use super::{
-    SECOND, assert_all_events_arrived, assert_views_agree, config, emit_from_all, host_far_from_the_first,
+    SECOND, assert_all_events_arrived, assert_views_agree, config, emit_from_all, host_not_linked_to_first,
     large_cluster, large_cluster_with, settle_tree,
 };
 use crate::world::{World, id};
@@ -14,11 +15,14 @@ fn the_first_event_of_an_emitter_is_forwarded_at_once() {
     world.run(40 * SECOND);
     world.emit(7);
     world.run(SECOND / 20);
-    assert!((0..40).filter(|host| *host != 7).all(|host| world.events(host, 7) == [1]), "a link takes 1 ms");
+    assert!(
+        (0..40).filter(|host| *host != 7).all(|host| world.events(host, 7) == [1]),
+        "each hop takes only 1 ms"
+    );
 }
 
 #[test]
-fn events_reach_every_node_in_nearly_one_copy() {
+fn broadcast_tree_delivers_events_with_few_duplicates() {
     let mut world = large_cluster(2, 40);
     emit_from_all(&mut world, 20);
     world.run(5 * SECOND);
@@ -32,7 +36,8 @@ fn events_reach_every_node_in_nearly_one_copy() {
     world.run(5 * SECOND);
     assert_all_events_arrived(&world);
     let after = copies(&world);
-    let (new, known) = (after.0 - before.0, after.1 - before.1);
+    let new = after.0 - before.0;
+    let known = after.1 - before.1;
     assert_eq!(new, 20 * 40 * 39);
     assert!(known * 10 < new, "{known} duplicates of {new} events");
 }
@@ -55,7 +60,7 @@ fn no_event_is_lost_when_forwarders_die() {
 fn a_dead_parent_is_replaced_at_once() {
     let mut world = large_cluster(12, 40);
     settle_tree(&mut world);
-    let far = host_far_from_the_first(&world);
+    let far = host_not_linked_to_first(&world);
     let by = world.hosts[far].engine.feeds().find(|feed| feed.origin == id(1)).unwrap().by;
     world.kill(by.get() as usize - 1);
     world.run(SECOND / 100);
@@ -71,13 +76,13 @@ fn requested_acknowledgements_arrive_at_once() {
     world.run(SECOND);
     world.emit(0);
     world.hosts[0].engine.hasten();
-    world.perform(0);
-    let soon = SECOND / 20; // without a request they wait a quarter of a second on each link
+    world.drive(0);
+    let soon = SECOND / 20; // unrequested acknowledgements are delayed by 250 ms per hop
     assert!(world.run_until(soon, |world| world.hosts[0].engine.is_flushed()));
 }
 
 #[test]
-fn healed_halves_exchange_the_events_that_they_missed() {
+fn missed_events_are_exchanged_after_partition_heals() {
     let mut world = large_cluster(4, 24);
     emit_from_all(&mut world, 3);
     world.blocked = (0..12).flat_map(|a| (12..24).map(move |b| (a, b))).collect();
@@ -106,11 +111,14 @@ fn an_emitter_knows_the_size_and_depth_of_its_tree() {
 fn an_emitter_is_flushed_only_when_every_member_has_its_events() {
     let mut world = large_cluster(9, 40);
     settle_tree(&mut world);
-    let far = host_far_from_the_first(&world);
+    let far = host_not_linked_to_first(&world);
     assert!(world.run_until(2 * SECOND, |world| world.hosts[0].engine.is_flushed()));
     world.blocked = (0..40).filter(|host| *host != far).map(|host| (host, far)).collect();
     let last = world.emit(0);
-    assert!(!world.run_until(SECOND, |world| world.hosts[0].engine.is_flushed()), "one of them lacks it");
+    assert!(
+        !world.run_until(SECOND, |world| world.hosts[0].engine.is_flushed()),
+        "one receiver is still missing the event"
+    );
     world.blocked.clear();
     assert!(world.run_until(3 * SECOND, |world| world.hosts[0].engine.is_flushed()));
     assert!((1..40).all(|host| world.events(host, 0).last() == Some(&last)));
@@ -120,8 +128,8 @@ fn an_emitter_is_flushed_only_when_every_member_has_its_events() {
 fn a_flush_also_waits_for_receivers_with_a_direct_link() {
     let mut later = large_cluster(9, 40);
     settle_tree(&mut later);
-    let far = host_far_from_the_first(&later);
-    // In a new cluster this host is still linked to the first one, its seed.
+    let far = host_not_linked_to_first(&later);
+    // In a newly formed cluster, this host still has a link to host 0, its seed.
     let mut world = large_cluster(9, 40);
     let is_direct = |world: &World| {
         let mut feeds = world.hosts[far].engine.feeds();
@@ -129,7 +137,7 @@ fn a_flush_also_waits_for_receivers_with_a_direct_link() {
     };
     world.blocked = (1..40).filter(|host| *host != far).map(|host| (host, far)).collect();
     world.emit(0);
-    assert!(world.run_until(2 * SECOND, is_direct), "no other host can forward it");
+    assert!(world.run_until(2 * SECOND, is_direct), "the event can only arrive directly");
     world.blocked.clear();
     for _ in 0..20 {
         world.emit(0);
@@ -139,15 +147,18 @@ fn a_flush_also_waits_for_receivers_with_a_direct_link() {
     world.blocked = [(0, far)].into();
     world.emit(0);
     world.hosts[0].engine.hasten();
-    world.perform(0);
-    assert!(!world.run_until(SECOND / 2, |world| world.hosts[0].engine.is_flushed()), "one of them lacks it");
+    world.drive(0);
+    assert!(
+        !world.run_until(SECOND / 2, |world| world.hosts[0].engine.is_flushed()),
+        "one receiver is still missing the event"
+    );
     world.blocked.clear();
     assert!(world.run_until(2 * SECOND, |world| world.hosts[0].engine.is_flushed()));
     assert_all_events_arrived(&world);
 }
 
-/// The number of links from the first host to this one in the first host's tree.
-fn hops_to_the_first(world: &World, host: usize) -> usize {
+/// Returns the depth of `host` in the broadcast tree of host 0.
+fn tree_depth(world: &World, host: usize) -> usize {
     let by =
         |host: usize| world.hosts[host].engine.feeds().find(|feed| feed.origin == id(1)).map(|feed| feed.by);
     core::iter::successors(Some(host), |host| by(*host).map(|by| by.get() as usize - 1))
@@ -160,40 +171,43 @@ fn hops_to_the_first(world: &World, host: usize) -> usize {
 #[ignore = "large"]
 fn a_distant_stalled_receiver_delays_the_emitter_until_it_is_excluded() {
     let mut small = config();
-    (small.history, small.receive_window) = (2 << 20, 512 << 10);
+    small.history = 2 << 20;
+    small.receive_window = 512 << 10;
     let mut world = large_cluster_with(small, 10, 60);
     settle_tree(&mut world);
-    let far = host_far_from_the_first(&world);
+    let far = host_not_linked_to_first(&world);
     let linked = |host: usize| host == 0 || world.hosts[0].engine.is_linked(id(host as u64 + 1));
     world.blocked = (0..60).filter(|host| linked(*host)).map(|host| (host, far)).collect();
     settle_tree(&mut world);
-    assert!(hops_to_the_first(&world, far) > 2, "at least two forwarders are between them");
-    world.hosts[far].stuck = true;
+    assert!(tree_depth(&world, far) > 2, "the receiver must be behind at least two forwarders");
+    world.hosts[far].handlers_stalled = true;
     let emit = |world: &mut World, time: Duration| {
-        let (end, mut held_back) = (world.now + time, Duration::ZERO);
+        let end = world.now + time;
+        let mut held_back = Duration::ZERO;
         while world.now < end {
             match world.hosts[0].engine.may_emit() {
                 true => _ = world.emit_sized(0, 8 << 10),
                 false => held_back += SECOND / 100,
             }
-            world.perform(0);
+            world.drive(0);
             world.run(SECOND / 100);
         }
         held_back
     };
-    assert!(emit(&mut world, 5 * SECOND) > SECOND, "the emitter waits for it");
-    assert_eq!(emit(&mut world, 6 * SECOND), Duration::ZERO, "it is excluded");
+    assert!(emit(&mut world, 5 * SECOND) > SECOND, "the emitter waits for the stalled receiver");
+    assert_eq!(emit(&mut world, 6 * SECOND), Duration::ZERO, "the stalled receiver is excluded");
     let slow: Vec<u64> = world.hosts.iter().map(|host| host.engine.counters().slow).collect();
-    assert_eq!(slow.iter().sum::<u64>(), 1, "one forwarder excludes it: {slow:?}");
-    assert_eq!(slow[0], 0, "the emitter would exclude others with it");
+    assert_eq!(slow.iter().sum::<u64>(), 1, "exactly one forwarder excludes the receiver: {slow:?}");
+    assert_eq!(slow[0], 0, "an exclusion by the emitter would affect a whole subtree");
     for host in (1..60).filter(|host| *host != far) {
         assert_eq!(world.hosts[host].seen.gaps, []);
     }
 }
 
-/// The joiner lacks the earlier events. That is no proof that they are lost, while their origin is in the view and was not asked.
+/// The joiner does not have the earlier events. That does not prove that they are lost, as long as their
+/// origin is in the view and has not been asked.
 #[test]
-fn a_member_that_reaches_only_a_joiner_gets_no_gap() {
+fn member_connected_only_to_joiner_reports_no_gap() {
     for bridge in [0, 3, 6, 9] {
         let mut world = large_cluster(4, 12);
         emit_from_all(&mut world, 3);
@@ -229,17 +243,19 @@ fn a_joiner_of_a_large_cluster_gets_all_later_events() {
             let got = world.events(host, origin);
             let last = world.hosts[origin].engine.vector()[&world.life(origin)];
             let expected: Vec<u64> = (last + 1 - got.len() as u64..=last).collect();
-            assert!(got == expected && got.len() >= 2, "{host} of {origin}: {got:?}");
+            assert!(got == expected && got.len() >= 2, "events of {origin} on host {host}: {got:?}");
         }
     }
 }
 
-/// Each cluster has evicted the first events that all its members had. The others soon get gaps for them, and later events follow.
+/// Before the merge, each cluster evicts the early events that all of its members have. Members of the other
+/// clusters must promptly report gaps for those events, and receive the later events.
 #[test]
 fn merged_clusters_soon_report_evicted_events_as_gaps() {
     let mut small = config();
     small.history = 2 << 20;
-    let (mut world, part) = (World::with(28, small), |host: usize| host / 8);
+    let mut world = World::with(28, small);
+    let part = |host: usize| host / 8;
     let pairs = (0..40).flat_map(|a| (0..a).map(move |b| (a, b)));
     world.blocked = pairs.filter(|(a, b)| part(*a) != part(*b)).collect();
     for host in 0..40 {
@@ -258,24 +274,30 @@ fn merged_clusters_soon_report_evicted_events_as_gaps() {
     let vector = world.hosts[0].engine.vector();
     for host in &world.hosts {
         assert_eq!(host.engine.vector(), vector);
-        assert_eq!(host.seen.gaps.len(), 32, "one for each origin of another cluster: {:?}", host.seen.gaps);
+        assert_eq!(
+            host.seen.gaps.len(),
+            32,
+            "expected one gap per origin of another cluster: {:?}",
+            host.seen.gaps
+        );
     }
 }
 
 proptest! {
     #![proptest_config(ProptestConfig { cases: 12, ..ProptestConfig::default() })]
 
-    /// Pairs and halves cannot connect for some time while all emit.
+    /// Random pairs and groups of nodes are partitioned for a while, as all nodes emit.
     #[test]
     #[ignore = "large"]
-    fn no_event_is_missing_after_cuts(
+    fn no_event_is_missing_after_random_partitions(
         seed in any::<u64>(),
         count in 11..26u64,
         cuts in proptest::collection::vec((0..26usize, 0..26usize, any::<bool>(), 1..40u64), 1..12),
     ) {
         let mut world = large_cluster(seed, count);
         for (a, b, half, tenths) in cuts {
-            let (a, b) = (a % count as usize, b % count as usize);
+            let a = a % count as usize;
+            let b = b % count as usize;
             if half {
                 let side = |host: usize| host < a.min(b);
                 world.blocked = (0..count as usize)

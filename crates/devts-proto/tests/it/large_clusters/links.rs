@@ -1,4 +1,5 @@
-//! Links above the full mesh: how many there are, who dials whom, and temporary ones for calls.
+//! Tests links in large clusters: how many a node keeps, which nodes dial a failed member, and temporary
+//! links for calls.
 
 use super::{
     SECOND, assert_all_events_arrived, assert_views_agree, emit_from_all, large_cluster, link_count,
@@ -12,7 +13,7 @@ fn a_node_has_few_links_in_a_large_cluster() {
     let mut world = large_cluster(1, 60);
     world.run(60 * SECOND);
     let most = (0..60).map(|host| link_count(&world, host)).max().unwrap();
-    assert!(most <= 24, "eight observers, and about eight subjects: {most}");
+    assert!(most <= 24, "expected links to eight observers and about eight subjects: {most}");
     assert!(world.views_agree());
     for host in &world.hosts {
         assert_eq!(host.engine.counters().failed, 0);
@@ -31,15 +32,15 @@ fn a_call_opens_a_temporary_link() {
     assert_eq!(world.hosts[far as usize - 1].seen.sends, [(id(1), 7)]);
     assert_eq!(world.hosts[0].seen.replies.len(), 1);
     assert!(world.hosts[0].seen.replies[0].2.is_ok());
-    assert!(linked(&world, far), "it stays for further calls");
+    assert!(linked(&world, far), "the link stays open for further calls");
     world.run(40 * SECOND);
-    assert!(!linked(&world, far), "it is closed when idle");
-    assert!(world.send(0, id(far), 9), "and opened again");
+    assert!(!linked(&world, far), "the idle link is closed");
+    assert!(world.send(0, id(far), 9), "the link is reopened on demand");
     world.run(SECOND);
     assert_eq!(world.hosts[far as usize - 1].seen.sends.len(), 2);
 }
 
-/// Also if the node has just computed when it must run next, as it does after each input.
+/// The dial must happen even if the engine has just computed its next deadline, as it does after every input.
 #[test]
 fn the_first_send_to_a_member_without_a_link_dials_it_at_once() {
     let mut world = large_cluster(5, 40);
@@ -47,7 +48,7 @@ fn the_first_send_to_a_member_without_a_link_dials_it_at_once() {
     let far = (2..=40).find(|node| !world.hosts[0].engine.is_linked(id(*node))).unwrap();
     let now = world.now;
     world.hosts[0].engine.handle_timeout(now);
-    world.perform(0);
+    world.drive(0);
     world.dialled.clear();
     assert!(world.send(0, id(far), 7));
     world.run(Duration::from_millis(2));
@@ -69,18 +70,18 @@ fn calls_to_an_unreachable_member_cause_few_dials_and_are_relayed() {
     assert!((1..=4).contains(&dials), "{dials} dials in a second");
     world.blocked = [(0, far)].into();
     world.run(10 * SECOND);
-    assert_eq!(world.hosts[far].seen.sends.len(), 200, "they are relayed");
+    assert_eq!(world.hosts[far].seen.sends.len(), 200, "all sends are relayed");
 }
 
 #[test]
 fn only_its_observers_dial_a_failed_member() {
     let mut world = large_cluster(7, 40);
-    let dialling = hosts_that_dial_a_failed_one(&mut world);
+    let dialling = hosts_dialling_after_failure(&mut world);
     assert_eq!(dialling.len(), 8, "{dialling:?}");
 }
 
-/// Kills host 9, and returns the hosts that dial it in the next half minute.
-fn hosts_that_dial_a_failed_one(world: &mut World) -> BTreeSet<usize> {
+/// Kills host 9, and returns the hosts that dial it in the 30 seconds after its removal.
+fn hosts_dialling_after_failure(world: &mut World) -> BTreeSet<usize> {
     world.run(40 * SECOND);
     world.kill(9);
     let removed = |world: &World| world.alive().iter().all(|host| !world.view(*host).contains(&id(10)));
@@ -95,16 +96,16 @@ fn hosts_that_dial(world: &World, host: usize) -> BTreeSet<usize> {
     to_it.map(|(host, _)| *host).collect()
 }
 
-/// The other members dial it less often the more they are.
+/// Members that are not observers dial less often, the larger the cluster is.
 #[test]
 #[ignore = "large"]
 fn observers_dial_a_failed_member_each_minute() {
     let mut world = large_cluster(7, 100);
-    let observers = hosts_that_dial_a_failed_one(&mut world);
+    let observers = hosts_dialling_after_failure(&mut world);
     assert_eq!(observers.len(), 8, "{observers:?}");
     world.run(90 * SECOND);
     world.dialled.clear();
-    world.run(76 * SECOND); // a minute, and up to a quarter at random
+    world.run(76 * SECOND); // one minute plus up to 25 % of jitter
     assert!(observers.is_subset(&hosts_that_dial(&world, 9)));
 }
 
@@ -130,5 +131,5 @@ fn a_cluster_that_shrinks_becomes_a_full_mesh_again() {
     let before = known(&world);
     emit_from_all(&mut world, 3);
     world.run(SECOND);
-    assert_eq!(known(&world), before, "in a full mesh nobody forwards events");
+    assert_eq!(known(&world), before, "events are not forwarded in a full mesh");
 }

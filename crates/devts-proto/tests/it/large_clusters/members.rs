@@ -1,12 +1,13 @@
-//! Views above the full mesh: flapping members, bad links, mass failures, and how much is gossiped about them.
+//! Tests membership in large clusters: flapping members, bad links, mass failures, and the gossip volume that
+//! they cause.
 
 use super::{SECOND, assert_views_agree, config, large_cluster, large_cluster_with, link_count};
 use crate::world::{World, id};
 use devts_proto::engine::ChangeKind;
 
-/// Members that had no link before have not been silent.
+/// The time during which two members had no link must not count as silence.
 #[test]
-fn a_cluster_that_becomes_a_mesh_reports_nobody_lost() {
+fn shrinking_to_full_mesh_causes_no_failure_reports() {
     let mut world = large_cluster(8, 14);
     world.run(60 * SECOND);
     assert!((0..14).any(|host| link_count(&world, host) < 13), "some pairs have no link");
@@ -20,10 +21,12 @@ fn a_cluster_that_becomes_a_mesh_reports_nobody_lost() {
     }
 }
 
-/// Normally its observers readmit it first. In the end the other members do.
+/// Normally a flapping member's observers readmit it first. If they cannot reach it, the other members must
+/// eventually do so.
 #[test]
-fn a_flapping_member_returns_although_no_observer_reaches_it() {
-    let (mut world, bad) = (large_cluster(23, 40), 5);
+fn flapping_member_is_readmitted_even_if_observers_cannot_reach_it() {
+    let mut world = large_cluster(23, 40);
+    let bad = 5;
     world.run(40 * SECOND);
     let near = |host: &usize| world.hosts[bad].engine.is_linked(id(*host as u64 + 1));
     let near: Vec<usize> = (0..40).filter(near).collect();
@@ -37,32 +40,37 @@ fn a_flapping_member_returns_although_no_observer_reaches_it() {
     assert_views_agree(&mut world, 100 * SECOND);
 }
 
-/// Most members know it only from others. All must readmit it under the same conditions, or it would stay in some views for ever.
+/// Most members know of the flapping member only through gossip. All of them must readmit it under the same
+/// conditions, or it would stay in some views forever.
 #[test]
 #[ignore = "large"]
 fn a_flapping_member_is_in_all_views_or_in_none() {
-    let mut patient = config();
-    patient.steady_after = 60 * SECOND;
-    let mut world = large_cluster_with(patient, 21, 40);
-    let (bad, mut changes) = (5, 0);
+    let mut damped = config();
+    damped.steady_after = 60 * SECOND;
+    let mut world = large_cluster_with(damped, 21, 40);
+    let bad = 5;
+    let mut changes = 0;
     for cut in [true, false].into_iter().cycle().take(14) {
         world.blocked = (0..40).filter(|host| cut && *host != bad).map(|host| (host, bad)).collect();
         world.run(20 * SECOND);
         let seeing = (0..40).filter(|host| *host != bad && world.view(*host).contains(&id(6))).count();
-        assert!([0, 39].contains(&seeing), "{:?}: {seeing} of 39 views contain it", world.now);
-        assert!(!cut || seeing == 0, "{:?}: it is in the views although nobody reaches it", world.now);
+        assert!([0, 39].contains(&seeing), "{:?}: {seeing} of 39 views contain the member", world.now);
+        assert!(!cut || seeing == 0, "{:?}: an unreachable member is still in a view", world.now);
         changes += seeing / 39;
     }
-    assert_eq!(changes, 1, "it returns once in 7 times");
+    assert_eq!(changes, 1, "the member is readmitted in only one of 7 cycles");
 }
 
-/// The joiner has not seen it fail, so it readmits it at once. Its observers are members that do not list it yet.
+/// The joiner has not seen the member flap, so it admits the member immediately. The member's observers are
+/// nodes that have not readmitted it yet.
 #[test]
-fn a_flapping_member_that_only_a_joiner_lists_is_removed_when_it_dies() {
+fn joiner_detects_failure_of_member_that_only_it_admitted() {
     for full_mesh in [9, 64] {
-        let mut patient = config();
-        (patient.steady_after, patient.full_mesh) = (60 * SECOND, full_mesh);
-        let (mut world, bad) = (large_cluster_with(patient, 27, 14), 5);
+        let mut damped = config();
+        damped.steady_after = 60 * SECOND;
+        damped.full_mesh = full_mesh;
+        let mut world = large_cluster_with(damped, 27, 14);
+        let bad = 5;
         for _ in 0..2 {
             world.blocked = (0..14).filter(|host| *host != bad).map(|host| (host, bad)).collect();
             world.run(20 * SECOND);
@@ -74,15 +82,16 @@ fn a_flapping_member_that_only_a_joiner_lists_is_removed_when_it_dies() {
         assert!(world.run_until(20 * SECOND, alone));
         world.run(5 * SECOND);
         assert!(alone(&world));
-        world.vanish(bad);
+        world.power_off(bad);
         assert_views_agree(&mut world, 20 * SECOND);
     }
 }
 
-/// More nodes report on it than observe it. A report must not count as new again while it is still forwarded, or it would circulate for ever.
+/// More nodes report on the member than observe it. A report that is still being forwarded must not be
+/// treated as new again, or it would circulate forever.
 #[test]
 #[ignore = "large"]
-fn gossip_on_a_returned_member_ends() {
+fn gossip_about_returned_member_terminates() {
     let mut world = large_cluster(22, 60);
     let heard =
         |world: &World| -> u64 { world.hosts.iter().map(|host| host.engine.counters().reports_heard).sum() };
@@ -94,15 +103,15 @@ fn gossip_on_a_returned_member_ends() {
         let before = heard(&world);
         world.run(10 * SECOND);
         let late = heard(&world) - before;
-        assert!(late < 60 * 60, "{late} more after {before}: each of 60 may report once to all");
+        assert!(late < 60 * 60, "{late} more reports after the first {before}");
     }
     assert!(world.views_agree());
 }
 
-/// Each report goes to every member over each link.
+/// Reports are expensive, because each is flooded to every member over every link.
 #[test]
 #[ignore = "large"]
-fn one_node_reports_the_removal_of_each_returned_member() {
+fn healing_partition_sends_few_reports_per_member() {
     let mut world = large_cluster(25, 60);
     let reports_sent =
         |world: &World| -> u64 { world.hosts.iter().map(|host| host.engine.counters().reports_told).sum() };
@@ -116,10 +125,11 @@ fn one_node_reports_the_removal_of_each_returned_member() {
     assert!(reports <= 2 * 60, "{reports} reports on 60 members with eight observers each");
 }
 
-/// No observer hears these five, so all others remove them at once. Then they refute.
+/// No observer hears from the five partially connected members, so they are removed immediately and then
+/// refute.
 #[test]
 #[ignore = "large"]
-fn a_member_that_few_hear_is_removed_once_at_most() {
+fn partially_reachable_member_is_removed_at_most_once() {
     let mut world = large_cluster(26, 60);
     world.blocked = (0..5).flat_map(|a| (10..60).map(move |b| (a, b))).collect();
     world.run(30 * SECOND);
@@ -132,11 +142,12 @@ fn a_member_that_few_hear_is_removed_once_at_most() {
     }
 }
 
-/// It reports nearly all its subjects lost, while all others hear them.
+/// The observer reports nearly all of its subjects as lost, while all other observers still hear from them.
 #[test]
 #[ignore = "large"]
-fn an_observer_with_a_bad_link_gets_nobody_removed() {
-    let (mut world, bad) = (large_cluster(24, 40), 5);
+fn observer_with_bad_link_does_not_evict_healthy_members() {
+    let mut world = large_cluster(24, 40);
+    let bad = 5;
     for _ in 0..60 {
         let paths = (0..40).filter(|host| *host != bad);
         let blocked = paths.filter(|_| world.rng.below(5) > 0).map(|host| (host, bad)).collect();
@@ -149,9 +160,9 @@ fn an_observer_with_a_bad_link_gets_nobody_removed() {
     }
 }
 
-/// Each half takes the nodes of the other one for new members.
+/// Each half treats the nodes of the other half as new members.
 #[test]
-fn halves_that_forgot_each_other_merge_through_seeds() {
+fn partitions_merge_through_seeds_after_forgetting_each_other() {
     for full_mesh in [9, 64] {
         let mut config = config();
         config.forget_after = 60 * SECOND;
@@ -165,13 +176,13 @@ fn halves_that_forgot_each_other_merge_through_seeds() {
     }
 }
 
-/// The substitutes of dead observers never reached the dead, or are dead themselves.
+/// The substitutes for dead observers are either dead too, or have never had a link to their dead subjects.
 #[test]
 #[ignore = "large"]
-fn nine_of_ten_nodes_that_vanish_at_once_are_all_removed() {
+fn simultaneous_loss_of_90_percent_of_nodes_is_detected() {
     for seed in 0..2 {
         let mut world = large_cluster(40 + seed, 120);
-        (0..120).filter(|host| host % 10 != 2).for_each(|host| world.vanish(host));
+        (0..120).filter(|host| host % 10 != 2).for_each(|host| world.power_off(host));
         assert_views_agree(&mut world, 30 * SECOND);
         assert_eq!(world.view(2).len(), 12);
     }

@@ -1,4 +1,5 @@
-//! Clusters above the full mesh: few links for each node, and events through a broadcast tree. The limit is 9 members here.
+//! Tests for clusters that are too large for a full mesh, where each node keeps few links and events travel
+//! through a broadcast tree. These tests set `full_mesh` to 9.
 
 mod broadcast_tree;
 mod events;
@@ -15,11 +16,11 @@ const SECOND: Duration = Duration::from_secs(1);
 fn config() -> Config {
     let mut config = Config::default();
     config.full_mesh = 9;
-    config.steady_after = 3 * SECOND; // flap damping ends before a test does
+    config.steady_after = 3 * SECOND; // keeps flap damping short enough for the tests
     config
 }
 
-/// Nodes 1 to `count`, all started within two seconds and joined through the first.
+/// Starts nodes 1 to `count` within two seconds, all with node 1 as their seed.
 fn large_cluster(seed: u64, count: u64) -> World {
     large_cluster_with(config(), seed, count)
 }
@@ -51,14 +52,14 @@ fn link_count(world: &World, host: usize) -> usize {
     world.hosts[host].engine.links_in_use()
 }
 
-/// Each living host has all events of the others, once and in order.
+/// Asserts that each running host received all events of the other hosts, once and in order.
 fn assert_all_events_arrived(world: &World) {
     for origin in world.alive() {
         let emitted = world.hosts[origin].engine.vector()[&world.life(origin)];
         for host in world.alive().into_iter().filter(|host| *host != origin) {
             let got = world.events(host, origin);
             let expected: Vec<u64> = (1..=emitted).collect();
-            assert!(got == expected, "{host} has {} of {emitted} of {origin}", got.len());
+            assert!(got == expected, "host {host} has {} of {emitted} events from {origin}", got.len());
             assert_eq!(world.hosts[host].seen.gaps, []);
         }
     }
@@ -73,7 +74,8 @@ fn emit_from_all(world: &mut World, times: usize) {
     }
 }
 
-/// Waits until idle links are closed, and emits until the tree of the first host carries one copy to each other one.
+/// Waits for idle links to close, then emits from host 0 until its broadcast tree has pruned all redundant
+/// links.
 fn settle_tree(world: &mut World) {
     world.run(40 * SECOND);
     for _ in 0..20 {
@@ -82,7 +84,7 @@ fn settle_tree(world: &mut World) {
     }
 }
 
-/// A host without a link to the first one.
-fn host_far_from_the_first(world: &World) -> usize {
+/// Returns a host that has no link to host 0.
+fn host_not_linked_to_first(world: &World) -> usize {
     (1..world.hosts.len()).find(|host| !world.hosts[0].engine.is_linked(id(*host as u64 + 1))).unwrap()
 }

@@ -1,5 +1,5 @@
-//! One engine, to which a test speaks as its peers would, frame by frame.
-#![allow(dead_code, unreachable_pub, missing_docs, reason = "each test file uses its part of it")]
+//! A harness for a single engine. The test plays the role of its peers, frame by frame.
+#![allow(dead_code, unreachable_pub, missing_docs, reason = "each test module uses only part of the harness")]
 
 use bytes::Bytes;
 use devts_proto::checksum::crc32c;
@@ -18,15 +18,15 @@ pub fn life(node: u64) -> Life {
     Life { node: NodeId::new(node).expect("not zero"), boot: 1 }
 }
 
-/// Node 1, the first member of its cluster.
+/// The engine under test. By default it is node 1, the founder of its cluster.
 pub struct LocalNode {
     pub engine: Engine,
     pub now: Instant,
-    /// The links that it closed.
+    /// The links that the engine has closed.
     pub closed: Vec<(LinkId, CloseReason)>,
-    /// Its other outputs.
+    /// All other outputs of the engine.
     pub outputs: Vec<Output>,
-    /// For tests that answer its dials: the addresses that it dialled.
+    /// The addresses that the engine has dialled. Filled in only by tests that respond to dials.
     pub dialled: Vec<SocketAddr>,
 }
 
@@ -39,12 +39,12 @@ impl LocalNode {
         LocalNode::joining(config, 0)
     }
 
-    /// A node that dials so many seed addresses.
+    /// Creates a node that joins through `seeds` seed addresses.
     pub fn joining(config: Config, seeds: usize) -> LocalNode {
         LocalNode::prepared((life(1), "local"), config, seeds, |_| {})
     }
 
-    /// A process of this kind, whose engine is prepared before it joins.
+    /// Creates a node with the given identity and kind, and calls `prepare` on its engine before it joins.
     pub fn prepared(
         (life, kind): (Life, &str),
         config: Config,
@@ -73,22 +73,22 @@ impl LocalNode {
         }
     }
 
-    /// Lets this time pass at once, and then fires the timers that are due.
+    /// Advances the clock in a single step, then fires the timers that are due.
     pub fn advance(&mut self, time: Duration) {
         self.now = self.now + time;
         self.engine.handle_timeout(self.now);
         self.drain();
     }
 
-    /// A peer dials this node, and sends nothing yet.
+    /// Accepts a connection from a peer that has not sent anything yet.
     pub fn accept(&mut self) -> LinkId {
         self.engine.handle_accepted(self.now, address(9))
     }
 
-    /// A peer dials this node and completes the handshake.
+    /// Accepts a connection from `node` and completes the handshake.
     pub fn connect(&mut self, node: u64) -> LinkId {
         let link = self.accept();
-        self.receive(link, greeting(node).iter().flat_map(encoded).collect());
+        self.receive(link, handshake_frames(node).iter().flat_map(encoded).collect());
         assert!(!self.is_closed(link), "{:?}", self.closed);
         link
     }
@@ -102,15 +102,15 @@ impl LocalNode {
         self.receive(link, encoded(frame));
     }
 
-    /// The frames that it sends to this peer now.
+    /// Drains and returns the frames that the engine has to send on `link`.
     pub fn sent(&mut self, link: LinkId) -> Vec<Frame> {
         self.sent_within(link, usize::MAX)
     }
 
-    /// The same, for a link that takes only about `room` bytes.
-    pub fn sent_within(&mut self, link: LinkId, room: usize) -> Vec<Frame> {
+    /// Like [`LocalNode::sent`], but stops after about `capacity` bytes.
+    pub fn sent_within(&mut self, link: LinkId, capacity: usize) -> Vec<Frame> {
         let mut out = Outgoing::default();
-        while out.len() < room && self.engine.transmit(self.now, link, &mut out, room.min(1 << 20)) {}
+        while out.len() < capacity && self.engine.transmit(self.now, link, &mut out, capacity.min(1 << 20)) {}
         decoded(&out)
     }
 
@@ -118,7 +118,7 @@ impl LocalNode {
         self.closed.iter().any(|(closed, _)| *closed == link)
     }
 
-    /// Whether it closed the link because the peer broke the protocol.
+    /// Returns whether the engine closed `link` because of a protocol violation.
     pub fn misbehaved(&self, link: LinkId) -> bool {
         self.closed
             .iter()
@@ -135,7 +135,7 @@ impl LocalNode {
     }
 }
 
-/// An event with a body of this size.
+/// Encodes an event with a body of `size` bytes.
 pub fn event(size: usize) -> Vec<u8> {
     let mut event = Vec::new();
     put_event_header(&mut event, size as u32, 0);
@@ -179,8 +179,8 @@ pub fn hello(node: u64) -> Hello {
     }
 }
 
-/// The frames with which a peer completes the handshake.
-pub fn greeting(node: u64) -> [Frame; 3] {
+/// Returns the frames that a peer sends to complete the handshake.
+pub fn handshake_frames(node: u64) -> [Frame; 3] {
     let resume = Frame::Resume { down: None, generation: 1, peer_generation: 0, received: [0; 3] };
     [Frame::Hello(hello(node).into()), Frame::Members(vec![claim(node)]), resume]
 }
@@ -191,7 +191,7 @@ pub fn encoded(frame: &Frame) -> Vec<u8> {
     bytes
 }
 
-/// The frames of a link after its handshake.
+/// Decodes the frames that the engine wrote to an established link.
 pub fn decoded(out: &Outgoing) -> Vec<Frame> {
     let mut decoder = Decoder::new(crc32c);
     decoder.greeted();

@@ -1,4 +1,4 @@
-//! Sends, requests and their bounds.
+//! Tests sends and requests, and their limits.
 
 use super::pair::{Pair, calls, small};
 use devts_proto::call::{Call, CallError, Outcome};
@@ -44,16 +44,16 @@ fn calls_and_replies_above_the_size_limit_are_refused() {
         "refused calls leave nothing behind"
     );
 
-    // A call of exactly the limit passes, although it is longer than both windows.
+    // A call of exactly the maximum size is accepted, even though it exceeds both windows.
     pair.session(0).send(1, &body[..max], None).unwrap();
     let asked = request(&mut pair, b"long answer?");
     assert_eq!(asked, Err(CallError::Full));
     pair.settle();
     let asked = request(&mut pair, b"long answer?").unwrap();
     pair.settle();
-    let came = calls(&pair.got(1));
-    assert!(matches!(&came[0], Call::Send { body, .. } if body.len() == max));
-    // Instead of a reply above the limit the caller gets an error with the reason.
+    let delivered = calls(&pair.got(1));
+    assert!(matches!(&delivered[0], Call::Send { body, .. } if body.len() == max));
+    // An oversized reply is replaced by an error that states the reason.
     pair.session(1).reply(asked, Outcome::Ok, &body);
     pair.settle();
     let answered = replies(pair.got(0));
@@ -62,7 +62,7 @@ fn calls_and_replies_above_the_size_limit_are_refused() {
 }
 
 #[test]
-fn replies_that_no_request_waits_for_are_ignored() {
+fn unexpected_replies_are_ignored() {
     let mut pair = Pair::linked(&small());
     let [answered, cancelled, late] = [(); 3].map(|()| request(&mut pair, b"?").unwrap());
     pair.settle();
@@ -94,7 +94,8 @@ fn a_request_that_was_cancelled_before_it_was_sent_does_not_run() {
     assert!(matches!(arrived[..], [Call::Request { deadline, .. }] if deadline == pair.now), "{arrived:?}");
 }
 
-/// It arrives with an expired deadline. A request that was sent before the link broke may run.
+/// The unsent request arrives with an expired deadline. A request that was sent before the link broke may
+/// still run.
 #[test]
 fn a_request_that_expired_before_it_was_sent_does_not_run() {
     let mut pair = Pair::linked(&small());
@@ -119,14 +120,16 @@ fn a_request_that_expired_before_it_was_sent_does_not_run() {
 fn requests_above_the_bound_are_answered_with_busy() {
     let config = small();
     let mut pair = Pair::linked(&config);
-    let (mut sent, mut came, mut busy) = (0, Vec::new(), 0);
+    let mut sent = 0;
+    let mut delivered = Vec::new();
+    let mut busy = 0;
     while sent < 100_000 {
         match request(&mut pair, b"0123456789abcdef") {
             Ok(_) => sent += 1,
             Err(CallError::Full) => {
                 pair.settle();
                 let got = pair.got(1);
-                came.extend(requests(&got));
+                delivered.extend(requests(&got));
                 busy +=
                     replies(pair.got(0)).iter().filter(|(_, outcome, _)| *outcome == Outcome::Busy).count();
                 assert!(pair.session(0).take_room());
@@ -136,20 +139,20 @@ fn requests_above_the_bound_are_answered_with_busy() {
     }
     pair.settle();
     busy += replies(pair.got(0)).len();
-    assert_eq!((came.len(), busy), (config.requests, 100_000 - config.requests));
+    assert_eq!((delivered.len(), busy), (config.requests, 100_000 - config.requests));
     assert_eq!(pair.ends[1].session.counters().busy as usize, busy);
-    // Each answer makes room for one.
-    pair.session(1).reply(came[0], Outcome::NoHandler, b"");
+    // Each response frees one slot.
+    pair.session(1).reply(delivered[0], Outcome::NoHandler, b"");
     let [next, over] = [(); 2].map(|()| request(&mut pair, b"?").unwrap());
     pair.settle();
     assert_eq!(requests(&pair.got(1)), [next]);
     let answers: Vec<_> = replies(pair.got(0)).into_iter().map(|(id, outcome, _)| (id, outcome)).collect();
-    assert_eq!(answers, [(came[0], Outcome::NoHandler), (over, Outcome::Busy)]);
+    assert_eq!(answers, [(delivered[0], Outcome::NoHandler), (over, Outcome::Busy)]);
 }
 
-/// A request whose turn has not ended still counts, since its handler may run.
+/// A request whose handler has not returned still counts as open, because the handler may yet run.
 #[test]
-fn deferred_requests_end_at_their_deadline() {
+fn deferred_requests_expire_at_their_deadline() {
     let config = small();
     let mut pair = Pair::linked(&config);
     let waiting = request(&mut pair, b"in a turn").unwrap();
@@ -159,7 +162,7 @@ fn deferred_requests_end_at_their_deadline() {
         }
         pair.settle();
         let arrived = requests(&pair.got(1));
-        assert_eq!(replies(pair.got(0)), [], "there is room in round {round}");
+        assert_eq!(replies(pair.got(0)), [], "no request is refused in round {round}");
         for id in arrived.into_iter().filter(|id| *id != waiting) {
             pair.session(1).deferred(id);
         }
@@ -174,9 +177,9 @@ fn deferred_requests_end_at_their_deadline() {
     assert_eq!(pair.session(1).requests_open(), 0);
 }
 
-/// A peer that takes no replies cannot make this end keep more and more of them.
+/// A peer that never acknowledges replies must not be able to make this end buffer them without limit.
 #[test]
-fn a_peer_that_acknowledges_no_replies_can_send_no_more_requests() {
+fn unacknowledged_replies_apply_backpressure_to_requests() {
     let config = small();
     let mut pair = Pair::linked(&config);
     let mut sent = 0u64;
@@ -187,22 +190,23 @@ fn a_peer_that_acknowledges_no_replies_can_send_no_more_requests() {
             sent += 1;
             idle = 0;
         }
-        // Credit and acknowledgements flow to the asker, its acknowledgements do not flow back.
+        // The requester receives credit and acknowledgements, but its own acknowledgements are dropped.
         pair.pump(0, 1 << 16, 64);
         pair.ends[0].drop_acks();
         while pair.deliver(0) || pair.turn(1) {}
         pair.pump(1, 1 << 16, 64);
         while pair.deliver(1) {}
     }
-    let most = 3 * config.session as u64; // replies to a window of requests beyond the bound, 8 bytes or more each
+    // The bound allows for the replies to one extra window of requests, at 8 bytes or more each.
+    let most = 3 * config.session as u64;
     assert!(sent * 6 < most, "{sent} requests were answered and kept");
     pair.link();
     pair.settle();
-    assert!(request(&mut pair, b"").is_ok(), "it can again once it acknowledges them");
+    assert!(request(&mut pair, b"").is_ok(), "requests are accepted again after the acknowledgements");
 }
 
 #[test]
-fn a_full_session_refuses_calls_and_reports_room_later() {
+fn full_session_rejects_calls_and_signals_free_capacity() {
     let config = small();
     let mut pair = Pair::new(&config);
     let mut accepted = 0;
@@ -220,7 +224,7 @@ fn a_full_session_refuses_calls_and_reports_room_later() {
 }
 
 #[test]
-fn credit_bounds_the_calls_in_a_mailbox() {
+fn credit_limits_unhandled_calls() {
     let config = small();
     let mut pair = Pair::linked(&config);
     for _ in 0..10 {
@@ -229,10 +233,10 @@ fn credit_bounds_the_calls_in_a_mailbox() {
             pair.pump(at, 1 << 16, 64);
             while pair.deliver(at) {}
         }
-        // A message that is partly there when the window is full is admitted whole.
+        // A message that is partially received when the window fills up is still accepted in full.
         assert!(pair.ends[1].session.unconsumed() <= config.receive_window + 5010);
     }
-    assert!(pair.ends[1].session.unconsumed() > config.receive_window, "the window is used");
+    assert!(pair.ends[1].session.unconsumed() > config.receive_window, "the whole window is used");
     // Replies need no credit.
     let asked = pair.session(1).request(Instant::ZERO, 1, b"?", SECOND).unwrap();
     pair.pump(1, 1 << 16, 64);
@@ -252,7 +256,7 @@ fn deadlines_are_sent_as_the_remaining_time() {
     let Call::Request { deadline, .. } = calls(&pair.got(1))[0] else { panic!("a request was sent") };
     assert_eq!(deadline, pair.now + SECOND);
     assert_eq!(pair.session(0).next_deadline(), Some(Instant::ZERO + SECOND));
-    // The longest timeout arrives as a deadline that never passes.
+    // The maximum timeout arrives as a deadline that never expires.
     pair.session(0).request(Instant::NEVER, 1, b"", Duration::MAX).unwrap();
     pair.settle();
     let Call::Request { deadline, .. } = calls(&pair.got(1))[0] else { panic!("a request was sent") };
@@ -260,14 +264,14 @@ fn deadlines_are_sent_as_the_remaining_time() {
 }
 
 #[test]
-fn a_deadlock_probe_follows_a_request_until_it_is_answered() {
+fn deadlock_probe_sees_request_as_pending_until_reply() {
     let mut pair = Pair::linked(&small());
     let me = devts_proto::Life { node: devts_proto::NodeId::new(1).unwrap(), boot: 5 };
     let asked = pair.session(0).request(Instant::ZERO, 1, b"", SECOND).unwrap();
     pair.session(0).request(Instant::ZERO, 1, b"", SECOND).unwrap();
     pair.session(0).probe(me, 9, asked);
     assert!(pair.session(1).owes(asked), "a request in flight is owed a reply");
-    // The probe may overtake the request, which may wait for credit.
+    // The probe may overtake the request, because the request may be waiting for credit.
     pair.pump(0, 1 << 16, 1);
     pair.ends[0].deliver_only(Lane::Replies);
     while pair.deliver(0) {}

@@ -1,4 +1,4 @@
-//! Channels: windows, half closes, aborts, from both ends at once.
+//! Tests channels: flow control, half-close, abort, and opening from both ends.
 
 use super::pair::{Pair, calls, small};
 use devts_proto::call::{Call, CallError, ChannelEnd};
@@ -6,7 +6,7 @@ use devts_proto::id::ChannelId;
 use devts_proto::session::{Incoming, Lane};
 
 fn open(pair: &mut Pair, at: usize) -> (ChannelId, ChannelId) {
-    let mine = pair.session(at).open(1, b"hello").expect("it fits");
+    let mine = pair.session(at).open(1, b"hello").expect("the session has capacity");
     pair.settle();
     let got = pair.got(1 - at);
     let Some(Call::Open { channel, .. }) = calls(&got).pop() else { panic!("a channel was opened: {got:?}") };
@@ -26,7 +26,7 @@ fn both_ends_can_open_channels_and_send_on_them() {
     let mut pair = Pair::linked(&small());
     let (first, first_there) = open(&mut pair, 0);
     let (second, second_there) = open(&mut pair, 1);
-    assert_eq!((first, second), (ChannelId(0), ChannelId(0)), "each counts its own");
+    assert_eq!((first, second), (ChannelId(0), ChannelId(0)), "each end numbers its channels independently");
     assert_eq!((first_there, second_there), (ChannelId(1), ChannelId(1)));
     pair.session(0).channel_send(first, b"a").unwrap();
     pair.session(0).channel_send(second_there, b"b").unwrap();
@@ -58,7 +58,7 @@ fn a_full_channel_window_opens_again_once_half_is_consumed() {
 }
 
 #[test]
-fn a_message_longer_than_the_window_passes_alone() {
+fn messages_larger_than_window_are_sent_one_at_a_time() {
     let mut pair = Pair::linked(&small());
     let (here, there) = open(&mut pair, 0);
     for _ in 0..3 {
@@ -72,9 +72,9 @@ fn a_message_longer_than_the_window_passes_alone() {
     }
 }
 
-/// Each of them counts until it is consumed itself.
+/// Each empty message counts against the window until that message itself is consumed.
 #[test]
-fn empty_messages_behind_another_are_not_consumed_with_it() {
+fn consuming_a_message_does_not_release_following_empty_messages() {
     let mut pair = Pair::linked(&small());
     let (here, there) = open(&mut pair, 0);
     pair.session(0).channel_send(here, b"x").unwrap();
@@ -88,7 +88,7 @@ fn empty_messages_behind_another_are_not_consumed_with_it() {
 }
 
 #[test]
-fn empty_messages_are_bounded_too() {
+fn empty_messages_count_against_channel_window() {
     let mut pair = Pair::linked(&small());
     let (here, there) = open(&mut pair, 0);
     let mut sent = 0;
@@ -105,7 +105,7 @@ fn empty_messages_are_bounded_too() {
 }
 
 #[test]
-fn a_channel_blocked_by_a_full_session_learns_of_new_room() {
+fn channel_blocked_by_full_session_is_notified_of_capacity() {
     let mut pair = Pair::linked(&small());
     let (here, _) = open(&mut pair, 0);
     pair.cut();
@@ -142,7 +142,7 @@ fn a_half_close_follows_the_data_and_keeps_the_other_direction_open() {
 fn an_abort_closes_both_directions_and_drops_messages_in_flight() {
     let mut pair = Pair::linked(&small());
     let (here, there) = open(&mut pair, 0);
-    pair.session(0).channel_send(here, b"under way").unwrap();
+    pair.session(0).channel_send(here, b"in flight").unwrap();
     pair.session(1).channel_close(there, ChannelEnd::NoHandler);
     pair.settle();
     assert_eq!(pair.got(0), [Incoming::ChannelClosed { channel: here, why: ChannelEnd::NoHandler }]);
@@ -155,7 +155,7 @@ fn an_abort_closes_both_directions_and_drops_messages_in_flight() {
 }
 
 #[test]
-fn channel_messages_arrive_before_the_close_of_a_sender_that_is_gone() {
+fn channel_messages_are_delivered_before_peer_gone_close() {
     let mut pair = Pair::linked(&small());
     let (here, _) = open(&mut pair, 0);
     for _ in 0..3 {
@@ -169,7 +169,7 @@ fn channel_messages_arrive_before_the_close_of_a_sender_that_is_gone() {
 }
 
 #[test]
-fn a_busy_channel_does_not_starve_a_long_call() {
+fn busy_channel_does_not_starve_large_call() {
     let mut pair = Pair::linked(&small());
     let (here, there) = open(&mut pair, 0);
     let long = [0; 200_000];
@@ -193,7 +193,7 @@ fn a_busy_channel_does_not_starve_a_long_call() {
 #[test]
 fn thousands_of_channels_can_be_opened_and_aborted_at_once() {
     let mut pair = Pair::linked(&small());
-    // The peer finishes no turn, so its window is full and new channels wait.
+    // The peer's handlers never finish, so its window fills up and new channels have to queue.
     while !pair.session(0).has_data(Lane::Calls) {
         pair.session(0).send(1, &[0; 1000], None).unwrap();
         for at in 0..2 {

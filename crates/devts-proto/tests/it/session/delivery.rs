@@ -1,4 +1,5 @@
-//! Random calls, channels and cuts: messages arrive once and in order, requests get one answer, and memory is bounded.
+//! Property tests with random calls, channels and link failures. Messages must arrive once and in order, each
+//! request must get one response, and memory must stay bounded.
 
 use super::pair::{Pair, small};
 use devts_proto::call::{Call, CallError, ChannelEnd, Outcome};
@@ -42,14 +43,15 @@ fn op() -> impl Strategy<Value = Op> {
         3 => at.clone().prop_map(Op::Consume),
         4 => at.clone().prop_map(Op::Turn),
         8 => (at.clone(), prop_oneof![1..10usize, 1..70_000usize], 1..6usize)
-            .prop_map(|(at, room, frames)| Op::Pump(at, room, frames)),
+            .prop_map(|(at, capacity, frames)| Op::Pump(at, capacity, frames)),
         12 => (at, 1..10usize).prop_map(|(at, frames)| Op::Deliver(at, frames)),
         1 => Just(Op::Cut),
         2 => Just(Op::Link),
     ]
 }
 
-/// What one end has sent, or what the other one has received. They must become equal.
+/// The messages that one end sent or received. Eventually, one end's sent messages must equal the other end's
+/// received messages.
 #[derive(Default, Debug, PartialEq)]
 struct Messages {
     calls: Vec<Vec<u8>>,
@@ -64,14 +66,15 @@ struct End {
     asked: Vec<RequestId>,
     replies: BTreeMap<RequestId, Vec<u8>>,
     to_answer: Vec<RequestId>,
-    /// Channels this end may send on, and bodies it has not consumed.
+    /// The channels on which this end may send.
     open: Vec<ChannelId>,
+    /// The channel messages that this end has not consumed yet.
     unconsumed: Vec<(ChannelId, usize)>,
     number: u32,
 }
 
 impl End {
-    /// A unique body of about this length.
+    /// Returns a unique body of about `len` bytes.
     fn body(&mut self, len: usize) -> Vec<u8> {
         self.number += 1;
         let period: Vec<u8> = (0..256).map(|n| (n * self.number) as u8).collect();
@@ -128,7 +131,7 @@ impl Model {
             Op::Turn(at) => {
                 self.pair.turn(at);
             }
-            Op::Pump(at, room, frames) => self.pair.pump(at, room, frames),
+            Op::Pump(at, capacity, frames) => self.pair.pump(at, capacity, frames),
             Op::Deliver(from, frames) => {
                 (0..frames).for_each(|_| {
                     self.pair.deliver(from);
@@ -238,12 +241,16 @@ impl Model {
     }
 }
 
-/// What holds although sessions ended: messages arrive at most once and in order, and each lost one is reported.
+/// Checks the guarantees that hold even if sessions end: messages arrive at most once and in order, and every
+/// loss is reported.
 fn check_ended(model: &Model) {
     for (at, end) in model.ends.iter().enumerate() {
         let received = &model.ends[1 - at].received;
         let mut sent = end.sent.calls.iter();
-        assert!(received.calls.iter().all(|call| sent.any(|other| other == call)), "each once and in order");
+        assert!(
+            received.calls.iter().all(|call| sent.any(|other| other == call)),
+            "calls must arrive at most once and in order"
+        );
         for (channel, bodies) in &received.channels {
             assert!(end.sent.channels[channel].starts_with(bodies), "no gap in a channel");
         }
@@ -251,7 +258,7 @@ fn check_ended(model: &Model) {
         let failed = session.ended.iter().flat_map(|ended| &ended.requests);
         let mut ended: Vec<RequestId> = failed.chain(end.replies.keys()).copied().collect();
         ended.sort();
-        assert_eq!(ended, end.asked, "a reply or an end for each request");
+        assert_eq!(ended, end.asked, "each request must get a reply or fail");
         let failed: usize = session.ended.iter().map(|ended| ended.types.len()).sum();
         let lost = end.sent.calls.len() - received.calls.len();
         assert!(lost <= failed + end.asked.len() - end.replies.len(), "each lost call was reported");
@@ -264,11 +271,11 @@ proptest! {
     #![proptest_config(ProptestConfig {
         cases: 300,
         failure_persistence: None,
-        rng_algorithm: RngAlgorithm::XorShift, // the default one takes longer than the sessions
+        rng_algorithm: RngAlgorithm::XorShift, // the default RNG would dominate the run time
         ..ProptestConfig::default()
     })]
     #[test]
-    fn messages_arrive_once_and_in_order_over_cut_links(ops in prop::collection::vec(op(), 0..250)) {
+    fn messages_arrive_once_and_in_order_across_reconnects(ops in prop::collection::vec(op(), 0..250)) {
         let mut model = Model { pair: Pair::new(&small()), ends: Default::default() };
         model.pair.link();
         ops.into_iter().for_each(|op| model.perform(op));
@@ -277,7 +284,7 @@ proptest! {
     }
 
     #[test]
-    fn ended_sessions_duplicate_nothing_and_report_every_loss(
+    fn session_resets_cause_no_duplicates_or_unreported_losses(
         ops in prop::collection::vec(prop_oneof![20 => op(), 1 => (0..2usize).prop_map(Op::End)], 0..250)
     ) {
         let mut model = Model { pair: Pair::new(&small()), ends: Default::default() };

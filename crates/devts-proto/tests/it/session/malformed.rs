@@ -1,4 +1,5 @@
-//! Peers that break the protocol: a typed error, never a panic, and the session accepts nothing more.
+//! Tests sessions against protocol violations. A violation must produce a typed error rather than a panic,
+//! after which the session accepts no more data.
 
 use super::pair::{Frame, Pair, small};
 use bytes::Bytes;
@@ -8,7 +9,7 @@ use devts_proto::time::Instant;
 use proptest::prelude::*;
 use std::time::Duration;
 
-/// An established session that has granted its first credit.
+/// Returns an established session that has granted its initial credit.
 fn established() -> Session {
     let mut session = Session::new(5, &small());
     let resume = Resume { generation: 6, peer_generation: 5, received: [0; 3] };
@@ -28,9 +29,10 @@ fn message(bytes: &[u8]) -> Vec<u8> {
     message
 }
 
-/// A peer that starts a new session cannot have received any of it. The requests of the old session stay open.
+/// A peer that starts a new session cannot have received any of its data yet. Rejecting this `Resume` must
+/// leave the old session's requests open.
 #[test]
-fn an_invalid_resume_fails_no_requests() {
+fn invalid_resume_leaves_requests_open() {
     let mut session = established();
     let request = session.request(Instant::ZERO, 1, b"", Duration::from_secs(5)).unwrap();
     let known = session.resume();
@@ -45,7 +47,7 @@ fn an_invalid_resume_fails_no_requests() {
 }
 
 #[test]
-fn each_violation_has_its_own_error() {
+fn protocol_violations_return_specific_errors() {
     let invalid = |what| SessionError::Message(CodecError::Invalid(what));
     let cases: [(Lane, &[u8], SessionError); 17] = [
         (Lane::Calls, &[0], invalid("message length")),
@@ -73,7 +75,7 @@ fn each_violation_has_its_own_error() {
     for (lane, bytes, error) in cases {
         let mut session = established();
         assert_eq!(receive(&mut session, lane, 0, bytes), Err(error), "{lane:?} {bytes:?}");
-        assert_eq!(receive(&mut session, Lane::Replies, 0, b""), Err(error), "it stays broken");
+        assert_eq!(receive(&mut session, Lane::Replies, 0, b""), Err(error), "the session stays broken");
         assert!(!error.to_string().is_empty());
         session.end();
         assert_eq!(receive(&mut session, lane, 0, bytes), Ok(()), "data of an ended session is ignored");
@@ -97,7 +99,7 @@ fn invalid_offsets_credit_and_acknowledgements_are_refused() {
     assert_eq!(resume(6, 5, [1, 0, 0]), Err(SessionError::Acknowledgement));
 }
 
-/// A snapshot that was not requested, one inside another, and two with a wrong length.
+/// Covers an unrequested snapshot, a snapshot nested in another, and two snapshots with invalid lengths.
 #[test]
 fn malformed_snapshots_are_refused() {
     let head = |ask, len| message(&[32, ask, len, 0]);
@@ -119,16 +121,20 @@ fn malformed_snapshots_are_refused() {
     assert_eq!(receive(&mut asking(), Lane::Bulk, 0, &message(&endless)), invalid("state head"));
 }
 
-/// Receives the frames of a valid peer, with one byte changed.
+/// Delivers the frames of a valid peer, with one byte changed.
 fn changed(at: usize, to: u8, which: usize) {
     let mut pair = Pair::linked(&small());
     let now = Instant::ZERO;
-    pair.session(1).request(now, 1, b"question", core::time::Duration::from_secs(1)).expect("it fits");
-    pair.session(0).request(now, 1, b"question", core::time::Duration::from_secs(1)).expect("it fits");
-    pair.session(0).ask_state(1, &Default::default(), false).expect("it fits");
+    pair.session(1)
+        .request(now, 1, b"question", core::time::Duration::from_secs(1))
+        .expect("the session has capacity");
+    pair.session(0)
+        .request(now, 1, b"question", core::time::Duration::from_secs(1))
+        .expect("the session has capacity");
+    pair.session(0).ask_state(1, &Default::default(), false).expect("the session has capacity");
     pair.settle();
-    let channel = pair.session(1).open(3, b"channel").expect("it fits");
-    pair.session(1).channel_send(channel, b"data").expect("it fits");
+    let channel = pair.session(1).open(3, b"channel").expect("the session has capacity");
+    pair.session(1).channel_send(channel, b"data").expect("the session has capacity");
     pair.session(1).reply(devts_proto::RequestId(1), devts_proto::call::Outcome::Ok, b"answer");
     pair.session(1).give_state(1, Default::default(), Bytes::from_static(b"state"));
     pair.pump(1, 7, 100);
@@ -167,7 +173,7 @@ proptest! {
         }
     }
 
-    /// Behind a valid length and tag they reach further than random bytes.
+    /// With a valid length and tag, the input gets deeper into the parser than random bytes do.
     #[test]
     fn random_fields_cause_no_panic(messages in prop::collection::vec((0..13usize, prop::collection::vec(0..4u8, 0..30)), 0..30)) {
         const TAGS: [(Lane, u8); 13] = [

@@ -1,4 +1,5 @@
-//! Sessions: calls, channels and snapshots over links that break, with peers that stop, stall or break the protocol.
+//! Tests sessions, which carry calls, channels and snapshots across link failures, including peers that stop,
+//! stall or violate the protocol.
 
 mod calls;
 mod channels;

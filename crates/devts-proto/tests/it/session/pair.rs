@@ -1,4 +1,5 @@
-//! Two sessions and a link between them, which loses everything in flight when it is cut. Frames are values here, not bytes.
+//! A harness of two sessions joined by a link that loses all frames in flight when it breaks. Frames are
+//! passed as values, without encoding.
 
 use bytes::Bytes;
 use devts_proto::call::Call;
@@ -15,7 +16,7 @@ pub(crate) enum Frame {
     Credit(u64, u64),
 }
 
-/// One end: its session, what it received, and the sessions that ended.
+/// One end of the pair: its session, the messages that it has received, and its sessions that have ended.
 pub(crate) struct End {
     pub(crate) session: Session,
     pub(crate) got: Vec<Incoming>,
@@ -23,7 +24,7 @@ pub(crate) struct End {
     acked: [u64; 3],
     /// Frames in flight to the other end.
     wire: VecDeque<Frame>,
-    /// Costs of calls whose turn has not finished.
+    /// The credit cost of each call whose handler has not finished.
     mailbox: VecDeque<usize>,
 }
 
@@ -43,17 +44,17 @@ pub(crate) fn small() -> Config {
 }
 
 impl End {
-    /// Drops its acknowledgements in flight.
+    /// Drops the acknowledgements that are in flight from this end.
     pub(crate) fn drop_acks(&mut self) {
         self.wire.retain(|frame| !matches!(frame, Frame::Ack(_)));
     }
 
-    /// Takes its frames in flight.
+    /// Removes and returns the frames that are in flight from this end.
     pub(crate) fn frames(&mut self) -> VecDeque<Frame> {
         std::mem::take(&mut self.wire)
     }
 
-    /// Drops its frames in flight, but for the data of one lane.
+    /// Drops all frames in flight from this end, except for data on the lane `only`.
     pub(crate) fn deliver_only(&mut self, only: Lane) {
         self.wire.retain(|frame| matches!(frame, Frame::Data(lane, ..) if *lane == only));
     }
@@ -72,7 +73,7 @@ impl Pair {
         Pair { ends: [end(100), end(200)], up: false, now: Instant::ZERO }
     }
 
-    /// A pair with an established session and nothing in flight.
+    /// Returns a pair with an established session and nothing in flight.
     pub(crate) fn linked(config: &Config) -> Pair {
         let mut pair = Pair::new(config);
         pair.link();
@@ -105,8 +106,9 @@ impl Pair {
         }
     }
 
-    /// Sends credit, acknowledgements, and of each lane at most `frames` frames of `room` bytes.
-    pub(crate) fn pump(&mut self, at: usize, room: usize, frames: usize) {
+    /// Sends any pending credit and acknowledgements, and up to `frames` data frames of at most `capacity`
+    /// bytes per lane.
+    pub(crate) fn pump(&mut self, at: usize, capacity: usize, frames: usize) {
         if !self.up {
             return;
         }
@@ -123,19 +125,20 @@ impl Pair {
         for lane in Lane::ALL {
             for _ in 0..frames {
                 let has_data = end.session.has_data(lane);
-                let piece = end.session.transmit(lane, room);
+                let piece = end.session.transmit(lane, capacity);
                 assert_eq!(has_data, piece.is_some());
                 let Some((offset, bytes)) = piece else { break };
-                assert!(!bytes.is_empty() && bytes.len() <= room);
+                assert!(!bytes.is_empty() && bytes.len() <= capacity);
                 end.wire.push_back(Frame::Data(lane, offset, Bytes::copy_from_slice(bytes)));
             }
         }
     }
 
-    /// Delivers the next frame from this end. `false` if there is none.
+    /// Delivers the next frame that the end `from` has sent. Returns `false` if there is none.
     pub(crate) fn deliver(&mut self, from: usize) -> bool {
         let Some(frame) = self.ends[from].wire.pop_front() else { return false };
-        let (now, end) = (self.now, &mut self.ends[1 - from]);
+        let now = self.now;
+        let end = &mut self.ends[1 - from];
         let start = end.got.len();
         match frame {
             Frame::Resume(resume) => {
@@ -160,7 +163,7 @@ impl Pair {
         true
     }
 
-    /// Finishes the turn of the oldest call in the mailbox. `false` if there is none.
+    /// Finishes handling the oldest call in the mailbox. Returns `false` if the mailbox is empty.
     pub(crate) fn turn(&mut self, at: usize) -> bool {
         let end = &mut self.ends[at];
         let Some(cost) = end.mailbox.pop_front() else { return false };
@@ -168,7 +171,7 @@ impl Pair {
         true
     }
 
-    /// Pumps, delivers and runs turns until nothing moves.
+    /// Sends, delivers and handles messages until there is no more progress.
     pub(crate) fn settle(&mut self) {
         loop {
             let mut moved = false;
@@ -183,7 +186,7 @@ impl Pair {
         }
     }
 
-    /// Takes what this end received.
+    /// Removes and returns the messages that the end `at` has received.
     pub(crate) fn got(&mut self, at: usize) -> Vec<Incoming> {
         std::mem::take(&mut self.ends[at].got)
     }
@@ -193,7 +196,7 @@ impl Pair {
     }
 }
 
-/// The calls among these.
+/// Returns the calls among the received messages.
 pub(crate) fn calls(got: &[Incoming]) -> Vec<Call> {
     let call = |incoming: &Incoming| match incoming {
         Incoming::Call { call, .. } => Some(call.clone()),

@@ -1,4 +1,4 @@
-//! A stopping node refuses new calls, and their callers learn it.
+//! Tests that a stopping node refuses new calls and notifies their callers.
 
 use super::pair::{Pair, calls, small};
 use devts_proto::call::{Call, ChannelEnd, Outcome};
@@ -18,7 +18,7 @@ fn a_stopping_node_refuses_calls_and_keeps_its_channels() {
     pair.session(0).send(7, b"late", Some(1)).unwrap();
     let request = pair.session(0).request(now, 8, b"late", Duration::from_secs(5)).unwrap();
     let channel = pair.session(0).open(9, b"late").unwrap();
-    pair.session(0).channel_send(old, b"goes on").unwrap();
+    pair.session(0).channel_send(old, b"payload").unwrap();
     pair.settle();
     assert_eq!(
         pair.got(0),
@@ -29,16 +29,16 @@ fn a_stopping_node_refuses_calls_and_keeps_its_channels() {
         ]
     );
     let got = pair.got(1);
-    assert!(matches!(&got[..], [Incoming::ChannelData { body, .. }] if body == "goes on"), "{got:?}");
+    assert!(matches!(&got[..], [Incoming::ChannelData { body, .. }] if body == "payload"), "{got:?}");
     assert!(
         pair.session(0).is_flushed() && pair.session(1).is_flushed(),
         "neither end has anything left to send"
     );
 }
 
-/// The answers to its accepted requests may depend on sends.
+/// The node may need to receive sends in order to complete the requests that it has already accepted.
 #[test]
-fn a_node_that_refuses_requests_still_takes_sends() {
+fn node_refusing_requests_still_accepts_sends() {
     let mut pair = Pair::linked(&small());
     pair.session(1).refuse_requests();
     let now = pair.now;
@@ -71,7 +71,7 @@ fn op() -> impl Strategy<Value = Op> {
         12 => prop_oneof![0..50usize, 0..100_000usize].prop_map(Op::Send),
         1 => Just(Op::Refuse),
         4 => Just(Op::Turn),
-        12 => (0..2usize, prop_oneof![1..10usize, 1..70_000usize]).prop_map(|(at, room)| Op::Pump(at, room)),
+        12 => (0..2usize, prop_oneof![1..10usize, 1..70_000usize]).prop_map(|(at, capacity)| Op::Pump(at, capacity)),
         20 => (0..2usize).prop_map(Op::Deliver),
         1 => Just(Op::Cut),
         3 => Just(Op::Link),
@@ -93,7 +93,7 @@ proptest! {
                 }
                 Op::Refuse => pair.session(1).refuse_calls(),
                 Op::Turn => _ = pair.turn(1),
-                Op::Pump(at, room) => pair.pump(at, room, 2),
+                Op::Pump(at, capacity) => pair.pump(at, capacity, 2),
                 Op::Deliver(from) => _ = pair.deliver(from),
                 Op::Cut => pair.cut(),
                 Op::Link => pair.link(),
@@ -102,7 +102,8 @@ proptest! {
         pair.link();
         pair.settle();
         let received: BTreeSet<u64> = calls(&pair.got(1)).iter().map(number).collect();
-        let (mut delivered, mut refused) = (BTreeSet::new(), BTreeSet::new());
+        let mut delivered = BTreeSet::new();
+        let mut refused = BTreeSet::new();
         for incoming in pair.got(0) {
             let fresh = match incoming {
                 Incoming::Delivered { receipt } => delivered.insert(receipt),
@@ -119,5 +120,5 @@ proptest! {
 
 fn number(call: &Call) -> u64 {
     let Call::Send { body, .. } = call else { panic!("unexpected: {call:?}") };
-    u64::from_le_bytes(body[..8].try_into().expect("a number and more"))
+    u64::from_le_bytes(body[..8].try_into().expect("the body starts with a number"))
 }

@@ -1,5 +1,5 @@
-//! Two ends that end and resume sessions in any interleaving agree afterwards. Messages arrive at most once and in order, and each lost one is
-//! reported.
+//! Tests that both ends agree on the session after any interleaving of ending and resuming it. Messages must
+//! arrive at most once and in order, and every loss must be reported.
 
 use super::pair::{Pair, calls, small};
 use devts_proto::call::{Call, Outcome};
@@ -46,7 +46,7 @@ impl Run {
     fn perform(&mut self, op: Op) {
         match op {
             Op::Send(at) => {
-                self.pair.session(at).send(self.sent[at], b"x", None).expect("few sends fit");
+                self.pair.session(at).send(self.sent[at], b"x", None).expect("the session has capacity");
                 self.sent[at] += 1;
             }
             Op::Pump(at) => self.pair.pump(at, 3, 2),
@@ -64,7 +64,8 @@ impl Run {
             self.pair.link();
         }
         self.pair.settle();
-        let (a, b) = (self.pair.ends[0].session.resume(), self.pair.ends[1].session.resume());
+        let a = self.pair.ends[0].session.resume();
+        let b = self.pair.ends[1].session.resume();
         let agree = a.generation == b.peer_generation && b.generation == a.peer_generation;
         assert!(agree, "{ops:?}: {a:?} {b:?}");
         for at in 0..2 {
@@ -93,7 +94,8 @@ fn send_type(call: Call) -> u16 {
     }
 }
 
-/// Every sequence of five operations, from a link that has just come up and from a session in the middle.
+/// Tries every sequence of five operations, starting from a new link, a partly resumed session and an
+/// established session.
 #[test]
 fn both_ends_agree_after_all_short_interleavings() {
     let settled = [Op::Deliver(0), Op::Deliver(1), Op::Deliver(0), Op::Deliver(1), Op::Pump(0), Op::Pump(1)];
@@ -131,7 +133,7 @@ fn a_send_before_the_first_link_is_delivered() {
 }
 
 #[test]
-fn a_send_in_a_new_session_survives_when_the_peer_also_started_one() {
+fn send_in_new_session_survives_simultaneous_session_reset() {
     let mut pair = Pair::linked(&small());
     pair.cut();
     pair.session(0).send(1, b"old", Some(1)).unwrap();
@@ -140,16 +142,16 @@ fn a_send_in_a_new_session_survives_when_the_peer_also_started_one() {
     pair.session(0).send(2, b"new", Some(2)).unwrap();
     pair.link();
     pair.settle();
-    assert_eq!(pair.ends[0].ended.len(), 1, "the end of the peer's session ends no second one here");
+    assert_eq!(pair.ends[0].ended.len(), 1, "the peer's new session must not end ours again");
     assert_eq!((&pair.ends[0].ended[0].types[..], &pair.ends[0].ended[0].receipts[..]), (&[1][..], &[1][..]));
     assert_eq!(calls(&pair.got(1)).into_iter().map(send_type).collect::<Vec<_>>(), [2]);
 }
 
 #[test]
-fn the_end_of_a_session_fails_open_calls_at_both_ends() {
+fn ending_session_fails_pending_calls_on_both_sides() {
     let mut pair = Pair::linked(&small());
     let channel = pair.session(0).open(1, b"").unwrap();
-    let request = ask(&mut pair);
+    let request = send_request(&mut pair);
     pair.session(0).ask_state(9, &Default::default(), false).unwrap();
     pair.settle();
     pair.session(0).send(3, b"", Some(4)).unwrap();
@@ -162,23 +164,25 @@ fn the_end_of_a_session_fails_open_calls_at_both_ends() {
         (&[request][..], &[channel][..], &[9][..])
     );
     assert_eq!(pair.ends[1].ended[0].channels.len(), 1);
-    // A late reply of the old session is dropped, and answers no new request.
+    // A late reply from the old session is dropped, and must not complete a new request.
     pair.session(1).reply(request, Outcome::Ok, b"late");
     assert!(pair.session(1).is_flushed());
-    let again = ask(&mut pair);
+    let again = send_request(&mut pair);
     pair.session(1).reply(request, Outcome::Ok, b"late");
     pair.settle();
     assert!(again > request && pair.session(0).next_deadline().is_some());
     assert!(!pair.got(0).iter().any(|incoming| matches!(incoming, Incoming::Reply { .. })));
 }
 
-fn ask(pair: &mut Pair) -> RequestId {
-    pair.session(0).request(Instant::ZERO, 2, b"", core::time::Duration::from_secs(1)).expect("it fits")
+fn send_request(pair: &mut Pair) -> RequestId {
+    pair.session(0)
+        .request(Instant::ZERO, 2, b"", core::time::Duration::from_secs(1))
+        .expect("the session has capacity")
 }
 
-/// The resume was sent before the session ended.
+/// The peer sent its `Resume` before this end's session ended.
 #[test]
-fn a_resume_for_an_old_generation_is_answered_with_the_new_one() {
+fn stale_resume_is_answered_with_current_generation() {
     let mut session = Session::new(5, &small());
     let resumed = |session: &mut Session, peer_generation| {
         let resume = Resume { generation: 6, peer_generation, received: [0; 3] };
@@ -193,7 +197,7 @@ fn a_resume_for_an_old_generation_is_answered_with_the_new_one() {
 }
 
 #[test]
-fn a_resume_may_be_older_than_an_acknowledgement() {
+fn stale_resume_does_not_retransmit_acknowledged_data() {
     let mut session = Session::new(5, &small());
     let resume = Resume { generation: 6, peer_generation: 5, received: [0; 3] };
     let _ = session.peer_resumed(resume, &mut Vec::new()).unwrap();
@@ -202,10 +206,10 @@ fn a_resume_may_be_older_than_an_acknowledgement() {
     assert_eq!(session.transmit(Lane::Calls, 100).unwrap().1.len(), 9);
     let _ = session.peer_resumed(resume, &mut Vec::new()).unwrap();
     session.acked([9, 0, 0], &mut Vec::new()).unwrap();
-    assert!(session.transmit(Lane::Calls, 100).is_none(), "the peer has received it");
+    assert!(session.transmit(Lane::Calls, 100).is_none(), "acknowledged data is not retransmitted");
     session.send(1, b"second", None).unwrap();
     assert_eq!(session.transmit(Lane::Calls, 100).unwrap().0, 9);
-    // After an outdated resume it continues at the first byte that is not acknowledged.
+    // After an outdated `Resume`, transmission restarts at the first unacknowledged byte.
     let _ = session.peer_resumed(resume, &mut Vec::new()).unwrap();
     assert_eq!(session.transmit(Lane::Calls, 100).unwrap().0, 9);
 }

@@ -16,7 +16,7 @@ fn state(len: usize) -> Bytes {
 }
 
 #[test]
-fn snapshots_of_any_length_arrive_whole_over_cut_links() {
+fn snapshots_of_any_length_survive_reconnects() {
     for len in [0, 1, 256 << 10, (256 << 10) + 1, 5_000_000] {
         let mut pair = Pair::linked(&small());
         pair.session(0).ask_state(3, &vector(), true).unwrap();
@@ -42,7 +42,7 @@ fn snapshots_of_any_length_arrive_whole_over_cut_links() {
 }
 
 #[test]
-fn a_snapshot_is_written_only_as_it_is_acknowledged() {
+fn unacknowledged_snapshot_data_is_bounded() {
     let mut pair = Pair::linked(&small());
     pair.session(0).ask_state(3, &vector(), false).unwrap();
     pair.settle();
@@ -68,7 +68,7 @@ fn unrequested_snapshots_and_refusals_are_ignored() {
 }
 
 #[test]
-fn a_peer_can_request_four_snapshots_at_once() {
+fn concurrent_snapshot_requests_are_limited_to_four() {
     let mut pair = Pair::linked(&small());
     for ask in 0..5 {
         pair.session(0).ask_state(ask, &vector(), false).unwrap();
@@ -92,7 +92,7 @@ fn ask_given(incoming: &Incoming) -> u64 {
 }
 
 #[test]
-fn a_vector_of_too_many_lives_is_refused() {
+fn oversized_version_vector_is_rejected() {
     let mut pair = Pair::linked(&small());
     let many: Vector = (1..70_000).map(|n| (Life { node: NodeId::new(n).unwrap(), boot: 1 }, 1)).collect();
     assert!(pair.session(0).ask_state(1, &many, false).is_err());

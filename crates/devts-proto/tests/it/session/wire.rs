@@ -1,4 +1,4 @@
-//! The bytes of each message of a session. A change here is a change of the protocol.
+//! Golden bytes for each session message. Changing any of them changes the wire protocol.
 
 use super::pair::{Pair, calls, small};
 use bytes::Bytes;
@@ -22,7 +22,7 @@ fn life() -> Life {
 }
 
 #[test]
-fn calls_have_golden_bytes() {
+fn calls_match_golden_bytes() {
     let mut pair = Pair::linked(&small());
     let session = pair.session(0);
     session.send(0x0203, b"ab", None).unwrap();
@@ -38,7 +38,7 @@ fn calls_have_golden_bytes() {
 }
 
 #[test]
-fn replies_have_golden_bytes() {
+fn replies_match_golden_bytes() {
     let mut pair = Pair::linked(&small());
     for _ in 0..4 {
         pair.session(0).request(Instant::ZERO, 1, b"", Duration::from_secs(1)).unwrap();
@@ -70,7 +70,7 @@ fn replies_have_golden_bytes() {
 }
 
 #[test]
-fn snapshots_have_golden_bytes() {
+fn snapshots_match_golden_bytes() {
     let mut pair = Pair::linked(&small());
     pair.session(0).ask_state(5, &Vector::new(), false).unwrap();
     pair.settle();
@@ -79,9 +79,9 @@ fn snapshots_have_golden_bytes() {
     assert_eq!(written(pair.session(1), Lane::Bulk), state.replace(' ', ""));
 }
 
-/// Every split of the stream into two, and all of it a byte at a time, twice over.
+/// Splits the stream in two at every offset, and also delivers it byte by byte with every byte duplicated.
 #[test]
-fn messages_are_the_same_at_any_split_into_frames() {
+fn messages_decode_identically_for_any_frame_split() {
     let stream: Vec<u8> = {
         let mut pair = Pair::linked(&small());
         for len in [0usize, 1, 5, 200, 3] {
@@ -93,7 +93,7 @@ fn messages_are_the_same_at_any_split_into_frames() {
         }
         stream
     };
-    let came = |pieces: &[(usize, usize)]| {
+    let delivered = |pieces: &[(usize, usize)]| {
         let mut pair = Pair::linked(&small());
         let mut got = Vec::new();
         for &(from, to) in pieces {
@@ -105,14 +105,14 @@ fn messages_are_the_same_at_any_split_into_frames() {
         assert_eq!((cost, pair.session(1).unconsumed()), (stream.len(), stream.len()));
         calls(&got)
     };
-    let whole = came(&[(0, stream.len())]);
+    let whole = delivered(&[(0, stream.len())]);
     assert_eq!(whole.len(), 5);
     for cut in 0..=stream.len() {
-        assert_eq!(came(&[(0, cut), (cut, stream.len())]), whole);
-        assert_eq!(came(&[(0, cut), (cut / 2, stream.len())]), whole, "known bytes are skipped");
+        assert_eq!(delivered(&[(0, cut), (cut, stream.len())]), whole);
+        assert_eq!(delivered(&[(0, cut), (cut / 2, stream.len())]), whole, "known bytes are skipped");
     }
     let bytes: Vec<(usize, usize)> = (0..stream.len()).flat_map(|n| [(n, n + 1), (n, n + 1)]).collect();
-    assert_eq!(came(&bytes), whole);
+    assert_eq!(delivered(&bytes), whole);
 }
 
 fn cost_of(incoming: &Incoming) -> usize {

@@ -1,11 +1,11 @@
-//! One frame of each type, and the encoder and decoder that the wire tests share.
+//! Sample frames of every type, and encoding and decoding helpers shared by the wire format tests.
 
 use bytes::Bytes;
 use devts_proto::claim::{Claim, Report, Sight, TypeEntry};
 use devts_proto::wire::{DecodeError, Decoder, Frame, Hello, Piped, RefuseCode, Route};
 use devts_proto::{Life, NodeId};
 
-/// The life in most samples.
+/// Returns the `Life` used in most samples.
 pub(crate) fn life() -> Life {
     Life { node: NodeId::new(0x1111).expect("not zero"), boot: 7 }
 }
@@ -14,7 +14,7 @@ fn other_life() -> Life {
     Life { node: NodeId::new(0x2222).expect("not zero"), boot: 9 }
 }
 
-/// The hello of a dialler with every field set.
+/// Returns a dialler's `Hello` with every optional field set.
 pub(crate) fn hello() -> Hello {
     Hello {
         min_version: 1,
@@ -29,12 +29,12 @@ pub(crate) fn hello() -> Hello {
         dial: 6,
         last_link: Some((life(), 5)),
         highest_boot: 0,
-        address: "127.0.0.1:7000".parse().expect("an address"),
+        address: "127.0.0.1:7000".parse().expect("valid address"),
         kind: "kv".into(),
     }
 }
 
-/// The hello of an acceptor, with every optional field empty.
+/// Returns an acceptor's `Hello` with every optional field empty.
 fn answer() -> Hello {
     Hello {
         min_version: 1,
@@ -49,7 +49,7 @@ fn answer() -> Hello {
         dial: 0,
         last_link: None,
         highest_boot: 8,
-        address: "[2001:db8::1]:7001".parse().expect("an address"),
+        address: "[2001:db8::1]:7001".parse().expect("valid address"),
         kind: String::new(),
     }
 }
@@ -61,7 +61,7 @@ fn claims() -> Vec<Claim> {
         revision: 2,
         left: false,
         ready: true,
-        address: "127.0.0.1:7000".parse().expect("an address"),
+        address: "127.0.0.1:7000".parse().expect("valid address"),
         kind: "kv".into(),
         info: Bytes::from_static(b"hi"),
     };
@@ -71,7 +71,7 @@ fn claims() -> Vec<Claim> {
         revision: 0,
         left: true,
         ready: false,
-        address: "[2001:db8::1]:7001".parse().expect("an address"),
+        address: "[2001:db8::1]:7001".parse().expect("valid address"),
         kind: String::new(),
         info: Bytes::new(),
     };
@@ -82,13 +82,13 @@ fn report() -> Report {
     Report { observer: life(), number: 17, subject: other_life(), incarnation: 3, sight: Sight::Undialable }
 }
 
-/// Another observer's report on the same member.
+/// Returns a report from a different observer about the same member.
 fn report_on_the_same_member() -> Report {
     let third = Life { node: NodeId::new(0x3333).expect("not zero"), boot: 1 };
     Report { observer: third, number: 129, sight: Sight::Ok, ..report() }
 }
 
-/// The same observer's report on another member.
+/// Returns a report from the same observer about a different member.
 fn report_of_the_same_observer() -> Report {
     Report { number: 18, subject: life(), sight: Sight::Lost, ..report_on_the_same_member() }
 }
@@ -98,13 +98,13 @@ fn entries() -> Vec<TypeEntry> {
     vec![put, TypeEntry { name: "x".into(), version: 2, shape: 1, codec: 0 }]
 }
 
-/// A tunnel frame on a path through two relays.
+/// Returns a tunnel frame on a path through two relays.
 pub(crate) fn piped(at: u8, back: bool, what: Piped) -> Frame {
     let way = [0x1111, 0x3333, 0x4444, 0x2222].map(|node| NodeId::new(node).expect("not zero"));
     Frame::Pipe { route: Route { way: way.to_vec(), at, back, boot: 7, number: 6 }, what }
 }
 
-/// At least one frame of each type that a node sends.
+/// Returns at least one frame of each type that a node can send.
 pub(crate) fn frames() -> Vec<Frame> {
     let origin = life();
     let received = [5, 6, 7];
@@ -124,7 +124,7 @@ pub(crate) fn frames() -> Vec<Frame> {
             min_version: 1,
             max_version: 1,
             text: String::new(),
-            at: Some("127.0.0.1:7000".parse().expect("an address")),
+            at: Some("127.0.0.1:7000".parse().expect("valid address")),
         },
         Frame::Resume { down: Some(2), generation: 3, peer_generation: 4, received },
         Frame::Resume { down: None, generation: 3, peer_generation: 0, received: [0; 3] },
@@ -166,14 +166,14 @@ pub(crate) fn frames() -> Vec<Frame> {
     ]
 }
 
-/// The bytes of `frame`.
+/// Encodes `frame`.
 pub(crate) fn encode(frame: &Frame) -> Vec<u8> {
     let mut out = Vec::new();
     frame.encode(crc32c::crc32c_append, &mut out);
     out
 }
 
-/// A frame with this type and body, valid or not, and a correct length and checksum.
+/// Wraps an arbitrary type and body in a frame with a correct length and checksum.
 pub(crate) fn seal(tag: u8, body: &[u8]) -> Vec<u8> {
     let mut frame = (body.len() as u32 + 5).to_le_bytes().to_vec();
     frame.push(tag);
@@ -183,19 +183,19 @@ pub(crate) fn seal(tag: u8, body: &[u8]) -> Vec<u8> {
     frame
 }
 
-/// A decoder at the start of a link.
+/// Returns a decoder for a new link, which expects a handshake.
 pub(crate) fn fresh() -> Decoder {
     Decoder::new(crc32c::crc32c_append)
 }
 
-/// A decoder after the handshake.
-pub(crate) fn greeted() -> Decoder {
+/// Returns a decoder for a link that has completed its handshake.
+pub(crate) fn established() -> Decoder {
     let mut decoder = fresh();
     decoder.greeted();
     decoder
 }
 
-/// Decodes these chunks one after the other, up to the first error.
+/// Decodes `chunks` in order, stopping at the first error.
 pub(crate) fn decode<C: Into<Bytes>>(
     mut decoder: Decoder,
     chunks: impl IntoIterator<Item = C>,

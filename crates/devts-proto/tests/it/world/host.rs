@@ -1,4 +1,4 @@
-//! One node of a simulated cluster: its engine, and everything that the engine has reported.
+//! One node of a simulated cluster: its engine, and a record of the engine's outputs.
 
 use bytes::Bytes;
 use devts_proto::claim::{Vector, event_at};
@@ -7,41 +7,41 @@ use devts_proto::{Engine, Instant, Life, LinkId, NodeId, RequestId};
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 
-/// What the engine of a host has reported.
+/// A record of the outputs of a host's engine.
 #[derive(Debug, Default)]
 pub struct Seen {
     pub joined: Option<Vec<NodeId>>,
     pub refused: Vec<Refusal>,
-    /// The address of a newer process with the same id, for which this one stopped.
+    /// The address of the newer process with the same id that superseded this process.
     pub newer: Option<SocketAddr>,
     /// Older processes with the same id.
     pub older: Vec<(Life, SocketAddr)>,
-    /// The address of a running process with the same id, for which this one waits.
+    /// The address of the running process with the same id that this process is waiting for.
     pub id_in_use: Option<SocketAddr>,
-    /// Results of dials to its advertised address.
+    /// The results of dial-backs to this host's advertised address.
     pub dialled_back: Vec<(NodeId, SocketAddr, DialBack)>,
-    /// The shapes of the peers' states, and how many snapshots had arrived before each.
+    /// The state schemas received from peers, each with the number of snapshots received before it.
     pub shapes: Vec<(NodeId, String, usize)>,
-    /// The shapes of infos, and how many changes of members had come before each.
+    /// The info schemas received from peers, each with the number of membership changes seen before it.
     pub infos: Vec<(NodeId, String, usize)>,
-    /// The sequence numbers of each origin, in the order of delivery.
+    /// The delivered sequence numbers of each origin, in delivery order.
     pub events: BTreeMap<Life, Vec<u64>>,
     pub gaps: Vec<(Life, u64, u64)>,
-    /// The lives that ended, and how many of their events had arrived before.
+    /// The origins that have ended, each with the number of its events delivered before the end.
     pub ended: Vec<(Life, usize)>,
     pub forgotten: Vec<Life>,
     pub changes: Vec<(ChangeKind, NodeId)>,
     pub sends: Vec<(NodeId, u64)>,
     pub replies: Vec<(NodeId, RequestId, Result<u64, RequestError>)>,
-    /// Receipts of sends, and when they came.
+    /// The delivery receipts of sends, with their arrival times.
     pub receipts: Vec<(u64, Instant)>,
     pub undeliverable: usize,
     pub large: usize,
     pub states: Vec<(Vector, Bytes)>,
-    pub rooms: usize,
-    /// The messages of all channels.
+    pub capacity_signals: usize,
+    /// The messages received on all channels.
     pub channel: Vec<u64>,
-    /// The links that it closed.
+    /// The reasons for which the engine closed links.
     pub closed: Vec<CloseReason>,
 }
 
@@ -51,23 +51,24 @@ pub struct Host {
     pub address: SocketAddr,
     pub seeds: Vec<SocketAddr>,
     pub alive: bool,
-    /// No packet reaches it or leaves it.
-    pub(super) vanished: bool,
-    /// The machine is suspended: nothing runs, arrives or is answered.
-    pub asleep: bool,
+    /// Whether the machine has lost power, so that it neither sends nor receives packets.
+    pub(super) powered_off: bool,
+    /// Whether the machine is suspended, so that it runs no timers and receives no packets.
+    pub suspended: bool,
     pub wake: Instant,
     pub(super) writing: Vec<LinkId>,
-    /// Keeps requests in `held`. Otherwise it answers with the body plus one.
-    pub holds: bool,
+    /// Whether to store incoming requests in `held` instead of responding. The normal response is the
+    /// request's number plus one.
+    pub holds_requests: bool,
     pub held: Vec<(Life, RequestId, u64)>,
-    /// Its event handlers never finish, so peers get no credit back.
-    pub stuck: bool,
-    /// The events that it has received since then: the bytes of each run, and the node that sent it.
+    /// Whether the event handlers are stalled, so that no credit is returned to peers.
+    pub handlers_stalled: bool,
+    /// The sender and size of each run received while the handlers were stalled.
     pub unread: VecDeque<(NodeId, usize)>,
-    /// Its snapshots contain this many own events that still wait in the batch.
+    /// How many events that it has not emitted yet this host includes in its snapshots.
     pub ahead: u64,
     pub(super) next_body: u64,
-    /// Writes that were not empty.
+    /// The number of non-empty writes.
     pub writes: usize,
 }
 
@@ -94,8 +95,8 @@ impl Host {
             Output::Info { of, shape, .. } => self.seen.infos.push((of, shape, self.seen.changes.len())),
             Output::Member(change) => self.seen.changes.push((change.kind, change.member.life.node)),
             Output::Events { origin, first, count, events, via } => {
-                take_events(&mut self.seen, origin, first, count, &events);
-                match self.stuck {
+                record_events(&mut self.seen, origin, first, count, &events);
+                match self.handlers_stalled {
                     true => self.unread.push_back((via, events.len())),
                     false => self.engine.consumed(via, events.len(), 0),
                 }
@@ -107,7 +108,7 @@ impl Host {
             }
             Output::Forgotten { origin } => self.seen.forgotten.push(origin),
             Output::Call { from, call, cost } => {
-                take_call(self, from, call);
+                handle_call(self, from, call);
                 self.engine.consumed(from.node, 0, cost);
             }
             Output::Reply { from, request, result } => {
@@ -124,7 +125,7 @@ impl Host {
                 self.engine.restored(now, &vector);
                 self.seen.states.push((vector, state));
             }
-            Output::Room(_) => self.seen.rooms += 1,
+            Output::Room(_) => self.seen.capacity_signals += 1,
             Output::ChannelData { peer, channel, body } => {
                 self.seen.channel.push(number(&body));
                 self.engine.channel_consumed(peer, channel, body.len());
@@ -134,14 +135,14 @@ impl Host {
     }
 }
 
-/// Records delivered events, whose bodies must be their sequence numbers.
-fn take_events(seen: &mut Seen, origin: Life, first: u64, count: u32, events: &[u8]) {
+/// Records delivered events, and asserts that each body contains the event's sequence number.
+fn record_events(seen: &mut Seen, origin: Life, first: u64, count: u32, events: &[u8]) {
     let mut rest = events;
     for at in 0..u64::from(count) {
         let (len, ty) = event_at(rest).expect("a delivered run holds whole events");
         assert_eq!(ty, 0);
         let body = number(&rest[6..6 + len]);
-        assert_eq!(body, first + at, "{origin}: a body that is not its number's");
+        assert_eq!(body, first + at, "{origin}: the event body does not match its sequence number");
         seen.large += usize::from(len > 1000);
         seen.events.entry(origin).or_default().push(body);
         rest = &rest[6 + len..];
@@ -149,10 +150,12 @@ fn take_events(seen: &mut Seen, origin: Life, first: u64, count: u32, events: &[
     assert!(rest.is_empty(), "a delivered run ends with its last event");
 }
 
-fn take_call(node: &mut Host, from: Life, call: Call) {
+fn handle_call(node: &mut Host, from: Life, call: Call) {
     match call {
         Call::Send { body, .. } => node.seen.sends.push((from.node, number(&body))),
-        Call::Request { request, body, .. } if node.holds => node.held.push((from, request, number(&body))),
+        Call::Request { request, body, .. } if node.holds_requests => {
+            node.held.push((from, request, number(&body)))
+        }
         Call::Request { request, body, .. } => {
             let reply = (number(&body) + 1).to_le_bytes();
             node.engine.reply(from, request, Outcome::Ok, &reply);

@@ -1,5 +1,6 @@
-//! A simulated cluster: engines, a virtual clock, and byte streams between them. Streams have a latency, can be cut at any byte, and never reorder.
-#![allow(dead_code, unreachable_pub, missing_docs, reason = "each test file uses its part of it")]
+//! A simulated cluster: engines, a virtual clock, and byte streams between them. Streams have latency and can
+//! break at any byte offset, but never reorder data.
+#![allow(dead_code, unreachable_pub, missing_docs, reason = "each test module uses only part of the harness")]
 
 mod host;
 mod network;
@@ -26,22 +27,22 @@ pub struct World {
     pub dialled: BTreeMap<(usize, SocketAddr), usize>,
     pub rng: Rng,
     pub latency: Duration,
-    /// Pairs between which no packet passes: streams stall, and dials fail.
+    /// Pairs of hosts between which all packets are dropped: streams stall, and dials fail.
     pub blocked: BTreeSet<(usize, usize)>,
-    /// Hosts behind a firewall: they can dial others, and a dial to them fails after a while.
+    /// Hosts behind a firewall. They can dial out, but dials to them time out.
     pub firewalled: Vec<usize>,
-    /// Paths from one host to another that lose large packets: a stream stalls at the first long write.
-    pub narrow: BTreeSet<(usize, usize)>,
-    /// The names in the certificates of hosts, by index.
+    /// Directed paths that drop large packets. A stream on such a path stalls at its first large write.
+    pub mtu_black_holes: BTreeSet<(usize, usize)>,
+    /// The names in each host's certificate, keyed by host index.
     pub certificates: BTreeMap<usize, Vec<String>>,
-    /// The configuration of the next nodes.
+    /// The configuration for nodes that are started from now on.
     pub config: Config,
     pub kind: &'static str,
-    /// If set, a hash of all bytes and outputs of all engines.
+    /// If set, a running hash of all bytes and outputs of all engines.
     pub transcript: Option<u64>,
 }
 
-/// Nodes 1 to `count`, each joined through the first.
+/// Starts nodes 1 to `count`, all with node 1 as their seed.
 pub fn cluster(count: usize) -> World {
     let mut world = World::new(count as u64);
     world.start(1, &[]);
@@ -53,7 +54,7 @@ pub fn cluster(count: usize) -> World {
 }
 
 pub fn id(node: u64) -> NodeId {
-    NodeId::new(node).expect("a test's node numbers start at 1")
+    NodeId::new(node).expect("node numbers start at 1")
 }
 
 pub fn address(host: usize) -> SocketAddr {
@@ -65,7 +66,8 @@ impl World {
         World::with(seed, Config::default())
     }
 
-    /// The checksum of `config` is replaced by a fast one with the same sums.
+    /// Creates an empty world. The checksum in `config` is replaced by a faster implementation of the same
+    /// function.
     pub fn with(seed: u64, mut config: Config) -> World {
         config.checksum = crc32c::crc32c_append;
         config.validate().expect("the test's configuration is in range");
@@ -79,7 +81,7 @@ impl World {
             latency: Duration::from_millis(1),
             blocked: BTreeSet::new(),
             firewalled: Vec::new(),
-            narrow: BTreeSet::new(),
+            mtu_black_holes: BTreeSet::new(),
             certificates: BTreeMap::new(),
             config,
             kind: "test",
@@ -87,7 +89,7 @@ impl World {
         }
     }
 
-    /// Starts a node with this id; its seeds are hosts by index.
+    /// Starts a node with the id `node`, and returns its host index. `seeds` are host indices too.
     pub fn start(&mut self, node: u64, seeds: &[usize]) -> usize {
         self.start_with(node, seeds, false, 1000 + self.now.since_origin().as_millis() as u64)
     }
@@ -119,23 +121,23 @@ impl World {
             address: address(host),
             seeds: seeds.iter().map(|seed| address(*seed)).collect(),
             alive: true,
-            vanished: false,
-            asleep: false,
+            powered_off: false,
+            suspended: false,
             wake: self.now,
             writing: Vec::new(),
-            holds: false,
+            holds_requests: false,
             held: Vec::new(),
-            stuck: false,
+            handlers_stalled: false,
             unread: VecDeque::new(),
             ahead: 0,
             next_body: 0,
             writes: 0,
         });
-        self.perform(host);
+        self.drive(host);
         host
     }
 
-    /// `kill -9`: its streams are reset, its port refuses.
+    /// Simulates `kill -9`: the host's connections are reset, and its port refuses new connections.
     pub fn kill(&mut self, host: usize) {
         self.hosts[host].alive = false;
         let now = self.now + self.latency;
@@ -147,13 +149,13 @@ impl World {
         }
     }
 
-    /// The machine is gone, and its streams stay open.
-    pub fn vanish(&mut self, host: usize) {
+    /// Simulates a power loss: the host stops without closing its connections.
+    pub fn power_off(&mut self, host: usize) {
         self.hosts[host].alive = false;
-        self.hosts[host].vanished = true;
+        self.hosts[host].powered_off = true;
     }
 
-    /// Emits one event whose body is the next number of this host.
+    /// Emits an event whose body is its sequence number, and returns that number.
     pub fn emit(&mut self, host: usize) -> u64 {
         self.emit_sized(host, 8)
     }
@@ -167,13 +169,13 @@ impl World {
         put_event_header(&mut bytes, body.len() as u32, 0);
         bytes.extend_from_slice(&body);
         let seq = node.engine.emit(self.now, &[RunMark { start: 0, count: 1 }], &mut bytes);
-        self.perform(host);
+        self.drive(host);
         seq
     }
 
     pub fn send(&mut self, host: usize, to: NodeId, number: u64) -> bool {
         let sent = self.hosts[host].engine.send(to, 0, &number.to_le_bytes()).is_ok();
-        self.perform(host);
+        self.drive(host);
         sent
     }
 
@@ -192,25 +194,26 @@ impl World {
         let body = number.to_le_bytes();
         let args = RequestArgs { in_turn, ..RequestArgs::new(0, &body, timeout) };
         let request = self.hosts[host].engine.request(self.now, to, args).ok();
-        self.perform(host);
+        self.drive(host);
         request
     }
 
     pub fn leave(&mut self, host: usize) {
         let now = self.now;
         self.hosts[host].engine.leave(now);
-        self.perform(host);
+        self.drive(host);
         self.hosts[host].alive = false;
     }
 
-    pub fn perform(&mut self, host: usize) {
+    /// Acts as the driver: processes the engine's outputs and writes its pending data.
+    pub fn drive(&mut self, host: usize) {
         while self.hosts[host].alive {
             let output = self.hosts[host].engine.poll_output(self.now);
             if let Output::Wait(until) = output {
                 self.hosts[host].wake = until;
                 break;
             }
-            self.perform_one(host, output);
+            self.process_output(host, output);
         }
         let writing = std::mem::take(&mut self.hosts[host].writing);
         for link in writing {
@@ -233,7 +236,7 @@ impl World {
         }
     }
 
-    fn perform_one(&mut self, host: usize, output: Output) {
+    fn process_output(&mut self, host: usize, output: Output) {
         if self.transcript.is_some() {
             self.record(host, format!("{output:?}").as_bytes());
         }
@@ -245,8 +248,8 @@ impl World {
                     Target::Address(address) => address,
                 };
                 *self.dialled.entry((host, address)).or_default() += 1;
-                let takes = if self.is_firewalled(address) { DIAL_TIMEOUT } else { self.latency };
-                self.dials.push((now + takes, End { host, link }, address));
+                let delay = if self.is_firewalled(address) { DIAL_TIMEOUT } else { self.latency };
+                self.dials.push((now + delay, End { host, link }, address));
             }
             Output::Write(link) => self.hosts[host].writing.push(link),
             Output::Close { link, reason, last } => {
@@ -269,12 +272,14 @@ impl World {
         self.now = end;
     }
 
-    /// Runs, and returns for each of the first `hosts` in how many milliseconds its view changed.
+    /// Runs for `duration`, and counts for each of the first `hosts` hosts the milliseconds in which its view
+    /// changed.
     pub fn view_changes(&mut self, hosts: usize, duration: Duration) -> Vec<usize> {
         let versions = |world: &World| -> Vec<u64> {
             world.hosts[..hosts].iter().map(|host| host.engine.view_version()).collect()
         };
-        let (mut before, mut changes) = (versions(self), vec![0; hosts]);
+        let mut before = versions(self);
+        let mut changes = vec![0; hosts];
         for _ in 0..duration.as_millis() {
             self.run(Duration::from_millis(1));
             let now = versions(self);
@@ -284,7 +289,7 @@ impl World {
         changes
     }
 
-    /// Runs until `done`, for at most `limit`. Returns whether it was reached.
+    /// Runs until `done` returns true or `limit` has elapsed. Returns whether the condition was met.
     pub fn run_until(&mut self, limit: Duration, mut done: impl FnMut(&World) -> bool) -> bool {
         let end = self.now + limit;
         while !done(self) {
@@ -296,10 +301,12 @@ impl World {
         true
     }
 
-    /// Moves the clock to the next timer, dial or delivery before `end`. `false` if there is none.
+    /// Advances the clock to the next timer, dial or delivery and processes it. Returns `false` if nothing is
+    /// due before `end`.
     fn step(&mut self, end: Instant) -> bool {
-        let timers = self.hosts.iter().filter(|host| host.alive && !host.asleep).map(|host| host.wake);
-        let dials = self.dials.iter().filter(|(_, end, _)| !self.hosts[end.host].asleep).map(|(at, ..)| *at);
+        let timers = self.hosts.iter().filter(|host| host.alive && !host.suspended).map(|host| host.wake);
+        let dials =
+            self.dials.iter().filter(|(_, end, _)| !self.hosts[end.host].suspended).map(|(at, ..)| *at);
         let mut next = timers.chain(dials).fold(end, Instant::min);
         for stream in &self.streams {
             next = self.arrival(stream, next).unwrap_or(next);
@@ -308,25 +315,25 @@ impl World {
             return false;
         }
         self.now = self.now.max(next);
-        self.do_timers();
-        self.do_dials();
-        self.do_streams();
+        self.fire_timers();
+        self.complete_dials();
+        self.deliver_streams();
         true
     }
 
-    fn do_timers(&mut self) {
+    fn fire_timers(&mut self) {
         for host in 0..self.hosts.len() {
-            let runs = self.hosts[host].alive && !self.hosts[host].asleep;
+            let runs = self.hosts[host].alive && !self.hosts[host].suspended;
             let due = |world: &World| runs && world.hosts[host].alive && world.hosts[host].wake <= world.now;
-            // A timer may make another one due at once, but not without end.
+            // One timer may make another due immediately, but this must not repeat indefinitely.
             for _ in 0..4 {
                 if due(self) {
                     self.hosts[host].engine.handle_timeout(self.now);
-                    self.perform(host);
+                    self.drive(host);
                 }
             }
             let engine = &self.hosts[host].engine;
-            assert!(!due(self), "a deadline that has passed is asked for again: {:?} {engine:#?}", self.now);
+            assert!(!due(self), "the engine keeps returning an expired deadline: {:?} {engine:#?}", self.now);
         }
     }
 
@@ -338,18 +345,18 @@ impl World {
         self.hosts[host].engine.me().life
     }
 
-    /// The hosts that run.
+    /// Returns the indices of the running hosts.
     pub fn alive(&self) -> Vec<usize> {
         (0..self.hosts.len()).filter(|host| self.hosts[*host].alive).collect()
     }
 
-    /// The members that this host saw fail.
+    /// Returns the members that `host` has seen fail.
     pub fn failed(&self, host: usize) -> Vec<NodeId> {
         let changes = self.hosts[host].seen.changes.iter();
         changes.filter(|(kind, _)| *kind == ChangeKind::Failed).map(|(_, node)| *node).collect()
     }
 
-    /// All living hosts see exactly the living hosts.
+    /// Returns whether every running host's view consists of exactly the running hosts.
     pub fn views_agree(&self) -> bool {
         let mut alive: Vec<NodeId> =
             self.hosts.iter().filter(|host| host.alive).map(|host| host.engine.me().life.node).collect();
@@ -357,7 +364,7 @@ impl World {
         (0..self.hosts.len()).filter(|host| self.hosts[*host].alive).all(|host| self.view(host) == alive)
     }
 
-    /// The sequence numbers of `origin` that `host` got, in order.
+    /// Returns the sequence numbers that `host` received from `origin`, in delivery order.
     pub fn events(&self, host: usize, origin: usize) -> Vec<u64> {
         self.hosts[host].seen.events.get(&self.life(origin)).cloned().unwrap_or_default()
     }

@@ -1,4 +1,4 @@
-//! The streams between the hosts, and their faults.
+//! The simulated network: streams between hosts, and fault injection.
 
 use super::World;
 
@@ -8,9 +8,9 @@ use devts_proto::{Instant, LinkId};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// How long a dial takes if a firewall drops its packets.
+/// How long a dial takes to fail if a firewall drops its packets.
 pub(super) const DIAL_TIMEOUT: Duration = Duration::from_secs(2);
-/// Longer writes need packets that a narrow path loses.
+/// The largest write that gets through an MTU black hole.
 const LARGE: usize = 1300;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -24,7 +24,7 @@ pub(super) struct Stream {
     pub(super) from: End,
     pub(super) to: End,
     pub(super) bytes: Vec<(Instant, Vec<u8>)>,
-    /// When the sender closed it. The receiver gets the bytes first.
+    /// When the sender closed the stream. Data written before the close is still delivered.
     pub(super) closed: Option<Instant>,
 }
 
@@ -36,7 +36,7 @@ impl Stream {
 
 impl World {
     /// Closes all streams between two hosts. Bytes in flight are lost.
-    pub fn cut(&mut self, a: usize, b: usize) {
+    pub fn break_streams(&mut self, a: usize, b: usize) {
         let now = self.now;
         for stream in &mut self.streams {
             if stream.is_between(a, b) {
@@ -51,7 +51,7 @@ impl World {
         }
     }
 
-    /// Changes one byte in flight between two hosts. `false` if there is none.
+    /// Flips one bit in flight between two hosts. Returns `false` if no data is in flight.
     pub fn damage(&mut self, a: usize, b: usize) -> bool {
         let mut chunks = self
             .streams
@@ -64,14 +64,15 @@ impl World {
         true
     }
 
-    /// The number of open streams from one host to another.
+    /// Returns the number of open streams from one host to another.
     pub fn open_streams(&self, from: usize, to: usize) -> usize {
         let between =
             |stream: &&Stream| (stream.from.host, stream.to.host) == (from, to) && stream.closed.is_none();
         self.streams.iter().filter(between).count()
     }
 
-    /// The current streams between two hosts lose everything from now on, without an error at either end.
+    /// Makes the existing streams between two hosts silently drop all data, as if a middlebox had lost their
+    /// state.
     pub fn forget_streams(&mut self, a: usize, b: usize) {
         for stream in &mut self.streams {
             if stream.is_between(a, b) {
@@ -80,23 +81,24 @@ impl World {
         }
     }
 
-    /// When the next bytes or the end of a stream arrive, if by `latest`. Most streams are idle, so the costly look for faults comes last.
+    /// Returns when the stream's next data or EOF arrives, if that is no later than `latest`. Most streams
+    /// are idle, so the expensive fault check comes last.
     #[inline]
     pub(super) fn arrival(&self, stream: &Stream, latest: Instant) -> Option<Instant> {
         let due = stream.bytes.first().map(|(at, _)| *at).or(stream.closed)?;
         (due <= latest && !self.is_stalled(stream)).then_some(due)
     }
 
-    /// Whether the network loses the next bytes of a stream, however often they are sent.
+    /// Returns whether the network keeps dropping the stream's next write.
     fn is_stalled(&self, stream: &Stream) -> bool {
         let path = (stream.from.host, stream.to.host);
         let is_long = |(_, bytes): &(Instant, Vec<u8>)| bytes.len() > LARGE;
         self.is_blocked(path.0, path.1)
-            || (self.narrow.contains(&path) && stream.bytes.first().is_some_and(is_long))
+            || (self.mtu_black_holes.contains(&path) && stream.bytes.first().is_some_and(is_long))
     }
 
     fn is_blocked(&self, a: usize, b: usize) -> bool {
-        let is_gone = |host: usize| self.hosts[host].vanished || self.hosts[host].asleep;
+        let is_gone = |host: usize| self.hosts[host].powered_off || self.hosts[host].suspended;
         is_gone(a) || is_gone(b) || self.blocked.contains(&(a, b)) || self.blocked.contains(&(b, a))
     }
 
@@ -134,27 +136,27 @@ impl World {
                     self.hosts[to.host].engine.handle_certificate(to.link, names);
                 }
                 self.hosts[end.host].engine.handle_link_up(now, end.link);
-                self.perform(target);
+                self.drive(target);
             }
             None => {
                 let why = if blocked { DialFailure::Unreachable } else { DialFailure::Refused };
                 self.hosts[end.host].engine.handle_dial_failed(now, end.link, why);
             }
         }
-        self.perform(end.host);
+        self.drive(end.host);
     }
 
-    pub(super) fn do_dials(&mut self) {
+    pub(super) fn complete_dials(&mut self) {
         let now = self.now;
         let hosts = &self.hosts;
         let due: Vec<_> =
-            self.dials.extract_if(.., |(at, end, _)| *at <= now && !hosts[end.host].asleep).collect();
+            self.dials.extract_if(.., |(at, end, _)| *at <= now && !hosts[end.host].suspended).collect();
         for (_, end, address) in due {
             self.connect(end, address);
         }
     }
 
-    pub(super) fn do_streams(&mut self) {
+    pub(super) fn deliver_streams(&mut self) {
         let mut at = 0;
         while at < self.streams.len() {
             let to = self.streams[at].to;
@@ -168,8 +170,8 @@ impl World {
                 if self.hosts[to.host].alive {
                     let now = self.now;
                     self.hosts[to.host].engine.handle_link_down(now, to.link);
-                    self.perform(to.host);
-                    // The other direction is over too.
+                    self.drive(to.host);
+                    // Close the reverse direction too.
                     for stream in self.streams.iter_mut().filter(|stream| stream.from == to) {
                         stream.closed.get_or_insert(now);
                     }
@@ -178,7 +180,7 @@ impl World {
         }
     }
 
-    /// Bytes arrive in two chunks, split anywhere.
+    /// Delivers `bytes` in two chunks, split at a random offset.
     fn receive(&mut self, to: End, bytes: Vec<u8>) {
         if !self.hosts[to.host].alive {
             return;
@@ -189,7 +191,7 @@ impl World {
         for chunk in [bytes, rest] {
             let now = self.now;
             self.hosts[to.host].engine.handle_received(now, to.link, chunk);
-            self.perform(to.host);
+            self.drive(to.host);
         }
     }
 }
