@@ -1,4 +1,4 @@
-//! The disk of a simulated machine: named files, and the effects of a full disk, a failed sync and a power loss.
+//! Simulates a machine's disk, including a full disk, failed fsyncs and data loss on power failure.
 
 mod content;
 mod file;
@@ -18,13 +18,14 @@ use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// The longest file. Without a limit, a write at a wrong offset would fill the memory of the test.
+/// The maximum file size. Without a limit, a write at a bogus offset could exhaust the test's memory.
 const LONGEST_FILE: u64 = 1 << 30;
 
-/// A sync takes as long as writing so many bytes.
+/// The cost of an fsync, expressed as the number of bytes that could be written in the same time.
 const SYNC: u64 = 4096;
 
-/// How much a power loss destroys. Real ones often lose all or nothing; mixtures find rarer mistakes.
+/// How much unsynced data a power loss destroys. Real disks often lose all of it or none, but partial loss
+/// exposes rarer bugs.
 #[derive(Clone, Copy)]
 enum Loss {
     Everything,
@@ -32,7 +33,8 @@ enum Loss {
     Some,
 }
 
-/// The disk of a simulated machine. Clones share its files. Calls are synchronous, like those of `std::fs`.
+/// The disk of a simulated machine. Clones share the same files. All methods are synchronous, like those of
+/// `std::fs`.
 ///
 /// ```
 /// use devts_sim::{Disk, Rng};
@@ -54,37 +56,41 @@ enum Loss {
 ///
 /// # Crashes
 ///
-/// A killed process loses no data, since the kernel keeps it ([`Disk::detach`]). A power loss ([`Disk::crash`]) keeps all
-/// synced data, and a random part of the rest. As in real file systems (ALICE, Pillai et al., OSDI 2014), unsynced operations
-/// can become durable late, in parts, and in another order:
+/// Killing a process ([`Disk::detach`]) loses no data, because the data stays in the page cache. A power loss
+/// ([`Disk::crash`]) preserves all synced data and a random subset of the rest. As on real file systems
+/// (ALICE, Pillai et al., OSDI 2014), unsynced operations can become durable late, partially and out of
+/// order:
 ///
-/// - A *sector* of 512 bytes is written completely or not at all. It has the content that the kernel's cache had at some moment
-///   since the last sync.
-/// - An unsynced write is lost, kept, or torn: only some of its sectors are written.
-/// - An appended range can be durable in length only. It reads as zeros then. Synced bytes never turn into zeros.
-/// - If a `set_len` that shortens the file is lost, all later changes of that file are lost too.
-/// - Creating, renaming and removing a file are durable after [`File::sync`] or [`Disk::sync`]. Before that each can be lost,
-///   independently of the content, but those of one name keep their order. A rename is atomic.
-/// - After a *failed* sync its data counts as written, as on Linux: it can be read, but later syncs do not write it. A program
-///   that only repeats the sync loses data.
-/// - The kernel itself writes back unsynced data beyond 8 MiB a file, and beyond 64 changes of names.
+/// - A 512-byte sector is written atomically. After a crash it holds the content that it had in the page
+///   cache at some point since the last fsync.
+/// - An unsynced write may be lost, preserved, or torn so that only some of its sectors are written.
+/// - An append may persist the new file length without the data, in which case the range reads as zeros.
+///   Synced bytes never turn into zeros.
+/// - If a truncation with `set_len` is lost, all later changes to that file are lost too.
+/// - Creating, renaming and removing a file become durable after [`File::sync`] or [`Disk::sync`]. Until then
+///   each of these operations can be lost independently of the file's content, but operations on the same
+///   name stay in order. Renames are atomic.
+/// - After a failed fsync, the dirty pages are marked clean, as on Linux. They can still be read, but later
+///   fsyncs do not write them, so a program that simply retries the fsync loses data.
+/// - The kernel writes data back by itself once a file has more than 8 MiB of unsynced data, or more than 64
+///   directory changes are pending.
 #[derive(Clone, Default)]
 pub struct Disk {
     state: Arc<Mutex<State>>,
 }
 
-/// Counters of a disk.
+/// Statistics about a disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DiskCounts {
-    /// Successful writes.
+    /// The number of successful writes.
     pub writes: u64,
-    /// Successful syncs, of files and of names.
+    /// The number of successful fsyncs, of files and of the directory.
     pub syncs: u64,
-    /// Failed syncs.
+    /// The number of failed fsyncs.
     pub failed_syncs: u64,
-    /// Unsynced bytes that power losses destroyed.
+    /// The number of unsynced bytes lost to power failures.
     pub lost_bytes: u64,
-    /// Power losses.
+    /// The number of power failures.
     pub crashes: u64,
 }
 
@@ -93,21 +99,21 @@ struct State {
     names: Names,
     files: BTreeMap<u64, Stored>,
     next_file: u64,
-    /// Counts processes. A [`File`] of an earlier process is dead.
+    /// A generation number that increases when the process exits, invalidating its [`File`] handles.
     process: u64,
     capacity: Option<u64>,
-    /// The used bytes when the disk was declared full.
+    /// The number of bytes in use when `set_full` was called, which then acts as a capacity.
     ceiling: Option<u64>,
-    /// Whether a full disk names a quota.
+    /// Whether a full disk reports `QuotaExceeded` instead of `StorageFull`.
     quota: bool,
-    /// Whether a full disk fails at the sync.
+    /// Whether running out of space is reported by the next fsync instead of by the write.
     is_late: bool,
     fails_sync: bool,
-    /// Whether the process has no descriptor for another file.
+    /// Whether the process has run out of file descriptors.
     is_exhausted: bool,
-    /// The bytes that the disk writes in a second.
+    /// The write throughput in bytes per second.
     speed: Option<u64>,
-    /// The bytes that were written since [`Disk::timed`] began.
+    /// The number of bytes written since the start of the current [`Disk::timed`] call.
     written: u64,
     /// The names that the process has locked.
     locked: BTreeSet<String>,
@@ -121,15 +127,18 @@ struct Stored {
 }
 
 impl Disk {
-    /// Creates an empty disk without a limit.
+    /// Creates an empty disk with unlimited capacity.
     pub fn new() -> Disk {
         Disk::default()
     }
 
-    /// Opens a file, and creates it if it does not exist. Names can contain any characters; there are no directories.
+    /// Opens a file, creating it if it does not exist. There are no directories, and a name may contain any
+    /// characters.
     ///
     /// # Errors
-    /// `InvalidInput` if the name is empty, and `EMFILE` after [`set_exhausted`](Disk::set_exhausted).
+    ///
+    /// Returns `InvalidInput` if the name is empty, and `EMFILE` after
+    /// [`set_exhausted`](Disk::set_exhausted).
     pub fn open(&self, name: &str) -> io::Result<File> {
         if name.is_empty() {
             return Err(io::Error::new(io::ErrorKind::InvalidInput, "cannot open a file with an empty name"));
@@ -146,20 +155,21 @@ impl Disk {
         Ok(File { disk: self.clone(), file, process })
     }
 
-    /// Whether a file with this name exists.
+    /// Returns `true` if a file with this name exists.
     pub fn exists(&self, name: &str) -> bool {
         self.lock().names.get(name).is_some()
     }
 
-    /// The names of all files, sorted.
+    /// Returns the names of all files, sorted.
     pub fn list(&self) -> Vec<String> {
         self.lock().names.list()
     }
 
-    /// Removes a file. Open handles to it still work.
+    /// Removes a file. Open handles to the file remain usable.
     ///
     /// # Errors
-    /// `NotFound` if it does not exist.
+    ///
+    /// Returns `NotFound` if the file does not exist.
     pub fn remove(&self, name: &str) -> io::Result<()> {
         let mut state = self.lock();
         if !state.names.remove(name) {
@@ -169,10 +179,11 @@ impl Disk {
         Ok(())
     }
 
-    /// Renames a file, and replaces an existing file `to`.
+    /// Renames a file, replacing `to` if it exists.
     ///
     /// # Errors
-    /// `NotFound` if the file `from` does not exist.
+    ///
+    /// Returns `NotFound` if `from` does not exist.
     pub fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         let mut state = self.lock();
         if !state.names.rename(from, to) {
@@ -182,10 +193,12 @@ impl Disk {
         Ok(())
     }
 
-    /// Makes all names durable, but no content, like a sync of a directory.
+    /// Makes all creations, renames and removals durable, like an fsync of a directory. File contents are not
+    /// synced.
     ///
     /// # Errors
-    /// `EIO` after [`fail_next_sync`](Disk::fail_next_sync).
+    ///
+    /// Returns `EIO` after [`fail_next_sync`](Disk::fail_next_sync).
     pub fn sync(&self) -> io::Result<()> {
         let mut state = self.lock();
         state.may_sync()?;
@@ -194,22 +207,25 @@ impl Disk {
         Ok(())
     }
 
-    /// Sets the capacity in bytes, or removes it with `None`.
+    /// Sets the capacity in bytes. `None` means unlimited.
     ///
-    /// A write beyond it fails with `StorageFull`. As on a real disk, the part that fits is written.
+    /// A write that exceeds the capacity fails with `StorageFull`. As on a real disk, the part that fits is
+    /// still written.
     pub fn set_capacity(&self, bytes: Option<u64>) {
         self.lock().capacity = bytes;
     }
 
-    /// Declares the disk full, or ends that. Files can be overwritten, but need removed bytes to grow.
+    /// Sets whether the disk is full. On a full disk, existing data can be overwritten, but a file can only
+    /// grow into space that has been freed since.
     pub fn set_full(&self, full: bool) {
         let mut state = self.lock();
         state.ceiling = full.then(|| state.used());
     }
 
-    /// Sets how many bytes the disk writes in a second, or removes the limit with `None`. A sync counts as 4 KiB.
+    /// Sets the write throughput in bytes per second. `None` means unlimited. An fsync costs as much as a 4
+    /// KiB write.
     ///
-    /// Work that a node gives to another thread ([`devts_rt::Runtime::blocking`]) ends that much later.
+    /// The limit delays the completion of work that is run with [`devts_rt::Runtime::blocking`].
     ///
     /// ```
     /// use devts_rt::Runtime;
@@ -225,7 +241,8 @@ impl Disk {
         self.lock().speed = bytes;
     }
 
-    /// Runs the work, and returns how long the disk takes for its writes.
+    /// Runs `work` and returns its result, along with the time that its writes take at the configured
+    /// throughput.
     pub(crate) fn timed<T>(&self, work: impl FnOnce() -> T) -> (T, Duration) {
         self.lock().written = 0;
         let result = work();
@@ -234,48 +251,53 @@ impl Disk {
         (result, Duration::from_micros(time))
     }
 
-    /// Sets whether writes to the full disk fail with `QuotaExceeded` instead of `StorageFull`, as for a user with a quota.
+    /// Sets whether writes to a full disk fail with `QuotaExceeded` instead of `StorageFull`.
     pub fn set_quota(&self, quota: bool) {
         self.lock().quota = quota;
     }
 
-    /// Sets whether the full disk takes writes and fails at the next sync, as over NFS. What does not fit is lost then.
+    /// Sets whether a full disk accepts writes and reports the error at the next fsync, as NFS does. The data
+    /// that did not fit is lost.
     pub fn set_late(&self, late: bool) {
         self.lock().is_late = late;
     }
 
-    /// Sets whether the process has used up its file descriptors. It cannot open any file then, and goes on with those that are open.
+    /// Sets whether the process has run out of file descriptors. If so, opening a file fails, but files that
+    /// are already open keep working.
     pub fn set_exhausted(&self, exhausted: bool) {
         self.lock().is_exhausted = exhausted;
     }
 
-    /// The number of used bytes.
+    /// Returns the number of bytes in use.
     pub fn used(&self) -> u64 {
         self.lock().used()
     }
 
-    /// Lets the next sync fail with `EIO`. Later syncs do not write its data either.
+    /// Makes the next fsync fail with `EIO`. Later fsyncs do not write the affected data either.
     pub fn fail_next_sync(&self) {
         self.lock().fails_sync = true;
     }
 
-    /// Simulates the end of the process: no data is lost, and all open [`File`]s fail from now on.
+    /// Simulates a process exit. No data is lost, but all open [`File`] handles become invalid.
     ///
-    /// Call it *before* you drop the tasks of the process, since a killed process runs no destructors.
+    /// Call this *before* dropping the process's tasks, because a killed process would not run its
+    /// destructors.
     pub fn detach(&self) {
         self.lock().detach();
     }
 
-    /// Runs the destructors of a killed process. A real one runs none, so what they write is gone afterwards.
+    /// Runs `destroy` and then rolls back its changes to the disk. This is used to drop the tasks of a killed
+    /// process, whose destructors would not run in reality.
     pub(crate) fn forget_changes(&self, destroy: impl FnOnce()) {
         let before = self.lock().clone();
         destroy();
         let mut state = self.lock();
         *state = before;
-        state.detach(); // a destructor may have passed on a file
+        state.detach(); // invalidate any handle that a destructor opened and leaked
     }
 
-    /// Simulates a power loss, as described at [`Disk`]. All open [`File`]s fail from now on.
+    /// Simulates a power loss, as described in the [`Disk`] documentation. All open [`File`] handles become
+    /// invalid.
     pub fn crash(&self, rng: &mut Rng) {
         let mut state = self.lock();
         let loss = match rng.below(4) {
@@ -290,13 +312,13 @@ impl Disk {
         state.detach();
     }
 
-    /// The counters of the disk.
+    /// Returns the disk's statistics.
     pub fn counts(&self) -> DiskCounts {
         self.lock().counts
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        // A poisoned lock is ignored: no call can leave the state half changed.
+        // Poisoning can be ignored, because no method leaves the state inconsistent.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -326,12 +348,12 @@ impl State {
         counted.map(|(_, stored)| stored.content.len()).sum()
     }
 
-    /// The number of bytes that may be used.
+    /// Returns the effective capacity in bytes.
     fn limit(&self) -> Option<u64> {
         self.capacity.into_iter().chain(self.ceiling).min()
     }
 
-    /// The length to which a file of this length can grow.
+    /// Returns the maximum length that a file of length `len` can grow to.
     fn longest(&self, len: u64) -> u64 {
         let limit = self.limit().filter(|_| !self.is_late);
         limit.map_or(LONGEST_FILE, |limit| len + limit.saturating_sub(self.used()))
@@ -401,7 +423,7 @@ impl State {
         self.collect();
     }
 
-    /// Removes files that cannot be opened any more, not even after a power loss.
+    /// Frees files that have no open handle and no name, and cannot regain a name after a power loss.
     fn collect(&mut self) {
         let names = &self.names;
         self.files.retain(|file, stored| stored.handles > 0 || names.may_have(*file));

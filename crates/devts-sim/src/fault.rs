@@ -1,4 +1,4 @@
-//! Faults of machines and of the network between them.
+//! Defines the faults that can be injected into machines and the network.
 
 mod check;
 mod nodes;
@@ -9,106 +9,113 @@ pub use check::FaultError;
 pub(crate) use check::{LONGEST, MAX_PER_MILLE};
 pub use nodes::{MachineId, Nodes};
 
-/// A fault, or the end of one.
+/// A fault to inject, or the repair of one.
 ///
-/// It prints as a line of a [`Plan`](crate::Plan). A fault that does not apply has no effect, for example killing a machine
-/// that is down. So steps of a plan can be removed freely.
+/// Its `Display` output uses the syntax of a [`Plan`](crate::Plan). A fault that is not applicable, such as
+/// killing a machine that is already down, has no effect. Any step can therefore be removed from a plan.
 ///
-/// `both` says whether the fault affects both directions, or only what `from` sends to `to`. A one-way cut also stops the
-/// acknowledgements of the other direction, so its streams stall once their windows are full.
+/// In network faults, `both` selects whether both directions are affected or only traffic from `from` to
+/// `to`. A one-way partition also blocks the acknowledgements for the opposite direction, so those streams
+/// stall once their windows are full.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[expect(missing_docs, reason = "the text of a variant names its fields")]
 pub enum Fault {
-    /// A partition: no packet passes between the two sides.
+    /// A network partition: all packets between the two sides are dropped.
     ///
-    /// New connections time out. Open ones stall without an error, and continue if the cut ends in time. Ends with
-    /// [`Fault::Mend`] or [`Fault::Heal`].
+    /// New connections time out. Open connections stall without an error, and resume if the partition is
+    /// repaired in time. Repaired by [`Fault::Mend`] or [`Fault::Heal`].
     Cut { from: Nodes, to: Nodes, both: bool },
-    /// Ends all cuts, delays, packet loss and flapping links. Machines, clocks and disks are unchanged.
+    /// Repairs all network faults: partitions, delays, packet loss and flapping links. Does not affect
+    /// machines, clocks or disks.
     Heal,
-    /// Ends all cuts, delays, packet loss and flapping between the two sides.
+    /// Repairs all partitions, delays, packet loss and flapping links between the two sides.
     Mend { from: Nodes, to: Nodes, both: bool },
-    /// A slow link: its latency, jitter and rate replace the world's settings.
+    /// A slow link, whose latency, jitter and bandwidth override the world's settings.
     ///
-    /// Bytes of a stream stay in order. Ends with [`Fault::Mend`], [`Fault::Heal`], or another `Slow`.
+    /// Bytes within a stream are never reordered. Lasts until a [`Fault::Mend`], a [`Fault::Heal`] or another
+    /// `Slow`.
     Slow {
         from: Nodes,
         to: Nodes,
         both: bool,
-        /// The lowest latency.
+        /// The minimum latency.
         latency: Duration,
-        /// The random time that is added to the latency, at most.
+        /// The maximum random delay that is added to the latency.
         jitter: Duration,
-        /// The bandwidth in bytes a second, `None` if unlimited.
+        /// The bandwidth in bytes per second, or `None` for unlimited.
         rate: Option<u64>,
     },
-    /// Packet loss with its effects on TCP: streams stall until the retransmission, and are reset after too many losses.
+    /// Packet loss, as seen through TCP: a stream stalls until the lost segment is retransmitted, and fails
+    /// after too many consecutive losses.
     ///
-    /// Ends with [`Fault::Mend`], [`Fault::Heal`], or another `Lose`.
+    /// Lasts until a [`Fault::Mend`], a [`Fault::Heal`] or another `Lose`.
     Lose {
         from: Nodes,
         to: Nodes,
         both: bool,
-        /// The share of lost packets, 1 to 100 %.
+        /// The percentage of packets to drop, from 1 to 100.
         percent: u8,
     },
-    /// Resets all open connections between the two sides. Bytes on their way are lost. New connections work.
+    /// Resets all open connections between the two sides, discarding data in flight. New connections are
+    /// unaffected.
     Reset { from: Nodes, to: Nodes },
-    /// Kills the process of a machine. Its kernel closes the connections and refuses new ones.
+    /// Kills the process on a machine. The kernel closes its connections and refuses new ones.
     ///
-    /// Written data survives, synced or not. Ends with [`Fault::Start`].
+    /// All written data survives, whether it was synced or not. Use [`Fault::Start`] to restart the machine.
     Kill { node: MachineId },
-    /// A power loss. Connections stay half open at the peers, and new ones time out.
+    /// A power loss. Peers are left with half-open connections, and new connections time out.
     ///
-    /// Unsynced writes are lost completely or in part. Ends with [`Fault::Start`].
+    /// Unsynced writes may be lost or torn. Use [`Fault::Start`] to restart the machine.
     PowerOff { node: MachineId },
-    /// Starts a killed or powered-off machine with its disk. The caller starts the process on it.
+    /// Restarts a killed or powered-off machine with its existing disk. The caller is responsible for
+    /// starting a process on it.
     Start { node: MachineId },
-    /// Suspends the process (SIGSTOP) for some time.
+    /// Suspends the process for `time`, like `SIGSTOP`.
     ///
-    /// Meanwhile its kernel accepts connections and bytes until the buffers are full, and its clocks continue.
+    /// The kernel keeps accepting connections and data until its buffers are full, and the machine's clocks
+    /// keep running.
     Pause { node: MachineId, time: Duration },
-    /// An overloaded processor: each time a task is woken, it runs up to `delay` late.
+    /// CPU starvation: for the duration `time`, every task wake-up is delayed by up to `delay`.
     Starve {
         node: MachineId,
-        /// The longest delay of a task.
+        /// The maximum scheduling delay.
         delay: Duration,
         time: Duration,
     },
-    /// The clocks of a machine, the monotonic one included, run fast or slow. Its timers follow them.
+    /// Clock drift: the machine's wall and monotonic clocks run fast or slow, and so do its timers.
     ///
-    /// Ends with a rate of 0, which does not correct the accumulated difference.
+    /// A rate of 0 stops the drift but does not correct the accumulated offset.
     ClockRate {
         node: MachineId,
-        /// The error in thousandths: 10 is 1 % fast, -10 is 1 % slow, 0 is correct.
+        /// The drift in parts per thousand: 10 is 1 % fast, -10 is 1 % slow, and 0 is accurate.
         per_mille: i32,
     },
-    /// Sets the wall clock of a machine forwards or back. The monotonic clock does not change.
+    /// Steps the machine's wall clock forwards or backwards. The monotonic clock is unaffected.
     WallJump {
         node: MachineId,
-        /// The change in milliseconds, negative for back.
+        /// The step in milliseconds. Negative values set the clock back.
         by_ms: i64,
     },
     /// The disk is full: writes that need more space fail with `StorageFull`. Reading and overwriting still work.
     ///
-    /// Ends with `full: false`.
+    /// Use `full: false` to free the disk again.
     DiskFull { node: MachineId, full: bool },
-    /// A flapping link: cut for `down`, then usable for `up`, and so on.
+    /// A flapping link, which alternates between being down for `down` and up for `up`.
     ///
-    /// Ends after `time`, or with [`Fault::Mend`] or [`Fault::Heal`]. The link works then.
+    /// The link recovers after `time`, or on a [`Fault::Mend`] or [`Fault::Heal`].
     Flap {
         from: Nodes,
         to: Nodes,
-        /// How long it works each time.
+        /// How long the link is up in each cycle.
         up: Duration,
-        /// How long it is cut each time.
+        /// How long the link is down in each cycle.
         down: Duration,
         time: Duration,
     },
 }
 
 impl Fault {
-    /// Cuts the network between the two sides, in both directions.
+    /// Partitions the two sides from each other in both directions.
     ///
     /// ```
     /// use devts_sim::{Fault, MachineId};
@@ -120,20 +127,20 @@ impl Fault {
         Fault::Cut { from: a.into(), to: b.into(), both: true }
     }
 
-    /// Cuts one direction: what `from` sends does not reach `to`.
+    /// Creates an asymmetric partition, which drops traffic from `from` to `to`.
     pub fn one_way(from: impl Into<Nodes>, to: impl Into<Nodes>) -> Fault {
         Fault::Cut { from: from.into(), to: to.into(), both: false }
     }
 
-    /// Cuts one machine off from all others, in a world with this many machines.
+    /// Partitions `node` from all other machines, given the total number of `machines`.
     pub fn isolate(node: MachineId, machines: usize) -> Fault {
         let alone = Nodes::from(node);
         Fault::Cut { to: alone.others(machines), from: alone, both: true }
     }
 
-    /// Cuts the network into a ring, in which each machine reaches only its two neighbours.
+    /// Partitions the network into a ring, in which each machine can reach only its two neighbours.
     ///
-    /// Empty for fewer than four machines, which are all neighbours.
+    /// Returns no faults for fewer than four machines, because they are all neighbours.
     ///
     /// ```
     /// use devts_sim::Fault;
@@ -146,12 +153,13 @@ impl Fault {
         cut_unless(machines, neighbours)
     }
 
-    /// Cuts the network into a chain: n1 - n2 - n3 and so on. Empty for fewer than three machines.
+    /// Partitions the network into a chain: n1 - n2 - n3 and so on. Returns no faults for fewer than three
+    /// machines.
     pub fn chain(machines: usize) -> Vec<Fault> {
         cut_unless(machines, |a, b| b - a == 1)
     }
 
-    /// Ends all network faults between the two sides.
+    /// Repairs all network faults between the two sides.
     pub fn mend(a: impl Into<Nodes>, b: impl Into<Nodes>) -> Fault {
         Fault::Mend { from: a.into(), to: b.into(), both: true }
     }
@@ -161,7 +169,7 @@ impl Fault {
         Fault::Slow { from: a.into(), to: b.into(), both: true, latency, jitter: Duration::ZERO, rate: None }
     }
 
-    /// Loses this percentage of packets between the two sides, in both directions.
+    /// Drops this percentage of the packets between the two sides, in both directions.
     pub fn lose(percent: u8, a: impl Into<Nodes>, b: impl Into<Nodes>) -> Fault {
         Fault::Lose { from: a.into(), to: b.into(), both: true, percent }
     }
@@ -171,12 +179,12 @@ impl Fault {
         Fault::Reset { from: a.into(), to: b.into() }
     }
 
-    /// Kills the process of a machine. Its kernel keeps running.
+    /// Kills the process on a machine. The kernel keeps running.
     pub fn kill(node: MachineId) -> Fault {
         Fault::Kill { node }
     }
 
-    /// Cuts the power of a machine, which loses unsynced data.
+    /// Powers off a machine, which may lose unsynced data.
     pub fn power_off(node: MachineId) -> Fault {
         Fault::PowerOff { node }
     }
@@ -186,12 +194,12 @@ impl Fault {
         Fault::Start { node }
     }
 
-    /// Suspends the process of a machine for some time.
+    /// Suspends the process on a machine for `time`.
     pub fn pause(node: MachineId, time: Duration) -> Fault {
         Fault::Pause { node, time }
     }
 
-    /// The first word of the fault's line in a plan.
+    /// Returns the keyword that introduces this fault in a plan.
     pub fn verb(&self) -> &'static str {
         match self {
             Fault::Cut { .. } => "cut",
@@ -212,7 +220,8 @@ impl Fault {
         }
     }
 
-    /// All machines that the fault names. None for [`Fault::Heal`], which affects all.
+    /// Returns the machines that the fault names. The set is empty for [`Fault::Heal`], which applies to all
+    /// machines.
     pub fn nodes(&self) -> Nodes {
         match (self.link(), self.node()) {
             (Some((from, to, _)), _) => from.iter().chain(to.iter()).collect(),
@@ -221,7 +230,8 @@ impl Fault {
         }
     }
 
-    /// The two sides of a network fault, and whether it affects both directions.
+    /// Returns the two sides of a network fault and whether it affects both directions, or `None` for other
+    /// faults.
     pub fn link(&self) -> Option<(&Nodes, &Nodes, bool)> {
         match self {
             Fault::Cut { from, to, both }
@@ -233,7 +243,7 @@ impl Fault {
         }
     }
 
-    /// The machine of a fault that affects a single one.
+    /// Returns the affected machine, or `None` for network faults.
     pub fn node(&self) -> Option<MachineId> {
         match self {
             Fault::Kill { node }
@@ -248,7 +258,7 @@ impl Fault {
         }
     }
 
-    /// The duration of a fault that ends by itself, zero for all others.
+    /// Returns the duration of a fault that expires on its own, or zero for any other fault.
     pub fn time(&self) -> Duration {
         match self {
             Fault::Pause { time, .. } | Fault::Starve { time, .. } | Fault::Flap { time, .. } => *time,
@@ -257,7 +267,8 @@ impl Fault {
     }
 }
 
-/// Cuts all pairs of machines for which `joined(a, b)` is false, with `a < b`. One fault for each `a`.
+/// Returns partitions that disconnect every pair `a < b` for which `joined(a, b)` is false, as one fault per
+/// `a`.
 fn cut_unless(machines: usize, joined: impl Fn(usize, usize) -> bool) -> Vec<Fault> {
     let beyond =
         |a: usize| -> Nodes { (a + 1..machines).filter(|&b| !joined(a, b)).map(MachineId).collect() };

@@ -1,4 +1,4 @@
-//! Random fault plans: which kinds of faults occur, how often, and on how many machines at once.
+//! Configures random fault plans: which kinds of faults occur, how often, and on how many machines at once.
 
 mod draw;
 
@@ -8,10 +8,10 @@ use std::time::Duration;
 use crate::plan::Plan;
 use draw::Draft;
 
-/// The kinds of faults in generated plans.
+/// Selects the kinds of faults that randomly generated plans may contain.
 ///
-/// Each random seed uses only some of the enabled kinds, since many plans with few kinds find more bugs than plans with all at
-/// once (swarm testing, Groce et al. 2012).
+/// Each random seed uses only a subset of the enabled kinds, because many plans with a few kinds each find
+/// more bugs than plans that mix all kinds (swarm testing, Groce et al. 2012).
 ///
 /// ```
 /// use std::time::Duration;
@@ -30,7 +30,7 @@ pub struct Faults {
     most_down: Option<usize>,
 }
 
-/// A kind of fault, together with its end.
+/// A kind of fault. Generating one also generates the step that repairs it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum FaultKind {
     Split,
@@ -67,41 +67,43 @@ const CRASHES: &[FaultKind] = &[FaultKind::Crash, FaultKind::CrashStorm, FaultKi
 const CLOCKS: &[FaultKind] = &[FaultKind::ClockRate, FaultKind::WallJump];
 
 impl Faults {
-    /// No faults. Enable the wanted kinds with the other methods.
+    /// Disables all faults. Use the other methods to enable individual kinds.
     pub fn none() -> Faults {
         Faults { kinds: BTreeSet::new(), every: Duration::from_secs(20), most_down: None }
     }
 
-    /// All kinds of faults.
+    /// Enables all kinds of faults.
     pub fn all() -> Faults {
         Faults::network().crashes(true).power(true).pauses(true).starvation(true).clocks(true).disks(true)
     }
 
-    /// All network faults, and no faults of single machines.
+    /// Enables all network faults and no machine faults.
     pub fn network() -> Faults {
         Faults::only_partitions().one_way(true).flaps(true).loss(true).slow(true).resets(true)
     }
 
-    /// Only partitions, of every kind.
+    /// Enables only partitions, in all their topologies.
     pub fn only_partitions() -> Faults {
         Faults::none().partitions(true)
     }
 
-    /// Only crashes of processes, which start again.
+    /// Enables only process crashes, each followed by a restart.
     pub fn only_crashes() -> Faults {
         Faults::none().crashes(true)
     }
 
-    /// Enables partitions of 1 to 60 seconds.
+    /// Enables partitions that last 1 to 60 seconds.
     ///
-    /// They cut the cluster in halves, one machine from the rest, or two machines from each other; they leave one machine that
-    /// reaches both sides, a ring, or a chain. Above 20 machines, a ring or a chain has 20 groups.
+    /// A partition splits the cluster in two (optionally with a bridge machine that can reach both sides),
+    /// isolates one machine, disconnects one pair, or leaves a ring or a chain. With more than 20 machines, a
+    /// ring or chain is formed from 20 groups of machines.
     #[must_use]
     pub fn partitions(self, on: bool) -> Faults {
         self.set(PARTITIONS, on)
     }
 
-    /// Enables cuts of one direction. Without it, packet loss and delays also affect both directions.
+    /// Enables asymmetric partitions. If this is disabled, packet loss and delays are always symmetric as
+    /// well.
     #[must_use]
     pub fn one_way(self, on: bool) -> Faults {
         self.set(&[FaultKind::OneWay], on)
@@ -131,60 +133,62 @@ impl Faults {
         self.set(&[FaultKind::Reset], on)
     }
 
-    /// Enables crashes of processes, which start again with their disk within a minute.
+    /// Enables process crashes. A crashed process restarts with its disk within a minute.
     ///
-    /// One process crashes once or repeatedly, or several crash at once.
+    /// This covers single crashes, crash loops, and several processes crashing at once.
     #[must_use]
     pub fn crashes(self, on: bool) -> Faults {
         self.set(CRASHES, on)
     }
 
-    /// Enables power losses. The machines lose their unsynced data, and start again.
+    /// Enables power losses, in which a machine may lose unsynced data and later restarts.
     #[must_use]
     pub fn power(self, on: bool) -> Faults {
         self.set(&[FaultKind::PowerOff], on)
     }
 
-    /// Enables processes that are suspended for up to 20 seconds.
+    /// Enables process pauses of up to 20 seconds.
     #[must_use]
     pub fn pauses(self, on: bool) -> Faults {
         self.set(&[FaultKind::Pause], on)
     }
 
-    /// Enables overloaded machines, whose tasks run up to 3 seconds late for up to half a minute.
+    /// Enables CPU starvation, which delays a machine's tasks by up to 3 seconds for up to 30 seconds.
     #[must_use]
     pub fn starvation(self, on: bool) -> Faults {
         self.set(&[FaultKind::Starve], on)
     }
 
-    /// Enables clock errors: clocks that run up to 1/12 fast or slow, as while NTP corrects them, and wall clocks that jump by up to a day.
+    /// Enables clock faults: drift of up to 1/12, as during an NTP slew, and wall clock jumps of up to a day.
     #[must_use]
     pub fn clocks(self, on: bool) -> Faults {
         self.set(CLOCKS, on)
     }
 
-    /// Enables disks that are full for some time.
+    /// Enables temporarily full disks.
     #[must_use]
     pub fn disks(self, on: bool) -> Faults {
         self.set(&[FaultKind::DiskFull], on)
     }
 
-    /// Sets the average time between two faults. Default: 20 s, minimum: 100 ms.
+    /// Sets the average interval between faults. Defaults to 20 s. The minimum is 100 ms.
     #[must_use]
     pub fn every(self, pause: Duration) -> Faults {
         Faults { every: pause, ..self }
     }
 
-    /// Sets how many machines can be down or paused at once. Default: a minority, but at least one.
+    /// Sets how many machines may be down or paused at the same time. Defaults to the largest minority, but
+    /// at least one.
     #[must_use]
     pub fn most_down(self, machines: usize) -> Faults {
         Faults { most_down: Some(machines), ..self }
     }
 
-    /// Generates the plan of a random seed, for a world with this many machines.
+    /// Generates the plan for a random seed and a world with the given number of machines.
     ///
-    /// All faults end before `during`: the network is healed, all machines run, clocks are correct, and disks have space. Only
-    /// running machines are killed or paused. Network faults can overlap.
+    /// All faults are repaired within `during`: by then the network is healed, all machines are running, no
+    /// clock drifts, and no disk is full. Only running machines are killed or paused. Network faults may
+    /// overlap.
     pub fn plan(&self, seed: u64, machines: usize, during: Duration) -> Plan {
         Draft::new(self, seed, machines, during).plan()
     }

@@ -1,7 +1,12 @@
-//! The simulated runtime of devts: virtual time, network, crashes and disks for a whole cluster on one thread.
+//! A deterministic simulated runtime for devts, which runs a whole cluster on one thread with virtual time, a
+//! simulated network and disks, and injected crashes.
 //!
-//! Everything follows from one random seed, so each run can be repeated exactly. Nodes run unchanged. `devts::sim` builds on
-//! this crate: it starts nodes, checks their events and reports failures.
+//! All nondeterminism is derived from one random seed, so every run can be reproduced exactly. Nodes run
+//! unmodified.
+//!
+//! Most users should start with `devts::sim`, which builds on this crate to start nodes, check event delivery
+//! and report failures. Use this crate directly for lower-level control: a [`World`] contains [`Machine`]s,
+//! each with a [`Disk`], and a [`Plan`] schedules [`Fault`]s.
 
 pub mod check;
 mod disk;

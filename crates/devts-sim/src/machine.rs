@@ -1,4 +1,4 @@
-//! A simulated machine: the runtime for the nodes on it.
+//! Implements `Runtime` for a simulated machine.
 
 use crate::disk::{Disk, Folder};
 use crate::fault::MachineId;
@@ -19,10 +19,10 @@ use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-/// A machine in one of its lives, from a start to the next crash. Nodes use it as their runtime.
+/// A handle to one boot of a simulated machine. Nodes use it as their runtime.
 ///
-/// After the crash this handle is dead: new tasks are dropped. [`start`](Machine::start) returns the
-/// handle of the next life.
+/// The handle is valid until the machine crashes. After that, tasks spawned through it are dropped
+/// immediately. Call [`start`](Machine::start) to restart the machine and obtain a new handle.
 ///
 /// ```
 /// use devts_rt::Runtime;
@@ -37,7 +37,7 @@ pub struct Machine {
     pub(crate) shared: Arc<Shared>,
     pub(crate) id: usize,
     pub(crate) life: u32,
-    /// What the monotonic clock of this handle showed at the start of the world.
+    /// The offset of this handle's monotonic clock: its reading at the start of the world.
     pub(crate) clock: Nanos,
 }
 
@@ -48,42 +48,47 @@ impl fmt::Debug for Machine {
 }
 
 impl Machine {
-    /// The number of the machine, in the order in which machines were added.
+    /// Returns the id of the machine. Ids are assigned in the order in which machines are added.
     pub fn id(&self) -> MachineId {
         MachineId(self.id)
     }
 
-    /// The name of the machine, which other machines can resolve.
+    /// Returns the machine's host name, which other machines can resolve.
     pub fn machine_name(&self) -> String {
         self.shared.with(|state| state.machines[self.id].name.clone())
     }
 
-    /// The address of the machine: 127.0.0.1 for the first, 127.0.0.2 for the second, and so on.
+    /// Returns the machine's IP address: 127.0.0.1 for the first machine, 127.0.0.2 for the second, and so
+    /// on.
     ///
-    /// Listening on any other loopback address means this one.
+    /// Listening on 127.0.0.1 or on the unspecified address binds to this address.
     pub fn ip(&self) -> IpAddr {
         ip_of(self.id)
     }
 
-    /// The disk of the machine, which survives crashes.
+    /// Returns the machine's disk, which survives crashes.
     pub fn disk(&self) -> Disk {
         self.shared.with(|state| state.machines[self.id].disk.clone())
     }
 
-    /// Whether this life of the machine has not ended.
+    /// Returns `true` if the machine has not crashed since this handle was obtained.
     pub fn is_up(&self) -> bool {
         self.shared.with(|state| state.lives(self.id, self.life))
     }
 
-    /// A handle whose monotonic clock began up to 30 days before the world, as that of a real process has nothing to do with those of others.
+    /// Returns a handle whose monotonic clock has a random offset of up to 30 days.
+    ///
+    /// The monotonic clocks of real processes are unrelated, so this exposes code that compares their
+    /// readings.
     pub fn with_own_clock(&self) -> Machine {
         const LONGEST: Nanos = 30 * 24 * 3600 * 1_000_000_000;
-        // Drawn from a copy, so runs are the same whether anybody reads the clock or not.
+        // Draw from a clone of the RNG, so that calling this method does not change the rest of the run.
         let mut rng = self.shared.with(|state| state.machines[self.id].rng.clone());
         Machine { clock: rng.below(LONGEST), ..self.clone() }
     }
 
-    /// Starts the machine after a crash, and returns the handle of its new life. Has no effect on a running machine.
+    /// Restarts the machine after a crash and returns a handle to the new boot. Has no effect on a running
+    /// machine.
     pub fn start(&self) -> Machine {
         let life = self.shared.with(|state| state.start(self.id));
         Machine { life, ..self.clone() }
@@ -94,7 +99,8 @@ impl Machine {
     }
 }
 
-/// Spawns a task on a machine's life or outside of all machines. Returns the future if that life has ended.
+/// Spawns a task on one incarnation of a machine, or outside of any machine. Returns the future if that
+/// incarnation has crashed.
 pub(crate) fn spawn(
     shared: &Arc<Shared>,
     machine: Option<(usize, u32)>,
@@ -145,8 +151,8 @@ impl Runtime for Machine {
         Duration::from_nanos(self.shared.with(|state| state.machines[self.id].wall(state.now)))
     }
 
-    /// Runs the work on the world's thread a little later. The work itself takes no virtual time, apart from what a [slow disk](Disk::set_speed)
-    /// needs for its writes.
+    /// Runs the work on the world's thread after a short random delay. The work itself takes no virtual time,
+    /// except for its writes to a [slow disk](Disk::set_speed).
     fn blocking(&self, work: Box<dyn FnOnce() + Send + 'static>) -> BoxFuture<()> {
         self.here("blocking work was started");
         let done = Arc::new(Mutex::new(Done::default()));
@@ -182,7 +188,7 @@ impl Runtime for Machine {
         }))
     }
 
-    /// At once, so that a run does not depend on what is logged.
+    /// Runs the work immediately, so that logging does not affect the schedule.
     fn logging(&self, work: Box<dyn FnOnce() + Send + 'static>) {
         work();
     }
@@ -217,16 +223,16 @@ struct Done {
     waker: Option<Waker>,
 }
 
-/// Converts a duration, and limits it to the end of virtual time.
+/// Converts a duration to nanoseconds, saturating at `NEVER`.
 pub(crate) fn nanos(duration: Duration) -> Nanos {
     Nanos::try_from(duration.as_nanos()).unwrap_or(Nanos::MAX)
 }
 
-/// A sleep on the clock of a machine, or on virtual time.
+/// A future that sleeps on a machine's clock, or on the world's clock if `machine` is `None`.
 pub(crate) struct Sleep {
     pub(crate) shared: Arc<Shared>,
     pub(crate) machine: Option<(usize, u32)>,
-    /// The end of the sleep on that clock.
+    /// The deadline on that clock.
     pub(crate) until: Nanos,
     pub(crate) armed: Option<(u32, u32)>,
 }

@@ -1,4 +1,4 @@
-//! Fault plans: faults with times, and their text form with one line for each step.
+//! Defines fault plans, which schedule faults in virtual time, and their line-based text format.
 
 mod left;
 mod print;
@@ -16,15 +16,15 @@ pub use words::Reason;
 
 /// A fault plan: a list of faults, sorted by time.
 ///
-/// The text form has one line for each step. `A from B` affects both directions, `A to B` only what A sends. `others` means all
-/// other machines. `#` begins a comment.
+/// In the text format, each line is one step. `A from B` affects both directions, while `A to B` affects only
+/// traffic from A to B. `others` stands for all other machines, and `#` starts a comment.
 ///
 /// ```
 /// use std::time::Duration;
 /// use devts_sim::{Fault, MachineId, Plan};
 ///
 /// let plan = Plan::parse(
-///     "at 10s  cut n1,n2 from others   # a minority is alone
+///     "at 10s  cut n1,n2 from others   # isolate a minority
 ///      at 15s  kill n4
 ///      at 16s  start n4
 ///      at 30s  heal",
@@ -43,7 +43,7 @@ pub use words::Reason;
 /// # Ok::<(), devts_sim::PlanError>(())
 /// ```
 ///
-/// All kinds of lines:
+/// The following example shows every kind of step:
 ///
 /// ```
 /// # devts_sim::Plan::parse("
@@ -73,11 +73,11 @@ pub use words::Reason;
 /// ```
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Plan {
-    /// The steps, sorted by time. Steps of the same time happen in this order.
+    /// The steps, sorted by time. Steps with the same time are applied in the order listed.
     pub steps: Vec<Step>,
 }
 
-/// A fault and its time.
+/// A fault and the time at which it is applied.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Step {
     /// The virtual time since the start of the run.
@@ -92,14 +92,14 @@ impl Plan {
         Plan::default()
     }
 
-    /// Adds a step. Steps of the same time happen in the order in which they were added.
+    /// Adds a step. Steps with the same time are applied in the order in which they were added.
     #[must_use]
     pub fn at(mut self, at: Duration, fault: Fault) -> Plan {
         self.insert(at, fault);
         self
     }
 
-    /// Adds several faults at one time, for example those of [`Fault::ring`].
+    /// Adds several faults at the same time, for example those returned by [`Fault::ring`].
     #[must_use]
     pub fn all_at(mut self, at: Duration, faults: impl IntoIterator<Item = Fault>) -> Plan {
         for fault in faults {
@@ -108,22 +108,24 @@ impl Plan {
         self
     }
 
-    /// Inserts a step behind those of the same time.
+    /// Inserts a step after any existing steps with the same time.
     pub(crate) fn insert(&mut self, at: Duration, fault: Fault) {
         let place = self.steps.partition_point(|step| step.at <= at);
         self.steps.insert(place, Step { at, fault });
     }
 
-    /// The end of the plan: the time of the last step, or the end of a fault that lasts longer.
+    /// Returns the time at which the plan is complete: when its last step is applied or its last timed fault
+    /// expires, whichever is later.
     pub fn ends(&self) -> Duration {
         let end = |step: &Step| step.at.saturating_add(step.fault.time());
         self.steps.iter().map(end).max().unwrap_or_default()
     }
 
-    /// Checks that all steps are possible in a world with this many machines, and are sorted by time.
+    /// Checks that the steps are sorted by time and valid for a world with the given number of machines.
     ///
     /// # Errors
-    /// The first wrong step.
+    ///
+    /// Returns an error for the first invalid step.
     pub fn check(&self, machines: usize) -> Result<(), StepError> {
         let mut before = Duration::ZERO;
         for (place, step) in self.steps.iter().enumerate() {
@@ -140,10 +142,11 @@ impl Plan {
         Ok(())
     }
 
-    /// Parses the text form, for a world with this many machines.
+    /// Parses a plan from text, for a world with the given number of machines.
     ///
     /// # Errors
-    /// The first wrong line, with its number and what to change.
+    ///
+    /// Returns an error for the first invalid line, with its line number and a suggested fix.
     ///
     /// ```
     /// let error = devts_sim::Plan::parse("at 1s kill n1\nat 2s strat n1", 3).unwrap_err();
@@ -154,14 +157,14 @@ impl Plan {
     }
 }
 
-/// A wrong step of a plan.
+/// The error returned by [`Plan::check`] for an invalid step.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StepError {
     /// The index in [`Plan::steps`].
     pub place: usize,
-    /// The text form of the step.
+    /// The step in the text format.
     pub text: String,
-    /// What is wrong with it.
+    /// Why the step is invalid.
     pub reason: Reason,
 }
 

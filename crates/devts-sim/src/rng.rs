@@ -1,16 +1,16 @@
-//! The random generator of a run.
+//! Provides the seeded random number generator that drives a run.
 
-/// A fast random generator with a 64-bit seed (splitmix64). Not for secrets.
+/// A fast pseudorandom number generator with a 64-bit seed (SplitMix64). It is not cryptographically secure.
 #[derive(Clone, Debug)]
 pub struct Rng(u64);
 
 impl Rng {
-    /// Creates a generator. Equal seeds give equal sequences.
+    /// Creates a generator. The same seed always produces the same sequence.
     pub fn new(seed: u64) -> Rng {
         Rng(seed)
     }
 
-    /// The next random number.
+    /// Returns the next random number.
     pub fn next_u64(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
         let mut z = self.0;
@@ -19,18 +19,18 @@ impl Rng {
         z ^ (z >> 31)
     }
 
-    /// A random number below `bound`, which must be at least 1.
+    /// Returns a random number in `0..bound`. `bound` must be at least 1.
     pub fn below(&mut self, bound: u64) -> u64 {
-        debug_assert!(bound > 0, "`bound` is 0: no number is below it");
+        debug_assert!(bound > 0, "`bound` must be at least 1");
         ((u128::from(self.next_u64()) * u128::from(bound)) >> 64) as u64
     }
 
-    /// `true` with this probability in percent.
+    /// Returns `true` with a probability of `percent` percent.
     pub fn percent(&mut self, percent: u64) -> bool {
         self.below(100) < percent
     }
 
-    /// Splits off a generator for a part of the run. What that part draws does not change the numbers of others.
+    /// Derives an independent generator. Drawing from the new generator does not affect this one.
     pub fn fork(&mut self) -> Rng {
         Rng(self.next_u64())
     }

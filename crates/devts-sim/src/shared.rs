@@ -1,5 +1,7 @@
-//! The state of a world, which all its handles share behind one lock. A world has one thread, so the lock is never held when it is taken. A wake-up
-//! from another thread is detected and ends the run.
+//! Holds the state that all handles to a world share, behind a single mutex.
+//!
+//! A world is single-threaded, so the mutex is never contended. Any use from another thread is detected and
+//! fails the run.
 
 use crate::disk::Disk;
 use crate::net::Net;
@@ -15,14 +17,14 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::Waker;
 use std::time::Duration;
 
-/// The wall time at the start of a world: 2026-01-01 00:00 UTC.
+/// The wall clock time at the start of every world: 2026-01-01 00:00 UTC.
 const EPOCH: Nanos = 1_767_225_600 * 1_000_000_000;
 
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// A unique number of the calling thread. Cheaper to compare than a `ThreadId`.
+/// Returns a unique number for the calling thread, which is cheaper to compare than a `ThreadId`.
 #[inline]
 fn this_thread() -> u64 {
     static NEXT: AtomicU64 = AtomicU64::new(1);
@@ -37,7 +39,7 @@ fn this_thread() -> u64 {
     })
 }
 
-/// The shared part of a world.
+/// The state shared by all handles to a world.
 pub(crate) struct Shared {
     thread: u64,
     state: Mutex<State>,
@@ -63,12 +65,12 @@ impl Shared {
         }
     }
 
-    /// The virtual time since the start of the world.
+    /// Returns the virtual time since the start of the world.
     pub(crate) fn now(&self) -> Duration {
         Duration::from_nanos(self.with(|state| state.now))
     }
 
-    /// Calls `act` with the state, and afterwards wakes tasks without holding the lock.
+    /// Calls `act` with the state locked, then wakes any pending tasks after releasing the lock.
     #[inline]
     pub(crate) fn with<R>(&self, act: impl FnOnce(&mut State) -> R) -> R {
         let mut state = lock(&self.state);
@@ -79,17 +81,18 @@ impl Shared {
         result
     }
 
-    /// Releases the lock, and then calls and drops wakers.
+    /// Releases the lock before waking and dropping wakers, since either can re-enter the world.
     #[inline(never)]
     fn release(&self, mut state: MutexGuard<'_, State>) {
         let (mut woken, waste) = (std::mem::take(&mut state.woken), std::mem::take(&mut state.waste));
         drop(state);
         woken.drain(..).for_each(Waker::wake);
         drop(waste);
-        lock(&self.state).woken = woken; // its memory serves the next step
+        lock(&self.state).woken = woken; // reuse the allocation
     }
 
-    /// Unless this is the world's thread, the run will fail with [`Stuck::Foreign`](crate::Stuck::Foreign).
+    /// Records a call from any thread other than the world's, which makes the run fail with
+    /// [`Stuck::Foreign`](crate::Stuck::Foreign).
     #[inline]
     pub(crate) fn must_be_here(&self, what: &str, machine: Option<usize>) {
         if self.thread != this_thread() {
@@ -113,34 +116,36 @@ impl Shared {
         !lock(&self.foreign).is_empty()
     }
 
-    /// Descriptions of calls from other threads.
+    /// Returns descriptions of the calls made from other threads.
     pub(crate) fn foreign(&self) -> Vec<String> {
         lock(&self.foreign).clone()
     }
 }
 
-/// One machine.
+/// The state of one machine.
 #[derive(Debug)]
 pub(crate) struct MachineState {
     pub(crate) name: String,
-    /// Counts starts. Tasks and streams of earlier lives are dead.
+    /// The incarnation number, incremented on each start. Tasks and streams of earlier incarnations are
+    /// invalid.
     pub(crate) life: u32,
     pub(crate) up: bool,
-    /// It has no power, so its kernel does not answer.
+    /// Whether the machine is powered off, so that its kernel does not respond to packets.
     pub(crate) silent: bool,
     pub(crate) rng: Rng,
     pub(crate) disk: Disk,
     pub(crate) next_port: u16,
-    /// Its clock showed `clock.1` at the virtual time `clock.0`, and is `per_mille` fast since then.
+    /// The virtual time and the local clock reading at the last rate change. Since then the clock has drifted
+    /// by `per_mille`.
     clock: (Nanos, Nanos),
     pub(crate) per_mille: i64,
     pub(crate) wall_offset: i64,
     pub(crate) paused_until: Nanos,
-    /// Ready tasks that wait for the end of the pause.
+    /// Runnable tasks that are deferred until the machine is resumed.
     pub(crate) held: Vec<TaskId>,
-    /// The end of an overload, and the longest delay of its tasks.
+    /// The time at which CPU starvation stops, and the maximum scheduling delay until then.
     pub(crate) starved: (Nanos, Nanos),
-    /// Delayed tasks that can run now.
+    /// Starved tasks whose delay has elapsed.
     fed: Vec<TaskId>,
 }
 
@@ -164,18 +169,18 @@ impl MachineState {
         }
     }
 
-    /// Its monotonic clock at a virtual time.
+    /// Returns the reading of the machine's monotonic clock at virtual time `now`.
     pub(crate) fn local(&self, now: Nanos) -> Nanos {
         let (from, at) = self.clock;
         at + scaled(now - from, 1000 + self.per_mille, 1000)
     }
 
-    /// Its wall clock at a virtual time.
+    /// Returns the reading of the machine's wall clock at virtual time `now`.
     pub(crate) fn wall(&self, now: Nanos) -> Nanos {
         (EPOCH + self.local(now)).saturating_add_signed(self.wall_offset)
     }
 
-    /// The virtual time at which its monotonic clock reaches `local`.
+    /// Returns the virtual time at which the machine's monotonic clock will reach `local`.
     pub(crate) fn when(&self, now: Nanos, local: Nanos) -> Nanos {
         let left = local.saturating_sub(self.local(now));
         if self.per_mille == 0 {
@@ -185,18 +190,18 @@ impl MachineState {
         now.saturating_add(Nanos::try_from(scaled).unwrap_or(NEVER))
     }
 
-    /// Lets a delayed task run once.
+    /// Allows a starved task to be polled once.
     pub(crate) fn feed(&mut self, task: TaskId) {
         self.fed.push(task);
     }
 
-    /// Whether a delayed task can run now.
+    /// Returns whether a starved task may be polled now, and consumes that permission.
     pub(crate) fn fed(&mut self, task: TaskId) -> bool {
         let place = self.fed.iter().position(|known| *known == task);
         place.map(|place| self.fed.swap_remove(place)).is_some()
     }
 
-    /// Changes the rate of its clock.
+    /// Changes the drift of the machine's clock.
     pub(crate) fn set_rate(&mut self, now: Nanos, per_mille: i64) {
         self.clock = (now, self.local(now));
         self.per_mille = per_mille;
@@ -210,7 +215,7 @@ fn scaled(time: Nanos, by: i64, of: u64) -> Nanos {
     Nanos::try_from(u128::from(time) * u128::from(by.unsigned_abs()) / u128::from(of)).unwrap_or(NEVER)
 }
 
-/// The whole state of a world.
+/// The complete state of a world.
 pub(crate) struct State {
     pub(crate) settings: Settings,
     pub(crate) now: Nanos,
@@ -220,11 +225,11 @@ pub(crate) struct State {
     pub(crate) machines: Vec<MachineState>,
     pub(crate) net: Net,
     pub(crate) trace: Trace,
-    /// Panics of tasks: the machine and the message.
+    /// The machine and message of each task panic.
     pub(crate) panics: Vec<(Option<usize>, String)>,
-    /// Wakers to call without the lock.
+    /// Wakers to wake once the lock is released.
     pub(crate) woken: Vec<Waker>,
-    /// Wakers to drop without the lock, since they can own anything.
+    /// Wakers to drop once the lock is released, because their destructors can run arbitrary code.
     pub(crate) waste: Vec<Waker>,
 }
 
@@ -255,7 +260,7 @@ impl State {
         at.checked_next_multiple_of(tick).unwrap_or(NEVER)
     }
 
-    /// Schedules something for a time, rounded up to a tick.
+    /// Schedules an entry for `at`, rounded up to a tick.
     pub(crate) fn put(&mut self, at: Nanos, due: Due) {
         let (at, tie) = (self.tick(at), self.tie());
         if at < NEVER {
@@ -263,7 +268,7 @@ impl State {
         }
     }
 
-    /// A random number that orders things of the same time.
+    /// Returns a random tiebreaker for entries that are scheduled for the same time.
     pub(crate) fn tie(&mut self) -> u32 {
         (self.rng.next_u64() >> 32) as u32
     }
@@ -273,7 +278,7 @@ impl State {
         self.woken.extend(waker);
     }
 
-    /// Whether this life of a machine has not ended.
+    /// Returns whether this incarnation of the machine is still running.
     pub(crate) fn lives(&self, machine: usize, life: u32) -> bool {
         self.machines[machine].up && self.machines[machine].life == life
     }
@@ -286,13 +291,14 @@ impl State {
     }
 }
 
-/// The address of a machine. All are loopback addresses, which nodes accept without a setting.
+/// Returns a machine's IP address. All machines use loopback addresses, which nodes accept without extra
+/// configuration.
 pub(crate) fn ip_of(machine: usize) -> IpAddr {
     let (high, low) = ((machine / 250) as u8, (machine % 250) as u8);
     IpAddr::V4(Ipv4Addr::new(127, 0, high, low + 1))
 }
 
-/// The machine with this address.
+/// Returns the index of the machine with this address.
 pub(crate) fn machine_of(ip: IpAddr, machines: usize) -> Option<usize> {
     let IpAddr::V4(ip) = ip else { return ip.is_loopback().then_some(0) };
     let [_, zero, high, low] = ip.octets();

@@ -1,4 +1,4 @@
-//! Reduces a failing plan: removes steps, then simplifies the rest, as long as it still fails.
+//! Shrinks a failing plan by removing steps and then simplifying the remaining ones.
 
 mod pairs;
 mod simpler;
@@ -8,12 +8,14 @@ use std::collections::BTreeSet;
 use crate::plan::{Left, Plan, Step};
 use pairs::{Unit, units};
 
-/// Reduces a failing plan to a shorter and simpler one that still fails, with at most `budget` calls of `still_fails`.
+/// Shrinks a failing plan to a shorter and simpler plan that still fails, calling `still_fails` at most
+/// `budget` times.
 ///
-/// It first removes steps, a fault together with its end (delta debugging, Zeller and Hildebrandt 2002). Then it simplifies the
-/// remaining ones: shorter times, fewer machines, less loss. All faults that end in the given plan also end in the shorter one.
+/// The first phase removes faults together with their repair steps (delta debugging, Zeller and Hildebrandt
+/// 2002). The second phase simplifies the remaining faults by shortening them, involving fewer machines and
+/// dropping fewer packets. Every fault that `plan` repairs is also repaired in the result.
 ///
-/// Returns `plan` itself if no shorter one fails.
+/// Returns a copy of `plan` if no smaller plan fails.
 ///
 /// ```
 /// use devts_sim::{Plan, shrink};
@@ -44,11 +46,11 @@ pub fn shrink(plan: &Plan, still_fails: impl FnMut(&Plan) -> bool, budget: usize
 /// The best plan so far, and the remaining budget.
 struct Search<F> {
     best: Plan,
-    /// The faults that never end in the given plan. A shorter one can have no others.
+    /// The faults that the original plan leaves unrepaired. A candidate must not leave any others.
     allowed: Left,
     still_fails: F,
     budget: usize,
-    /// The text of all tried plans, so that none is run twice.
+    /// The candidates tried so far, as text, so that no plan is run twice.
     tried: BTreeSet<String>,
 }
 
@@ -58,7 +60,7 @@ impl<F: FnMut(&Plan) -> bool> Search<F> {
         Search { best: plan.clone(), allowed: plan.left(), still_fails, budget, tried }
     }
 
-    /// Whether the candidate fails too. It becomes the best plan then.
+    /// Tries a candidate. If it still fails, it becomes the best plan and `true` is returned.
     fn accepts(&mut self, candidate: Plan) -> bool {
         let may = self.budget > 0 && candidate.left().is_within(&self.allowed);
         if !may || !self.tried.insert(candidate.to_string()) {
@@ -72,7 +74,8 @@ impl<F: FnMut(&Plan) -> bool> Search<F> {
         fails
     }
 
-    /// Removes units until no single one can be removed. The `fixed` steps stay.
+    /// Removes units in ever smaller chunks until no single unit can be removed. The `fixed` steps are always
+    /// kept.
     fn leave_out(&mut self, mut units: Vec<Unit>, fixed: &[(usize, Step)]) {
         let mut size = units.len().div_ceil(2);
         while size > 0 && !units.is_empty() && self.budget > 0 {
@@ -97,7 +100,7 @@ impl<F: FnMut(&Plan) -> bool> Search<F> {
         units.len() < before
     }
 
-    /// Simplifies single steps as long as possible.
+    /// Simplifies individual steps until no further simplification still fails.
     fn make_milder(&mut self) {
         let mut place = 0;
         let mut changed = false;
@@ -117,7 +120,7 @@ impl<F: FnMut(&Plan) -> bool> Search<F> {
     }
 }
 
-/// Builds a plan from units and fixed steps. Steps of the same time keep the order of the given plan.
+/// Builds a plan from units and fixed steps. Steps with the same time keep their original order.
 fn assemble(units: &[Unit], fixed: &[(usize, Step)]) -> Plan {
     let mut steps: Vec<&(usize, Step)> = units.iter().flatten().chain(fixed).collect();
     steps.sort_by_key(|(rank, step)| (step.at, *rank));

@@ -1,4 +1,4 @@
-//! The tasks of a world, and the list of ready ones.
+//! Stores a world's tasks and its run queue.
 
 use crate::shared::{Shared, lock};
 use devts_rt::BoxFuture;
@@ -6,17 +6,17 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, Weak};
 use std::task::{Wake, Waker};
 
-/// Identifies a task by its place, and by how often the place was used before.
+/// Identifies a task by its slot index and the slot's generation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct TaskId {
     pub(crate) place: u32,
     round: u32,
 }
 
-/// The future of `block_on`, which is polled in place.
+/// The id of the future passed to `block_on`, which is polled directly instead of being stored in a slot.
 pub(crate) const MAIN: TaskId = TaskId { place: u32::MAX, round: 0 };
 
-/// Adds its task to the ready list, at most once between two polls.
+/// A waker that pushes its task onto the run queue, at most once between two polls.
 #[derive(Debug)]
 pub(crate) struct TaskWaker {
     id: TaskId,
@@ -30,7 +30,7 @@ impl TaskWaker {
         Arc::new(TaskWaker { id, machine, listed: AtomicBool::new(false), shared: Arc::downgrade(shared) })
     }
 
-    /// Called before a poll, so that the next wake-up adds the task again.
+    /// Clears the scheduled flag before a poll, so that the next wake-up queues the task again.
     pub(crate) fn looked_at(&self) {
         self.listed.store(false, Relaxed);
     }
@@ -51,7 +51,7 @@ impl Wake for TaskWaker {
     }
 }
 
-/// The ready tasks.
+/// The run queue.
 #[derive(Debug, Default)]
 pub(crate) struct Ready {
     tasks: Mutex<Vec<TaskId>>,
@@ -68,13 +68,13 @@ impl Ready {
     }
 }
 
-/// A task between two polls.
+/// A spawned task.
 pub(crate) struct Task {
-    /// `None` while it is polled.
+    /// `None` while the task is being polled.
     pub(crate) future: Option<BoxFuture<()>>,
     pub(crate) waker: Waker,
     pub(crate) mark: Arc<TaskWaker>,
-    /// Its machine, and the life of that machine.
+    /// The machine and incarnation that own the task, if any.
     pub(crate) machine: Option<(usize, u32)>,
 }
 
@@ -84,7 +84,7 @@ struct Place {
     task: Option<Task>,
 }
 
-/// All tasks.
+/// A slab of all tasks.
 #[derive(Default)]
 pub(crate) struct Tasks {
     places: Vec<Place>,
@@ -92,7 +92,7 @@ pub(crate) struct Tasks {
 }
 
 impl Tasks {
-    /// Reserves a place for a new task.
+    /// Reserves a slot for a new task.
     pub(crate) fn next_id(&mut self) -> TaskId {
         let place = self.free.pop().unwrap_or_else(|| {
             self.places.push(Place::default());
@@ -119,13 +119,13 @@ impl Tasks {
         Some(task)
     }
 
-    /// Removes all tasks whose machine and life are `wanted`.
+    /// Removes and returns all tasks whose machine and incarnation satisfy `wanted`.
     pub(crate) fn take_if(&mut self, wanted: impl Fn(Option<(usize, u32)>) -> bool) -> Vec<Task> {
         let ids: Vec<TaskId> = self.ids().filter(|(_, machine)| wanted(*machine)).map(|(id, _)| id).collect();
         ids.into_iter().filter_map(|id| self.remove(id)).collect()
     }
 
-    /// The machine of each task.
+    /// Returns the machine of each task.
     pub(crate) fn owners(&self) -> Vec<Option<usize>> {
         self.ids().map(|(_, machine)| machine.map(|(id, _)| id)).collect()
     }

@@ -1,4 +1,4 @@
-//! The queue of everything that is due at some virtual time, and its timers.
+//! Implements the simulator's event queue and timers.
 
 use crate::net::NetDue;
 use crate::task::TaskId;
@@ -9,35 +9,36 @@ use std::task::Waker;
 /// Nanoseconds of virtual time since the start of the world.
 pub(crate) type Nanos = u64;
 
-/// The end of virtual time, after 500 years.
+/// The maximum virtual time, more than 500 years after the start. Used for deadlines that never fire.
 pub(crate) const NEVER: Nanos = u64::MAX;
 
-/// Something that is due at a time.
+/// An entry in the event queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Due {
-    /// A sleep ends, unless it was dropped.
+    /// A timer fires, unless it has been cancelled.
     Timer { slot: u32, round: u32 },
     /// A network event.
     Net(NetDue),
-    /// A delayed task can run.
+    /// A starved task's delay has elapsed.
     Run(TaskId),
-    /// The pause of a machine may be over.
+    /// A machine's pause expires, unless it has been extended.
     Resume(usize),
-    /// A flapping link changes.
+    /// A flapping link goes up or down.
     Flap(usize),
 }
 
-/// A sleep, and the waker of its task.
+/// A timer slot, holding the waker of the sleeping task.
 #[derive(Debug, Default)]
 struct Timer {
     round: u32,
     waker: Option<Waker>,
 }
 
-/// The queue.
+/// A priority queue of scheduled entries, ordered by virtual time.
 #[derive(Debug, Default)]
 pub(crate) struct Agenda {
-    /// The earliest first. The key has the time, a random tie and the entry's number, from its highest bits down: one number is quick to compare.
+    /// A min-heap. The key packs the time, a random tiebreaker and an insertion counter into one integer, so
+    /// that comparisons are cheap.
     heap: BinaryHeap<Reverse<(u128, Due)>>,
     count: u32,
     timers: Vec<Timer>,
@@ -45,25 +46,25 @@ pub(crate) struct Agenda {
 }
 
 impl Agenda {
-    /// Schedules something. `tie` orders entries of the same time.
+    /// Schedules an entry. `tie` orders entries with the same time.
     pub(crate) fn put(&mut self, at: Nanos, tie: u32, due: Due) {
         self.count = self.count.wrapping_add(1);
         let key = (u128::from(at) << 64) | (u128::from(tie) << 32) | u128::from(self.count);
         self.heap.push(Reverse((key, due)));
     }
 
-    /// The time of the next entry.
+    /// Returns the time of the earliest entry.
     pub(crate) fn next_at(&self) -> Option<Nanos> {
         self.heap.peek().map(|Reverse((key, _))| (key >> 64) as Nanos)
     }
 
-    /// Takes the next entry, if it is due by then.
+    /// Removes and returns the earliest entry if it is due at or before `by`.
     pub(crate) fn pop(&mut self, by: Nanos) -> Option<Due> {
         self.next_at().filter(|at| *at <= by)?;
         self.heap.pop().map(|Reverse((_, due))| due)
     }
 
-    /// Starts a timer. Returns its slot and round.
+    /// Starts a timer and returns its slot and generation.
     pub(crate) fn arm(&mut self, at: Nanos, tie: u32, waker: Waker) -> (u32, u32) {
         let slot = self.free.pop().unwrap_or_else(|| {
             self.timers.push(Timer::default());
@@ -78,7 +79,8 @@ impl Agenda {
         (slot, round)
     }
 
-    /// Changes the waker of a timer. Returns the old one, to be dropped without the lock.
+    /// Replaces a timer's waker and returns the old waker, which the caller must drop after releasing the
+    /// lock.
     pub(crate) fn rearm(&mut self, slot: u32, waker: &Waker) -> Option<Waker> {
         let known = &mut self.timers[slot as usize].waker;
         if known.as_ref().is_some_and(|known| known.will_wake(waker)) {
@@ -87,7 +89,7 @@ impl Agenda {
         known.replace(waker.clone())
     }
 
-    /// Ends a timer, and returns its waker if it was running.
+    /// Cancels a timer and returns its waker, or `None` if the timer has already fired or been cancelled.
     pub(crate) fn disarm(&mut self, slot: u32, round: u32) -> Option<Waker> {
         let timer = &mut self.timers[slot as usize];
         if timer.round != round {
@@ -98,7 +100,7 @@ impl Agenda {
         timer.waker.take()
     }
 
-    /// Whether this timer is running.
+    /// Returns whether the timer is still pending.
     pub(crate) fn is_armed(&self, slot: u32, round: u32) -> bool {
         self.timers[slot as usize].round == round
     }

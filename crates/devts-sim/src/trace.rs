@@ -1,4 +1,5 @@
-//! The trace of a run: a hash of all its lines, and optionally the lines or a comparison with an earlier run.
+//! Records the trace of a run. Every line is hashed, and can optionally be stored or compared with an earlier
+//! run.
 
 mod compare;
 mod hash;
@@ -17,23 +18,24 @@ pub use hash::hash_bytes;
 pub use line::{Change, Line, NOBODY, What};
 pub use lines::Lines;
 
-/// The default number of lines that a trace keeps. A line takes 32 bytes.
+/// The default number of lines that a trace stores. Each line takes 32 bytes.
 pub const KEPT_LINES: usize = 20_000_000;
 
 /// What a [`Trace`] does with its lines, besides hashing them.
 #[derive(Clone, Debug, Default)]
 pub enum Mode {
-    /// Nothing else.
+    /// Only hashes the lines.
     #[default]
     Hash,
-    /// Keeps this many lines, and as many later lines that are facts ([`What::is_fact`]). [`Mode::keep`] has the default.
+    /// Stores the first `n` lines. After that, stores up to `n` more lines, skipping polls and writes (see
+    /// [`What::is_fact`]).
     Keep(usize),
-    /// Compares them with the lines of an earlier run, and keeps the first difference.
+    /// Compares the lines with those of an earlier run and records the first difference.
     Compare(Arc<Lines>),
 }
 
 impl Mode {
-    /// Keeps up to [`KEPT_LINES`] lines.
+    /// Returns a mode that stores up to [`KEPT_LINES`] lines.
     pub fn keep() -> Mode {
         Mode::Keep(KEPT_LINES)
     }
@@ -97,22 +99,23 @@ impl Trace {
         }
     }
 
-    /// The hash of all lines so far. Equal traces have equal hashes, different ones almost never.
+    /// Returns the hash of all lines recorded so far. Identical traces have the same hash, and collisions are
+    /// very unlikely.
     pub fn hash(&self) -> u64 {
         self.hash.value(self.len)
     }
 
-    /// The number of lines so far.
+    /// Returns the number of lines recorded so far.
     pub fn len(&self) -> u64 {
         self.len
     }
 
-    /// Whether there are no lines.
+    /// Returns `true` if no lines have been recorded.
     pub fn is_empty(&self) -> bool {
         self.len == 0
     }
 
-    /// The kept lines, oldest first. Empty without [`Mode::Keep`].
+    /// Iterates over the stored lines, oldest first. Yields nothing unless the mode is [`Mode::Keep`].
     pub fn lines(&self) -> impl Iterator<Item = &Line> {
         match &self.keeping {
             Keeping::All(lines) => Some(lines.iter()),
@@ -122,7 +125,8 @@ impl Trace {
         .flatten()
     }
 
-    /// Ends the trace and returns its lines, to draw them or to compare another run.
+    /// Consumes the trace and returns its stored lines, for rendering a timeline or for comparison with
+    /// another run.
     pub fn into_lines(self) -> Arc<Lines> {
         let (len, hash) = (self.len, self.hash());
         let mut lines = match self.keeping {
@@ -133,8 +137,9 @@ impl Trace {
         Arc::new(lines)
     }
 
-    /// The first difference to the earlier run, after this run has ended. `None` if they are equal, or without
-    /// [`Mode::Compare`].
+    /// Returns the first difference from the earlier run. Call this after the run has finished.
+    ///
+    /// Returns `None` if the traces are identical or the mode is not [`Mode::Compare`].
     pub fn difference(&self) -> Option<Difference> {
         match &self.keeping {
             Keeping::Against(comparison) => comparison.difference(self.len, self.hash()),

@@ -1,4 +1,5 @@
-//! One simulated run. It executes one step after the other, in an order that follows from the random seed.
+//! Implements the simulator's executor, which polls tasks one at a time in an order determined by the random
+//! seed.
 
 mod faults;
 mod stuck;
@@ -26,21 +27,22 @@ use stuck::left;
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Settings {
-    /// The resolution of virtual time. Default: 1 ms, as tokio's timers.
+    /// The resolution of virtual time. Defaults to 1 ms, like tokio's timers.
     ///
-    /// With a longer tick a run is faster, and more things happen at the same time.
+    /// A longer tick makes runs faster and causes more events to coincide.
     pub tick: Duration,
-    /// The latency of a packet between two machines. Default: 1 ms.
+    /// The minimum latency of a packet between two machines. Defaults to 1 ms.
     pub latency: Duration,
-    /// The random time that is added to the latency, at most. Default: 1 ms.
+    /// The maximum random delay that is added to the latency. Defaults to 1 ms.
     pub jitter: Duration,
-    /// The bandwidth of each connection in bytes a second. Default: unlimited.
+    /// The bandwidth of each connection in bytes per second. Unlimited by default.
     pub rate: Option<u64>,
-    /// The duration of a name lookup. Default: 0. An hour simulates a name service that does not answer.
+    /// The duration of a DNS lookup. Defaults to 0. Set it to an hour to simulate an unresponsive resolver.
     pub lookup: Duration,
-    /// The virtual time at which `block_on` gives up. Default: 30 days.
+    /// The virtual time at which `block_on` gives up. Defaults to 30 days.
     pub limit: Duration,
-    /// How often tasks may run without progress of virtual time. More is an endless loop. Default: 1 million.
+    /// The maximum number of task polls without virtual time advancing. Exceeding it is reported as a
+    /// livelock. Defaults to one million.
     pub spin: u64,
 }
 
@@ -60,7 +62,7 @@ impl Default for Settings {
 
 /// A simulated world: machines, the network between them, and virtual time.
 ///
-/// It works only on the thread that created it. When its last clone is dropped, its tasks are dropped too.
+/// A world must only be used on the thread that created it. Dropping its last clone drops all of its tasks.
 ///
 /// ```
 /// use devts_rt::Runtime;
@@ -68,13 +70,13 @@ impl Default for Settings {
 /// use std::time::Duration;
 ///
 /// let world = World::new(77);
-/// let (one, other) = (world.machine("n1"), world.machine("n2"));
-/// let there = world.block_on(async {
-///     let listener = other.transport().listen("127.0.0.1:80".parse().unwrap()).await.unwrap();
-///     let name = one.transport().resolve("n2:80".into()).await.unwrap();
-///     one.transport().connect(name[0]).await.is_ok() && listener.address() == name[0]
+/// let [client, server] = ["n1", "n2"].map(|name| world.machine(name));
+/// let connected = world.block_on(async {
+///     let listener = server.transport().listen("127.0.0.1:80".parse().unwrap()).await.unwrap();
+///     let addresses = client.transport().resolve("n2:80".into()).await.unwrap();
+///     client.transport().connect(addresses[0]).await.is_ok() && listener.address() == addresses[0]
 /// });
-/// assert!(there.unwrap());
+/// assert!(connected.unwrap());
 /// assert!(world.now() < Duration::from_millis(10));
 /// ```
 #[derive(Clone)]
@@ -83,17 +85,20 @@ pub struct World {
     owner: Arc<Owner>,
 }
 
-/// The time and the trace of a world, for its tasks: a [`World`] in one of them would keep all of them alive.
+/// A handle to a world's clock and trace.
+///
+/// Tasks should hold a `Tracer` instead of a [`World`], which would form a reference cycle and keep all tasks
+/// alive.
 #[derive(Clone)]
 pub struct Tracer(Arc<Shared>);
 
 impl Tracer {
-    /// As [`World::now`].
+    /// Returns the virtual time. See [`World::now`].
     pub fn now(&self) -> Duration {
         self.0.now()
     }
 
-    /// As [`World::record`].
+    /// Adds a line to the trace. See [`World::record`].
     pub fn record(&self, what: What) {
         self.0.with(|state| state.record(what));
     }
@@ -105,7 +110,7 @@ impl fmt::Debug for Tracer {
     }
 }
 
-/// Drops the tasks of the world with its last clone.
+/// Drops the world's tasks when the last `World` handle is dropped.
 struct Owner {
     shared: Arc<Shared>,
     turns: Mutex<Turns>,
@@ -125,7 +130,7 @@ impl Drop for Owner {
     }
 }
 
-/// The ready tasks, and the random generator that chooses the next one.
+/// The runnable tasks, and the RNG that picks which of them to poll next.
 struct Turns {
     list: Vec<TaskId>,
     rng: Rng,
@@ -138,16 +143,16 @@ impl fmt::Debug for World {
 }
 
 impl World {
-    /// Creates a world with default settings. Everything in it follows from the random seed.
+    /// Creates a world with the default settings. The random seed determines all of its behaviour.
     pub fn new(seed: u64) -> World {
         World::with(seed, Settings::default(), Mode::Hash)
     }
 
-    /// Creates a world with these settings. `mode` says how much of the trace is kept.
+    /// Creates a world with the given settings. `mode` selects how much of the trace is stored.
     ///
     /// # Panics
     ///
-    /// If the tick is zero.
+    /// Panics if `settings.tick` is zero.
     pub fn with(seed: u64, settings: Settings, mode: Mode) -> World {
         assert!(!settings.tick.is_zero(), "`tick` is zero: virtual time would stand still");
         let mut rng = Rng::new(seed);
@@ -156,40 +161,42 @@ impl World {
         World { owner: Arc::new(Owner { shared: shared.clone(), turns }), shared }
     }
 
-    /// Adds a machine. Other machines can resolve its name, so each needs a different one.
+    /// Adds a machine. `name` is its host name, which other machines can resolve, so it must be unique.
     pub fn machine(&self, name: &str) -> Machine {
         let id = self.shared.with(|state| state.add_machine(name));
         Machine { shared: self.shared.clone(), id, life: 1, clock: 0 }
     }
 
-    /// The machine with this number (from 0) in its current life, or `None` if there are fewer.
+    /// Returns a handle to the latest boot of the machine with this index, or `None` if there is no such
+    /// machine.
     pub fn at(&self, machine: usize) -> Option<Machine> {
         let life = self.shared.with(|state| state.machines.get(machine).map(|machine| machine.life))?;
         Some(Machine { shared: self.shared.clone(), id: machine, life, clock: 0 })
     }
 
-    /// Sets the addresses of a name. Without addresses it does not resolve. Upper and lower case are the same, as in DNS.
+    /// Sets the addresses that a host name resolves to. With an empty list the name does not resolve. Names
+    /// are case-insensitive, as in DNS.
     pub fn set_name(&self, name: &str, addresses: Vec<IpAddr>) {
         self.shared.with(|state| state.net.names.insert(name.to_ascii_lowercase(), addresses));
     }
 
-    /// The virtual time since the start of the world. It does not depend on any machine's clock.
+    /// Returns the virtual time since the start of the world. It is not affected by clock faults.
     pub fn now(&self) -> Duration {
         self.shared.now()
     }
 
-    /// Completes after this duration of virtual time. It does not depend on any machine's clock.
+    /// Returns a future that completes after `duration` of virtual time. It is not affected by clock faults.
     pub fn sleep(&self, duration: Duration) -> BoxFuture<()> {
         let until = self.shared.with(|state| state.now.saturating_add(nanos(duration)));
         Box::pin(Sleep { shared: self.shared.clone(), machine: None, until, armed: None })
     }
 
-    /// Runs a future as a task outside of all machines, so crashes do not affect it.
+    /// Spawns a task that does not belong to any machine, so that faults do not affect it.
     pub fn spawn(&self, future: impl Future<Output = ()> + Send + 'static) {
         drop(spawn(&self.shared, None, Box::pin(future)));
     }
 
-    /// A random number that follows from the random seed.
+    /// Returns a random number derived from the world's seed.
     pub fn random(&self) -> u64 {
         self.shared.with(|state| state.rng.next_u64())
     }
@@ -199,12 +206,12 @@ impl World {
         self.shared.with(|state| state.record(what));
     }
 
-    /// See [`Tracer`].
+    /// Returns a [`Tracer`] for this world.
     pub fn tracer(&self) -> Tracer {
         Tracer(self.shared.clone())
     }
 
-    /// The hash of the trace so far. Equal runs have equal hashes.
+    /// Returns the hash of the trace so far. Identical runs have the same hash.
     pub fn trace_hash(&self) -> u64 {
         self.shared.with(|state| state.trace.hash())
     }
@@ -214,40 +221,41 @@ impl World {
         self.shared.with(|state| look(&state.trace))
     }
 
-    /// Takes the trace out. A new one starts, which only hashes its lines.
+    /// Removes and returns the trace, replacing it with a new trace that only hashes its lines.
     pub fn take_trace(&self) -> Trace {
         self.shared.with(|state| std::mem::replace(&mut state.trace, Trace::new(Mode::Hash)))
     }
 
-    /// The panic messages of tasks since the last call, each with the number of its machine.
+    /// Returns the messages of the task panics since the last call, each with the index of the task's
+    /// machine.
     pub fn take_panics(&self) -> Vec<(Option<usize>, String)> {
         self.shared.with(|state| std::mem::take(&mut state.panics))
     }
 
-    /// The tasks and connections that exist now.
+    /// Returns a count of the tasks and connections that currently exist.
     pub fn left(&self) -> Running {
         self.shared.with(left)
     }
 
-    // ---- the loop ----------------------------------------------------------------------------------------------
+    // ---- the executor loop ----
 
     /// Runs the world until the future completes.
     ///
     /// # Errors
     ///
-    /// When the future can never complete, has not completed by [`Settings::limit`], or something outside of the world takes
-    /// part in the run, such as another thread.
+    /// Returns an error if the simulation deadlocks or livelocks, if the future has not completed by
+    /// [`Settings::limit`], or if another thread interacts with the world.
     ///
     /// # Panics
     ///
-    /// If it is called inside of a run of the same world.
+    /// Panics if it is called from within another `block_on` call on the same world.
     pub fn block_on<F: Future>(&self, future: F) -> Result<F::Output, Stuck> {
         let (mut future, mut output) = (pin!(future), None);
         self.run_main(&mut |cx| future.as_mut().poll(cx).map(|value| output = Some(value)))?;
         Ok(output.expect("the future has ended"))
     }
 
-    /// Runs the world until the main task has ended. `poll` polls that task.
+    /// Runs the world until the main task completes. `poll` polls the main task.
     fn run_main(&self, poll: &mut dyn FnMut(&mut Context<'_>) -> Poll<()>) -> Result<(), Stuck> {
         let mut turns = self.owner.turns.try_lock().expect("a world runs one `block_on` at a time");
         let mark = TaskWaker::new(&self.shared, MAIN, None);
@@ -257,6 +265,7 @@ impl World {
         loop {
             self.shared.ready.take(&mut turns.list);
             let Some(id) = turns.next() else {
+                // No task is runnable, so virtual time can advance to the next scheduled entry.
                 if self.shared.has_foreign() {
                     return Err(Stuck::Foreign { what: self.foreign() });
                 }
@@ -283,9 +292,10 @@ impl World {
         }
     }
 
-    /// Explains why nothing can happen any more.
+    /// Determines why the run is deadlocked.
     ///
-    /// The cause may be a thread that the run waits for, so it gets a moment of real time to show up.
+    /// The run may be waiting for a real thread, so this waits up to 100 ms of real time for a wake-up from
+    /// another thread before reporting a deadlock.
     fn nothing(&self, at: Duration, left: Running) -> Stuck {
         for _ in 0..20 {
             if !self.foreign().is_empty() {
@@ -312,7 +322,7 @@ impl World {
                     task.future = Some(future);
                     None
                 }
-                // Its machine was killed by this poll.
+                // The task killed its own machine during this poll.
                 None => Some((future, None)),
             }),
             Ok(Poll::Ready(())) => Some((future, self.shared.with(|state| state.tasks.remove(id)))),
@@ -322,10 +332,11 @@ impl World {
                 Some((future, self.shared.with(|state| state.tasks.remove(id))))
             }
         };
+        // Drop the finished task here, outside of the lock, because its destructors can use the world.
         drop(over);
     }
 
-    /// Moves virtual time to the next instant at which something is due.
+    /// Advances virtual time to the next scheduled entry and processes all entries that are due then.
     fn advance(&self) -> Result<(), Stuck> {
         self.shared.with(|state| {
             let at = state.agenda.next_at().filter(|at| *at < NEVER);
@@ -361,7 +372,7 @@ fn text(panic: &(dyn std::any::Any + Send)) -> String {
 }
 
 impl Turns {
-    /// Chooses one of the ready tasks.
+    /// Removes and returns a random runnable task.
     fn next(&mut self) -> Option<TaskId> {
         match self.list.len() {
             0 => None,
@@ -374,7 +385,8 @@ impl Turns {
 type Begun = (BoxFuture<()>, Waker, Option<usize>);
 
 impl State {
-    /// Takes a task out to poll it, unless it has ended or its machine is paused or starved.
+    /// Takes a task's future out of its slot for polling. Returns `None` if the task has finished, or if it
+    /// has been deferred because its machine is paused or starved.
     fn begin(&mut self, id: TaskId) -> Option<Begun> {
         let owner = self.tasks.get(id)?.machine;
         if let Some((machine, _)) = owner {
@@ -399,7 +411,7 @@ impl State {
         Some((task.future.take()?, task.waker.clone(), machine))
     }
 
-    /// Handles something that is due.
+    /// Processes an entry from the event queue.
     fn happen(&mut self, due: Due, shared: &Shared) {
         match due {
             Due::Timer { slot, round } => {
@@ -423,7 +435,7 @@ impl State {
         }
     }
 
-    /// Starts a machine that is down, and returns the number of its life.
+    /// Starts a machine if it is down, and returns its incarnation number.
     pub(crate) fn start(&mut self, machine: usize) -> u32 {
         let now: Nanos = self.now;
         let state = &mut self.machines[machine];

@@ -1,4 +1,4 @@
-//! Checks sends and requests, during a run and at its end.
+//! Checks the guarantees of sends and requests, both during a run and at its end.
 
 #[cfg(test)]
 mod tests;
@@ -10,31 +10,36 @@ use super::LifeId;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// How many violations are kept. Later ones are only counted.
+/// The maximum number of violations to store. Further violations are only counted.
 const KEPT: usize = 100;
 
-/// How a request ended.
+/// The outcome of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Answer {
-    /// With a reply, so the handler ran.
+    /// The caller received a response, so the handler ran.
     Replied,
-    /// With an error. The handler may have run.
+    /// The caller received an error. The handler may or may not have run.
     Failed,
 }
 
-/// Checks that sends arrive at most once and in order, or are reported undeliverable, and that requests end once and in time.
+/// A checker for sends and requests.
 ///
-/// Record everything in the order in which it happens. The numbers of sends from one life to one machine must increase. The ids
-/// of requests are unique in the run. Times count from the start of the run.
+/// A send must arrive at most once and in order, or be reported as undeliverable. A request must complete
+/// exactly once, by its deadline.
+///
+/// Record all operations in the order in which they occur. Sends from one process to one machine must have
+/// increasing numbers, and request ids must be unique within the run. Times are measured from the start of
+/// the run.
 ///
 /// ```
 /// use devts_sim::check::LifeId;
 /// use devts_sim::check::calls::{Answer, Calls};
 /// use std::time::Duration;
 ///
-/// let (n1, n2) = (LifeId::new(0, 0), LifeId::new(1, 0));
+/// let n1 = LifeId::new(0, 0);
+/// let n2 = LifeId::new(1, 0);
 /// let at = Duration::from_millis;
-/// let mut calls = Calls::new(at(5)); // accepts answers up to 5 ms after their deadline
+/// let mut calls = Calls::new(at(5)); // tolerates responses up to 5 ms after their deadline
 /// calls.sent(n1, n2, 1);
 /// calls.sent(n1, n2, 2);
 /// calls.received(n1, n2, 2);
@@ -49,7 +54,7 @@ pub enum Answer {
 pub struct Calls {
     slack: Duration,
     pairs: BTreeMap<(LifeId, LifeId), Vec<Sent>>,
-    /// The last number that arrived, by sending and receiving life.
+    /// The highest send number received, for each pair of sending and receiving incarnation.
     arrived: BTreeMap<(LifeId, LifeId), u64>,
     requests: BTreeMap<u64, Request>,
     violations: Vec<Violation>,
@@ -72,12 +77,13 @@ struct Request {
 }
 
 impl Calls {
-    /// Creates a checker. It accepts answers until `slack` after their deadline, since timers are not exact.
+    /// Creates a checker that tolerates responses up to `slack` after their deadline, to allow for timer
+    /// imprecision.
     pub fn new(slack: Duration) -> Calls {
         Calls { slack, ..Calls::default() }
     }
 
-    /// Records an accepted send. `to` is the current or last life of the receiving machine.
+    /// Records that a send was accepted. `to` is the latest process of the receiving machine.
     pub fn sent(&mut self, from: LifeId, to: LifeId, number: u64) {
         let sends = self.pairs.entry((from, to)).or_default();
         let after = sends.last().map_or(0, |send| send.number);
@@ -88,7 +94,7 @@ impl Calls {
         }
     }
 
-    /// Records that the handler got a send.
+    /// Records that a send reached its handler.
     pub fn received(&mut self, from: LifeId, to: LifeId, number: u64) {
         let Some(send) = self.find(from, to, number) else {
             return self.report(Violation::FromNowhere { from, to, number });
@@ -104,7 +110,8 @@ impl Calls {
         }
     }
 
-    /// Records that a send was reported undeliverable. It can have arrived nevertheless, or still arrive.
+    /// Records that a send was reported as undeliverable. Such a send may have arrived anyway, or may still
+    /// arrive.
     pub fn told_undeliverable(&mut self, from: LifeId, to: LifeId, number: u64) {
         let Some(send) = self.find(from, to, number) else {
             return self.report(Violation::ToldFromNowhere { from, to, number });
@@ -134,7 +141,7 @@ impl Calls {
         violation.into_iter().for_each(|violation| self.report(violation));
     }
 
-    /// Records the end of a request.
+    /// Records that a request completed.
     pub fn answered(&mut self, id: u64, answer: Answer, at: Duration) {
         let slack = self.slack;
         let Some(request) = self.requests.get_mut(&id) else {
@@ -152,15 +159,17 @@ impl Calls {
         }
     }
 
-    /// The violations so far, the oldest first, at most a hundred. [`finish`](Calls::finish) also counts the others.
+    /// Returns the first 100 violations found so far, oldest first. [`finish`](Calls::finish) also reports
+    /// how many more there were.
     pub fn violations(&self) -> &[Violation] {
         &self.violations
     }
 
-    /// Checks the end of a run, once all faults have ended and nothing is on its way, and returns all violations.
+    /// Runs the final checks and returns all violations. Call this once all faults are healed and no messages
+    /// are in flight.
     ///
-    /// All sends between lives in `alive` must have arrived or been reported undeliverable, and all their requests whose
-    /// deadline is over must have ended.
+    /// Every send between two processes in `alive` must have arrived or been reported as undeliverable. Every
+    /// request that these processes made must have completed if its deadline has passed.
     pub fn finish(&self, alive: &[LifeId], now: Duration) -> Vec<Violation> {
         let mut found = self.violations.clone();
         for ((from, to), sends) in &self.pairs {
@@ -185,7 +194,8 @@ impl Calls {
         found
     }
 
-    /// Finds a send by its number. A later process of the receiving machine can get it too.
+    /// Looks up a send by its number. Earlier incarnations of the receiver are searched too, because a send
+    /// may be delivered after the receiver has restarted.
     fn find(&mut self, from: LifeId, to: LifeId, number: u64) -> Option<&mut Sent> {
         let first = LifeId { boot: 0, ..to };
         let pairs = self.pairs.range_mut((from, first)..=(from, to)).rev();

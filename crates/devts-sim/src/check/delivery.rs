@@ -1,4 +1,4 @@
-//! Checks the delivery of events, during a run and at its end.
+//! Checks the delivery guarantees of events, both during a run and at its end.
 
 #[cfg(test)]
 mod tests;
@@ -8,29 +8,33 @@ pub use violation::Violation;
 
 use super::LifeId;
 
-/// How many violations are kept. Later ones are only counted, since one mistake can repeat a million times.
+/// The maximum number of violations to store. Further violations are only counted, because a single bug can
+/// trigger millions of them.
 const KEPT: usize = 100;
 
 /// Whether a run may have gaps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Gaps {
-    /// A gap replaces the events that it names.
+    /// Events may be lost as long as they are reported as a gap.
     Allowed,
-    /// Each gap is a [`Violation::GapForbidden`]. For runs in which no node is away for longer than the histories last.
+    /// Every gap is a [`Violation::GapForbidden`]. Use this for runs in which no node is disconnected for
+    /// longer than its peers retain events.
     Forbidden,
 }
 
-/// Checks that every node handles the events of each origin once and in order, or gets a gap for them.
+/// Checks that every node handles each origin's events exactly once and in order, or is notified of a gap.
 ///
-/// Record everything in the order in which it happens: an event before it is handled, the join of a node before anything else
-/// of it. The events of an origin are numbered from 1. After a violation the checker continues as if it were right, so one
-/// mistake gives one violation.
+/// Record all operations in the order in which they occur: an emit before the event is handled, and a node's
+/// join before anything else that it does. Each origin's sequence numbers start at 1. After a violation the
+/// checker accepts the offending operation and continues, so that one bug does not cause a cascade of
+/// violations.
 ///
 /// ```
 /// use devts_sim::check::LifeId;
 /// use devts_sim::check::delivery::{Delivery, Gaps};
 ///
-/// let (n1, n3) = (LifeId::new(0, 0), LifeId::new(2, 0));
+/// let n1 = LifeId::new(0, 0);
+/// let n3 = LifeId::new(2, 0);
 /// let mut delivery = Delivery::new();
 /// delivery.joined(n3, []);
 /// (1..=9).for_each(|number| delivery.emitted(n1, number));
@@ -42,14 +46,14 @@ pub enum Gaps {
 /// ```
 #[derive(Clone, Debug, Default)]
 pub struct Delivery {
-    /// By machine and boot: the place in `lives` plus one, or 0.
+    /// Maps a machine and boot number to an index into `lives` plus one. 0 means unknown.
     places: Vec<Vec<u32>>,
     lives: Vec<Life>,
-    /// Counts emissions and joins, to compare their order.
+    /// A logical clock that orders emits and joins.
     step: u64,
     gaps: Vec<Violation>,
     violations: Vec<Violation>,
-    /// The number of violations that were not kept.
+    /// The number of violations that were not stored.
     more: u64,
 }
 
@@ -57,11 +61,13 @@ pub struct Delivery {
 struct Life {
     id: LifeId,
     emitted: u64,
-    /// The step of its last emission.
+    /// The logical time of the incarnation's latest emit.
     spoke: u64,
+    /// The logical time at which the incarnation joined.
     joined: Option<u64>,
     stopped: bool,
-    /// By the origin's place: the last event that it handled, restored, got a gap for, or does not need.
+    /// For each origin, the highest sequence number that is accounted for: handled, restored from a snapshot,
+    /// reported as a gap, or emitted before the join.
     known: Vec<u64>,
 }
 
@@ -71,7 +77,7 @@ impl Delivery {
         Delivery::default()
     }
 
-    /// Records that `origin` emitted the event with this number.
+    /// Records that `origin` emitted the event with this sequence number.
     pub fn emitted(&mut self, origin: LifeId, number: u64) {
         let place = self.place(origin);
         self.step += 1;
@@ -87,7 +93,8 @@ impl Delivery {
         }
     }
 
-    /// Records that `receiver` joined. It does not get the events up to the numbers in `baseline`.
+    /// Records that `receiver` joined. It is not expected to handle events up to the sequence numbers in
+    /// `baseline`.
     pub fn joined(&mut self, receiver: LifeId, baseline: impl IntoIterator<Item = (LifeId, u64)>) {
         let place = self.place(receiver);
         self.step += 1;
@@ -97,14 +104,15 @@ impl Delivery {
         self.raise(receiver, baseline);
     }
 
-    /// Records that `receiver` took `count` events of `origin`, starting with `first`, even if it has no handler for them.
+    /// Records that `receiver` consumed `count` events from `origin`, starting at `first`. Include events for
+    /// which the receiver has no handler.
     pub fn handled(&mut self, receiver: LifeId, origin: LifeId, first: u64, count: u64) {
         if let Some(more) = count.checked_sub(1) {
             self.account(receiver, origin, first, first + more, true);
         }
     }
 
-    /// Records that `receiver` got a gap for the events `first` to `last` of `origin`.
+    /// Records that `receiver` was notified of a gap covering `first..=last` from `origin`.
     pub fn gap(&mut self, receiver: LifeId, origin: LifeId, first: u64, last: u64) {
         if last < first {
             return self.report(Violation::EmptyGap { receiver, origin, first, last });
@@ -113,9 +121,9 @@ impl Delivery {
         self.gaps.push(Violation::GapForbidden { receiver, origin, first, last });
     }
 
-    /// Records that `receiver` restored or merged a snapshot with the events up to these numbers.
+    /// Records that `receiver` restored or merged a snapshot with the given version vector.
     ///
-    /// Later events that it has handled already still count.
+    /// Events beyond the vector that the receiver has already handled still count as handled.
     pub fn restored(&mut self, receiver: LifeId, vector: impl IntoIterator<Item = (LifeId, u64)>) {
         let place = self.place(receiver);
         if self.may(place, || "restored a state".to_owned()) {
@@ -123,21 +131,24 @@ impl Delivery {
         }
     }
 
-    /// Records that `life` left or crashed.
+    /// Records that the process `life` left the cluster or crashed.
     pub fn stopped(&mut self, life: LifeId) {
         let place = self.place(life);
         self.lives[place].stopped = true;
     }
 
-    /// The violations so far, the oldest first, at most a hundred. [`finish`](Delivery::finish) also counts the others.
+    /// Returns the first 100 violations found so far, oldest first. [`finish`](Delivery::finish) also reports
+    /// how many more there were.
     pub fn violations(&self) -> &[Violation] {
         &self.violations
     }
 
-    /// Checks the end of a run, once all faults have ended and nothing is on its way, and returns all violations.
+    /// Runs the final checks and returns all violations. Call this once all faults are healed and no events
+    /// are in flight.
     ///
-    /// Each life in `alive` must have all events of the others, or gaps for them. Of an origin that has ended, all lives that
-    /// joined before its last event must have the same events.
+    /// Every process in `alive` must have handled all events from the other live processes, or been notified
+    /// of a gap. For an origin that has exited, all processes that joined before its last emit must agree on
+    /// its events.
     pub fn finish(&self, alive: &[LifeId], rule: Gaps) -> Vec<Violation> {
         let mut found = self.violations.clone();
         if rule == Gaps::Forbidden {
@@ -160,7 +171,8 @@ impl Delivery {
         found
     }
 
-    /// Records events or a gap. They must follow directly on what the receiver has.
+    /// Records a range of events that was handled or reported as a gap. The range must directly follow the
+    /// receiver's position.
     fn account(&mut self, receiver: LifeId, origin: LifeId, first: u64, last: u64, came: bool) {
         let (to, of) = (self.place(receiver), self.place(origin));
         let emitted = self.lives[of].emitted;
@@ -183,7 +195,8 @@ impl Delivery {
             let told = Violation::GapOfKnown { receiver, origin, first, last, known };
             self.report(if came { twice } else { told });
         } else if first > known + 1 && receiver != origin {
-            // A node handles only those of its own events that it also sends to itself, so the others are no gap.
+            // A node handles only those of its own events that it also delivers to itself, so skipping its
+            // own events is not a violation.
             self.report(Violation::OutOfOrder { receiver, origin, number: first, after: known, came });
         }
     }
@@ -201,7 +214,7 @@ impl Delivery {
         }
     }
 
-    /// Checks that a life has joined and not ended.
+    /// Returns whether the incarnation has joined and not yet stopped, and reports a violation otherwise.
     fn may(&mut self, place: usize, deed: impl Fn() -> String) -> bool {
         let life = &self.lives[place];
         let (life, joined, stopped) = (life.id, life.joined.is_some(), life.stopped);
@@ -268,7 +281,8 @@ fn lost(receiver: &Life, origin: &Life, place: usize) -> Option<Violation> {
     owed.then_some(Violation::Lost { receiver, origin, first: known + 1, last })
 }
 
-/// Finds lives that had joined before the last event of an ended origin, but have fewer of its events than others.
+/// Finds receivers that joined before a stopped origin's last emit but have seen fewer of its events than
+/// another receiver has.
 fn disagreements(receivers: &[&Life], origin: &Life, place: usize) -> Vec<Violation> {
     let there = |life: &&&Life| life.joined.is_some_and(|joined| joined < origin.spoke);
     let witnesses: Vec<&&Life> = receivers.iter().filter(there).collect();

@@ -1,8 +1,9 @@
-//! The name of a life in the checkers.
+//! Defines `LifeId`, which identifies a process in the checkers.
 
 use std::fmt;
 
-/// A life: one process of a machine. It prints as `n3`, and as `n3#2` for the second process of that machine.
+/// Identifies one process on a machine. It is displayed as `n3` for the machine's first process, `n3#2` for
+/// the second, and so on.
 ///
 /// ```
 /// use devts_sim::check::LifeId;
@@ -12,14 +13,14 @@ use std::fmt;
 /// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LifeId {
-    /// The machine, as in its `MachineId`.
+    /// The index of the machine, as in `MachineId`.
     pub machine: u16,
-    /// The number of earlier processes of the machine.
+    /// How many processes ran on the machine before this one.
     pub boot: u16,
 }
 
 impl LifeId {
-    /// Names a life by the numbers of its machine and process, both from 0.
+    /// Creates an id from a machine index and a boot number, both starting at 0.
     pub fn new(machine: u16, boot: u16) -> LifeId {
         LifeId { machine, boot }
     }

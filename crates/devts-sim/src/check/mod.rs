@@ -1,8 +1,8 @@
-//! Checkers for the promises of a cluster. They work on plain data, which the observer of a run records.
+//! Checkers for the guarantees of a cluster. They operate on plain data recorded during a run.
 //!
-//! - [`delivery`]: each node handles each event once and in order, or gets a gap for it.
-//! - [`calls`]: sends arrive at most once and in order, and requests end once and in time.
-//! - [`register`]: a store is linearizable.
+//! - [`delivery`]: each node handles each event once and in order, or is notified of a gap.
+//! - [`calls`]: sends arrive at most once and in order, and requests complete once and on time.
+//! - [`register`]: a key-value store is linearizable.
 
 pub mod calls;
 pub mod delivery;

@@ -1,5 +1,5 @@
-//! Checks a key-value store for linearizability: its results must be those of a single copy of each key, on which every
-//! operation takes place at one moment between its call and its return.
+//! Checks a key-value store for linearizability: every operation must appear to take effect atomically at
+//! some point between its invocation and its response.
 
 mod history;
 mod search;

@@ -1,11 +1,12 @@
-//! The content of one file: the kernel's cache, the durable bytes, and the changes between them.
+//! Models the content of one file: the page cache, the durable bytes, and the unsynced changes between them.
 
 use super::Loss;
 use crate::Rng;
 
 const SECTOR: usize = 512;
 
-/// The kernel writes back unsynced data beyond this. It also bounds the memory of the changes.
+/// The amount of unsynced data above which the kernel writes a file back. This also bounds the memory used by
+/// `changes`.
 const WRITE_BACK: usize = 8 << 20;
 
 #[derive(Clone, Default)]
@@ -14,7 +15,8 @@ pub(super) struct Content {
     cache: Vec<u8>,
     /// The bytes that survive a power loss.
     durable: Vec<u8>,
-    /// The cache before `changes`, if it differed from `durable`. That happens only after a failed sync.
+    /// The page cache as it was before `changes`, if that differs from `durable`. They only differ after a
+    /// failed fsync.
     base: Option<Vec<u8>>,
     changes: Vec<Change>,
     unsynced: usize,
@@ -22,7 +24,7 @@ pub(super) struct Content {
 
 #[derive(Clone)]
 enum Change {
-    /// `clean`: its sync has failed, and later syncs skip it.
+    /// A write. `clean` is set when an fsync has failed, so that later fsyncs skip the write.
     Write {
         offset: usize,
         bytes: Vec<u8>,
@@ -31,15 +33,15 @@ enum Change {
     SetLen(usize),
 }
 
-/// How much of a write survives.
+/// How much of a write survives a power loss.
 enum Fate {
     Lost,
     Kept,
-    /// This many sectors from its start.
+    /// The first `n` sectors survive.
     Prefix(usize),
-    /// The new length, and random sectors.
+    /// The new file length and a random subset of the sectors survive.
     Scattered(Rng),
-    /// Only the new length.
+    /// Only the new file length survives.
     LengthOnly,
 }
 
@@ -76,7 +78,7 @@ impl Content {
         }
     }
 
-    /// Marks all writes as clean after a failed sync.
+    /// Marks all pending writes as clean, as Linux does after a failed fsync.
     pub(super) fn drop_changes(&mut self) {
         for change in &mut self.changes {
             if let Change::Write { clean, .. } = change {
@@ -98,7 +100,7 @@ impl Content {
         self.unsynced = 0;
     }
 
-    /// Makes all changes durable, at the cost of the changed bytes instead of the whole file.
+    /// Applies all changes to `durable` in place, which avoids copying the whole file.
     fn take_over(&mut self) {
         for change in &self.changes {
             match change {
@@ -124,7 +126,8 @@ impl Content {
         lost
     }
 
-    /// Repeats the changes, each as far as it survives. Returns the resulting content and the number of lost bytes.
+    /// Replays the changes on top of the durable content, applying the part of each that survives. Returns
+    /// the resulting content and the number of lost bytes.
     fn replay(
         &self,
         mut fate: impl FnMut(bool, usize) -> Fate,
@@ -147,12 +150,13 @@ impl Content {
     }
 }
 
-/// The cache during the repetition, and the resulting content. The cache is never the shorter one.
+/// The state of a replay: the page cache and the content that ends up on disk. `cache` is always at least as
+/// long as `found`.
 struct Replay {
     cache: Vec<u8>,
     found: Vec<u8>,
     lost: u64,
-    /// Whether a shortening was lost. All later changes are lost too then.
+    /// Whether a truncation was lost, in which case all later changes are lost too.
     cut: bool,
 }
 
@@ -173,7 +177,7 @@ impl Replay {
         }
     }
 
-    /// Keeps a sector with the current content of the cache.
+    /// Persists a sector with its current content in the page cache.
     fn keep(&mut self, start: usize, stop: usize) {
         self.found.resize(stop.max(self.found.len()), 0);
         self.found[start..stop].copy_from_slice(&self.cache[start..stop]);
@@ -201,12 +205,12 @@ impl Fate {
         }
     }
 
-    /// Whether the new length survives.
+    /// Returns whether the new file length survives.
     fn keeps_len(&self) -> bool {
         matches!(self, Fate::Kept | Fate::Scattered(_) | Fate::LengthOnly)
     }
 
-    /// Whether this sector survives.
+    /// Returns whether the given sector of the write survives.
     fn keeps(&mut self, sector: usize) -> bool {
         match self {
             Fate::Lost | Fate::LengthOnly => false,

@@ -1,13 +1,13 @@
-//! An open file of a simulated disk.
+//! Defines the handle to an open file on a simulated disk.
 
 use super::{Disk, State};
 use std::fmt;
 use std::io;
 use std::sync::MutexGuard;
 
-/// An open file of a simulated disk. Writes are durable after [`sync`](File::sync).
+/// An open file on a simulated disk. Writes become durable when [`sync`](File::sync) returns.
 ///
-/// A storage engine can use it as its backend, for example redb:
+/// It can serve as the backend of a storage engine such as redb:
 ///
 /// ```
 /// use devts_sim::{Disk, File};
@@ -36,32 +36,37 @@ use std::sync::MutexGuard;
 pub struct File {
     pub(super) disk: Disk,
     pub(super) file: u64,
-    /// The number of the process that opened it.
+    /// The generation number of the process that opened the file.
     pub(super) process: u64,
 }
 
-#[expect(clippy::len_without_is_empty, reason = "as std's `Metadata`: a length in bytes, not a collection")]
+#[expect(clippy::len_without_is_empty, reason = "a length in bytes, as in `std::fs::Metadata`")]
 impl File {
-    /// The length in bytes.
+    /// Returns the length of the file in bytes.
     ///
     /// # Errors
-    /// `NotConnected` if the process that opened the file has crashed. This applies to all calls.
+    ///
+    /// Returns `NotConnected` if the process that opened the file has crashed. The same applies to all other
+    /// methods.
     pub fn len(&self) -> io::Result<u64> {
         Ok(self.state()?.stored(self.file).content.len())
     }
 
-    /// Reads from `offset`, and returns the number of bytes. It is less than the buffer's length only at the end of the file.
+    /// Reads bytes starting at `offset` and returns how many were read. A short read only occurs at the end
+    /// of the file.
     ///
     /// # Errors
+    ///
     /// See [`len`](File::len).
     pub fn read_at(&self, offset: u64, out: &mut [u8]) -> io::Result<usize> {
         Ok(self.state()?.stored(self.file).content.read(offset, out))
     }
 
-    /// Fills the buffer with the bytes from `offset`.
+    /// Reads exactly enough bytes to fill `out`, starting at `offset`.
     ///
     /// # Errors
-    /// `UnexpectedEof` if the file ends before. See also [`len`](File::len).
+    ///
+    /// Returns `UnexpectedEof` if the file is too short. See also [`len`](File::len).
     pub fn read_exact_at(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
         if self.read_at(offset, out)? < out.len() {
             let text = format!("the file ends before byte {}", offset.saturating_add(out.len() as u64));
@@ -70,19 +75,22 @@ impl File {
         Ok(())
     }
 
-    /// Writes all bytes at `offset`, and extends the file if necessary. A hole before `offset` reads as zeros and uses space.
+    /// Writes all bytes at `offset`, extending the file if necessary. Files are not sparse: a hole before
+    /// `offset` reads as zeros and takes up space.
     ///
     /// # Errors
-    /// `StorageFull` if the disk is full; the part that fits is written. `FileTooLarge` beyond 1 GiB; nothing is written then.
-    /// See also [`len`](File::len).
+    ///
+    /// Returns `StorageFull` if the disk is full, after writing the part that fits. Returns `FileTooLarge`,
+    /// without writing anything, if the file would exceed 1 GiB. See also [`len`](File::len).
     pub fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
         self.state()?.write(self.file, offset, bytes)
     }
 
-    /// Writes at the end of the file, and returns the offset of the first byte.
+    /// Appends bytes to the file and returns the offset at which they were written.
     ///
     /// # Errors
-    /// As [`write_at`](File::write_at).
+    ///
+    /// See [`write_at`](File::write_at).
     pub fn append(&self, bytes: &[u8]) -> io::Result<u64> {
         let mut state = self.state()?;
         let offset = state.stored(self.file).content.len();
@@ -90,19 +98,22 @@ impl File {
         Ok(offset)
     }
 
-    /// Shortens the file, or extends it with zeros, which use space.
+    /// Truncates the file, or extends it with zeros. The zeros take up space.
     ///
     /// # Errors
-    /// `StorageFull` or `FileTooLarge`. The file is unchanged then. See also [`len`](File::len).
+    ///
+    /// Returns `StorageFull` or `FileTooLarge` and leaves the file unchanged if it cannot grow to `len`. See
+    /// also [`len`](File::len).
     pub fn set_len(&self, len: u64) -> io::Result<()> {
         self.state()?.set_len(self.file, len)
     }
 
-    /// Makes the content, the length and the name of the file durable.
+    /// Makes the file's content, length and name durable, like `fsync`.
     ///
     /// # Errors
-    /// `EIO` after [`Disk::fail_next_sync`]. Unsynced data can be lost then, even if the next sync succeeds. See also
-    /// [`len`](File::len).
+    ///
+    /// Returns `EIO` after [`Disk::fail_next_sync`]. The unsynced data may then be lost even if a later fsync
+    /// succeeds. See also [`len`](File::len).
     pub fn sync(&self) -> io::Result<()> {
         self.state()?.sync(self.file)
     }

@@ -1,4 +1,5 @@
-//! A directory on a simulated disk, as nodes see it. The disk has no directories, so their names begin with its path.
+//! Implements `devts_rt::Disk` for a directory on a simulated disk. The disk has no real directories, so the
+//! path is used as a prefix of each file name.
 
 use super::{Disk, File};
 use std::fmt;
@@ -60,7 +61,7 @@ impl devts_rt::Disk for Folder {
     }
 }
 
-/// A name that a process has locked. The end of the process unlocks it, too.
+/// A file lock, which is released when it is dropped or when its process exits.
 struct Locked {
     disk: Disk,
     path: String,

@@ -1,10 +1,11 @@
-//! The file names of a disk: the current ones, and those that survive a power loss.
+//! Models a disk's directory entries: the current entries, and those that would survive a power loss.
 
 use super::Loss;
 use crate::Rng;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The kernel writes back older changes than these. It also bounds the memory of removed files.
+/// The maximum number of unsynced directory changes. The kernel writes older changes back, which also bounds
+/// the memory held by removed files.
 const WRITE_BACK: usize = 64;
 
 #[derive(Clone, Default)]
@@ -13,7 +14,7 @@ pub(super) struct Names {
     shown: BTreeMap<String, u64>,
     /// The names that survive a power loss.
     durable: BTreeMap<String, u64>,
-    /// The changes between them, oldest first.
+    /// The unsynced changes, oldest first.
     changes: Vec<Change>,
 }
 
@@ -92,12 +93,12 @@ impl Names {
         }
     }
 
-    /// Whether a file has a name.
+    /// Returns whether a directory entry refers to `file`.
     pub(super) fn has(&self, file: u64) -> bool {
         self.shown.values().any(|shown| *shown == file)
     }
 
-    /// Whether a file has a name, or can have one after a power loss.
+    /// Returns whether a directory entry refers to `file`, or could do so after a power loss.
     pub(super) fn may_have(&self, file: u64) -> bool {
         let changing = self.changes.iter().any(|change| change.file() == file);
         changing || self.has(file) || self.durable.values().any(|durable| *durable == file)
@@ -108,7 +109,7 @@ impl Names {
         self.durable.clone_from(&self.shown);
     }
 
-    /// Makes the changes of this file durable, and the earlier changes of its names.
+    /// Makes the directory changes for `file` durable, together with all earlier changes to the same names.
     pub(super) fn sync(&mut self, file: u64) {
         let mut names: BTreeSet<String> = BTreeSet::new();
         let mut durable = Vec::new();
@@ -126,7 +127,8 @@ impl Names {
         self.changes = rest;
     }
 
-    /// Loses random changes. With a lost one, all later changes of its names are lost.
+    /// Discards a random subset of the unsynced changes. If a change is lost, so are all later changes to the
+    /// same names.
     pub(super) fn crash(&mut self, loss: Loss, rng: &mut Rng) {
         let mut lost: BTreeSet<String> = BTreeSet::new();
         for change in std::mem::take(&mut self.changes) {

@@ -1,4 +1,5 @@
-//! One test for each promise of the disk, and the power-loss model with any sequence of changes.
+//! Tests each guarantee of the simulated disk, and checks the power-loss model with random sequences of
+//! changes.
 
 use super::*;
 use crate::Rng;
@@ -13,7 +14,7 @@ fn read(disk: &Disk, name: &str) -> Vec<u8> {
     bytes
 }
 
-/// All observed results of crashes of equal disks.
+/// Sets up and crashes a disk with 400 different seeds, and returns the distinct outcomes.
 fn outcomes<T: Ord>(make: impl Fn(&Disk), see: impl Fn(&Disk) -> T) -> BTreeSet<T> {
     let crashed = |seed| {
         let disk = Disk::new();
@@ -271,7 +272,7 @@ fn unreachable_files_are_removed() {
     assert!(disk.lock().files.len() < 100);
 }
 
-// ---- any sequence of changes -----------------------------------------------------------------------------------
+// ---- random sequences of changes ----
 
 #[derive(Clone, Debug)]
 enum Step {
@@ -288,7 +289,8 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// The allowed content of a file: bytes that must survive, and the versions of each sector since its last sync.
+/// A model of what a file may contain after a crash: the bytes that must survive, and every version that each
+/// sector has had since the last fsync.
 #[derive(Default)]
 struct Expected {
     cache: Vec<u8>,

@@ -1,16 +1,16 @@
-//! Checks faults before a run.
+//! Validates faults before they are applied.
 
 use std::fmt;
 use std::time::Duration;
 
 use super::{Fault, MachineId, Nodes};
 
-/// The longest time in a fault or plan: a year. So virtual time never ends within a plan.
+/// The maximum duration in a fault or plan: one year. This keeps a plan from overflowing virtual time.
 pub(crate) const LONGEST: Duration = Duration::from_secs(366 * 24 * 60 * 60);
-/// The largest clock error, in thousandths.
+/// The maximum clock drift, in parts per thousand.
 pub(crate) const MAX_PER_MILLE: i32 = 500;
 
-/// Why a fault is impossible.
+/// The reason why a fault is invalid.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[expect(missing_docs, reason = "the text of a variant names its fields")]
 pub enum FaultError {
@@ -27,7 +27,7 @@ pub enum FaultError {
         /// The name of the value.
         what: &'static str,
     },
-    /// A time is longer than a year.
+    /// A duration is longer than a year.
     TooLong {
         /// The name of the value.
         what: &'static str,
@@ -35,10 +35,10 @@ pub enum FaultError {
     /// There are too few machines for a ring or a chain.
     TooFew {
         machines: usize,
-        /// The lowest possible number.
+        /// The minimum number of machines required.
         least: usize,
     },
-    /// A clock can be at most 500 thousandths fast or slow.
+    /// The clock drift exceeds 500 parts per thousand.
     Rate { per_mille: i32 },
 }
 
@@ -79,10 +79,11 @@ impl fmt::Display for FaultError {
 impl std::error::Error for FaultError {}
 
 impl Fault {
-    /// Checks that the fault is possible in a world with this many machines.
+    /// Validates the fault for a world with the given number of machines.
     ///
     /// # Errors
-    /// The first mistake.
+    ///
+    /// Returns the first problem found.
     ///
     /// ```
     /// use devts_sim::{Fault, FaultError, MachineId};

@@ -1,9 +1,10 @@
-//! The numbers of machines, and sets of them.
+//! Defines machine ids and sets of machines.
 
 use std::fmt;
 use std::sync::Arc;
 
-/// The number of a machine, from 0 in the order in which they were added. Plans call them `n1`, `n2` and so on.
+/// The index of a machine, counted from 0 in the order in which machines were added. Plans refer to machines
+/// as `n1`, `n2` and so on.
 ///
 /// ```
 /// assert_eq!(devts_sim::MachineId(0).to_string(), "n1");
@@ -30,37 +31,37 @@ impl fmt::Display for MachineId {
 pub struct Nodes(Arc<[MachineId]>);
 
 impl Nodes {
-    /// All machines of a world with this many.
+    /// Returns the set of all machines in a world of the given size.
     pub fn all(machines: usize) -> Nodes {
         (0..machines).map(MachineId).collect()
     }
 
-    /// All other machines of a world with this many.
+    /// Returns the complement of this set in a world of the given size.
     pub fn others(&self, machines: usize) -> Nodes {
         (0..machines).map(MachineId).filter(|id| !self.contains(*id)).collect()
     }
 
-    /// The machines, sorted.
+    /// Iterates over the machines in ascending order.
     pub fn iter(&self) -> impl DoubleEndedIterator<Item = MachineId> + ExactSizeIterator + '_ {
         self.0.iter().copied()
     }
 
-    /// The number of machines.
+    /// Returns the number of machines in the set.
     pub fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// Whether the set is empty.
+    /// Returns `true` if the set is empty.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Whether the set contains this machine.
+    /// Returns `true` if the set contains the machine.
     pub fn contains(&self, id: MachineId) -> bool {
         self.0.binary_search(&id).is_ok()
     }
 
-    /// The first machine that both sets contain.
+    /// Returns the lowest machine that is in both sets, if any.
     pub fn shared(&self, other: &Nodes) -> Option<MachineId> {
         self.iter().find(|id| other.contains(*id))
     }

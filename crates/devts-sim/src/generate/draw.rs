@@ -1,4 +1,4 @@
-//! Draws a plan: one fault after the other, each with its end.
+//! Generates a random plan, one fault at a time, together with the step that repairs each fault.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use crate::rng::Rng;
 /// Milliseconds since the start of the plan.
 type Ms = u64;
 
-/// A ring or a chain has at most this many groups of machines. Longer ones do not occur in real networks.
+/// The maximum number of groups in a ring or chain. Real networks do not have longer ones.
 const PARTS: usize = 20;
 
 pub(super) struct Draft {
@@ -20,7 +20,7 @@ pub(super) struct Draft {
     most_down: usize,
     every: Ms,
     during: Ms,
-    /// For each machine, the end of its crash or pause.
+    /// For each machine, the time at which it recovers from its latest crash or pause.
     away: Vec<Option<Ms>>,
     plan: Plan,
 }
@@ -43,7 +43,7 @@ impl Draft {
         }
     }
 
-    /// Draws faults until there is no time left.
+    /// Generates faults until the time limit is reached.
     pub(super) fn plan(mut self) -> Plan {
         let mut at = self.gap();
         while at < self.during && !self.kinds.is_empty() {
@@ -75,7 +75,7 @@ impl Draft {
         }
     }
 
-    // ---- between machines ---------------------------------------------------------------------------------------
+    // ---- network faults ----
 
     fn cut(&mut self, kind: FaultKind, at: Ms) {
         let (from, to) = self.sides(kind);
@@ -94,7 +94,7 @@ impl Draft {
         self.mend(end, from, to, both);
     }
 
-    /// Cuts the network into a ring or a chain, which ends with a `heal`.
+    /// Partitions the network into a ring or chain, and schedules a `heal` to repair it.
     fn cut_many(&mut self, at: Ms, cuts: &[Fault]) {
         let end = self.end(at, 1_000, 60_000);
         let all = Nodes::all(self.machines);
@@ -141,13 +141,14 @@ impl Draft {
         self.step(at, Fault::Reset { from, to });
     }
 
-    /// Ends the faults between two sides, or sometimes all network faults.
+    /// Schedules the repair of the link between two sides. One time in four, the whole network is healed
+    /// instead.
     fn mend(&mut self, at: Ms, from: Nodes, to: Nodes, both: bool) {
         let fault = if self.rng.percent(25) { Fault::Heal } else { Fault::Mend { from, to, both } };
         self.step(at, fault);
     }
 
-    /// Two random sides.
+    /// Picks two random disjoint sets of machines.
     fn any_sides(&mut self) -> (Nodes, Nodes) {
         let kind = [FaultKind::Split, FaultKind::Isolate, FaultKind::Pair][self.below(3)];
         let (from, to) = self.sides(kind);
@@ -172,12 +173,12 @@ impl Draft {
         (ids.into(), second.into())
     }
 
-    /// True, but sometimes false if one-way faults are enabled.
+    /// Decides whether a fault is symmetric. It always is unless one-way faults are enabled.
     fn both_ways(&mut self) -> bool {
         !(self.kinds.contains(&FaultKind::OneWay) && self.rng.percent(40))
     }
 
-    // ---- to one machine -----------------------------------------------------------------------------------------
+    // ---- machine faults ----
 
     fn crash(&mut self, at: Ms, power: bool) {
         let Some(node) = self.present(at, 1).pop() else { return };
@@ -195,7 +196,7 @@ impl Draft {
         }
     }
 
-    /// Kills one machine repeatedly, soon after each start.
+    /// Kills one machine repeatedly, shortly after each restart.
     fn crash_loop(&mut self, at: Ms) {
         let Some(node) = self.present(at, 1).pop() else { return };
         let mut at = at;
@@ -238,7 +239,7 @@ impl Draft {
         self.step(end, Fault::ClockRate { node, per_mille: 0 });
     }
 
-    /// Sets a wall clock forwards or back, and sometimes corrects it later.
+    /// Steps a wall clock forwards or backwards, and corrects it later half of the time.
     fn wall_jump(&mut self, at: Ms) {
         let node = self.node();
         let size = i64::try_from(self.span(1_000, 86_400_000)).expect("a day fits");
@@ -261,7 +262,7 @@ impl Draft {
         MachineId(self.below(self.machines))
     }
 
-    /// Random running machines, at most `wanted`, that can go down at this time.
+    /// Picks up to `wanted` random running machines that can go down at `at` without exceeding `most_down`.
     fn present(&mut self, at: Ms, wanted: usize) -> Vec<MachineId> {
         let away = |until: &Option<Ms>| until.is_some_and(|until| until >= at);
         let free = self.most_down.saturating_sub(self.away.iter().filter(|until| away(until)).count());
@@ -271,23 +272,24 @@ impl Draft {
         ids
     }
 
-    // ---- numbers ------------------------------------------------------------------------------------------------
+    // ---- random values ----
 
     fn step(&mut self, at: Ms, fault: Fault) {
         self.plan.insert(ms(at), fault);
     }
 
-    /// A random end for a fault that begins at `at`, before the end of the plan.
+    /// Picks the end time of a fault that starts at `at`, no later than the end of the plan.
     fn end(&mut self, at: Ms, least: Ms, most: Ms) -> Ms {
         (at + self.span(least, most)).min(self.during)
     }
 
-    /// A random time to the next fault.
+    /// Picks the interval until the next fault.
     fn gap(&mut self) -> Ms {
         (1 + self.rng.below(self.every / 50)).saturating_mul(100)
     }
 
-    /// A random, rounded number of this range. Each doubling is equally likely, so there are short and long ones.
+    /// Picks a rounded value in `least..=most`. The distribution is roughly log-uniform, so that both short
+    /// and long durations are common.
     fn span(&mut self, least: Ms, most: Ms) -> Ms {
         let doublings = (most / least).ilog2() + 1;
         let base = least << self.rng.below(u64::from(doublings));
@@ -300,7 +302,7 @@ impl Draft {
         usize::try_from(self.rng.below(bound as u64)).expect("below a usize")
     }
 
-    /// All machines in random order.
+    /// Returns all machines in random order.
     fn shuffled(&mut self) -> Vec<MachineId> {
         let mut ids: Vec<MachineId> = (0..self.machines).map(MachineId).collect();
         for last in (1..ids.len()).rev() {
@@ -310,7 +312,7 @@ impl Draft {
     }
 }
 
-/// Selects each kind with a chance of one half, and at least one.
+/// Selects each kind with probability 1/2, but at least one kind.
 fn swarm(rng: &mut Rng, all: Vec<FaultKind>) -> Vec<FaultKind> {
     let some: Vec<FaultKind> = all.iter().copied().filter(|_| rng.percent(50)).collect();
     if some.is_empty() && !all.is_empty() {
@@ -320,7 +322,7 @@ fn swarm(rng: &mut Rng, all: Vec<FaultKind>) -> Vec<FaultKind> {
     some
 }
 
-/// The number of machines that this kind needs.
+/// Returns the minimum number of machines that this kind of fault requires.
 fn least(kind: FaultKind) -> usize {
     match kind {
         FaultKind::Ring => 4,
@@ -335,7 +337,7 @@ fn ms(ms: Ms) -> Duration {
     Duration::from_millis(ms)
 }
 
-/// Converts a time to milliseconds, at most a year.
+/// Converts a duration to milliseconds, capped at one year.
 fn whole_ms(time: Duration) -> Ms {
     u64::try_from(time.min(crate::fault::LONGEST).as_millis()).expect("a year fits")
 }

@@ -1,4 +1,5 @@
-//! A connection: two halves, one for each direction, and two ends. It behaves like TCP under cuts, packet loss, crashes and power losses.
+//! Simulates a TCP connection under partitions, packet loss, crashes and power losses. A connection has two
+//! endpoints and one `Half` for each direction.
 
 use super::half::{Half, Segment};
 use super::{NetDue, RETRIES, back_off};
@@ -10,14 +11,14 @@ use std::io;
 use std::net::SocketAddr;
 use std::task::{Poll, Waker};
 
-/// The state of one end.
+/// The state of one endpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Held {
-    /// A process uses it.
+    /// The socket is held by a process.
     Open,
-    /// The process dropped it or was killed, and the kernel closes it.
+    /// The process dropped the socket or was killed, so the kernel closes the connection.
     Dropped,
-    /// Its machine has lost power.
+    /// The machine lost power, so the peer is not notified.
     Silent,
 }
 
@@ -37,13 +38,14 @@ impl End {
     }
 }
 
-/// A connection. Half 0 leads from end 0 to end 1, half 1 back.
+/// A connection. Half 0 carries data from endpoint 0 to endpoint 1, and half 1 carries data in the other
+/// direction.
 #[derive(Debug)]
 pub(super) struct Conn {
     pub(super) ends: [End; 2],
     pub(super) halves: [Half; 2],
-    /// It begins with a TLS record: its bytes are random, and only their number follows from the random seed. `None`
-    /// until something is written.
+    /// Whether the first write was a TLS record, or `None` before the first write. Ciphertext is not
+    /// determined by the random seed, so only its length is traced.
     encrypted: Option<bool>,
 }
 
@@ -57,14 +59,14 @@ impl Conn {
         (self.ends[half].machine, self.ends[1 - half].machine)
     }
 
-    /// Whether no end uses it and no bytes are on their way.
+    /// Returns whether both endpoints are closed and no data is in flight.
     fn is_over(&self) -> bool {
         let gone = self.ends.iter().all(|end| end.held != Held::Open);
         gone && self.halves.iter().all(Half::is_empty)
     }
 }
 
-// ---- what a process does ---------------------------------------------------------------------------------------
+// ---- socket operations ----
 
 impl State {
     pub(super) fn new_conn(&mut self, ends: [End; 2]) -> u32 {
@@ -72,7 +74,7 @@ impl State {
         u32::try_from(self.net.conns.len() - 1).expect("fewer than 2^32 connections in a run")
     }
 
-    /// Reads arrived bytes at an end.
+    /// Reads received bytes from an endpoint.
     pub(super) fn read(
         &mut self,
         id: u32,
@@ -105,7 +107,7 @@ impl State {
         }
     }
 
-    /// Writes as many bytes at an end as fit.
+    /// Writes as many bytes to an endpoint as the send window allows.
     pub(super) fn write(
         &mut self,
         id: u32,
@@ -146,7 +148,8 @@ impl State {
         Poll::Ready(Ok(len))
     }
 
-    /// The largest segment. On a path with low bandwidth bytes arrive in small segments, as with TCP.
+    /// Returns the maximum segment size. On a path with limited bandwidth, data arrives in small segments, as
+    /// with TCP.
     fn at_once(&mut self, id: u32, end: u8) -> usize {
         const SEGMENT: u64 = 1460;
         let Some((from, to)) = self.net.conn(id).map(|conn| conn.way(end)) else { return 0 };
@@ -154,7 +157,7 @@ impl State {
         rate.map_or(usize::MAX, |rate| (rate / 100).max(SEGMENT) as usize)
     }
 
-    /// The bytes that wait for the path, because it is busy or cut.
+    /// Returns the number of bytes queued at the sender because the path is busy or partitioned.
     fn unsent(&mut self, id: u32, end: u8) -> usize {
         let now = self.now;
         let Some((from, to)) = self.net.conn(id).map(|conn| conn.way(end)) else { return 0 };
@@ -176,7 +179,7 @@ impl State {
         self.record(What::Write { machine: from as u16, to: to as u16, len, hash });
     }
 
-    /// Closes the sending direction of an end.
+    /// Shuts down the write side of an endpoint.
     pub(super) fn close(&mut self, id: u32, end: u8) {
         let Some(conn) = self.net.conn(id) else { return };
         let half = &mut conn.halves[usize::from(end)];
@@ -185,7 +188,7 @@ impl State {
         }
     }
 
-    /// Drops an end. As with TCP, unread bytes cause a reset.
+    /// Closes an endpoint. As with TCP, closing it with unread data resets the connection.
     pub(super) fn let_go(&mut self, id: u32, end: u8) {
         let Some(conn) = self.net.conn(id) else { return };
         let side = usize::from(end);
@@ -207,7 +210,7 @@ impl State {
         self.forget(id);
     }
 
-    /// Marks an end as silent after a power loss. The peer gets no message.
+    /// Abandons an endpoint after a power loss, without notifying the peer.
     pub(super) fn silence(&mut self, id: u32, end: u8) {
         let Some(conn) = self.net.conn(id) else { return };
         let side = usize::from(end);
@@ -219,7 +222,7 @@ impl State {
         self.forget(id);
     }
 
-    /// Breaks a connection with an error at both ends.
+    /// Fails a connection with an error at both endpoints.
     pub(super) fn break_conn(&mut self, id: u32, kind: io::ErrorKind) {
         self.break_end(id, 0, kind);
         self.break_end(id, 1, kind);
@@ -233,7 +236,7 @@ impl State {
     }
 }
 
-// ---- what the network does -------------------------------------------------------------------------------------
+// ---- packet delivery ----
 
 impl State {
     /// Sends a segment, or queues it if the half is stalled.
@@ -256,7 +259,7 @@ impl State {
         self.expect(id, end);
     }
 
-    /// The arrival time of a segment that is sent now.
+    /// Returns the arrival time of a segment that is sent now.
     fn arrival(&mut self, id: u32, end: u8, len: usize) -> Nanos {
         let (from, to) = self.net.conn(id).expect("it is there").way(end);
         let travel = self.travel(from, to);
@@ -303,7 +306,8 @@ impl State {
         self.forget(id);
     }
 
-    /// Handles a segment for a machine that has lost power. Once restarted, its kernel does not know the connection.
+    /// Handles a segment for an endpoint whose machine lost power. If the machine has rebooted, it does not
+    /// know the connection and responds with a reset. Otherwise the sender retransmits.
     fn arrive_without_power(&mut self, id: u32, end: u8, to: usize) {
         if self.machines[to].up {
             self.answer_with_reset(id, end);
@@ -314,7 +318,8 @@ impl State {
         self.put(self.now + back_off(0), Due::Net(NetDue::Retry { conn: id, half: end }));
     }
 
-    /// Lets the kernel of an end without a process answer with a reset, once.
+    /// Sends a reset in response to data for a closed endpoint, unless the sender has already been reset or
+    /// closed.
     fn answer_with_reset(&mut self, id: u32, end: u8) {
         let Some(conn) = self.net.conn(id) else { return };
         conn.halves[usize::from(end)].break_off();
@@ -325,7 +330,7 @@ impl State {
         }
     }
 
-    /// Breaks the connection at one end.
+    /// Fails the connection at one endpoint and wakes its reader and writer.
     fn break_end(&mut self, id: u32, end: u8, kind: io::ErrorKind) {
         let Some(conn) = self.net.conn(id) else { return };
         let side = usize::from(end);
@@ -360,7 +365,8 @@ impl State {
         self.put(self.now + back_off(attempt + 1), Due::Net(NetDue::Retry { conn: id, half: end }));
     }
 
-    /// Acknowledges read bytes to the writer of a half. If the path back is cut, it is tried again later.
+    /// Acknowledges the bytes read from a half, which frees the writer's window. Retries with backoff while
+    /// the reverse path is partitioned.
     pub(super) fn acknowledge(&mut self, id: u32, end: u8) {
         let side = usize::from(end);
         let Some((from, to)) = self.net.conn(id).map(|conn| conn.way(end)) else { return };
@@ -381,16 +387,17 @@ impl State {
         self.put(self.now + back_off(attempt), Due::Net(NetDue::Acknowledge { conn: id, half: end }));
     }
 
-    // ---- all connections of a machine, or of a pair ------------------------------------------------------------
+    // ---- operations on many connections ----
 
-    /// The connections whose two ends, as machine and life, are `wanted`.
+    /// Returns the connections whose endpoints, given as machine and incarnation, satisfy `wanted`.
     pub(crate) fn conns_of(&self, wanted: impl Fn(&[(usize, u32); 2]) -> bool) -> Vec<u32> {
         let ends = |conn: &Conn| conn.ends.each_ref().map(|end| (end.machine, end.life));
         let conns = self.net.conns.iter().enumerate().filter_map(|(id, conn)| Some((id, conn.as_deref()?)));
         conns.filter(|(_, conn)| wanted(&ends(conn))).map(|(id, _)| id as u32).collect()
     }
 
-    /// Ends all connections of a machine: its kernel closes them, or with `silent` nothing is sent.
+    /// Closes all connections of a machine. If `silent` is set, as after a power loss, the peers are not
+    /// notified.
     pub(crate) fn end_conns(&mut self, machine: usize, silent: bool) {
         for id in self.conns_of(|ends| ends.iter().any(|end| end.0 == machine)) {
             for end in [0, 1] {
@@ -419,7 +426,7 @@ impl State {
     }
 }
 
-/// Stores a waker, and returns the previous one, to be dropped without the lock.
+/// Stores a waker and returns the previous one, which the caller must drop after releasing the lock.
 pub(super) fn keep(place: &mut Option<Waker>, waker: &Waker) -> Option<Waker> {
     if place.as_ref().is_some_and(|known| known.will_wake(waker)) {
         return None;

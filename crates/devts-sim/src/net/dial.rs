@@ -1,4 +1,4 @@
-//! Listening, dialling and accepting.
+//! Simulates connection establishment: listening, connecting and accepting.
 
 use super::NetDue;
 use super::conn::{End, keep};
@@ -9,11 +9,12 @@ use std::io;
 use std::net::SocketAddr;
 use std::task::{Poll, Waker};
 
-/// The first packet of a dial is sent again after this, then after twice the previous pause (RFC 6298).
+/// The initial SYN retransmission timeout, which doubles after each attempt (RFC 6298).
 const AGAIN: Nanos = 1_000_000_000;
-/// The number of retransmissions, as Linux's `tcp_syn_retries`: a dial without an answer fails after two minutes.
+/// The number of SYN retransmissions, as in Linux's `tcp_syn_retries`. An unanswered connection attempt fails
+/// after about two minutes.
 const AGAINS: u32 = 6;
-/// How many connections can wait to be accepted, as with tokio and async-io.
+/// The length of the accept queue, as in tokio and async-io.
 const BACKLOG: usize = 1024;
 
 /// A listening port.
@@ -37,20 +38,21 @@ pub(super) struct Dial {
 
 #[derive(Debug)]
 enum Stage {
-    /// Its packet waits to be sent.
+    /// The SYN is waiting to be sent or retransmitted.
     Sending,
-    /// Its packet is on the way.
+    /// The SYN is in flight.
     Travelling,
-    /// The answer is on the way.
+    /// The response is in flight.
     Answered(Result<u32, io::ErrorKind>),
-    /// The answer has arrived.
+    /// The response has arrived.
     Done(Result<u32, io::ErrorKind>),
 }
 
 // ---- listening -------------------------------------------------------------------------------------------------
 
 impl State {
-    /// Binds a port of a machine. Port 0 takes a free one. Loopback and unspecified addresses mean the machine's own.
+    /// Binds a port on a machine. Port 0 selects a free port. 127.0.0.1 and the unspecified address stand for
+    /// the machine's own address.
     pub(super) fn listen(&mut self, machine: usize, life: u32, at: SocketAddr) -> io::Result<SocketAddr> {
         let own = ip_of(machine);
         let means_own = at.ip() == own || at.ip().is_unspecified() || at.ip() == ip_of(0);
@@ -78,7 +80,7 @@ impl State {
         }
     }
 
-    /// Accepts the next connection of a port.
+    /// Accepts the next pending connection on a port.
     pub(super) fn accept(
         &mut self,
         at: SocketAddr,
@@ -123,10 +125,10 @@ impl State {
     }
 }
 
-// ---- dialling --------------------------------------------------------------------------------------------------
+// ---- connecting ----
 
 impl State {
-    /// Starts a dial, and returns its number.
+    /// Starts a connection attempt and returns its id.
     pub(super) fn dial(&mut self, machine: usize, life: u32, to: SocketAddr) -> u32 {
         let source = SocketAddr::new(ip_of(machine), self.free_port(machine));
         let dial = Dial { from: (machine, life), source, to, attempt: 0, stage: Stage::Sending, waker: None };
@@ -140,7 +142,7 @@ impl State {
         self.net.dials.get_mut(id as usize)?.as_mut()
     }
 
-    /// Sends the packet of a dial, or lets it arrive.
+    /// Advances a connection attempt by sending its SYN, or by delivering the SYN that is in flight.
     pub(super) fn dial_arrives(&mut self, id: u32) {
         let Some(dial) = self.dialled(id) else { return };
         let (from, to) = (dial.from.0, dial.to);
@@ -161,7 +163,7 @@ impl State {
         }
     }
 
-    /// Schedules the next attempt of a dial, or gives up.
+    /// Schedules a SYN retransmission, or a timeout error after the last attempt.
     fn dial_again(&mut self, id: u32) {
         let Some(dial) = self.dialled(id) else { return };
         let pause = AGAIN << dial.attempt;
@@ -174,7 +176,7 @@ impl State {
         self.put(self.now + pause, Due::Net(NetDue::Dial { dial: id }));
     }
 
-    /// Handles the arrival of a dial at its target.
+    /// Handles a SYN arriving at the target machine.
     fn dial_meets(&mut self, id: u32) {
         let Some(dial) = self.dialled(id) else { return };
         let ((from, from_life), source, to) = (dial.from, dial.source, dial.to);
@@ -201,7 +203,7 @@ impl State {
         self.put(at, Due::Net(NetDue::Answer { dial: id }));
     }
 
-    /// Handles the arrival of the answer.
+    /// Handles the response to a SYN arriving at the initiator.
     pub(super) fn dial_answered(&mut self, id: u32) {
         let Some(dial) = self.dialled(id) else { return };
         if let Stage::Answered(result) = dial.stage {
@@ -211,7 +213,7 @@ impl State {
         }
     }
 
-    /// Returns the result of a dial. The caller owns the connection.
+    /// Polls a connection attempt. On success the caller takes ownership of the connection.
     pub(super) fn poll_dial(&mut self, id: u32, waker: &Waker) -> Poll<io::Result<u32>> {
         let Some(dial) = self.dialled(id) else {
             return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
@@ -225,7 +227,7 @@ impl State {
         Poll::Pending
     }
 
-    /// Cancels a dial.
+    /// Cancels a connection attempt, closing the connection if it was already established.
     pub(super) fn drop_dial(&mut self, id: u32) {
         let Some(dial) = self.net.dials.get_mut(id as usize).and_then(Option::take) else { return };
         self.waste.extend(dial.waker);

@@ -1,16 +1,19 @@
-//! One direction of a connection: bytes on their way, and arrived ones. The caller decides when they arrive.
+//! Buffers one direction of a connection: the segments in flight and the received data. The caller determines
+//! the arrival times.
 
 use crate::time::{NEVER, Nanos};
 use std::collections::VecDeque;
 use std::task::Waker;
 
-/// How many bytes can be on their way or unread in one direction. About two default socket buffers of Linux.
+/// The maximum number of bytes in flight or unread in one direction. This is about twice Linux's default
+/// socket buffer size.
 pub(crate) const WINDOW: usize = 256 * 1024;
 
-/// Larger buffers are not reused, since a short segment in a cut would hold them for long.
+/// The capacity of the largest buffer that is reused. With larger buffers, short segments stalled by a
+/// partition would pin too much memory.
 const SPARE: usize = 4 * 1024;
 
-/// A segment on its way.
+/// A TCP segment.
 #[derive(Debug)]
 pub(crate) enum Segment {
     Bytes(Vec<u8>),
@@ -23,25 +26,25 @@ pub(crate) enum Segment {
 /// One direction of a connection.
 #[derive(Debug, Default)]
 pub(crate) struct Half {
-    /// Segments and their arrival times, in order. [`NEVER`] for a stalled half.
+    /// The segments in flight with their arrival times, in order. Stalled segments have the time [`NEVER`].
     flight: VecDeque<(Nanos, Segment)>,
     arrived: VecDeque<Vec<u8>>,
-    /// How much of the first arrived segment was read.
+    /// The read offset into the first buffer in `arrived`.
     read: usize,
     unread: usize,
-    /// Written bytes without an acknowledgement.
+    /// The number of bytes written but not yet acknowledged.
     pub(super) outstanding: usize,
-    /// Read bytes that are not acknowledged yet.
+    /// The number of bytes read but not yet acknowledged.
     pub(super) unacknowledged: usize,
-    /// The writer has closed this direction.
+    /// Whether the writer has closed this direction.
     pub(super) closed: bool,
-    /// The end has arrived.
+    /// Whether the end of the stream has reached the reader.
     pub(super) ended: bool,
     /// The number of retransmissions of the first segment. `None` if the half is not stalled.
     pub(super) stalled: Option<u32>,
-    /// The number of retransmissions of an acknowledgement.
+    /// The number of retransmissions of the pending acknowledgement, or `None` if none is pending.
     pub(super) unheard: Option<u32>,
-    /// When a path with limited bandwidth is free again.
+    /// The time at which a bandwidth-limited path finishes sending the queued data.
     pub(super) busy_until: Nanos,
     /// The time of the scheduled arrival.
     pub(super) expected: Option<Nanos>,
@@ -50,7 +53,7 @@ pub(crate) struct Half {
 }
 
 impl Half {
-    /// How many bytes can be written now.
+    /// Returns the free space in the send window.
     pub(super) fn room(&self) -> usize {
         WINDOW.saturating_sub(self.outstanding)
     }
@@ -59,7 +62,7 @@ impl Half {
         self.unread
     }
 
-    /// Sends a segment that arrives at this time, or when the stall ends.
+    /// Queues a segment that arrives at `at`, but never before the preceding segment.
     pub(super) fn push(&mut self, at: Nanos, segment: Segment) {
         if let Segment::Bytes(bytes) = &segment {
             self.outstanding += bytes.len();
@@ -68,7 +71,7 @@ impl Half {
         self.flight.push_back((at.max(after), segment));
     }
 
-    /// The arrival time of the next segment.
+    /// Returns the arrival time of the next segment, unless it is stalled.
     pub(super) fn next_at(&self) -> Option<Nanos> {
         self.flight.front().map(|(at, _)| *at).filter(|at| *at < NEVER)
     }
@@ -77,19 +80,19 @@ impl Half {
         self.flight.is_empty()
     }
 
-    /// The lengths of stalled segments.
+    /// Returns the lengths of the stalled segments.
     pub(super) fn stalled_lens(&self) -> impl Iterator<Item = usize> {
         self.flight.iter().filter(|(at, _)| *at == NEVER).map(|(_, segment)| segment.len())
     }
 
-    /// Ends a stall, and sets the arrival times of its segments.
+    /// Resumes after a stall, assigning new arrival times to the stalled segments.
     pub(super) fn unstall(&mut self, times: Vec<Nanos>) {
         let stalled = self.flight.iter_mut().filter(|(at, _)| *at == NEVER);
         stalled.zip(times).for_each(|((at, _), time)| *at = time);
         self.stalled = None;
     }
 
-    /// Lets all segments arrive that are due.
+    /// Delivers all segments that are due by `now`.
     pub(super) fn arrive(&mut self, now: Nanos) -> Arrival {
         let mut arrival = Arrival::default();
         while self.flight.front().is_some_and(|(at, _)| *at <= now) {
@@ -128,19 +131,19 @@ impl Half {
         len
     }
 
-    /// Drops all bytes, since the reader is gone.
+    /// Discards the received data after the reader has closed its socket.
     pub(super) fn discard(&mut self) {
         self.arrived.clear();
         (self.read, self.unread) = (0, 0);
     }
 
-    /// Stalls all segments, since the receiver does not answer.
+    /// Stalls all segments in flight because the receiver is not responding.
     pub(super) fn hold(&mut self) {
         self.flight.iter_mut().for_each(|(at, _)| *at = NEVER);
         self.stalled = Some(0);
     }
 
-    /// Drops all segments after the connection broke.
+    /// Discards all segments in flight after the connection has failed.
     pub(super) fn break_off(&mut self) {
         self.flight.clear();
         self.stalled = None;
@@ -156,7 +159,7 @@ impl Segment {
     }
 }
 
-/// The effect of arrived segments.
+/// What a call to `Half::arrive` delivered.
 #[derive(Debug, Default)]
 pub(super) struct Arrival {
     pub(super) bytes: bool,

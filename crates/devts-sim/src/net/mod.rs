@@ -1,4 +1,4 @@
-//! The network: the paths between machines, and connections that behave like TCP.
+//! Simulates the network: the paths between machines, and TCP-like connections over them.
 
 mod conn;
 mod dial;
@@ -15,11 +15,12 @@ use dial::{Dial, Listening};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
-/// The pause before the first retransmission, as Linux's minimum. It doubles each time (RFC 6298).
+/// The initial retransmission timeout, which is Linux's minimum. It doubles after each attempt (RFC 6298).
 pub(crate) const RETRANSMIT: Nanos = 200_000_000;
-/// The longest pause between retransmissions, as in Linux.
+/// The maximum retransmission timeout, as in Linux.
 pub(crate) const RETRANSMIT_MAX: Nanos = 120_000_000_000;
-/// A connection fails after this many retransmissions, about a quarter of an hour (Linux's `tcp_retries2`).
+/// The number of retransmissions after which a connection fails, which takes about 15 minutes (Linux's
+/// `tcp_retries2`).
 pub(crate) const RETRIES: u32 = 15;
 
 /// A scheduled network event.
@@ -29,11 +30,11 @@ pub(crate) enum NetDue {
     Arrive { conn: u32, half: u8 },
     /// A stalled half retransmits.
     Retry { conn: u32, half: u8 },
-    /// A lost acknowledgement is sent again.
+    /// A lost acknowledgement is retransmitted.
     Acknowledge { conn: u32, half: u8 },
-    /// A dial arrives, or is sent again.
+    /// A SYN arrives or is retransmitted.
     Dial { dial: u32 },
-    /// The answer to a dial arrives.
+    /// The response to a SYN arrives.
     Answer { dial: u32 },
 }
 
@@ -41,18 +42,18 @@ pub(crate) enum NetDue {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Path {
     pub(crate) cut: bool,
-    /// A flapping link is down now.
+    /// Whether a flapping link is currently down.
     pub(crate) flapped: bool,
     pub(crate) latency: Nanos,
     pub(crate) jitter: Nanos,
-    /// The bandwidth in bytes a second.
+    /// The bandwidth in bytes per second.
     pub(crate) rate: Option<u64>,
     /// The percentage of lost segments.
     pub(crate) loss: u8,
 }
 
 impl Path {
-    /// Whether nothing passes.
+    /// Returns whether the path currently drops all packets.
     pub(crate) fn is_cut(&self) -> bool {
         self.cut || self.flapped
     }
@@ -77,7 +78,7 @@ pub(crate) struct Net {
     listening: BTreeMap<SocketAddr, Listening>,
     pub(crate) names: BTreeMap<String, Vec<IpAddr>>,
     pub(crate) flaps: Vec<Flap>,
-    /// Buffers of read segments, to be reused.
+    /// Emptied segment buffers, kept for reuse.
     spare: Vec<Vec<u8>>,
 }
 
@@ -111,14 +112,14 @@ impl Net {
         self.conns.get_mut(conn as usize)?.as_deref_mut()
     }
 
-    /// The number of open and closing connections.
+    /// Returns the number of open and closing connections.
     pub(crate) fn open_connections(&self) -> usize {
         self.conns.iter().flatten().count()
     }
 }
 
 impl State {
-    /// Decides whether a packet that is sent now arrives.
+    /// Decides whether a packet that is sent now is delivered or lost.
     fn passes(&mut self, from: usize, to: usize) -> bool {
         let path = *self.net.path(from, to);
         if path.is_cut() || self.machines[to].silent {
@@ -127,7 +128,7 @@ impl State {
         path.loss == 0 || !self.rng.percent(u64::from(path.loss))
     }
 
-    /// A random travel time of a packet: the latency and a part of the jitter.
+    /// Returns a packet's transit time: the latency plus random jitter.
     fn travel(&mut self, from: usize, to: usize) -> Nanos {
         let path = *self.net.path(from, to);
         path.latency + if path.jitter == 0 { 0 } else { self.rng.below(path.jitter + 1) }
@@ -144,7 +145,7 @@ impl State {
         }
     }
 
-    /// Changes the state of a flapping link.
+    /// Toggles a flapping link and schedules its next transition.
     pub(crate) fn flap(&mut self, index: usize) {
         let Some(flap) = self.net.flaps.get_mut(index) else { return };
         let over = self.now >= flap.until;
@@ -160,7 +161,7 @@ impl State {
     }
 }
 
-/// The pause before the next retransmission.
+/// Returns the retransmission timeout for an attempt, using exponential backoff.
 fn back_off(attempt: u32) -> Nanos {
     RETRANSMIT.checked_shl(attempt).unwrap_or(RETRANSMIT_MAX).min(RETRANSMIT_MAX)
 }

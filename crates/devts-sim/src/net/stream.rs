@@ -1,4 +1,4 @@
-//! The transport, listener and stream of a simulated machine.
+//! Implements the `Transport`, `Listener` and `Stream` traits for a simulated machine.
 
 use crate::MachineId;
 use crate::machine::Machine;
@@ -20,7 +20,7 @@ pub(crate) struct SimTransport {
 }
 
 impl SimTransport {
-    /// Calls `act`, unless this life of the machine has ended.
+    /// Calls `act` with the world's state, or returns an error if the machine has crashed.
     fn act<R>(&self, act: impl FnOnce(&mut State) -> io::Result<R>) -> io::Result<R> {
         let Machine { id, life, shared, .. } = &self.machine;
         shared.must_be_here("the network was used", Some(*id));
@@ -80,7 +80,8 @@ impl Transport for SimTransport {
 }
 
 impl State {
-    /// Resolves a name that was set, `localhost` of the machine that asks, or the name of a machine.
+    /// Resolves a host name, trying names registered with `World::set_name`, then `localhost`, then machine
+    /// names.
     fn resolve(&self, host: &str, asker: MachineId) -> Option<Vec<IpAddr>> {
         if let Some(ips) = self.net.names.get(&host.to_ascii_lowercase()) {
             return Some(ips.clone());
@@ -93,7 +94,7 @@ impl State {
     }
 }
 
-/// Cancels a dial when it is dropped.
+/// A guard that cancels a connection attempt when dropped.
 struct Dialling {
     shared: Arc<Shared>,
     dial: u32,
@@ -134,7 +135,7 @@ impl Drop for SimListener {
     }
 }
 
-/// One end of a connection.
+/// One endpoint of a connection.
 struct SimStream {
     shared: Arc<Shared>,
     conn: u32,

@@ -1,4 +1,4 @@
-//! Computes which faults of a plan never end.
+//! Computes which faults are still active at the end of a plan.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -6,16 +6,16 @@ use std::fmt;
 use super::Plan;
 use crate::fault::{Fault, MachineId, Nodes};
 
-/// The faults that remain at the end of a plan. Wall clocks that were set do not count.
+/// The faults that are still active at the end of a plan. Wall clock jumps are not included.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Left {
     /// Machines that are killed or powered off.
     pub down: BTreeSet<MachineId>,
-    /// Cut paths, as sender and receiver.
+    /// Partitioned paths, as `(sender, receiver)` pairs.
     pub cut: BTreeSet<(MachineId, MachineId)>,
-    /// Slow paths, as sender and receiver.
+    /// Slow paths, as `(sender, receiver)` pairs.
     pub slow: BTreeSet<(MachineId, MachineId)>,
-    /// Paths that lose packets, as sender and receiver.
+    /// Lossy paths, as `(sender, receiver)` pairs.
     pub lossy: BTreeSet<(MachineId, MachineId)>,
     /// Machines whose clocks run fast or slow.
     pub clocks: BTreeSet<MachineId>,
@@ -24,7 +24,8 @@ pub struct Left {
 }
 
 impl Plan {
-    /// The faults that remain at the end of the plan. Only without any can a cluster be expected to recover.
+    /// Returns the faults that are still active at the end of the plan. A cluster can only be expected to
+    /// recover if there are none.
     ///
     /// ```
     /// let plan = devts_sim::Plan::parse("at 1s cut n1 to n2\nat 2s kill n3\nat 3s heal", 3)?;
@@ -39,12 +40,12 @@ impl Plan {
 }
 
 impl Left {
-    /// Whether no fault remains.
+    /// Returns `true` if no fault is still active.
     pub fn is_nothing(&self) -> bool {
         *self == Left::default()
     }
 
-    /// Whether `other` contains all these faults.
+    /// Returns `true` if these faults are a subset of `other`.
     pub fn is_within(&self, other: &Left) -> bool {
         self.down.is_subset(&other.down)
             && self.cut.is_subset(&other.cut)
@@ -82,7 +83,7 @@ impl Left {
     }
 }
 
-/// All paths between the two sides, as sender and receiver.
+/// Returns all paths between the two sides, as `(sender, receiver)` pairs.
 fn directions(from: &Nodes, to: &Nodes, both: bool) -> impl Iterator<Item = (MachineId, MachineId)> {
     let there = move |a: MachineId| to.iter().map(move |b| (a, b));
     from.iter().flat_map(there).flat_map(move |(a, b)| [Some((a, b)), both.then_some((b, a))]).flatten()

@@ -1,4 +1,4 @@
-//! Prints plans, steps, faults and times in the text form that `read` parses.
+//! Formats plans, steps, faults and durations in the text format that `read` parses.
 
 use std::fmt;
 use std::time::Duration;
@@ -65,7 +65,7 @@ fn slow_extras(f: &mut fmt::Formatter<'_>, jitter: Duration, rate: Option<u64>) 
     rate.map_or(Ok(()), |rate| write!(f, " rate {rate}"))
 }
 
-/// `A from B` for both directions, `A to B` for one.
+/// Formats the sides of a network fault: `A from B` if it is symmetric, and `A to B` otherwise.
 struct Sides<'a>(&'a Nodes, &'a Nodes, bool);
 
 impl fmt::Display for Sides<'_> {
@@ -75,7 +75,8 @@ impl fmt::Display for Sides<'_> {
     }
 }
 
-/// A time as in plans and stories: `250ms`, `12.5s`, `10m`, `24h`. Seconds up to ten minutes, so that times are easy to compare.
+/// Formats a duration as in a plan: `250ms`, `12.5s`, `10m` or `24h`. Durations under ten minutes are not
+/// converted to minutes, which makes them easier to compare.
 pub(crate) struct Plain(pub(crate) Duration);
 
 impl fmt::Display for Plain {

@@ -1,4 +1,4 @@
-//! Parses the text form of plans, line by line.
+//! Parses the text format of plans, line by line.
 
 use std::fmt;
 
@@ -6,20 +6,20 @@ use super::words::{Reason, Words, unknown};
 use super::{Plan, Step};
 use crate::fault::{Fault, FaultError, MAX_PER_MILLE, Nodes};
 
-/// The first word of every fault.
+/// The keywords that introduce a fault.
 pub(crate) const VERBS: [&str; 15] = [
     "cut", "heal", "mend", "slow", "lose", "reset", "kill", "power", "start", "pause", "starve", "clock",
     "wall", "disk", "flap",
 ];
 
-/// A wrong line of a plan.
+/// The error returned by [`Plan::parse`] for an invalid line.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PlanError {
-    /// The number of the line, from 1.
+    /// The line number, starting at 1.
     pub line: usize,
     /// The text of the line.
     pub text: String,
-    /// What is wrong with it.
+    /// Why the line is invalid.
     pub reason: Reason,
 }
 
@@ -51,12 +51,12 @@ pub(super) fn plan(text: &str, machines: usize) -> Result<Plan, PlanError> {
     Ok(plan)
 }
 
-/// The lines of a text, without the byte-order mark that some editors add.
+/// Splits a text into lines, stripping the byte-order mark that some editors add.
 pub(crate) fn lines(text: &str) -> std::str::Lines<'_> {
     text.strip_prefix('\u{feff}').unwrap_or(text).lines()
 }
 
-/// Parses `at TIME FAULT`. A line that cuts a ring or a chain gives several steps.
+/// Parses `at TIME FAULT`. `cut ring` and `cut chain` expand to several steps.
 pub(crate) fn parse_step(words: &mut Words<'_>, machines: usize) -> Result<Vec<Step>, Reason> {
     words.one_of(&["at"])?;
     let at = words.time("when it happens, as 10s")?;
@@ -64,7 +64,7 @@ pub(crate) fn parse_step(words: &mut Words<'_>, machines: usize) -> Result<Vec<S
     Ok(faults.into_iter().map(|fault| Step { at, fault }).collect())
 }
 
-/// Parses `FAULT`, and checks it for a world with this many machines.
+/// Parses `FAULT` and validates it for a world with the given number of machines.
 pub(crate) fn parse_fault(words: &mut Words<'_>, machines: usize) -> Result<Vec<Fault>, Reason> {
     let faults = fault(words, machines)?;
     words.end()?;
@@ -109,7 +109,7 @@ fn sides(words: &mut Words<'_>, machines: usize) -> Result<(Nodes, Nodes, bool),
     Ok((a, b, both))
 }
 
-/// Parses `A from B` of a fault that always affects both directions.
+/// Parses `A from B` for a fault that is always symmetric.
 fn two_sides(words: &mut Words<'_>, machines: usize) -> Result<(Nodes, Nodes), Reason> {
     let a = words.nodes(machines)?;
     words.one_of(&["from"])?;

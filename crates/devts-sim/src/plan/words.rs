@@ -1,4 +1,5 @@
-//! Parses the words of plans and stories: numbers, times and machines. Suggests the nearest word for a misspelt one.
+//! Tokenizes a line of a plan and parses numbers, durations and machine names. Suggests corrections for
+//! misspelt keywords.
 
 use std::fmt;
 use std::time::Duration;
@@ -6,24 +7,24 @@ use std::time::Duration;
 use super::print::Plain;
 use crate::fault::{FaultError, LONGEST, MachineId, Nodes};
 
-/// What is wrong with a line, and what to change.
+/// The reason why a line is invalid. Its `Display` output includes a suggested fix.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[expect(missing_docs, reason = "the text of a variant names its fields")]
 pub enum Reason {
     /// The line ends too early.
     Missing { what: String },
-    /// A word that is not allowed at its place.
+    /// A word is not valid at this position.
     UnknownWord { word: String, known: Vec<String> },
-    /// There are further words after the end of the line.
+    /// The line has extra words at its end.
     LeftOver { word: String },
-    /// Not the name of a machine.
+    /// A word is not a valid machine name.
     NotANode { word: String },
-    /// Not a time.
+    /// A word is not a valid duration.
     NotATime { word: String },
-    /// Not a number, or out of range.
+    /// A word is not a number, or the number is out of range.
     NotANumber {
         word: String,
-        /// The lowest and the highest allowed number.
+        /// The allowed range, inclusive.
         range: (u64, u64),
     },
     /// The line has an earlier time than the line above it.
@@ -32,7 +33,7 @@ pub enum Reason {
         /// The time of the line above.
         before: Duration,
     },
-    /// The fault is impossible.
+    /// The line is well-formed, but the fault is invalid.
     Fault(FaultError),
 }
 
@@ -78,7 +79,7 @@ fn unknown_word(f: &mut fmt::Formatter<'_>, word: &str, known: &[String]) -> fmt
     }
 }
 
-/// The words of one line, without its comment.
+/// A cursor over the words of one line, excluding its comment.
 #[derive(Clone, Debug)]
 pub(crate) struct Words<'a> {
     words: Vec<&'a str>,
@@ -92,26 +93,26 @@ impl<'a> Words<'a> {
         Words { words: text.split_whitespace().collect(), next: 0 }
     }
 
-    /// The next word, without taking it.
+    /// Returns the next word without consuming it.
     pub(crate) fn peek(&self) -> Option<&'a str> {
         self.words.get(self.next).copied()
     }
 
-    /// Takes the next word. `what` describes it for the error.
+    /// Consumes the next word. `what` describes the expected word for the error message.
     pub(crate) fn take(&mut self, what: &str) -> Result<&'a str, Reason> {
         let word = self.peek().ok_or_else(|| Reason::Missing { what: what.to_owned() })?;
         self.next += 1;
         Ok(word)
     }
 
-    /// Takes the next word if it is this one.
+    /// Consumes the next word and returns `true` if it equals `word`.
     pub(crate) fn has(&mut self, word: &str) -> bool {
         let found = self.peek() == Some(word);
         self.next += usize::from(found);
         found
     }
 
-    /// Takes the next word, which must be one of `known`, in upper or lower case.
+    /// Consumes the next word, which must match one of `known`, ignoring case.
     pub(crate) fn one_of(&mut self, known: &[&'static str]) -> Result<&'static str, Reason> {
         let what = known.iter().map(|word| format!("`{word}`")).collect::<Vec<_>>().join(" or ");
         let word = self.take(&what)?;
@@ -124,30 +125,30 @@ impl<'a> Words<'a> {
         self.peek().map_or(Ok(()), |word| Err(Reason::LeftOver { word: word.to_owned() }))
     }
 
-    /// Takes a time such as `1m30s`.
+    /// Parses a duration such as `1m30s`.
     pub(crate) fn time(&mut self, what: &str) -> Result<Duration, Reason> {
         let word = self.take(what)?;
         time(word).ok_or_else(|| Reason::NotATime { word: word.to_owned() })
     }
 
-    /// Takes an integer of this range.
+    /// Parses an integer in the inclusive `range`.
     pub(crate) fn number(&mut self, what: &str, range: (u64, u64)) -> Result<u64, Reason> {
         let word = self.take(what)?;
         number(word, word, range)
     }
 
-    /// Takes an integer of this range with a percent sign.
+    /// Parses a percentage such as `20%` in the inclusive `range`.
     pub(crate) fn percent(&mut self, range: (u64, u64)) -> Result<u64, Reason> {
         let word = self.take("how many per cent, as 20%")?;
         number(word.strip_suffix('%').unwrap_or("without its sign"), word, range)
     }
 
-    /// Takes one machine.
+    /// Parses one machine name.
     pub(crate) fn node(&mut self, machines: usize) -> Result<MachineId, Reason> {
         node(self.take("a machine, as n1")?, machines)
     }
 
-    /// Takes machines: `n1`, `n1,n3`, `n2..n5` or `all`.
+    /// Parses a set of machines: `n1`, `n1,n3`, `n2..n5` or `all`.
     pub(crate) fn nodes(&mut self, machines: usize) -> Result<Nodes, Reason> {
         if self.has("all") {
             return Ok(Nodes::all(machines));
@@ -170,7 +171,7 @@ impl<'a> Words<'a> {
     }
 }
 
-/// The error for a word that is none of `known`.
+/// Builds the error for a word that is not in `known`.
 pub(crate) fn unknown(word: &str, known: &[&str]) -> Reason {
     Reason::UnknownWord { word: word.to_owned(), known: known.iter().map(|&word| word.to_owned()).collect() }
 }
@@ -188,7 +189,7 @@ fn node(word: &str, machines: usize) -> Result<MachineId, Reason> {
     if node.0 < machines { Ok(node) } else { Err(FaultError::UnknownNode { node, machines }.into()) }
 }
 
-/// `n3` or `n3..n6`.
+/// Parses `n3` or `n3..n6` into a range of machine indexes.
 fn span(word: &str, machines: usize) -> Result<std::ops::RangeInclusive<usize>, Reason> {
     let (first, last) = word.split_once("..").unwrap_or((word, word));
     let (first, last) = (node(first, machines)?.0, node(last, machines)?.0);
@@ -206,7 +207,8 @@ const UNITS: [(&str, u64); 7] = [
     ("d", 86_400_000_000_000),
 ];
 
-/// Parses a time such as `250ms`, `1.5s` or `1m30s`. `None` if it is wrong or longer than a year.
+/// Parses a duration such as `250ms`, `1.5s` or `1m30s`. Returns `None` if it is malformed or longer than a
+/// year.
 pub(crate) fn time(word: &str) -> Option<Duration> {
     let mut rest = word;
     let mut nanos: u64 = 0;
@@ -225,7 +227,8 @@ fn split_where(text: &str, ends: impl Fn(char) -> bool) -> (&str, &str) {
     text.split_at(text.find(ends).unwrap_or(text.len()))
 }
 
-/// Parses the amount of a unit, such as `1.5`. `None` if the result is not a whole number of nanoseconds.
+/// Multiplies a decimal such as `1.5` by `unit`. Returns `None` unless the result is a whole number of
+/// nanoseconds.
 fn amount_of(text: &str, unit: u64) -> Option<u64> {
     let (whole, part) = text.split_once('.').unwrap_or((text, "0"));
     let whole = whole.parse::<u64>().ok()?.checked_mul(unit)?;
@@ -234,7 +237,8 @@ fn amount_of(text: &str, unit: u64) -> Option<u64> {
     if part % scale == 0 { whole.checked_add(part / scale) } else { None }
 }
 
-/// The most similar word of `known`, if at most a third of its letters differ, and at most two.
+/// Returns the closest word in `known`, provided that the edit distance is at most two and at most a third of
+/// that word's length.
 pub(crate) fn nearest<'a>(word: &str, known: &[&'a str]) -> Option<&'a str> {
     let word = word.to_lowercase();
     let wrong = |candidate: &str| distance(&word, &candidate.to_lowercase());
@@ -243,7 +247,8 @@ pub(crate) fn nearest<'a>(word: &str, known: &[&'a str]) -> Option<&'a str> {
     (wrong(near) <= allowed).then_some(near)
 }
 
-/// How many letters must be added, removed, changed or swapped with their neighbour (restricted Damerau distance).
+/// Returns the restricted Damerau-Levenshtein distance: the number of insertions, deletions, substitutions
+/// and adjacent transpositions.
 fn distance(a: &str, b: &str) -> usize {
     let (a, b): (Vec<char>, Vec<char>) = (a.chars().collect(), b.chars().collect());
     let mut rows: Vec<Vec<usize>> = vec![(0..=b.len()).collect()];

@@ -1,12 +1,13 @@
-//! Finds the steps of a plan that belong together: a fault and its end.
+//! Pairs each fault in a plan with the step that repairs it.
 
 use crate::fault::Fault;
 use crate::plan::{Plan, Step};
 
-/// Steps that are removed together, each with its place in the plan.
+/// Steps that must be removed together, each with its index in the plan.
 pub(super) type Unit = Vec<(usize, Step)>;
 
-/// Splits a plan into units, and steps that only end faults of others, such as a heal. These stay, so that all faults end.
+/// Splits a plan into removable units and unpaired repair steps, such as `heal`. The latter are always kept
+/// so that all faults still get repaired.
 pub(super) fn units(plan: &Plan) -> (Vec<Unit>, Unit) {
     let mut taken = vec![false; plan.steps.len()];
     let mut units = Vec::new();
@@ -24,7 +25,7 @@ pub(super) fn units(plan: &Plan) -> (Vec<Unit>, Unit) {
     (units, fixed)
 }
 
-/// The place of the step that ends the fault at `place`, if it ends no others.
+/// Returns the index of the step that repairs exactly the fault at `place`, if there is one.
 pub(super) fn end_of(plan: &Plan, place: usize) -> Option<usize> {
     let begins = &plan.steps[place].fault;
     let later = plan.steps.iter().enumerate().skip(place + 1);

@@ -1,4 +1,4 @@
-//! Simpler forms of one step of a plan: shorter, with fewer machines, or weaker.
+//! Generates simpler variants of a step: shorter, weaker, or involving fewer machines.
 
 use std::time::Duration;
 
@@ -6,10 +6,11 @@ use super::pairs::end_of;
 use crate::fault::{Fault, Nodes};
 use crate::plan::{Plan, Step};
 
-/// Shorter times are not halved, since that would not help a reader.
+/// Durations up to this length are not halved, because that would not make the plan easier to understand.
 const SHORT: Duration = Duration::from_millis(100);
 
-/// Plans in which the step at `place` is simpler, the simplest first. The end of the fault changes with it.
+/// Returns variants of the plan in which the step at `place` is simpler, simplest first. The matching repair
+/// step is adjusted too.
 pub(super) fn plans(plan: &Plan, place: usize) -> Vec<Plan> {
     let step = &plan.steps[place];
     let end = end_of(plan, place);
@@ -18,13 +19,13 @@ pub(super) fn plans(plan: &Plan, place: usize) -> Vec<Plan> {
     sooner(plan, place, end).into_iter().chain(replaced).collect()
 }
 
-/// The plan with all times rounded to seconds.
+/// Returns the plan with all step times rounded down to whole seconds.
 pub(super) fn rounded(plan: &Plan) -> Plan {
     let whole = |step: &Step| Step { at: Duration::from_secs(step.at.as_secs()), fault: step.fault.clone() };
     Plan { steps: plan.steps.iter().map(whole).collect() }
 }
 
-/// Plans in which the fault ends at once, or in half the time.
+/// Returns variants in which the fault is repaired immediately, or after half the time.
 fn sooner(plan: &Plan, place: usize, end: Option<usize>) -> Vec<Plan> {
     let Some(end) = end else { return Vec::new() };
     let (begin, over) = (plan.steps[place].at, plan.steps[end].at);
@@ -50,7 +51,7 @@ fn replace(plan: &Plan, place: usize, end: Option<usize>, fault: Fault) -> Plan 
     plan
 }
 
-/// The same fault between fewer machines.
+/// Returns variants of a network fault that involve fewer machines.
 fn sides(fault: &Fault) -> Vec<Fault> {
     let Some((from, to, _)) = fault.link() else { return Vec::new() };
     let fewer_from = fewer(from).into_iter().map(|from| with_sides(fault, &from, to));
@@ -58,7 +59,7 @@ fn sides(fault: &Fault) -> Vec<Fault> {
     fewer_from.chain(fewer_to).collect()
 }
 
-/// Each half of the set, then the set without each single machine.
+/// Returns each half of the set, followed by each subset that omits one machine.
 fn fewer(nodes: &Nodes) -> Vec<Nodes> {
     let ids: Vec<_> = nodes.iter().collect();
     if ids.len() < 2 {
@@ -88,7 +89,7 @@ fn with_sides(fault: &Fault, from: &Nodes, to: &Nodes) -> Fault {
     fault
 }
 
-/// The same fault, but weaker.
+/// Returns weaker variants of a fault.
 fn less(fault: &Fault) -> Vec<Fault> {
     match fault {
         Fault::PowerOff { node } => vec![Fault::Kill { node: *node }],
@@ -142,7 +143,7 @@ fn less_starved(delay: Duration, time: Duration) -> Vec<(Duration, Duration)> {
     [shorter, lighter].into_iter().flatten().collect()
 }
 
-/// About half of a time, rounded. Never zero for more than a millisecond.
+/// Halves a duration and rounds it down to a readable value.
 fn half(time: Duration) -> Duration {
     let exact = time.as_millis() / 2;
     let grain = if exact >= 1_000 { 100 } else { 1 };

@@ -1,4 +1,4 @@
-//! Parses a whole story, and checks that its lines fit together.
+//! Parses a complete scenario and checks that its lines are consistent.
 
 use super::error::{Reason, StoryError};
 use super::line::{self, Frame, MAX_NODES, ParsedLine};
@@ -8,21 +8,21 @@ use crate::plan::read::lines;
 use crate::plan::words::{Reason as Words, Words as Read};
 use std::time::Duration;
 
-/// A line that is not empty.
+/// A non-empty line of input.
 struct Text {
     number: usize,
     /// The words of the line, separated by single spaces.
     text: String,
-    /// The same in lower case, which is parsed.
+    /// `text` in lower case, which is what the parser reads.
     lower: String,
 }
 
 impl Story {
-    /// Parses a story.
+    /// Parses a scenario from text.
     ///
     /// # Errors
     ///
-    /// The first line that is wrong or cannot be checked.
+    /// Returns an error for the first line that is invalid or states an expectation that cannot be checked.
     pub fn parse(text: &str) -> Result<Story, StoryError> {
         let texts: Vec<Text> =
             lines(text).enumerate().filter_map(|(above, line)| normal(above + 1, line)).collect();
@@ -74,7 +74,8 @@ fn normal(number: usize, line: &str) -> Option<Text> {
     (!words.is_empty()).then(|| Text { number, lower: text.to_ascii_lowercase(), text })
 }
 
-/// Values that the parser of other lines needs. Mistakes in their own lines are reported later.
+/// Pre-scans the input for the machine count and the duration, which are needed to parse the other lines.
+/// Errors are ignored here and reported by the main pass.
 fn frame(texts: &[Text]) -> Frame {
     let mut frame = Frame { machines: 0, lasts: Duration::ZERO };
     for Text { lower, .. } in texts {
@@ -115,7 +116,7 @@ fn check_not_repeated(above: &[Text], Text { number, text, lower }: &Text) -> Re
     }
 }
 
-/// Checks that no line is missing.
+/// Checks that all required lines are present.
 fn check_complete(story: &Story, last: Option<&Text>) -> Result<(), StoryError> {
     let reason = if story.nodes == 0 {
         Reason::NoNodes
@@ -136,7 +137,8 @@ pub(super) fn fault_at<T>(line: &Line<T>, reason: Reason) -> StoryError {
 
 // ---- times -----------------------------------------------------------------------------------------------------
 
-/// Checks that all times are within the story, no range is empty, and lines are sorted.
+/// Checks that all times fall within the scenario, that no time range is empty, and that lines are sorted by
+/// time.
 fn ordered(story: &Story) -> Result<(), StoryError> {
     let mut moments: Vec<(usize, Duration)> = Vec::new();
     for line in &story.steps {
@@ -150,7 +152,7 @@ fn ordered(story: &Story) -> Result<(), StoryError> {
         match line.is {
             By { at, .. } => {
                 within_story(story, line, &[at])?;
-                // `at the end` can be anywhere.
+                // `at the end` lines may appear anywhere, so only `by` lines must be sorted.
                 if line.text.to_ascii_lowercase().starts_with("by ") {
                     moments.push((line.number, at));
                 }
@@ -172,7 +174,7 @@ fn step_times(step: &Step) -> Vec<Duration> {
     [Some(step.from), step.again.map(|(_, until)| until)].into_iter().flatten().collect()
 }
 
-/// Checks the times of one line: a moment, or the two ends of a range.
+/// Checks the times on one line, which are either a single instant or the bounds of a range.
 fn within_story<T>(story: &Story, line: &Line<T>, times: &[Duration]) -> Result<(), StoryError> {
     let lasts = story.lasts;
     if let Some(at) = times.iter().find(|at| **at > lasts) {
@@ -192,7 +194,7 @@ impl Story {
         found.map(|(_, text)| text.clone()).unwrap_or_default()
     }
 
-    /// Whether the story has such an action.
+    /// Returns whether any action in the scenario satisfies the predicate.
     pub(super) fn somebody(&self, does: impl Fn(&Action) -> bool) -> bool {
         self.steps.iter().any(|line| does(&line.is.action))
     }

@@ -1,4 +1,4 @@
-//! Finds expectations that exclude each other, so that one of them must fail.
+//! Detects contradictory expectations in a scenario.
 
 use super::check::fault_at;
 use super::error::{Reason, StoryError};
@@ -29,7 +29,7 @@ fn exclude(story: &Story, a: &Expectation, b: &Expectation) -> bool {
     }
 }
 
-/// Whether one condition must hold while the other never may.
+/// Returns whether a `by` expectation requires a condition that a `never` expectation forbids.
 fn denies(
     story: &Story,
     (after, before, never): (Duration, Duration, &Condition),
@@ -44,7 +44,8 @@ fn denies(
             inside && who == a && whom == b
         }
         (Condition::Stopped { who }, Condition::Stopped { who: other }) => inside && meet(who, other, story),
-        // It can have occurred before the forbidden time.
+        // A notification could have arrived before the forbidden range, so this is only a contradiction if
+        // the range starts at zero.
         (Condition::Told { who, what, of }, Condition::Told { who: a, what: b, of: c }) => {
             let same = of.as_ref().zip(c.as_ref()).is_none_or(|(of, c)| meet(of, c, story));
             inside && after.is_zero() && what == b && meet(who, a, story) && same
@@ -53,7 +54,7 @@ fn denies(
     }
 }
 
-/// Whether a node would have to see a member in two states at the same time.
+/// Returns whether the two conditions require a node to see a member in two different states at once.
 fn differ(story: &Story, a: &Condition, b: &Condition) -> bool {
     let (Condition::Sees { who: a, whom: b, how }, Condition::Sees { who: c, whom: d, how: other }) = (a, b)
     else {
@@ -65,7 +66,7 @@ fn differ(story: &Story, a: &Condition, b: &Condition) -> bool {
     !agree && pair(story, (a, b), (c, d))
 }
 
-/// Whether both can include the same pair of nodes.
+/// Returns whether the two conditions cover a common pair of distinct nodes.
 fn pair(story: &Story, (a, b): (&Who, &Who), (c, d): (&Who, &Who)) -> bool {
     let both = |one: &Who, other: &Who| -> Vec<usize> {
         (0..story.machines).filter(|id| one.holds(MachineId(*id)) && other.holds(MachineId(*id))).collect()

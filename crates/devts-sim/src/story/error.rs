@@ -1,17 +1,17 @@
-//! The errors of a wrong story.
+//! Defines the errors of the scenario parser.
 
 use crate::fault::MachineId;
 use std::fmt;
 use std::time::Duration;
 
-/// A wrong line of a story.
+/// The error returned for an invalid line of a scenario.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StoryError {
-    /// The number of the line, from 1. If a line is missing, this is the last one.
+    /// The line number, starting at 1. If a required line is missing, this is the last line of the input.
     pub line: usize,
     /// The text of the line.
     pub text: String,
-    /// What is wrong with it.
+    /// Why the line is invalid.
     pub reason: Reason,
 }
 
@@ -23,11 +23,11 @@ impl fmt::Display for StoryError {
 
 impl std::error::Error for StoryError {}
 
-/// What is wrong with a line.
+/// The reason why a line of a scenario is invalid.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Reason {
-    /// The same mistakes as in a plan, such as an unknown word or node.
+    /// A syntax error that can also occur in a plan, such as an unknown keyword or node.
     Words(crate::plan::Reason),
     /// The line repeats an earlier one.
     Twice {
@@ -38,30 +38,30 @@ pub enum Reason {
     NoNodes,
     /// The line `lasts` is missing.
     NoEnd,
-    /// The story expects nothing.
+    /// The scenario has no expectations.
     NoExpectations,
-    /// A time after the end of the story.
+    /// A time is after the end of the scenario.
     AfterTheEnd {
         /// The time.
         at: Duration,
-        /// The end of the story.
+        /// The duration of the scenario.
         lasts: Duration,
     },
-    /// A time range that ends before it begins.
+    /// A time range is empty.
     NoMoment,
-    /// The line expects something of a node that does not run at that time.
+    /// The expectation refers to a node that is not running at that time.
     NotThere {
-        /// The node, or `None` if no node runs.
+        /// The node, or `None` if no node is running.
         node: Option<MachineId>,
         /// The time.
         at: Duration,
     },
-    /// The line expects something of traffic that the story does not have.
+    /// The expectation refers to a kind of traffic that the scenario never generates.
     NothingSaid {
         /// The missing traffic: `emits`, `sends` or `asks`.
         verb: &'static str,
     },
-    /// Two expectations exclude each other.
+    /// Two expectations contradict each other.
     Contradiction {
         /// The number of the other line.
         with: usize,

@@ -1,4 +1,4 @@
-//! Parses single lines, with a function for each kind.
+//! Parses the individual lines of a scenario.
 
 use super::parts::{Action, Condition, Expectation, Much, Seed, Seen, Setting, Step, Told, Who};
 use crate::fault::{Fault, MachineId, Nodes};
@@ -16,7 +16,7 @@ pub(super) enum ParsedLine {
     Expects(Expectation),
 }
 
-/// Defaults for values that a line leaves out.
+/// Scenario-wide values that are needed to validate a line and to fill in its defaults.
 #[derive(Clone, Copy)]
 pub(super) struct Frame {
     pub(super) machines: usize,
@@ -25,7 +25,7 @@ pub(super) struct Frame {
 
 type Found<T> = Result<T, Reason>;
 
-/// The most nodes that a story may have.
+/// The maximum number of nodes in a scenario.
 pub(super) const MAX_NODES: usize = 1000;
 
 /// Parses one line.
@@ -77,7 +77,7 @@ fn setting(words: &mut Words<'_>) -> Found<Setting> {
     })
 }
 
-// ---- what happens ----------------------------------------------------------------------------------------------
+// ---- actions ----
 
 fn every(words: &mut Words<'_>, frame: Frame) -> Found<Step> {
     let pause = above_zero(words, "a pause, as 100ms")?;
@@ -86,7 +86,7 @@ fn every(words: &mut Words<'_>, frame: Frame) -> Found<Step> {
     Ok(Step { from, again: Some((pause, until)), action: action(words, frame, &["from", "until"])? })
 }
 
-/// Each verb in singular and plural.
+/// The action keywords, in singular and plural form.
 const VERBS: [&str; 14] = [
     "emits", "sends", "asks", "stops", "reads", "joins", "leaves", "emit", "send", "ask", "stop", "read",
     "join", "leave",
@@ -130,7 +130,7 @@ fn faults(words: &mut Words<'_>, frame: Frame) -> Found<Vec<Fault>> {
     Ok(words.nodes(frame.machines)?.iter().map(each).collect())
 }
 
-/// Parses `[1000 times] [64 KiB]`, which one of the words in `then` can follow.
+/// Parses `[1000 times] [64 KiB]`, stopping at any of the words in `then`.
 fn much(words: &mut Words<'_>, then: &[&str]) -> Found<Much> {
     let (mut times, mut bytes) = (None, None);
     while let Some(word) = words.peek().filter(|word| !then.contains(word)) {
@@ -161,7 +161,7 @@ fn seeds(words: &mut Words<'_>, frame: Frame) -> Found<Vec<Seed>> {
     list.split(',').map(seed).collect()
 }
 
-// ---- what is expected ------------------------------------------------------------------------------------------
+// ---- expectations ----
 
 /// Parses `[after T] [before T]`.
 fn span(words: &mut Words<'_>, frame: Frame) -> Found<(Duration, Duration)> {
@@ -278,13 +278,13 @@ fn requests(words: &mut Words<'_>, of: Who) -> Found<Expectation> {
 
 // ---- values ----------------------------------------------------------------------------------------------------
 
-/// Whether a word looks like nodes, perhaps misspelt.
+/// Returns whether a word looks like the start of a set of nodes.
 fn is_who(word: &str) -> bool {
     let digits = word.strip_prefix('n').unwrap_or_default();
     matches!(word, "everybody" | "anybody") || digits.starts_with(|c: char| c.is_ascii_digit())
 }
 
-/// Fails if the next word does not look like nodes, and suggests `others`.
+/// Returns an error that suggests `others` unless the next word looks like a set of nodes.
 fn who_or(words: &Words<'_>, others: &[&str]) -> Found<()> {
     match words.peek().filter(|word| !is_who(word)) {
         Some(word) => Err(unknown(word, others)),

@@ -1,4 +1,5 @@
-//! Parses a test scenario from text into a [`Story`]. Nothing in devts runs one.
+//! Parses a test scenario from text into a [`Story`]. This module is only a parser: devts does not run these
+//! scenarios.
 //!
 //! ```text
 //! nodes 3

@@ -1,18 +1,18 @@
-//! The parts of a parsed story.
+//! Defines the syntax tree of a parsed scenario.
 
 use crate::fault::{Fault, MachineId, Nodes};
 use std::fmt;
 use std::time::Duration;
 
-/// A parsed story. The module has the text form.
+/// A parsed scenario. See the module documentation for the text format.
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub struct Story {
     /// The number of nodes at the start: n1, n2 and so on.
     pub nodes: usize,
-    /// The number of machines, those of later nodes included.
+    /// The total number of machines, including those of nodes that join later.
     pub machines: usize,
-    /// The end of the story.
+    /// The duration of the scenario.
     pub lasts: Duration,
     /// The number of random seeds.
     pub seeds: u64,
@@ -24,7 +24,7 @@ pub struct Story {
     pub expectations: Vec<Line<Expectation>>,
 }
 
-/// A part of a story, and its line.
+/// A parsed item together with its source line.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Line<T> {
     /// The number of the line, from 1.
@@ -35,7 +35,7 @@ pub struct Line<T> {
     pub is: T,
 }
 
-/// Some nodes, by name or all. `everybody` means all that run at the time in question.
+/// A set of nodes. `everybody` stands for all nodes that are running at the relevant time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Who {
     /// `n1,n3..n5`
@@ -48,7 +48,7 @@ pub enum Who {
 }
 
 impl Who {
-    /// Whether this can include the node.
+    /// Returns `true` if the set can include `node`.
     pub fn holds(&self, node: MachineId) -> bool {
         match self {
             Who::Named(nodes) => nodes.contains(node),
@@ -57,45 +57,45 @@ impl Who {
     }
 }
 
-/// A setting of a story.
+/// A setting of a scenario.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Setting {
-    /// The bytes of events that a node keeps.
+    /// The size of each node's event history, in bytes.
     History(u64),
-    /// The bytes that a node accepts from a peer before its handlers have taken them.
+    /// The receive window: how many unhandled bytes a node accepts from a peer.
     Window(u64),
-    /// The length of each node's state, which joining nodes get.
+    /// The size in bytes of each node's state, which is transferred to joining nodes.
     State(u64),
     /// The latency of a packet.
     Latency(Duration),
     /// The resolution of virtual time.
     Tick(Duration),
-    /// The highest number of members.
+    /// The maximum number of members.
     Members(u64),
-    /// The longest pause between dials of an unreachable member.
+    /// The maximum delay between attempts to reconnect to an unreachable member.
     Redial(Duration),
     /// How long a failed member is remembered.
     Forget(Duration),
 }
 
-/// An action, once or repeated.
+/// An action that is performed once or repeatedly.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Step {
     /// The time of the first action.
     pub from: Duration,
-    /// The interval of repetitions, and their exclusive end.
+    /// For a repeated action, the interval and the exclusive end time.
     pub again: Option<(Duration, Duration)>,
     /// The action.
     pub action: Action,
 }
 
-/// An action in a story.
+/// An action in a scenario.
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 #[expect(missing_docs, reason = "the text of a variant names its fields")]
 pub enum Action {
-    /// Faults, or their ends.
+    /// Injects or repairs faults.
     Faults(Vec<Fault>),
     /// Each node emits events.
     Emit { who: Who, much: Much },
@@ -103,53 +103,53 @@ pub enum Action {
     Send { who: Who, whom: Who, much: Much },
     /// Each node makes requests to each receiver.
     Ask { who: Who, whom: Who, much: Much, within: Duration },
-    /// Blocks a handler, so that these nodes read nothing more.
+    /// Blocks a handler, so that these nodes stop consuming messages.
     StopReading(Who),
     /// Releases the blocked handler.
     ReadOn(Who),
     /// Starts nodes.
     Join {
         who: Who,
-        /// Their seeds, if not the default.
+        /// The seed addresses, if they differ from the default.
         through: Option<Vec<Seed>>,
-        /// The node whose id they use, if not their own.
+        /// The node whose id the new nodes reuse, if any.
         as_node: Option<MachineId>,
     },
-    /// Stops nodes in order.
+    /// Stops nodes gracefully.
     Leave(Who),
 }
 
-/// A seed of a joining node.
+/// A seed address for a joining node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Seed {
-    /// The node on this machine, which need not run.
+    /// The address of this machine, which may or may not be running a node.
     Node(MachineId),
     /// A name that does not resolve.
     Nobody,
 }
 
-/// The number and length of events.
+/// The number and size of the messages that an action sends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Much {
     /// The number of events.
     pub times: u64,
-    /// The length of each in bytes, without its number.
+    /// The payload size of each event in bytes, excluding its sequence number.
     pub bytes: u64,
 }
 
-/// An expectation of a story.
+/// An expectation of a scenario.
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 #[expect(missing_docs, reason = "the text of a variant names its fields")]
 pub enum Expectation {
-    /// A condition holds at a time. Errors and gaps must have occurred by then.
+    /// A condition holds at the given time. An expected error or gap must have occurred by then.
     By { at: Duration, what: Condition },
     /// A condition never holds in a time range.
     Never { after: Duration, before: Duration, what: Condition },
     /// A limit for the number of view changes.
     AtMost {
         count: u64,
-        /// The nodes, each of which is counted alone.
+        /// The nodes to check. The limit applies to each node separately.
         who: Who,
         after: Duration,
         before: Duration,
@@ -166,7 +166,7 @@ pub enum Expectation {
     /// All sends arrived.
     Sends {
         of: Who,
-        /// Whether an error for the sender is allowed instead.
+        /// Whether a send may be reported as undeliverable instead.
         or_told: bool,
     },
     /// All requests were answered.
@@ -174,7 +174,7 @@ pub enum Expectation {
         of: Who,
         /// Whether an error within the deadline is allowed instead.
         or_told: bool,
-        /// The longest allowed time of an answer.
+        /// The maximum response time.
         within: Option<Duration>,
     },
 }
@@ -184,48 +184,48 @@ pub enum Expectation {
 #[non_exhaustive]
 #[expect(missing_docs, reason = "the text of a variant names its fields")]
 pub enum Condition {
-    /// The views of some nodes show the state of others.
+    /// The nodes `who` see the members `whom` in the state `how`.
     Sees { who: Who, whom: Who, how: Seen },
-    /// The views of some nodes contain only these members.
+    /// The views of the nodes `who` contain only the members `whom`.
     SeesOnly { who: Who, whom: Who },
-    /// Some nodes got an error or a gap.
+    /// The nodes `who` were notified of an error or a gap.
     Told {
         who: Who,
         what: Told,
-        /// The peer concerned, if it matters.
+        /// The peer that the notification must be about, if specified.
         of: Option<Who>,
     },
-    /// Some nodes have stopped by themselves.
+    /// The nodes `who` have stopped on their own.
     Stopped { who: Who },
 }
 
 /// The state of a member in a view.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Seen {
-    /// The view contains its running process.
+    /// The member's current process is in the view.
     Present,
-    /// It was removed from the view because it failed.
+    /// The member was removed from the view because it failed.
     Failed,
-    /// It was removed from the view because it left.
+    /// The member was removed from the view because it left.
     Left,
-    /// The view does not contain it.
+    /// The member is not in the view, for any reason.
     Gone,
 }
 
-/// An error or gap that a node can get.
+/// An error or gap that can be reported to a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Told {
-    /// It will not receive some events.
+    /// Some events were lost.
     Gap,
-    /// A request was refused because too many were running.
+    /// A request was rejected because too many were in flight.
     Busy,
     /// A request timed out.
     Timeout,
-    /// A request ended because its peer failed or left.
+    /// A request failed because the peer failed or left.
     Down,
-    /// A request ended because its peer was restarted.
+    /// A request failed because the peer restarted.
     Restarted,
-    /// An accepted send cannot arrive.
+    /// An accepted send could not be delivered.
     Undeliverable,
     /// An older process has the same node id.
     Duplicate,

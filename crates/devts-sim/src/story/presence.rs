@@ -1,11 +1,11 @@
-//! Computes when each node of a story runs, to find expectations that cannot be checked.
+//! Computes when each node of a scenario is running, in order to reject expectations that cannot be checked.
 
 use super::error::Reason;
 use super::parts::{Action, Condition, Expectation, Story, Who};
 use crate::fault::{Fault, MachineId, Nodes};
 use std::time::Duration;
 
-/// The times at which each machine starts (`true`) or stops running a node, sorted.
+/// For each machine, the sorted times at which its node starts (`true`) or stops (`false`).
 pub(super) struct Presence(Vec<Vec<(Duration, bool)>>);
 
 type Span = (Duration, Duration);
@@ -31,14 +31,15 @@ impl Presence {
         Presence(machines)
     }
 
-    /// Whether the node runs at some moment of the span, both ends included.
+    /// Returns whether the node is running at any point in the inclusive time range.
     fn runs(&self, node: MachineId, (first, last): Span) -> bool {
         let Some(changes) = self.0.get(node.0) else { return false };
         let before = changes.iter().rev().find(|(at, _)| *at <= first).is_some_and(|(_, up)| *up);
         before || changes.iter().any(|(at, up)| *up && *at >= first && *at <= last)
     }
 
-    /// Checks that all named nodes run in the span, or at least one for `everybody`.
+    /// Checks that each named node is running at some point in the range. For `everybody`, one node is
+    /// enough.
     fn there(&self, who: &Who, span: Span) -> Result<(), Reason> {
         match who {
             Who::Named(nodes) => match nodes.iter().find(|node| !self.runs(*node, span)) {
@@ -55,7 +56,7 @@ impl Presence {
         }
     }
 
-    /// Checks that an expectation is possible.
+    /// Checks that an expectation refers only to nodes and traffic that exist.
     pub(super) fn check(&self, story: &Story, expectation: &Expectation) -> Result<(), Reason> {
         let has_traffic = |verb, does: &dyn Fn(&Action) -> bool| match story.somebody(does) {
             true => Ok(()),
@@ -85,7 +86,8 @@ impl Presence {
         }
     }
 
-    /// `now` is the time of the condition, `until` the span from the start until then.
+    /// Checks the nodes of a condition. `now` is the range in which it is evaluated, and `until` extends that
+    /// range back to the start of the scenario.
     fn condition(&self, what: &Condition, now: Span, until: Span) -> Result<(), Reason> {
         match what {
             Condition::Sees { who, whom, .. } | Condition::SeesOnly { who, whom } => {
@@ -101,7 +103,7 @@ impl Presence {
     }
 }
 
-/// Whether both can include the same node.
+/// Returns whether the two sets can have a node in common.
 pub(super) fn meet(a: &Who, b: &Who, story: &Story) -> bool {
     (0..story.machines).map(MachineId).any(|node| a.holds(node) && b.holds(node))
 }

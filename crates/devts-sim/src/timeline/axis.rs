@@ -1,4 +1,4 @@
-//! The time axis: which times it shows, and how.
+//! Chooses and formats the ticks of the time axis.
 
 const SECOND: u64 = 1_000_000_000;
 const STEPS_MS: [u64; 24] = [
@@ -6,7 +6,7 @@ const STEPS_MS: [u64; 24] = [
     300_000, 600_000, 1_200_000, 1_800_000, 3_600_000, 7_200_000, 14_400_000,
 ];
 
-/// The times on an axis that ends at `until`, 6 to 14 of them.
+/// Returns up to 14 evenly spaced ticks, with labels, for an axis that ends at `until`.
 pub(super) fn ticks(until: u64) -> Vec<(u64, String)> {
     let fits = |step: &&u64| until / (**step * 1_000_000) <= 13;
     let step = STEPS_MS.iter().find(fits).map_or(until / 10 + 1, |step| step * 1_000_000);
@@ -14,7 +14,7 @@ pub(super) fn ticks(until: u64) -> Vec<(u64, String)> {
     (0..=until / step).map(|i| (i * step, text(i * step, minutes))).collect()
 }
 
-/// The unit of the axis.
+/// Returns the axis caption, which names the unit.
 pub(super) fn unit(until: u64) -> &'static str {
     if until > 120 * SECOND { "virtual time in min:s" } else { "virtual time in s" }
 }
@@ -31,7 +31,7 @@ fn text(at: u64, minutes: bool) -> String {
     }
 }
 
-/// A time for a tooltip, such as `61.5 s`.
+/// Formats a time for a tooltip, such as `61.5 s`.
 pub(super) fn seconds(at: u64) -> String {
     format!("{} s", text(at, false))
 }

@@ -1,4 +1,4 @@
-//! Draws the parts of a picture in order, with its title and colours.
+//! Renders the timeline layer by layer, and defines its colours.
 
 use super::axis;
 use super::facts::Facts;
@@ -13,7 +13,7 @@ use super::spans::Faults;
 use super::svg::{Svg, shortened, text_width};
 use super::track::Track;
 
-/// The data that all parts of a picture use.
+/// The inputs shared by all layers of the timeline.
 pub(super) struct Picture<'a> {
     pub(super) facts: &'a Facts,
     pub(super) faults: &'a Faults,
@@ -21,7 +21,7 @@ pub(super) struct Picture<'a> {
     pub(super) layout: Layout,
 }
 
-/// Colours that people with colour blindness can distinguish (Okabe and Ito).
+/// The stylesheet. It uses the colour-blind-safe palette of Okabe and Ito.
 const STYLE: &str = "\
 text{fill:#1b2733}.muted{fill:#5b6875}.end{text-anchor:end}.mid{text-anchor:middle}.bold{font-weight:bold}\
 .page{fill:#fff}.grid{stroke:#e1e6eb;fill:none}.axis{stroke:#5b6875;fill:none}\
@@ -41,7 +41,7 @@ text{fill:#1b2733}.muted{fill:#5b6875}.end{text-anchor:end}.mid{text-anchor:midd
 .over{paint-order:stroke;stroke:#fff;stroke-width:3;stroke-opacity:.75}\
 .failure{stroke:#d01030;stroke-width:2;fill:none}.why{fill:#b00020;font-weight:bold}";
 
-/// Patterns for faults that are neither a cut nor a crash.
+/// Hatch patterns for pauses, CPU starvation and flapping links.
 const HATCHES: &str = "<defs>\
 <pattern id=\"paused\" width=\"6\" height=\"6\" patternUnits=\"userSpaceOnUse\" patternTransform=\"rotate(45)\">\
 <path d=\"M1.5 0v6\" stroke=\"#1b2733\" stroke-width=\"2\" stroke-opacity=\".55\"/></pattern>\
@@ -50,14 +50,14 @@ const HATCHES: &str = "<defs>\
 <pattern id=\"flap\" width=\"8\" height=\"8\" patternUnits=\"userSpaceOnUse\">\
 <path d=\"M2 0v8\" stroke=\"#cc79a7\" stroke-width=\"4\" stroke-opacity=\".6\"/></pattern></defs>\n";
 
-/// How many lines of a failure's text are shown. The tooltip has all of it.
+/// The maximum number of lines of the failure message to show. The tooltip shows more.
 const FAILURE_LINES: usize = 3;
-/// The characters in a line of a failure's text. They fit into half of the picture in bold.
+/// The width of the failure message in characters, chosen so that a bold line fits into half of the image.
 const FAILURE_WIDTH: usize = 80;
 /// The width of bold text relative to normal text.
 const BOLD: f64 = 1.15;
 
-/// Draws the whole picture as an SVG file.
+/// Renders the complete timeline as an SVG document.
 pub(super) fn picture(facts: &Facts, faults: &Faults, title: &str, subtitle: &str) -> String {
     let mut layout = Layout::new(facts.lanes.iter().map(|lane| lane.name.as_str()), facts.until);
     let why = facts.failure.as_ref().map(|failure| wrapped(&failure.1)).unwrap_or_default();
@@ -103,7 +103,7 @@ fn grid(svg: &mut Svg, layout: &Layout, until: u64) {
         let x = layout.x(at);
         svg.path("grid", &glyph::stroke(x, top, bottom - top), "");
         svg.path("axis", &glyph::stroke(x, bottom + 2.0, 4.0), "");
-        // Keeps the first and the last text within the picture.
+        // Clamp the position so that the first and last labels stay inside the image.
         let half = text_width(&text, SMALL) / 2.0;
         svg.text("mid", [x.clamp(half, WIDTH - half - 1.0), bottom + 18.0], SMALL, &text);
     }
@@ -131,7 +131,7 @@ fn failure(svg: &mut Svg, picture: &Picture<'_>, why: &[String], top: f64) {
     }
 }
 
-/// Wraps a text between words into lines of limited number and width.
+/// Word-wraps the failure message, truncating it after `FAILURE_LINES` lines.
 fn wrapped(text: &str) -> Vec<String> {
     let mut lines: Vec<String> = vec![String::new()];
     for word in text.split_whitespace() {

@@ -1,17 +1,18 @@
-//! Summarises the lines of a run in bounded memory: counts for each column of time, and single events if there are few.
+//! Summarises a trace for rendering. Events are counted per time bucket, and are also kept individually if
+//! there are few of them.
 
 use crate::trace::{Change, Line, What};
 
-/// The columns of time for counts, with fewer than a hundred machines.
+/// The number of time buckets (columns) for a run with fewer than 100 machines.
 const COLUMNS: usize = 600;
-/// Up to this many events are drawn as single marks. More are drawn as a profile of their density.
+/// The maximum number of events to draw individually. Above this, events are drawn as a histogram.
 const FEW: usize = 400;
 
 /// The summary of one run.
 #[derive(Default)]
 pub(super) struct Facts {
     pub(super) until: u64,
-    /// The number of columns for counts.
+    /// The number of time buckets.
     pub(super) columns: usize,
     pub(super) lanes: Vec<Lane>,
     pub(super) emitted: Few<Emitted>,
@@ -27,16 +28,16 @@ pub(super) struct Facts {
 #[derive(Clone, Default)]
 pub(super) struct Lane {
     pub(super) name: String,
-    /// The time of its first line.
+    /// The time of the machine's first trace line.
     pub(super) first: Option<u64>,
-    /// The times at which a node joined (`true`) or ended.
+    /// The times at which the machine's node joined (`true`) or stopped (`false`).
     pub(super) turns: Vec<(u64, bool)>,
     pub(super) emitted: Density,
     pub(super) handled: Density,
     pub(super) traffic: Density,
 }
 
-/// A count for each column of time.
+/// A histogram with one count per time bucket.
 #[derive(Clone, Default)]
 pub(super) struct Density(Vec<u32>);
 
@@ -72,7 +73,7 @@ pub(super) struct Note {
     pub(super) text: Box<str>,
 }
 
-/// A list that drops all items once there are too many.
+/// A list that discards all of its items once it would exceed `FEW`.
 pub(super) struct Few<T> {
     items: Vec<T>,
     many: bool,
@@ -95,7 +96,7 @@ impl<T> Few<T> {
         }
     }
 
-    /// The items, unless there were too many.
+    /// Returns the items, or `None` if there were too many.
     pub(super) fn get(&self) -> Option<&[T]> {
         (!self.many).then_some(&self.items)
     }
@@ -121,7 +122,7 @@ impl Density {
 
 impl Facts {
     pub(super) fn new(names: Vec<String>, until: u64) -> Facts {
-        // Fewer columns with many rows, so that the file stays small.
+        // Use fewer buckets when there are many rows, to keep the file small.
         let columns = COLUMNS / (1 + names.len() / 100).min(20);
         let none = || Density(vec![0; columns]);
         let lane = |name| Lane { name, emitted: none(), handled: none(), traffic: none(), ..Lane::default() };
@@ -134,7 +135,7 @@ impl Facts {
         usize::try_from(column).unwrap_or(usize::MAX).min(self.columns - 1)
     }
 
-    /// The duration of a column in nanoseconds.
+    /// Returns the width of a time bucket in nanoseconds.
     pub(super) fn column_time(&self) -> u64 {
         self.until / self.columns as u64
     }
@@ -183,12 +184,12 @@ impl Facts {
         }
     }
 
-    /// The name of a machine.
+    /// Returns the name of a machine.
     pub(super) fn name(&self, lane: usize) -> &str {
         self.lanes.get(lane).map_or("somebody", |lane| &lane.name)
     }
 
-    /// The names of machines, shortened to a few.
+    /// Formats a list of machine names, truncated after twelve.
     pub(super) fn names(&self, lanes: impl ExactSizeIterator<Item = usize>) -> String {
         let count = lanes.len();
         let shown: Vec<_> = lanes.take(12).map(|lane| self.name(lane)).collect();

@@ -1,17 +1,17 @@
-//! Positions in the picture: the pixels of times, machines and the parts of a row.
+//! Maps times and machines to pixel coordinates.
 
 use super::svg::text_width;
 
-/// Width of the picture in pixels.
+/// The width of the image in pixels.
 pub(super) const WIDTH: f64 = 1400.0;
 /// The margin at the left and right edge.
 pub(super) const MARGIN: f64 = 16.0;
-/// Height of a line of small text.
+/// The line height of small text.
 pub(super) const LINE: f64 = 15.0;
-/// Size of small text.
+/// The font size of small text.
 pub(super) const SMALL: f64 = 11.0;
 
-/// The positions in one picture.
+/// The geometry of one timeline.
 #[derive(Clone, Debug)]
 pub(super) struct Layout {
     pub(super) left: f64,
@@ -39,7 +39,7 @@ impl Layout {
         self.left + share.min(1.0) * (self.right - self.left)
     }
 
-    /// The left edge of a column, if there are `of` columns.
+    /// Returns the left edge of a column, given the total number of columns.
     pub(super) fn column(&self, column: usize, of: usize) -> f64 {
         self.left + (self.right - self.left) * column as f64 / of as f64
     }
@@ -56,7 +56,8 @@ impl Layout {
         self.row_top(row) + self.row / 2.0
     }
 
-    /// The top of a row's bar, which shows that the machine is alive. All its marks are drawn on the bar.
+    /// Returns the top of a row's bar. The bar shows when the machine is up, and all of the row's marks are
+    /// drawn on it.
     pub(super) fn bar_top(&self, row: usize) -> f64 {
         self.row_top(row) + 0.1 * self.row
     }
@@ -65,12 +66,12 @@ impl Layout {
         0.8 * self.row
     }
 
-    /// A position on the bar, as a share of its height from the top.
+    /// Returns the y coordinate at the fraction `share` of the bar's height, measured from its top.
     pub(super) fn on_bar(&self, row: usize, share: f64) -> f64 {
         self.bar_top(row) + share * self.bar()
     }
 
-    /// The radius of a mark, as a share of the bar's height and within bounds.
+    /// Returns a mark radius that is the fraction `share` of the bar's height, clamped to the given bounds.
     pub(super) fn radius(&self, share: f64, least: f64, most: f64) -> f64 {
         (share * self.bar()).clamp(least, most)
     }
@@ -79,7 +80,7 @@ impl Layout {
         label_size(self.row)
     }
 
-    /// Rectangles over rows, one for each group of neighbouring rows.
+    /// Returns rectangles that cover the given rows, merging adjacent rows.
     pub(super) fn boxes(&self, x0: f64, x1: f64, rows: &[usize]) -> Vec<[f64; 4]> {
         let mut sorted: Vec<usize> = rows.iter().copied().filter(|&row| row < self.rows).collect();
         sorted.sort_unstable();

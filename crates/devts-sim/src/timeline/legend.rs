@@ -1,4 +1,4 @@
-//! The legend. It has an entry for each symbol in the picture.
+//! Draws the legend, which has an entry for each symbol that appears in the timeline.
 
 use super::draw::Picture;
 use super::facts::{Density, Lane};
@@ -14,7 +14,7 @@ const SYMBOL: f64 = 16.0;
 /// A symbol and its meaning.
 pub(super) struct Entry {
     class: &'static str,
-    /// Draws the symbol around a centre.
+    /// Returns the symbol's path data, given its centre.
     shape: Box<dyn Fn(f64, f64) -> String>,
     text: String,
 }
@@ -27,7 +27,7 @@ fn shade(x: f64, y: f64) -> String {
     glyph::area([x - 7.0, y - 5.0, 14.0, 10.0])
 }
 
-/// The entries for the symbols of this picture.
+/// Returns the legend entries for the symbols that this timeline uses.
 pub(super) fn entries(picture: &Picture<'_>) -> Vec<Entry> {
     let mut entries = vec![entry("bar", "alive", shade)];
     if picture.facts.lanes.iter().any(|lane| lane.traffic.peak() > 0) {
@@ -108,7 +108,7 @@ fn turns(entries: &mut Vec<Entry>, picture: &Picture<'_>) {
     }
 }
 
-/// The position of each entry, relative to the top left of the legend.
+/// Returns the position of each entry, relative to the top-left corner of the legend.
 fn places(entries: &[Entry]) -> Vec<[f64; 2]> {
     let (mut x, mut y) = (MARGIN, 0.0);
     let place = |entry: &Entry| {
@@ -123,7 +123,7 @@ fn places(entries: &[Entry]) -> Vec<[f64; 2]> {
     entries.iter().map(place).collect()
 }
 
-/// The height of the legend.
+/// Returns the height of the legend.
 pub(super) fn height(entries: &[Entry]) -> f64 {
     places(entries).last().map_or(0.0, |place| place[1] + ROW)
 }

@@ -1,21 +1,21 @@
-//! Computes when each machine was alive, from its lines and its faults.
+//! Computes when each machine was up, from its trace lines and its faults.
 
 use super::facts::Lane;
 use super::spans::{Faults, Turn};
 
-/// The lives of one machine.
+/// The uptime of one machine.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Lives {
-    /// The start and end of each life.
+    /// The start and end time of each incarnation.
     pub(super) alive: Vec<(u64, u64)>,
     pub(super) turns: Vec<(u64, Turn)>,
 }
 
-/// Computes the lives of the machine with this number.
+/// Computes the uptime of the machine with index `number`.
 pub(super) fn of(number: usize, lane: &Lane, faults: &Faults, until: u64) -> Lives {
     let turns = turns(number, lane, faults);
     let mut lives = Lives::default();
-    // The first life begins with the first line of the machine, which can be an end.
+    // The first incarnation starts at the machine's first trace line, even if that line records a stop.
     let mut since = lane.first.or(turns.first().map(|turn| turn.0));
     for (at, turn) in turns {
         let before = since;
@@ -41,7 +41,7 @@ fn turns(number: usize, lane: &Lane, faults: &Faults) -> Vec<(u64, Turn)> {
     let done_to_it = here.filter_map(|moment| Some((moment.at, moment.turn?)));
     let own = lane.turns.iter().map(|&(at, up)| (at, if up { Turn::Started } else { Turn::Stopped }));
     let mut turns: Vec<_> = done_to_it.chain(own).collect();
-    // At the same time: a kill before the end that it causes, and a start after both.
+    // At equal times, order a kill before the stop that it causes, and a start after both.
     turns.sort_by_key(|&(at, turn)| (at, turn == Turn::Started, turn == Turn::Stopped));
     turns
 }

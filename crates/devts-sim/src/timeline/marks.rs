@@ -1,4 +1,5 @@
-//! The marks on the rows: events, gaps, view changes, notes, ends and starts. Overlapping marks become one.
+//! Draws the marks on each row: events, gaps, view changes, notes, stops and starts. Overlapping marks are
+//! merged.
 
 use std::collections::BTreeMap;
 
@@ -10,14 +11,14 @@ use super::spans::Turn;
 use super::svg::Svg;
 use crate::trace::Change;
 
-/// Up to this many marks of a kind have their own tooltips.
+/// The maximum number of marks of each kind that get individual tooltips.
 const VIEWS: usize = 1000;
 const GAPS: usize = 250;
 const NOTES: usize = 150;
 const TURNS: usize = 200;
-/// The highest number of marks of a kind.
+/// The maximum number of marks of one kind.
 const MAX_MARKS: usize = 6000;
-/// The shortest distance between two marks in pixels.
+/// The minimum distance between two marks, in pixels.
 const APART: f64 = 3.0;
 
 pub(super) fn draw(svg: &mut Svg, picture: &Picture<'_>) {
@@ -36,7 +37,8 @@ struct Mark {
     tip: String,
 }
 
-/// Draws marks for items. Close items with the same key share one. With too many marks for tooltips, a class is one path.
+/// Draws marks for `items`, merging nearby items with the same key. If there would be more than `tooltip`
+/// marks, they are combined into one path per CSS class, without tooltips.
 fn scatter<T, K: Ord>(
     svg: &mut Svg,
     items: &[T],
@@ -64,7 +66,8 @@ fn scatter<T, K: Ord>(
     paths.iter().for_each(|(class, path)| svg.path(class, path, ""));
 }
 
-/// Groups items that have the same key and lie within some pixels. Each group is sorted by time.
+/// Groups items that have the same key and fall into the same bucket of width `pixels`. Each group is sorted
+/// by time.
 fn grouped<T, K: Ord>(items: &[T], key: impl Fn(&T) -> (K, f64), pixels: f64) -> Vec<Vec<&T>> {
     let mut groups: BTreeMap<(K, i64), Vec<&T>> = BTreeMap::new();
     for item in items {
@@ -124,7 +127,7 @@ fn views(svg: &mut Svg, picture: &Picture<'_>) {
     });
 }
 
-/// The CSS class of a view change.
+/// Returns the CSS class for a view change.
 pub(super) fn class(change: Change) -> &'static str {
     match change {
         Change::Joined | Change::Updated => "joined",
@@ -135,7 +138,8 @@ pub(super) fn class(change: Change) -> &'static str {
     }
 }
 
-/// The symbol of a view change: a triangle that points up for a present member, and down for an absent one.
+/// Returns the symbol for a view change: a triangle that points up if the member is present, and down
+/// otherwise.
 pub(super) fn shape(change: Change, x: f64, y: f64, radius: f64) -> String {
     match change {
         Change::Joined | Change::Rejoined | Change::Updated => glyph::up(x, y, radius),
@@ -180,7 +184,7 @@ fn turns(svg: &mut Svg, picture: &Picture<'_>) {
     });
 }
 
-/// All starts and ends in the order of the legend, each with its CSS class and its verb.
+/// The CSS class and label of each kind of start and stop, in legend order.
 pub(super) const KINDS_OF_TURNS: [(Turn, &str, &str); 4] = [
     (Turn::Killed, "killed", "was killed"),
     (Turn::PowerOff, "off", "lost its power"),
@@ -188,7 +192,7 @@ pub(super) const KINDS_OF_TURNS: [(Turn, &str, &str); 4] = [
     (Turn::Started, "started", "started again"),
 ];
 
-/// The symbol of a start or an end.
+/// Returns the symbol for a start or stop.
 pub(super) fn turn_shape(turn: Turn, x: f64, y: f64, radius: f64) -> String {
     match turn {
         Turn::Stopped => glyph::square(x, y, 0.7 * radius),
@@ -202,7 +206,7 @@ fn row(first: u64, last: u64) -> String {
     if first == last { first.to_string() } else { format!("{first}..{last}") }
 }
 
-/// Lists the first items, and the number of the others.
+/// Joins the first six items and appends the number of omitted items.
 fn listed(items: impl ExactSizeIterator<Item = String>) -> String {
     let count = items.len();
     let shown: Vec<String> = items.take(6).collect();

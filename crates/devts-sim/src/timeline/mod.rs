@@ -1,4 +1,4 @@
-//! Draws a run as a picture: machines as rows, faults as shades, and events as marks.
+//! Renders a run as an SVG timeline, with one row per machine, shaded areas for faults and marks for events.
 
 mod axis;
 mod draw;
@@ -26,11 +26,13 @@ use spans::{Faults, Reader, Span};
 
 pub use spans::SpanKind;
 
-/// A picture of a run, to find the cause of a failure. An SVG with tooltips, of at most about 1.5 MB.
+/// A timeline of a run, for finding the cause of a failure. It renders as an SVG with tooltips, at most about
+/// 1.5 MB in size.
 ///
-/// Each machine is a row, with a bar while it is alive. Triangles on the bar are view changes, dots are handled events, ticks
-/// are emitted events, and red marks are missed events. If there are too many events, they are drawn as a profile of their
-/// density. Faults are shades over their rows, with a text above. A red line marks the failure.
+/// Each machine has a row, with a bar that shows when the machine is up. On the bar, triangles are view
+/// changes, dots are handled events, ticks are emitted events, and red marks are gaps. If there are too many
+/// events to draw individually, they are shown as a histogram. Faults shade the affected rows and are
+/// labelled above them. A vertical red line marks the failure.
 ///
 /// ```
 /// use std::time::Duration;
@@ -59,10 +61,10 @@ pub struct Timeline {
 }
 
 impl Timeline {
-    /// Creates the picture of a run that lasted `until`.
+    /// Creates a timeline from the trace of a run that lasted until `until`.
     ///
-    /// The first name belongs to machine 0, and so on. Lines of machines without a name are left out. Faults come from the
-    /// [`What::Fault`](crate::What::Fault) lines.
+    /// `names[i]` labels the row of machine `i`. Trace lines of machines without a name are ignored. Faults
+    /// are taken from the [`What::Fault`](crate::What::Fault) lines.
     pub fn from_lines<'a>(
         names: &[impl AsRef<str>],
         lines: impl IntoIterator<Item = &'a Line>,
@@ -76,7 +78,8 @@ impl Timeline {
         Timeline { facts, title: title.into(), subtitle: subtitle.into(), given: None, spans: Vec::new() }
     }
 
-    /// Shows the faults of this plan instead of those in the lines. Its times count from the start of the run.
+    /// Shows the faults of `plan` instead of those in the trace. The plan's times are measured from the start
+    /// of the run.
     ///
     /// ```
     /// use std::time::Duration;
@@ -94,7 +97,7 @@ impl Timeline {
         self.given = Some(reader.finish());
     }
 
-    /// Adds a shade over these machines (from 0), with a text.
+    /// Adds a shaded, labelled time range over the machines with the indexes `lanes`.
     ///
     /// ```
     /// use std::time::Duration;
@@ -119,7 +122,7 @@ impl Timeline {
         self.spans.push(Span { from, to, kind, lanes, others: Vec::new(), both: true, text: text.into() });
     }
 
-    /// Returns the picture as an SVG file.
+    /// Renders the timeline as an SVG document.
     pub fn to_svg(&self) -> String {
         let mut faults = self.given.clone().unwrap_or_else(|| self.faults_of_lines());
         faults.spans.extend(self.spans.iter().cloned());
@@ -138,13 +141,13 @@ impl Timeline {
     }
 }
 
-/// Parses a fault in the text form of plans.
+/// Parses a fault written in the syntax of a plan.
 fn read(text: &str, machines: usize) -> Option<Vec<Fault>> {
     let plan = Plan::parse(&format!("at 0s {text}"), machines).ok()?;
     Some(plan.steps.into_iter().map(|step| step.fault).collect())
 }
 
-/// Converts a time to nanoseconds, at most 500 years.
+/// Converts a duration to nanoseconds, saturating on overflow.
 fn nanos(time: Duration) -> u64 {
     u64::try_from(time.as_nanos()).unwrap_or(u64::MAX)
 }

@@ -1,4 +1,4 @@
-//! The rows: names, bars, and profiles of traffic and events.
+//! Draws each machine's row: its name, its uptime bar, and histograms of its activity and events.
 
 use std::fmt::Write;
 
@@ -9,7 +9,7 @@ use super::glyph;
 use super::layout::{Layout, MARGIN};
 use super::svg::{N, Svg, ending};
 
-/// With more rows, traffic is not shown.
+/// The maximum number of rows for which activity histograms are drawn.
 const DETAILED: usize = 250;
 
 /// Draws names and bars.
@@ -20,7 +20,7 @@ pub(super) fn bars(svg: &mut Svg, picture: &Picture<'_>) {
     }
 }
 
-/// Draws profiles of everything that is too frequent for single marks.
+/// Draws histograms for the items that are too numerous for individual marks.
 pub(super) fn densities(svg: &mut Svg, picture: &Picture<'_>) {
     let facts = picture.facts;
     if facts.lanes.len() <= DETAILED {
@@ -34,9 +34,9 @@ pub(super) fn densities(svg: &mut Svg, picture: &Picture<'_>) {
     }
 }
 
-/// The count at which a profile has its full height, the same for all rows.
+/// Returns the count that corresponds to the full height of a histogram, on all rows.
 ///
-/// A few columns with bursts are higher. Otherwise they would flatten the rest.
+/// This is the 98th percentile rather than the maximum, so that a few bursts do not flatten the rest.
 pub(super) fn full(facts: &Facts, of: fn(&Lane) -> &Density) -> u32 {
     let columns = facts.lanes.iter().flat_map(|lane| of(lane).columns().iter().copied());
     let mut counts: Vec<u32> = columns.filter(|&count| count > 0).collect();
@@ -108,18 +108,20 @@ fn density(
     }
 }
 
-/// Draws counts as a profile on `base`. Its height is this share of the bar if the count is `full` or more.
+/// Returns the path of a histogram with its baseline at `base`. A count of `full` or more reaches the
+/// fraction `share` of the bar's height.
 fn profile(layout: &Layout, density: &Density, full: u32, [base, share]: [f64; 2]) -> String {
     let most = share * layout.bar();
     let height = |count: u32| {
         let height = (f64::from(count) / f64::from(full.max(1))).min(1.0) * most;
-        if count == 0 { 0 } else { (height * 2.0).round().max(1.0) as i64 } // in half pixels, so that more neighbours are equal and join
+        // Round to half pixels, so that more adjacent columns have equal heights and can be merged.
+        if count == 0 { 0 } else { (height * 2.0).round().max(1.0) as i64 }
     };
     let heights: Vec<i64> = density.columns().iter().map(|&count| height(count)).collect();
     outline(layout, base, &heights)
 }
 
-/// The outline of columns, whose heights are in half pixels.
+/// Returns the outline of a histogram whose column heights are given in half pixels.
 fn outline(layout: &Layout, base: f64, heights: &[i64]) -> String {
     let mut path = String::new();
     let (mut column, mut before) = (0, 0);

@@ -1,4 +1,5 @@
-//! Draws faults as shades over their rows, and network faults also as a link between the two sides.
+//! Draws faults as shaded areas over the affected rows. Network faults also get a line that connects the two
+//! sides.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,16 +11,18 @@ use super::spans::{Span, SpanKind};
 use super::svg::Svg;
 use super::track::ranges;
 
-/// Up to this many faults have their own shades with tooltips. The others share one shade for each kind.
+/// The maximum number of shaded areas with individual tooltips. The remaining areas are merged into one path
+/// per kind.
 const TOLD: usize = 100;
-/// The highest number of faults in a shared shade.
+/// The maximum number of areas in a merged path.
 const SHARED: usize = 1_000;
-/// The highest number of links.
+/// The maximum number of connecting lines.
 const LINKS: usize = 60;
 const ABREAST: u32 = 8;
 const APART: f64 = 9.0;
 
-/// The shade of all faults of one time and kind. With one for each, rows with many cuts would be darker.
+/// One shaded area for all faults with the same time range and kind. Drawing them separately would make rows
+/// with many faults darker.
 struct Shade {
     x: [f64; 2],
     kind: SpanKind,
@@ -28,7 +31,7 @@ struct Shade {
     tip: String,
 }
 
-/// Draws all shades.
+/// Draws the shaded areas of all faults.
 pub(super) fn draw(svg: &mut Svg, picture: &Picture<'_>) {
     let layout = &picture.layout;
     let mut shades: BTreeMap<(u64, u64, SpanKind), Vec<&Span>> = BTreeMap::new();
@@ -71,7 +74,8 @@ impl Shade {
     }
 }
 
-/// The two sides of a fault. The smaller one is shaded darker.
+/// Returns the side of a fault that is shaded darker, and the other side. For a symmetric fault, the darker
+/// side is the smaller one.
 fn sides(span: &Span) -> (&[usize], &[usize]) {
     match span.both && !span.others.is_empty() && span.others.len() < span.lanes.len() {
         true => (&span.others, &span.lanes),
@@ -79,7 +83,8 @@ fn sides(span: &Span) -> (&[usize], &[usize]) {
     }
 }
 
-/// Draws a line between the two sides of each network fault, with a cross for a cut and an arrow for a single direction.
+/// Draws a line between the two sides of each network fault, with a cross for a partition and an arrow for a
+/// one-way fault.
 pub(super) fn links(svg: &mut Svg, picture: &Picture<'_>) {
     let layout = &picture.layout;
     let between = picture.faults.spans.iter().filter(|span| !span.others.is_empty());
@@ -112,14 +117,14 @@ fn link(svg: &mut Svg, layout: &Layout, span: &Span, x: f64) {
     }
 }
 
-/// The middle between the two closest machines of different sides.
+/// Returns the y coordinate midway between the two closest rows on opposite sides.
 fn crossing(layout: &Layout, near: &[usize], far: &[usize]) -> f64 {
     let pairs = near.iter().flat_map(|&a| far.iter().map(move |&b| (a, b)));
     let closest = pairs.min_by_key(|(a, b)| a.abs_diff(*b));
     closest.map_or(layout.top, |(a, b)| (layout.middle(a) + layout.middle(b)) / 2.0)
 }
 
-/// All kinds of faults in the order of the legend, each with its CSS class and its text there.
+/// The CSS class and legend label of each kind of fault, in legend order.
 pub(super) const KINDS: [(SpanKind, &str, &str); 9] = [
     (SpanKind::Cut, "cut", "cut off (paler: other side)"),
     (SpanKind::Flapping, "flap", "flapping link"),
@@ -132,7 +137,7 @@ pub(super) const KINDS: [(SpanKind, &str, &str); 9] = [
     (SpanKind::Other, "other", "other"),
 ];
 
-/// The CSS class of a kind.
+/// Returns the CSS class for a kind of fault.
 pub(super) fn class(kind: SpanKind) -> &'static str {
     KINDS.iter().find(|(known, ..)| *known == kind).expect("the table has all kinds").1
 }

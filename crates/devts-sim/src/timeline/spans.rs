@@ -1,11 +1,11 @@
-//! Converts faults into spans of time and moments for a picture.
+//! Converts a sequence of faults into the time ranges and instants that the timeline draws.
 
 use std::collections::BTreeSet;
 
 use super::nanos;
 use crate::fault::{Fault, Nodes};
 
-/// The kind of a fault in a picture, with its own shade and legend.
+/// The kind of a fault in a timeline. Each kind has its own shading and legend entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum SpanKind {
     /// A partition.
@@ -18,7 +18,7 @@ pub enum SpanKind {
     Flapping,
     /// A suspended process.
     Paused,
-    /// An overloaded processor.
+    /// CPU starvation.
     Starved,
     /// A fast or slow clock.
     Clock,
@@ -43,10 +43,10 @@ pub(super) struct Span {
     pub(super) text: String,
 }
 
-/// A start or an end of a machine's life.
+/// A machine's start or stop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Turn {
-    /// The node ended by itself.
+    /// The node stopped on its own.
     Stopped,
     Killed,
     PowerOff,
@@ -57,7 +57,7 @@ pub(super) enum Turn {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Moment {
     pub(super) at: u64,
-    /// What it does to the machines, if it starts or ends them.
+    /// The start or stop that the fault causes, if any.
     pub(super) turn: Option<Turn>,
     pub(super) lanes: Vec<usize>,
     pub(super) text: String,
@@ -70,14 +70,14 @@ pub(super) struct Faults {
     pub(super) moments: Vec<Moment>,
 }
 
-/// A fault that has not ended yet.
+/// A fault that is still active.
 struct Open {
     span: Span,
-    /// The paths that it still affects.
+    /// The network paths that the fault still affects.
     pairs: BTreeSet<(usize, usize)>,
 }
 
-/// Converts faults, which must be sorted by time.
+/// Collects faults, which must be added in chronological order.
 pub(super) struct Reader {
     until: u64,
     open: Vec<Open>,
@@ -115,13 +115,13 @@ impl Reader {
         }
     }
 
-    /// Adds a fault of which only the text is known.
+    /// Adds a fault that could not be parsed, as a label only.
     pub(super) fn text(&mut self, at: u64, text: &str) {
         let moment = Moment { at, turn: None, lanes: Vec::new(), text: text.to_string() };
         self.faults.moments.push(moment);
     }
 
-    /// Returns all faults. Those without an end last until the end of the run.
+    /// Returns all faults. Faults that were never repaired extend to the end of the run.
     pub(super) fn finish(mut self) -> Faults {
         self.end(self.until, |_| true);
         self.faults.spans.sort_by(|a, b| (a.from, a.to, &a.lanes).cmp(&(b.from, b.to, &b.lanes)));
@@ -133,7 +133,7 @@ impl Reader {
         self.faults.moments.push(Moment { at, turn, lanes, text: fault.to_string() });
     }
 
-    /// Adds a crash, which also ends the faults of the process.
+    /// Adds a crash, which also cancels any pause or starvation of the process.
     fn down(&mut self, at: u64, turn: Turn, fault: &Fault) {
         let lanes = lanes(&fault.nodes());
         let of_process = [SpanKind::Paused, SpanKind::Starved];
@@ -154,13 +154,14 @@ impl Reader {
         self.open.push(Open { span, pairs: pairs(fault) });
     }
 
-    /// Adds a network fault, which replaces one of its kind between the same machines.
+    /// Adds a network fault, replacing any fault of the same kind on the same paths.
     fn replace(&mut self, at: u64, kind: SpanKind, fault: &Fault) {
         self.part(at, &pairs(fault), |span| span.kind == kind);
         self.begin(at, kind, fault);
     }
 
-    /// Adds or ends a fault that has a value for its end, such as a full disk.
+    /// Handles a fault that toggles a machine's state, such as a full disk: closes the previous span, and
+    /// opens a new span if the state is faulty.
     fn state(&mut self, at: u64, kind: SpanKind, fault: &Fault, wrong: bool) {
         let lanes = lanes(&fault.nodes());
         self.end(at, |open| open.span.kind == kind && open.span.lanes == lanes);
@@ -169,7 +170,7 @@ impl Reader {
         }
     }
 
-    /// Removes paths from faults, and ends those without any left.
+    /// Removes `pairs` from the matching active faults, and closes the faults that have no paths left.
     fn part(&mut self, at: u64, pairs: &BTreeSet<(usize, usize)>, which: impl Fn(&Span) -> bool) {
         let mut over = vec![false; self.open.len()];
         for (open, over) in self.open.iter_mut().zip(&mut over) {
@@ -194,7 +195,7 @@ fn lanes(nodes: &Nodes) -> Vec<usize> {
     nodes.iter().map(|id| id.0).collect()
 }
 
-/// The paths that a fault affects.
+/// Returns the directed paths that a fault affects.
 fn pairs(fault: &Fault) -> BTreeSet<(usize, usize)> {
     let Some((from, to, both)) = fault.link() else { return BTreeSet::new() };
     let there = from.iter().flat_map(|a| to.iter().map(move |b| (a.0, b.0)));

@@ -1,15 +1,15 @@
-//! Writes SVG elements, with escaped texts.
+//! Writes SVG elements and escapes their text.
 
 use std::fmt::{self, Display, Write};
 
-/// An SVG file in progress.
+/// An SVG document under construction.
 #[derive(Default)]
 pub(super) struct Svg {
     body: String,
 }
 
 impl Svg {
-    /// The finished file.
+    /// Returns the complete document.
     pub(super) fn finish(self, width: f64, height: f64, style: &str) -> String {
         let (w, h) = (N(width), N(height));
         format!(
@@ -19,7 +19,7 @@ impl Svg {
         )
     }
 
-    /// Adds SVG as it is.
+    /// Appends markup without escaping it.
     pub(super) fn raw(&mut self, text: &str) {
         self.body.push_str(text);
     }
@@ -40,7 +40,7 @@ impl Svg {
         }
     }
 
-    /// Adds a text whose baseline begins at `x`, `y`.
+    /// Adds a text element whose baseline starts at `x`, `y`.
     pub(super) fn text(&mut self, class: &str, [x, y]: [f64; 2], size: f64, text: &str) {
         let (x, y, size) = (N(x), N(y), N(size));
         self.write(format_args!("<text class=\"{class}\" x=\"{x}\" y=\"{y}\" font-size=\"{size}\">"));
@@ -91,15 +91,16 @@ impl Display for N {
     }
 }
 
-/// The width of a letter relative to its size. Slightly too high, since sans-serif fonts differ.
+/// The width of a character relative to the font size. This is a slight overestimate, because sans-serif
+/// fonts vary.
 const LETTER: f64 = 0.6;
 
-/// The approximate width of a text in pixels.
+/// Estimates the width of a text in pixels.
 pub(super) fn text_width(text: &str, size: f64) -> f64 {
     text.chars().count() as f64 * size * LETTER
 }
 
-/// Shortens a text at its end to this width.
+/// Truncates the end of a text so that it fits into `width`.
 pub(super) fn shortened(text: &str, size: f64, width: f64) -> String {
     match letters(size, width) {
         room if text.chars().count() <= room => text.to_string(),
@@ -107,7 +108,8 @@ pub(super) fn shortened(text: &str, size: f64, width: f64) -> String {
     }
 }
 
-/// Shortens a text at its start to this width, since names often differ only at their ends.
+/// Truncates the start of a text so that it fits into `width`. This suits names, which often differ only in
+/// their suffix.
 pub(super) fn ending(text: &str, size: f64, width: f64) -> String {
     let (count, room) = (text.chars().count(), letters(size, width));
     match count <= room {
@@ -116,7 +118,7 @@ pub(super) fn ending(text: &str, size: f64, width: f64) -> String {
     }
 }
 
-/// The number of letters that fit.
+/// Returns the number of characters that fit into `width`.
 fn letters(size: f64, width: f64) -> usize {
     (width / (size * LETTER)) as usize
 }

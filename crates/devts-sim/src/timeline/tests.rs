@@ -1,4 +1,4 @@
-//! Pictures of generated runs are well-formed, bounded and complete.
+//! Checks that timelines of synthetic runs are well-formed, complete and bounded in size.
 
 mod xml;
 
@@ -10,19 +10,20 @@ use crate::trace::{Change, Line, What};
 
 const MS: u64 = 1_000_000;
 
-/// A generated run with traffic, a cut, crashes, pauses and gaps.
+/// A synthetic run with traffic, a partition, crashes, pauses and gaps.
 struct Run {
     rng: Rng,
     nodes: u16,
     lines: Vec<Line>,
     /// The start and end of each crash in milliseconds.
     dead: Vec<(u16, u64, u64)>,
-    /// The number of machines that are cut off from the others, and the start and end of the cut.
+    /// The size of the partitioned side, and the start and end time of the partition.
     cut: (u16, u64, u64),
 }
 
 impl Run {
-    /// Generates steps of 50 ms. In each, every node emits with this percentage.
+    /// Generates a run in steps of 50 ms. In each step, each node emits an event with a probability of
+    /// `percent` percent.
     fn new(nodes: u16, ms: u64, percent: u64) -> Run {
         let (from, to) = (ms / 6, ms * 5 / 12);
         let dead = vec![(nodes - 2, ms * 55 / 100, ms * 70 / 100), (nodes / 2, ms * 3 / 4, ms)];
@@ -82,7 +83,7 @@ impl Run {
         }
     }
 
-    /// Adds the view changes that follow the cut and the crashes.
+    /// Adds the view changes caused by the partition and the crashes.
     fn changes(&mut self, ms: u64) {
         let (side, from, to) = self.cut;
         for machine in 0..self.nodes {

@@ -1,4 +1,4 @@
-//! The texts of the faults, in lines above the rows.
+//! Lays out the fault labels in lines above the rows.
 
 use super::axis::seconds;
 use super::glyph;
@@ -7,32 +7,32 @@ use super::shades::class;
 use super::spans::{Faults, SpanKind};
 use super::svg::{Svg, shortened, text_width};
 
-/// The highest number of lines.
+/// The maximum number of lines.
 const LINES: usize = 8;
-/// The highest number of texts.
+/// The maximum number of labels.
 const WRITTEN: usize = 120;
-/// Possible lengths of a text in characters. The longest with which all texts fit is used.
+/// The candidate label widths in characters. The widest one at which all labels fit is used.
 const WIDTHS: [usize; 4] = [48, 28, 14, 0];
 
-/// The lines above the rows.
+/// The band of fault labels above the rows.
 pub(super) struct Track {
     lines: usize,
     placed: Vec<Placed>,
     left_out: usize,
 }
 
-/// A text in its line.
+/// A label with its assigned position.
 struct Placed {
     line: usize,
     x: [f64; 2],
     text_x: f64,
     text: String,
-    /// The CSS class of its bar. `None` for a fault without a duration.
+    /// The CSS class of the label's bar, or `None` for an instantaneous fault.
     class: Option<&'static str>,
     tip: String,
 }
 
-/// The text of all faults of one time and kind.
+/// The label for all faults with the same time range and kind.
 struct Entry {
     from: u64,
     to: u64,
@@ -138,7 +138,7 @@ impl Entry {
     }
 }
 
-/// The texts of all faults, sorted by time.
+/// Returns the labels of all faults, sorted by time.
 fn entries(faults: &Faults) -> Vec<Entry> {
     let spans = faults.spans.iter().map(|span| (span.from, span.to, Some(span.kind), span.text.as_str()));
     let moments = faults.moments.iter().map(|moment| (moment.at, moment.at, None, moment.text.as_str()));
@@ -154,7 +154,7 @@ fn entries(faults: &Faults) -> Vec<Entry> {
     all.chunk_by(same).map(entry).collect()
 }
 
-/// Replaces lists of machines by ranges such as `n1..n20`.
+/// Abbreviates lists of consecutive machines as ranges such as `n1..n20`.
 pub(super) fn ranges(text: &str) -> String {
     text.split(' ').map(shortened_list).collect::<Vec<_>>().join(" ")
 }

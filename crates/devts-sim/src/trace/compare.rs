@@ -1,4 +1,4 @@
-//! Compares two runs of one random seed, and describes their first difference.
+//! Compares two runs with the same random seed and describes where they diverge.
 
 use std::fmt;
 use std::sync::Arc;
@@ -6,12 +6,12 @@ use std::sync::Arc;
 use super::line::{Line, Name, Seconds, What};
 use super::lines::Lines;
 
-/// Lines shown before the first difference.
+/// The number of common lines to show before the first difference.
 const BEFORE: u64 = 2;
-/// Lines of each run shown from the first difference on.
+/// The number of lines of each run to show, starting at the first difference.
 const SHOWN: usize = 3;
 
-/// The comparison of a run in progress with one that has ended.
+/// Compares a run in progress with a completed run.
 #[derive(Debug)]
 pub(super) struct Comparison {
     first: Arc<Lines>,
@@ -39,7 +39,7 @@ impl Comparison {
         }
         let same = match self.first.get(index) {
             Some(first) => *first == line,
-            None => !self.first.is_whole(), // not kept: the hash shows a difference
+            None => !self.first.is_whole(), // the line was not stored, so rely on the final hash
         };
         if !same {
             self.parted = Some(Parted { index, second: vec![line] });
@@ -69,22 +69,24 @@ impl Comparison {
     }
 }
 
-/// The first difference between two runs of one random seed.
+/// The point at which two runs with the same random seed diverge.
 ///
-/// It means that something in the run does not follow from the seed. Its text lists the usual causes.
+/// A difference means that the run depends on something other than the seed. The `Display` output lists the
+/// usual causes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Difference {
-    /// The number of the first different line, from 0.
+    /// The index of the first line that differs.
     pub index: u64,
     /// The last two common lines.
     pub before: Vec<Line>,
-    /// The first different line of the first run and up to two later ones. Empty if that run ended here.
+    /// Up to three lines of the first run, starting at `index`. Empty if that run had already finished.
     pub first: Vec<Line>,
-    /// The first different line of the second run and up to two later ones. Empty if that run ended here.
+    /// Up to three lines of the second run, starting at `index`. Empty if that run had already finished.
     pub second: Vec<Line>,
     /// The number of lines of each run.
     pub lengths: [u64; 2],
-    /// The difference is in lines that were not kept. `index` is the first of these.
+    /// Whether the runs diverge only after the stored lines. If so, `index` is the first line that was not
+    /// stored.
     pub beyond: bool,
 }
 
@@ -141,12 +143,12 @@ impl Difference {
         Ok(())
     }
 
-    /// Whether the two lines have the same time.
+    /// Returns whether the two differing lines have the same timestamp.
     fn at_once(&self) -> bool {
         self.first.first().map(|line| line.at) == self.second.first().map(|line| line.at)
     }
 
-    /// What the two lines show about the cause.
+    /// Describes what the two differing lines reveal about the cause.
     fn judgement(&self) -> String {
         let (first, second) = (self.first.first(), self.second.first());
         let machine = [second, first].into_iter().flatten().find_map(|line| line.what.machine());

@@ -1,11 +1,13 @@
-//! The hash of a trace, and a hash of bytes. Fast, and the same on every platform, but not cryptographic.
+//! Hashes traces and byte strings. The hash is fast and identical on all platforms, but it is not
+//! cryptographic.
 
 use super::line::What;
 
 const FIRST: u64 = 0x9E37_79B9_7F4A_7C15;
 const SECOND: u64 = 0xD6E8_FEB8_6659_FD93;
 
-/// The hash of the lines so far. Each step is reversible, so two traces that differ in one word have different hashes.
+/// A running hash of trace lines. Each step is a bijection, so two traces that differ in exactly one word
+/// never collide.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Rolling(u64);
 
@@ -27,7 +29,7 @@ impl Rolling {
     }
 }
 
-/// Hashes bytes. [`What::Write`](crate::What::Write) contains this instead of the bytes.
+/// Hashes a byte string. [`What::Write`](crate::What::Write) stores this hash instead of the written bytes.
 ///
 /// ```
 /// use devts_sim::hash_bytes;
@@ -49,7 +51,7 @@ pub fn hash_bytes(bytes: &[u8]) -> u64 {
     finish(step(step(even, odd), bytes.len() as u64))
 }
 
-/// Up to eight bytes, padded with zeros. The length is hashed separately.
+/// Reads up to eight bytes as a zero-padded word. The length is hashed separately.
 #[inline]
 fn word(bytes: &[u8]) -> u64 {
     let mut word = [0; 8];

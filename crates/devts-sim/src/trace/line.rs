@@ -1,14 +1,14 @@
-//! One line of a trace.
+//! Defines the lines of a trace and their text format.
 
 use std::fmt;
 
-/// Stands for no machine, instead of a machine's number.
+/// A placeholder machine index for activity that does not belong to any machine.
 pub const NOBODY: u16 = u16::MAX;
 
-/// What happened.
+/// The event that a trace line records.
 ///
-/// `machine`, `to`, `about` and `origin` are numbers of machines from 0, printed as n1, n2 and so on. `boot` is the number of the
-/// machine's life, from 1.
+/// `machine`, `to`, `about` and `origin` are machine indexes starting at 0, and are displayed as n1, n2 and
+/// so on. `boot` counts the starts on a machine, from 1.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[expect(missing_docs, reason = "the text of a variant names its fields")]
 pub enum What {
@@ -19,14 +19,14 @@ pub enum What {
         machine: u16,
         to: u16,
         len: u32,
-        /// Their [`hash_bytes`](crate::hash_bytes).
+        /// The [`hash_bytes`](crate::hash_bytes) of the data.
         hash: u64,
     },
-    /// A fault was applied. Contains its text form.
+    /// A fault was applied. Contains the fault in the syntax of a plan.
     Fault(Box<str>),
-    /// A note of the test.
+    /// A note added by the test.
     Note {
-        /// The machine concerned, or [`NOBODY`].
+        /// The machine that the note is about, or [`NOBODY`].
         machine: u16,
         text: Box<str>,
     },
@@ -34,11 +34,11 @@ pub enum What {
     Emitted { machine: u16, boot: u16, seq: u64 },
     /// A node handled `count` consecutive events, at least one.
     Handled { machine: u16, origin: u16, origin_boot: u16, first: u64, count: u32 },
-    /// A node got a gap: it will not receive these events.
+    /// A node was notified of a gap: it will never receive these events.
     Gap { machine: u16, origin: u16, origin_boot: u16, first: u64, last: u64 },
     /// A node joined.
     Joined { machine: u16, boot: u16 },
-    /// A node ended, by itself or by a fault.
+    /// A node stopped, either on its own or because of a fault.
     Stopped { machine: u16, boot: u16 },
     /// The view of a node changed.
     Member { machine: u16, about: u16, change: Change },
@@ -46,12 +46,12 @@ pub enum What {
     Failed(Box<str>),
 }
 
-/// A change of a member in a node's view.
+/// A change to a member's status in a node's view.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Change {
-    /// The member is new in the view.
+    /// The member was added to the view.
     Joined,
-    /// The member published other information about itself.
+    /// The member updated its info.
     Updated,
     /// The member left the cluster.
     Left,
@@ -64,7 +64,7 @@ pub enum Change {
 }
 
 impl What {
-    /// Whether this is a fact: anything but a poll or a write.
+    /// Returns `true` for high-level events, that is, for anything other than a task poll or a stream write.
     ///
     /// ```
     /// use devts_sim::What;
@@ -76,7 +76,7 @@ impl What {
         !matches!(self, What::Poll { .. } | What::Write { .. })
     }
 
-    /// The machine on which it happened.
+    /// Returns the machine on which the event occurred, if any.
     ///
     /// ```
     /// use devts_sim::{NOBODY, What};
@@ -100,7 +100,7 @@ impl What {
         (machine != NOBODY).then_some(machine)
     }
 
-    /// The content of the line as three numbers. Texts are hashed.
+    /// Packs the event into three words for hashing. Strings are replaced by their hash and length.
     #[inline]
     pub(super) fn words(&self) -> [u64; 3] {
         let text = |kind, machine, text: &str| {
@@ -131,7 +131,7 @@ fn pack(kind: u16, a: u16, b: u16, c: u16) -> u64 {
     u64::from(kind) << 48 | u64::from(a) << 32 | u64::from(b) << 16 | u64::from(c)
 }
 
-/// A line of a trace. It prints as `12.345s n3 handled 17..19 of n1`.
+/// A line of a trace, displayed as, for example, `12.345s n3 handled 17..19 of n1`.
 ///
 /// ```
 /// use devts_sim::{Change, Line, What};
@@ -143,7 +143,7 @@ fn pack(kind: u16, a: u16, b: u16, c: u16) -> u64 {
 pub struct Line {
     /// The virtual time in nanoseconds.
     pub at: u64,
-    /// What happened.
+    /// The recorded event.
     pub what: What,
 }
 
@@ -182,7 +182,7 @@ impl fmt::Display for What {
 }
 
 impl Change {
-    /// The change as a verb that follows the member's name: `joined`, `is suspect`.
+    /// Returns a verb phrase to follow the member's name, such as `joined` or `is suspect`.
     ///
     /// ```
     /// assert_eq!(devts_sim::Change::Rejoined.verb(), "rejoined");
@@ -199,7 +199,7 @@ impl Change {
     }
 }
 
-/// The name of a machine: n1, n2 and so on.
+/// Formats a machine index as n1, n2 and so on.
 pub(super) struct Name(pub(super) u16);
 
 impl fmt::Display for Name {
@@ -211,7 +211,7 @@ impl fmt::Display for Name {
     }
 }
 
-/// A machine and its life, which is only printed if it is not the first.
+/// Formats a machine, followed by its start number if it has been restarted.
 struct Life(u16, u16);
 
 impl fmt::Display for Life {
@@ -232,7 +232,7 @@ impl fmt::Display for Row {
     }
 }
 
-/// Nanoseconds, printed as seconds without trailing zeros.
+/// Formats nanoseconds as seconds without trailing zeros.
 pub(super) struct Seconds(pub(super) u64);
 
 impl fmt::Display for Seconds {

@@ -1,8 +1,10 @@
-//! The kept lines of a run, up to a bound.
+//! Stores the lines of a trace, up to a limit.
 
 use super::line::Line;
 
-/// The kept lines of a run: all up to the bound, and only facts after it. Also the hash of all lines.
+/// The stored lines of a run, together with the length and hash of its full trace.
+///
+/// All lines are stored up to the limit. Beyond it, polls and writes are dropped.
 #[derive(Debug)]
 pub struct Lines {
     bound: usize,
@@ -30,7 +32,7 @@ impl Lines {
         self.hash = hash;
     }
 
-    /// The kept lines, oldest first.
+    /// Iterates over the stored lines, oldest first.
     ///
     /// ```
     /// use devts_sim::{Mode, Trace, What};
@@ -40,7 +42,8 @@ impl Lines {
     /// trace.record(1, What::Poll { task: 1, machine: 0 });
     /// trace.record(2, What::Stopped { machine: 0, boot: 1 });
     /// let lines = trace.into_lines();
-    /// assert_eq!(lines.iter().map(|line| line.at).collect::<Vec<_>>(), [0, 2]); // the second poll is beyond the bound
+    /// // The second poll is beyond the limit, so it was dropped.
+    /// assert_eq!(lines.iter().map(|line| line.at).collect::<Vec<_>>(), [0, 2]);
     /// assert!(!lines.is_whole());
     /// assert_eq!(lines.len(), 3);
     /// ```
@@ -48,42 +51,43 @@ impl Lines {
         self.kept.iter().chain(&self.beyond)
     }
 
-    /// The line with this number (from 0), if it is within the bound.
+    /// Returns the line at `index`, or `None` if the index is beyond the limit or the end of the trace.
     pub fn get(&self, index: u64) -> Option<&Line> {
         self.kept.get(usize::try_from(index).ok()?)
     }
 
-    /// The number of all lines, kept or not.
+    /// Returns the total number of lines, including those that were not stored.
     pub fn len(&self) -> u64 {
         self.len
     }
 
-    /// Whether the run had no lines.
+    /// Returns `true` if the trace was empty.
     pub fn is_empty(&self) -> bool {
         self.len == 0
     }
 
-    /// Whether every line was kept.
+    /// Returns `true` if the whole trace fit within the limit.
     pub fn is_whole(&self) -> bool {
         self.kept() == self.len
     }
 
-    /// The hash of all lines, kept or not: [`Trace::hash`](crate::Trace::hash) at the end of the run.
+    /// Returns the hash of the full trace, which equals [`Trace::hash`](crate::Trace::hash) at the end of the
+    /// run.
     pub fn hash(&self) -> u64 {
         self.hash
     }
 
-    /// The number of lines that were kept without omissions.
+    /// Returns the length of the prefix of the trace that was stored completely.
     pub(super) fn kept(&self) -> u64 {
         self.kept.len() as u64
     }
 
-    /// Up to `count` lines before this number.
+    /// Returns up to `count` lines that precede `index`.
     pub(super) fn before(&self, index: u64, count: u64) -> Vec<Line> {
         (index.saturating_sub(count)..index).filter_map(|i| self.get(i).cloned()).collect()
     }
 
-    /// Up to `count` lines from this number on.
+    /// Returns up to `count` lines starting at `index`.
     pub(super) fn from(&self, index: u64, count: u64) -> Vec<Line> {
         (index..index.saturating_add(count)).filter_map(|i| self.get(i).cloned()).collect()
     }

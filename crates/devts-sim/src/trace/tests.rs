@@ -1,4 +1,4 @@
-//! Hashes, modes, and each place where two runs can differ.
+//! Tests trace hashing, the recording modes, and the detection of divergence between two runs.
 
 use std::mem::size_of;
 

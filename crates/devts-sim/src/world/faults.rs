@@ -10,15 +10,17 @@ use crate::trace::What;
 use std::time::Duration;
 
 impl World {
-    /// Applies a fault now. A fault that does not apply has no effect, such as killing a machine that is down.
+    /// Applies a fault immediately. A fault that is not applicable, such as killing a machine that is already
+    /// down, has no effect.
     ///
-    /// [`Fault::Start`] begins a new life of the machine. The caller starts the process on it, with the handle of [`World::at`].
+    /// [`Fault::Start`] only boots the machine. To start a process on it, obtain a new handle from
+    /// [`World::at`].
     ///
     /// ```
     /// use devts_sim::{Fault, MachineId, World};
     ///
     /// let world = World::new(1);
-    /// let (first, _) = (world.machine("n1"), world.machine("n2"));
+    /// let [first, _second] = ["n1", "n2"].map(|name| world.machine(name));
     /// world.apply(&Fault::Kill { node: MachineId(0) }).unwrap();
     /// assert!(!first.is_up());
     /// assert!(world.apply(&Fault::Kill { node: MachineId(2) }).is_err());
@@ -26,7 +28,8 @@ impl World {
     ///
     /// # Errors
     ///
-    /// When the fault names an unknown machine, or has an impossible value. Nothing is changed then.
+    /// Returns an error, without changing anything, if the fault names an unknown machine or has an invalid
+    /// parameter.
     pub fn apply(&self, fault: &Fault) -> Result<(), FaultError> {
         let (dead, disk) = self.shared.with(|state| {
             fault.check(state.machines.len())?;
@@ -45,7 +48,7 @@ impl World {
             };
             Ok((dead, disk))
         })?;
-        // Dropped without the lock, since the tasks own streams and timers.
+        // Drop the killed tasks outside of the lock, because their streams and timers lock the world on drop.
         if let Some(disk) = disk.filter(|_| !dead.is_empty()) {
             disk.forget_changes(|| drop(dead));
         }
@@ -135,16 +138,16 @@ impl State {
         self.flap(self.net.flaps.len() - 1);
     }
 
-    /// Kills the process of a machine, and with `silent` also its kernel.
+    /// Kills the process on a machine. If `silent` is set, the machine also loses power.
     fn die(&mut self, machine: usize, silent: bool) {
         let was_up = std::mem::replace(&mut self.machines[machine].up, false);
-        // A machine with a killed process can still lose its power.
+        // A machine can lose power even after its process has been killed.
         self.machines[machine].silent |= silent;
         if silent {
             let mut rng = self.machines[machine].rng.fork();
             self.machines[machine].disk.crash(&mut rng);
         } else {
-            // Files that the dead process still holds must not write any more.
+            // Invalidate the file handles that the killed process still holds.
             self.machines[machine].disk.detach();
         }
         if !was_up {

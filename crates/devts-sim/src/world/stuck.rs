@@ -1,33 +1,33 @@
-//! The error of a run that did not end, and what still existed then.
+//! Defines the error for a run that cannot complete.
 
 use crate::shared::State;
 use std::fmt;
 use std::time::Duration;
 
-/// Why a run did not end.
+/// The reason why [`World::block_on`](crate::World::block_on) could not complete its future.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 #[expect(missing_docs, reason = "the text of a variant names its fields")]
 pub enum Stuck {
-    /// All tasks wait, and nothing can wake them.
+    /// Deadlock: all tasks are waiting, and no timer or network event is pending.
     Nothing { at: Duration, left: Running },
-    /// The run reached its limit of virtual time.
+    /// The run reached its virtual time limit.
     Limit { limit: Duration, left: Running },
-    /// Tasks wake each other endlessly, so virtual time stands still.
+    /// Livelock: tasks keep waking each other, so virtual time cannot advance.
     Spins {
         at: Duration,
-        /// The machine of the last task, if it belongs to one.
+        /// The machine of the last task that was polled, if it has one.
         task: Option<usize>,
         left: Running,
     },
-    /// Another thread took part in the run, since a node used real time, threads or sockets.
+    /// Another thread interacted with the world, usually because a node used real timers, threads or sockets.
     Foreign { what: Vec<String> },
 }
 
-/// The tasks and connections of a world.
+/// A count of the tasks and connections in a world.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Running {
-    /// Each machine with its number of tasks. `None` for tasks outside of all machines.
+    /// The number of tasks on each machine. `None` stands for tasks that do not belong to a machine.
     pub tasks: Vec<(Option<usize>, usize)>,
     /// The number of open and closing connections.
     pub connections: usize,

@@ -1,4 +1,4 @@
-//! The promises of the world: order, time, faults, and runs that cannot end.
+//! Tests scheduling, virtual time, fault injection, and the detection of stuck runs.
 
 use super::{Settings, Stuck, World};
 use crate::Machine;
@@ -13,7 +13,7 @@ const fn secs(seconds: u64) -> Duration {
     Duration::from_secs(seconds)
 }
 
-/// Runs tasks, and returns their order.
+/// Runs 20 tasks that wake at the same time, and returns their execution order and the trace hash.
 fn order(seed: u64) -> (Vec<u32>, u64) {
     let world = World::new(seed);
     let machine = world.machine("n1");
@@ -98,7 +98,7 @@ fn another_thread_is_refused_by_name() {
     assert!(stuck.to_string().contains("a real thread") && stuck.to_string().contains("n1"), "{stuck}");
 }
 
-/// Sends a byte a second from n1 to n2, and returns the arrival times.
+/// Sends one byte per second from n1 to n2, and returns the arrival times.
 fn ticker(world: &World, seconds: u64) -> Arc<Mutex<Vec<Duration>>> {
     let (one, other) = (world.machine("n1"), world.machine("n2"));
     let got = Arc::new(Mutex::new(Vec::new()));
@@ -138,7 +138,7 @@ fn a_cut_stalls_and_its_end_lets_everything_through_in_time() {
     world.block_on(world.sleep(secs(40))).unwrap();
     let got = got.lock().unwrap();
     assert_eq!(got.len(), 60);
-    // Retransmissions back off: 20 s into a cut the next comes within another 20 s.
+    // Retransmissions back off exponentially, so after a 20 s partition the next one is due within 20 s.
     assert!(got[before] > secs(30) && got[before] < secs(51), "{:?}", got[before]);
 }
 
@@ -240,7 +240,7 @@ fn a_killed_process_writes_nothing_when_it_is_dropped() {
     }
 }
 
-/// So a test finds a node that sends or stores what its own clock shows.
+/// Independent clocks expose nodes that send or persist readings of their monotonic clock.
 #[test]
 fn processes_have_clocks_of_their_own() {
     let world = World::new(1);

@@ -1,10 +1,11 @@
-//! The conformance suite on the simulated runtime, and its error for other threads.
+//! Runs the runtime conformance suite against the simulator, and checks that use from other threads is
+//! rejected.
 
 use devts_rt::{BoxFuture, Runtime};
 use devts_sim::{Stuck, World};
 use std::sync::Arc;
 
-/// A new world, and a machine of it as the runtime.
+/// A world, and one of its machines as a runtime.
 struct Simulated(World, Arc<dyn Runtime>);
 
 fn simulated(seed: u64) -> Simulated {
@@ -36,7 +37,7 @@ mod seed_two {
     devts_rt::conformance_tests!(one thread, super::runtime(2), super::block_on);
 }
 
-/// Checks that use the runtime from other threads fail at once.
+/// The simulator is single-threaded, so conformance checks that use other threads must fail.
 #[test]
 fn checks_from_another_thread_fail_with_an_error() {
     let with_threads = devts_rt::conformance::CHECKS.iter().filter(|check| check.threads);

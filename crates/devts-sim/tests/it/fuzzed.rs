@@ -1,4 +1,4 @@
-//! The body of the fuzz target `plans` in `fuzz/`, and the texts on which it has failed.
+//! Implements the `plans` fuzz target in `fuzz/`, and keeps regression inputs for it.
 #![allow(unreachable_pub, reason = "the fuzz target is in another crate")]
 #![expect(deprecated, reason = "`Story::parse` is still public")]
 
@@ -7,7 +7,8 @@ use devts_sim::story::Story;
 
 const MACHINES: usize = 9;
 
-/// Parses a text as a plan and as a story. A plan that is accepted is printed as the same plan.
+/// Parses the input as a plan and as a scenario, and checks that a valid plan survives a round trip through
+/// text.
 pub fn play(data: &[u8]) {
     let text = String::from_utf8_lossy(data);
     match Plan::parse(&text, MACHINES) {

@@ -1,4 +1,4 @@
-//! Fault plans: their text form, generated plans, and shortened plans.
+//! Tests the parsing, generation and shrinking of fault plans.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -16,7 +16,7 @@ fn any_node() -> impl Strategy<Value = MachineId> {
     (0..MACHINES).prop_map(MachineId)
 }
 
-/// Two sides without a machine in common.
+/// Generates two disjoint, non-empty sets of machines.
 fn any_sides() -> impl Strategy<Value = (Nodes, Nodes)> {
     let two_at_least = proptest::collection::btree_set(0..MACHINES, 2..=MACHINES);
     (two_at_least, any::<prop::sample::Index>()).prop_map(|(ids, cut)| {
@@ -77,7 +77,7 @@ proptest! {
 
 // ---- generating ------------------------------------------------------------------------------------------------
 
-/// Checks a plan step by step.
+/// Checks that a generated plan is valid, respects `most_down`, and repairs all faults in time.
 fn well_formed(plan: &Plan, machines: usize, most_down: usize, during: Duration) -> Result<(), String> {
     plan.check(machines).map_err(|error| error.to_string())?;
     let mut down = BTreeSet::new();
@@ -169,7 +169,7 @@ fn small_worlds_get_only_possible_faults() {
 
 // ---- shrinking -------------------------------------------------------------------------------------------------
 
-/// A generated plan with at least this many steps.
+/// Generates a plan with at least `steps` steps.
 fn long_plan(seed: u64, steps: usize) -> Plan {
     let plan = Faults::all().every(Duration::from_secs(2)).plan(seed, 5, FIVE_MINUTES);
     if plan.steps.len() >= steps { plan } else { long_plan(seed + 1_000, steps) }
@@ -234,7 +234,7 @@ fn shrinking_reduces_a_cut_and_its_repair_to_the_relevant_machines() {
     assert_eq!(shrink(&plan, parts, 100).to_string(), "at 1s cut n3 from n7\nat 1s mend n3 from n7\n");
 }
 
-/// Different conditions for the failure of a plan, by number.
+/// Decides whether a plan "fails", using one of four artificial conditions selected by `kind`.
 fn fails_at(kind: u64, plan: &Plan) -> bool {
     let count = |verb| plan.steps.iter().filter(|step| step.fault.verb() == verb).count();
     match kind % 4 {

@@ -1,4 +1,4 @@
-//! The deprecated parser of stories still reads its texts.
+//! Tests the deprecated scenario parser.
 #![expect(deprecated, reason = "it is still public")]
 
 use devts_sim::story::{Action, Expectation, Setting, Story};

@@ -1,4 +1,4 @@
-//! The nodes of a simulated world, one on each machine. Restarted nodes keep their id and disk.
+//! Runs a cluster in a simulated world, one node per machine. A restarted node keeps its id and disk.
 
 mod process;
 
@@ -14,21 +14,22 @@ use std::fmt;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-/// The port of every node.
+/// The port that every node listens on.
 const PORT: u16 = 4000;
 
-/// Makes the builder of a node that is about to join.
+/// Creates the builder for a node each time the node starts.
 pub(crate) type Make<N> = Box<dyn FnMut(&Place) -> Builder<N> + Send>;
 
-/// Called with a node after a turn, and with `None` when its process has ended.
+/// A callback that receives a node's index and its state after each turn, or `None` when its process exits.
 pub(crate) type AfterTurn<N> = Box<dyn FnMut(usize, Option<&N>) + Send>;
 
-/// Whether a node that ended with this error starts again.
+/// Decides whether to restart a node that exited with the given error.
 type RestartIf = Box<dyn FnMut(usize, &Error) -> bool + Send>;
 
-/// The nodes of a [`World`], one on each of its machines `n1`, `n2` and so on.
+/// A simulated cluster that runs one node on each of the machines `n1`, `n2`, ... of a [`World`].
 ///
-/// [`super::Sim`] uses this. It is for tests that need the world itself.
+/// Most tests should use [`super::Sim`], which is built on this type. Use `SimCluster` directly when a test
+/// needs to drive the world itself.
 ///
 /// ```
 /// # use devts::sim::{Fault, MachineId, SimCluster, World};
@@ -41,13 +42,13 @@ type RestartIf = Box<dyn FnMut(usize, &Error) -> bool + Send>;
 ///     .block_on({
 ///         let cluster = cluster.clone();
 ///         async move {
-///             cluster.form(std::time::Duration::from_secs(10)).await.expect("three nodes find each other");
+///             cluster.form(std::time::Duration::from_secs(10)).await.expect("the cluster forms");
 ///             cluster.apply(&cut).expect("there are three machines");
 ///             cluster.world().sleep(std::time::Duration::from_secs(10)).await;
-///             assert_eq!(cluster.node(2).expect("it runs").view().len(), 1);
+///             assert_eq!(cluster.node(2).expect("n3 is running").view().len(), 1);
 ///         }
 ///     })
-///     .expect("something goes on all the time");
+///     .expect("the simulation does not deadlock");
 /// ```
 pub struct SimCluster<N>(Arc<Inner<N>>);
 
@@ -56,24 +57,27 @@ struct Inner<N> {
     recorder: Arc<Recorder>,
     make: Mutex<Make<N>>,
     after_turn: Mutex<Vec<AfterTurn<N>>>,
-    /// Ended processes that the observers do not know yet: an observer itself may end one.
+    /// Nodes whose exit has not been reported to the `after_turn` callbacks yet. Exits are queued because a
+    /// callback may itself kill a node while `after_turn` is locked.
     ended: Mutex<Vec<usize>>,
-    /// The rule of the test, if it has one.
+    /// The restart policy set with [`SimCluster::restart_if`], if any.
     restart_if: Mutex<Option<RestartIf>>,
     slots: Mutex<Vec<Slot<N>>>,
 }
 
-/// The node of one machine.
+/// A machine and the state of the node that runs on it.
 struct Slot<N> {
     machine: Machine,
+    /// How many times the node has been started.
     start: u16,
     state: State<N>,
     /// The observer of the running process.
     observer: Option<Arc<ProcessObserver>>,
-    /// Whether its clock runs wrong.
+    /// Whether the machine's clock runs too fast or too slow.
     skewed: bool,
+    /// Whether the machine's disk is full.
     full: bool,
-    /// By how many milliseconds its wall clock has jumped each time.
+    /// The wall clock jumps applied so far, in milliseconds, so that `heal` can undo them.
     jumps: Vec<i64>,
 }
 
@@ -84,7 +88,10 @@ enum State<N> {
 }
 
 impl<N> Slot<N> {
-    /// The state now. The end of a process wakes its waiters in any order, and `supervise` may not be the first.
+    /// Returns the current state, treating a stopped node as down.
+    ///
+    /// A stopping node wakes its waiters in arbitrary order, so another task can get here before `supervise`
+    /// has updated `self.state`.
     fn state(&self) -> &State<N> {
         match &self.state {
             State::Running { handle, .. } if handle.core.has_stopped() => &State::Down,
@@ -106,9 +113,10 @@ impl<N> fmt::Debug for SimCluster<N> {
 }
 
 impl<N: Node> SimCluster<N> {
-    /// Adds `nodes` machines to the world. `make` makes the node at each start. Nothing runs yet.
+    /// Adds `nodes` machines to the world, without starting any node.
     ///
-    /// A builder without a [`Builder::node_id`] gets [`Place::id`].
+    /// `make` is called each time a node starts. If the builder that it returns has no [`Builder::node_id`],
+    /// the node uses [`Place::id`].
     pub fn new(
         world: &World,
         nodes: usize,
@@ -142,27 +150,27 @@ impl<N: Node> SimCluster<N> {
         lock(&self.0.after_turn).push(call_observers);
     }
 
-    /// The world.
+    /// Returns the world that the cluster runs in.
     pub fn world(&self) -> &World {
         &self.0.world
     }
 
-    /// The number of machines.
+    /// Returns the number of machines.
     pub fn len(&self) -> usize {
         lock(&self.0.slots).len()
     }
 
-    /// Whether there are no machines.
+    /// Returns `true` if the cluster has no machines.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// A machine, in its current life.
+    /// Returns the machine that hosts `node`, as of its latest boot, or `None` if the index is out of range.
     pub fn machine(&self, node: usize) -> Option<Machine> {
         lock(&self.0.slots).get(node).map(|slot| slot.machine.clone())
     }
 
-    /// The running process of a node. `None` while it is down or joins.
+    /// Returns a handle to `node`, or `None` while the node is down or still joining.
     pub fn node(&self, node: usize) -> Option<NodeHandle<N>> {
         match lock(&self.0.slots).get(node).map(Slot::state) {
             Some(State::Running { handle, .. }) => Some(handle.clone()),
@@ -170,12 +178,12 @@ impl<N: Node> SimCluster<N> {
         }
     }
 
-    /// All running nodes.
+    /// Returns handles to all running nodes.
     pub fn running(&self) -> Vec<NodeHandle<N>> {
         self.lives().into_iter().map(|(_, _, handle)| handle).collect()
     }
 
-    /// Index, life and handle of all running nodes.
+    /// Returns the index, incarnation and handle of each running node.
     pub(crate) fn lives(&self) -> Vec<(usize, Life, NodeHandle<N>)> {
         let slots = lock(&self.0.slots);
         let running = slots.iter().enumerate().filter_map(|(node, slot)| match slot.state() {
@@ -185,7 +193,8 @@ impl<N: Node> SimCluster<N> {
         running.collect()
     }
 
-    /// The nodes that do not run, and since when they join, if they do.
+    /// Returns the nodes that are not running, each with the time at which it started joining, or `None` if
+    /// it is down.
     pub(crate) fn absent(&self) -> Vec<(usize, Option<Duration>)> {
         let slots = lock(&self.0.slots);
         let absent = slots.iter().enumerate().filter_map(|(node, slot)| match slot.state() {
@@ -196,12 +205,12 @@ impl<N: Node> SimCluster<N> {
         absent.collect()
     }
 
-    /// The counters until now.
+    /// Returns the current values of the run's counters.
     pub fn counts(&self) -> Counts {
         self.0.recorder.counts()
     }
 
-    /// The first failure and its time.
+    /// Returns the first failure and the virtual time at which it occurred, if there has been one.
     pub fn broken(&self) -> Option<(Duration, Broken)> {
         self.0.recorder.panicked();
         self.0.recorder.first_failure.get()
@@ -212,12 +221,16 @@ impl<N: Node> SimCluster<N> {
         self.0.recorder.first_failure.wait().await
     }
 
-    // ---- coming and going ------------------------------------------------------------------------------------
+    // ---- starting and stopping nodes ----
 
-    /// Sets which nodes start again, a second after they could not join or stopped with an error. `restart` gets the index of the node.
+    /// Sets the restart policy for nodes that fail to join or stop with an error.
     ///
-    /// By default a node starts again if it did not find its cluster, its disk failed, or a newer process replaced it. Any other error is a
-    /// [failure](SimCluster::broken). With a rule of its own, the test must judge the errors itself.
+    /// `restart` receives the node's index and the error. If it returns `true`, the node restarts one second
+    /// later.
+    ///
+    /// By default a node restarts if it could not reach its cluster, its disk failed, or a newer process
+    /// replaced it. Any other error is recorded as a [failure](SimCluster::broken). With a custom policy no
+    /// error is recorded as a failure, so the test must check the errors itself.
     ///
     /// ```
     /// # use devts::sim::{SimCluster, World};
@@ -225,34 +238,40 @@ impl<N: Node> SimCluster<N> {
     /// # struct Quiet;
     /// # #[devts::node("quiet")] impl devts::Node for Quiet {}
     /// let world = World::new(7);
-    /// let cluster = SimCluster::new(&world, 1, |_| devts::join("nobody:4000", Quiet).must_join());
+    /// let cluster = SimCluster::new(&world, 1, |_| devts::join("unknown:4000", Quiet).must_join());
     /// let (errors, seen) = std::sync::mpsc::channel();
     /// cluster.restart_if(move |node, error| {
-    ///     errors.send((node, error.to_string())).expect("the test reads them");
+    ///     errors.send((node, error.to_string())).expect("the receiver is alive");
     ///     false
     /// });
     /// cluster.start(0)?;
     /// world.block_on(world.sleep(Duration::from_secs(60)))?;
-    /// assert_eq!(seen.try_iter().count(), 1); // it stays down
+    /// assert_eq!(seen.try_iter().count(), 1); // the node was not restarted
     /// # Ok::<(), devts::Error>(())
     /// ```
     pub fn restart_if(&self, restart: impl FnMut(usize, &Error) -> bool + Send + 'static) {
         *lock(&self.0.restart_if) = Some(Box::new(restart));
     }
 
-    /// Starts a node that does not run, and its machine if that is down.
+    /// Starts `node` unless it is already running, booting its machine first if necessary.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the node's machine does not exist.
     pub fn start(&self, node: usize) -> Result<(), FaultError> {
         let machine = self.machine(node).map_or(MachineId(node), |machine| machine.id());
         self.apply(&Fault::start(machine))
     }
 
-    /// Applies a fault to the world, and to the nodes that it stops or starts.
+    /// Applies a fault to the world, and stops or starts the affected node if the fault calls for it.
     ///
-    /// Faults name machines of the world. If it had some before this cluster, the one of a node is [`SimCluster::machine`]`(node)`.
+    /// Faults refer to machines of the world, not to node indexes. The two differ if the world already had
+    /// machines when this cluster was created. Use [`SimCluster::machine`] to look up a node's machine.
     ///
     /// # Errors
     ///
-    /// If the fault is invalid, for example because it names a machine that does not exist. See [`Fault`].
+    /// Returns an error if the fault is invalid, for example because it names a machine that does not exist.
+    /// See [`Fault`].
     pub fn apply(&self, fault: &Fault) -> Result<(), FaultError> {
         self.0.world.apply(fault)?;
         self.0.recorder.count(|counts| counts.faults += 1);
@@ -277,12 +296,14 @@ impl<N: Node> SimCluster<N> {
         Ok(())
     }
 
-    /// Applies the steps of a plan at their times, which count from the start of the world. Steps in the past apply
-    /// at once.
+    /// Applies each step of `plan` at its scheduled time.
+    ///
+    /// Times are measured from the start of the world. Steps whose time has already passed are applied
+    /// immediately.
     ///
     /// # Errors
     ///
-    /// The error of the first invalid step. See [`SimCluster::apply`].
+    /// Stops at the first invalid step and returns its error. See [`SimCluster::apply`].
     pub async fn play(&self, plan: &Plan) -> Result<(), FaultError> {
         for step in &plan.steps {
             let left = step.at.saturating_sub(self.0.world.now());
@@ -294,8 +315,9 @@ impl<N: Node> SimCluster<N> {
         Ok(())
     }
 
-    /// Ends all faults: repairs links, clocks and disks, and starts every node that does not run. Pauses and
-    /// starvation end by themselves.
+    /// Clears all faults: repairs links, clocks and disks, and starts every node that is down.
+    ///
+    /// Pauses and CPU starvation are not cleared, because they expire on their own.
     pub fn heal(&self) {
         let mut faults = vec![Fault::Heal];
         for slot in lock(&self.0.slots).iter() {
@@ -305,28 +327,30 @@ impl<N: Node> SimCluster<N> {
             faults.extend(slot.full.then_some(Fault::DiskFull { node, full: false }));
             faults.extend(matches!(slot.state(), State::Down).then_some(Fault::Start { node }));
         }
-        faults.iter().for_each(|fault| self.apply(fault).expect("it names machines that exist"));
+        faults.iter().for_each(|fault| self.apply(fault).expect("the cluster's machines exist"));
         lock(&self.0.slots).iter_mut().for_each(|slot| slot.jumps.clear());
     }
 
-    /// Stops everything and drops the closures, which may hold this cluster. The invariants go first: they do not hold of killed nodes.
+    /// Kills all nodes and drops the user's closures, which may hold this cluster in a reference cycle.
+    ///
+    /// The invariants are dropped first, because killing the nodes could violate them.
     pub(crate) fn close(&self) {
         self.0.recorder.close();
         let machines: Vec<MachineId> = lock(&self.0.slots).iter().map(|slot| slot.machine.id()).collect();
         machines
             .into_iter()
-            .for_each(|machine| self.apply(&Fault::kill(machine)).expect("it names a machine that exists"));
+            .for_each(|machine| self.apply(&Fault::kill(machine)).expect("the cluster's machines exist"));
         lock(&self.0.after_turn).clear();
         drop(lock(&self.0.restart_if).take());
-        *lock(&self.0.make) = Box::new(|_| unreachable!("nothing is started at the end"));
+        *lock(&self.0.make) = Box::new(|_| unreachable!("no node starts after the cluster is closed"));
     }
 
-    /// Starts the node on a running machine, if it has none.
+    /// Starts a new process for `node`, unless one is already joining or running.
     pub(crate) fn launch(&self, node: usize) {
         if !matches!(lock(&self.0.slots)[node].state(), State::Down) {
             return;
         }
-        self.0.down(node); // if `supervise` has not recorded it yet
+        self.0.down(node); // `supervise` may not have recorded the previous exit yet
         let (place, observer) = {
             let mut slots = lock(&self.0.slots);
             let seeds = seeds_of(&slots, node);
@@ -345,8 +369,10 @@ impl<N: Node> SimCluster<N> {
     }
 }
 
-/// The seed addresses: none at the first start of the first node, the first node for other first starts, later all
-/// others.
+/// Returns the seed addresses for the next start of `node`.
+///
+/// On its first start, node 0 gets none and bootstraps the cluster, and every other node gets node 0. After a
+/// restart, a node gets the addresses of all other nodes.
 fn seeds_of<N>(slots: &[Slot<N>], node: usize) -> Vec<String> {
     let address = |slot: &Slot<N>| format!("{}:{PORT}", slot.machine.ip());
     let first = slots[node].start == 0;

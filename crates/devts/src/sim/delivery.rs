@@ -1,4 +1,5 @@
-//! Checks the delivery guarantees of events: once, in the emitter's order, with reported gaps.
+//! Checks the delivery guarantees: each event is handled once, in emit order, or is reported as part of a
+//! gap.
 
 use crate::Life;
 use devts_proto::claim::Vector;
@@ -6,7 +7,7 @@ use devts_sim::check::LifeId;
 use devts_sim::check::delivery::{Delivery, Gaps, Violation};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The lives of all nodes and the delivery checker.
+/// Feeds the delivery checker, translating each incarnation to the checker's `LifeId`.
 #[derive(Debug, Default)]
 pub(crate) struct DeliveryCheck {
     lives: BTreeMap<Life, LifeId>,
@@ -14,7 +15,7 @@ pub(crate) struct DeliveryCheck {
 }
 
 impl DeliveryCheck {
-    /// Records that a node joined: on which machine, and the number of its start, from 1.
+    /// Records that an incarnation joined. `start` counts the starts on its machine, from 1.
     pub(crate) fn joined(
         &mut self,
         life: Life,
@@ -34,7 +35,7 @@ impl DeliveryCheck {
         }
     }
 
-    /// Machine and start number of a life.
+    /// Returns the machine index and start number of an incarnation.
     pub(crate) fn origin_of(&self, life: Life) -> Option<(u16, u16)> {
         self.lives.get(&life).map(|id| (id.machine, id.boot + 1))
     }
@@ -69,7 +70,8 @@ impl DeliveryCheck {
         self.checked()
     }
 
-    /// The events that these lives have not handled, although nothing is in transit any more.
+    /// Describes the events that the given incarnations have not handled. Only meaningful once no events are
+    /// in flight.
     pub(crate) fn missing(&self, lives: &BTreeSet<Life>) -> Vec<String> {
         let alive: Vec<LifeId> = lives.iter().filter_map(|life| self.lives.get(life).copied()).collect();
         self.delivery.finish(&alive, Gaps::Allowed).iter().map(Violation::to_string).collect()

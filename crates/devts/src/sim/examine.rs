@@ -1,4 +1,4 @@
-//! Repeats a failing run, shortens its plan, draws its timeline and writes its report.
+//! Analyses a failing run: replays it, shrinks its fault plan, renders its timeline and builds the report.
 
 use super::execution::{Outcome, RunConfig, RunResult, execute};
 use super::failure::{Broken, Failure};
@@ -12,15 +12,15 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// How many shorter plans are tried, and for how long in total.
+/// Limits on shrinking: the number of candidate plans, and the total wall-clock time.
 const MAX_PLANS: usize = 100;
 const SHRINK_TIME: Duration = Duration::from_secs(60);
-/// How many lines of a run are kept to draw it or compare it.
+/// The maximum number of trace lines kept for rendering or comparing a run.
 const MAX_LINES: usize = 4_000_000;
-/// How many notes of the workload a report shows.
+/// How many of the workload's most recent notes a report shows.
 const NOTES: usize = 8;
 
-/// The run that failed, and where its test is.
+/// Identifies a failing run and the test that it belongs to.
 #[derive(Debug)]
 pub(crate) struct Case {
     pub(crate) seed: u64,
@@ -33,56 +33,59 @@ impl Case {
         RunConfig { seed: self.seed, plan: None, settings: self.settings.clone(), mode }
     }
 
-    /// Writes the timeline to the first possible file.
+    /// Writes the timeline to the first candidate path that is writable, and returns that path.
     fn draw(&self, result: &RunResult, lines: &Lines) -> Option<PathBuf> {
-        let svg = picture(result, lines);
+        let svg = render_timeline(result, lines);
         self.place.timelines(self.seed).into_iter().find(|file| {
-            let folder = file.parent().expect("it is in a folder");
+            let folder = file.parent().expect("a timeline path has a parent directory");
             fs::create_dir_all(folder).and_then(|()| fs::write(file, &svg)).is_ok()
         })
     }
 }
 
-/// Repeats and shortens the failing run of a seed, and reports it.
+/// Replays the failing run, shrinks its fault plan and builds the report.
 pub(crate) fn examine<N: Node>(scenario: &dyn Fn(&mut Sim<N>), case: &Case, first: RunResult) -> Failure {
-    let (at, broken) = first.broken.clone().expect("only what failed is examined");
+    let (at, broken) = first.broken.clone().expect("only failed runs are examined");
     if matches!(broken, Broken::Test { .. }) {
         return Failure::of_test(broken);
     }
-    let (again, lines) = kept(execute(scenario, &case.config(Mode::Keep(MAX_LINES))));
+    let (again, lines) = split_trace(execute(scenario, &case.config(Mode::Keep(MAX_LINES))));
     if let Some((at, difference)) = find_difference(scenario, case, &lines) {
-        return report(case, &again, at, difference, None, false).drawn(case, &again, &lines);
+        return report(case, &again, at, difference, None, false).with_timeline(case, &again, &lines);
     }
+    // The replay passed or failed differently, so the test is flaky and shrinking would be meaningless.
     if !again.broken.as_ref().is_some_and(|(_, again)| again.is_like(&broken)) {
-        return report(case, &first, at, broken, None, true).drawn(case, &again, &lines);
+        return report(case, &first, at, broken, None, true).with_timeline(case, &again, &lines);
     }
-    if !broken.is_of_a_plan() {
-        return report(case, &again, at, broken, None, false).drawn(case, &again, &lines);
+    if !broken.depends_on_plan() {
+        return report(case, &again, at, broken, None, false).with_timeline(case, &again, &lines);
     }
     drop(lines);
-    let of = again.plan.steps.len();
-    let plan = shorten(scenario, case, &again.plan, &broken);
+    let original_steps = again.plan.steps.len();
+    let plan = shrink_plan(scenario, case, &again.plan, &broken);
     let config = RunConfig { plan: Some(plan.clone()), ..case.config(Mode::Keep(MAX_LINES)) };
-    let (result, lines) = kept(execute(scenario, &config));
+    let (result, lines) = split_trace(execute(scenario, &config));
     let (at, broken) = result.broken.clone().unwrap_or((at, broken));
-    report(case, &result, at, broken, Some((plan, of)), false).drawn(case, &result, &lines)
+    report(case, &result, at, broken, Some((plan, original_steps)), false).with_timeline(case, &result, &lines)
 }
 
-/// Reports the failing run without repeating it.
+/// Builds the report for a failing run without replaying it.
 pub(crate) fn as_found(case: &Case, result: RunResult) -> Failure {
-    let (at, broken) = result.broken.clone().expect("only what failed is examined");
+    let (at, broken) = result.broken.clone().expect("only failed runs are examined");
     match broken {
         Broken::Test { .. } => Failure::of_test(broken),
         broken => report(case, &result, at, broken, None, false),
     }
 }
 
-fn kept(mut result: RunResult) -> (RunResult, Arc<Lines>) {
+fn split_trace(mut result: RunResult) -> (RunResult, Arc<Lines>) {
     let trace = std::mem::replace(&mut result.trace, devts_sim::Trace::new(Mode::Hash));
     (result, trace.into_lines())
 }
 
-/// Whether a second run differs. Then that is the failure, since nothing else can be relied on.
+/// Runs the seed again and returns the first point where its trace diverges from `lines`.
+///
+/// Nondeterminism is reported instead of the original failure, which cannot be reproduced reliably.
 fn find_difference<N: Node>(
     scenario: &dyn Fn(&mut Sim<N>),
     case: &Case,
@@ -92,12 +95,12 @@ fn find_difference<N: Node>(
     against.trace.difference().map(Broken::difference)
 }
 
-/// The shortest plan found that fails in the same way. A test with this seed and this plan repeats the run.
-fn shorten<N: Node>(scenario: &dyn Fn(&mut Sim<N>), case: &Case, plan: &Plan, broken: &Broken) -> Plan {
-    let began = Instant::now();
+/// Returns the smallest plan found that still causes the same failure with this seed.
+fn shrink_plan<N: Node>(scenario: &dyn Fn(&mut Sim<N>), case: &Case, plan: &Plan, broken: &Broken) -> Plan {
+    let started = Instant::now();
     let still_fails = |plan: &Plan| {
         let config = RunConfig { plan: Some(plan.clone()), ..case.config(Mode::Hash) };
-        let result = (began.elapsed() < SHRINK_TIME).then(|| execute(scenario, &config).broken).flatten();
+        let result = (started.elapsed() < SHRINK_TIME).then(|| execute(scenario, &config).broken).flatten();
         result.is_some_and(|(_, found)| found.is_like(broken))
     };
     devts_sim::shrink(plan, still_fails, MAX_PLANS)
@@ -126,16 +129,16 @@ fn report(
 }
 
 impl Failure {
-    fn drawn(self, case: &Case, result: &RunResult, lines: &Lines) -> Failure {
+    fn with_timeline(self, case: &Case, result: &RunResult, lines: &Lines) -> Failure {
         Failure { timeline: case.draw(result, lines), ..self }
     }
 }
 
-fn picture(result: &RunResult, lines: &Lines) -> String {
+fn render_timeline(result: &RunResult, lines: &Lines) -> String {
     let names: Vec<String> = (1..=result.nodes).map(|number| format!("n{number}")).collect();
     let Outcome { seed, time, counts, .. } = &result.outcome;
     let title = format!("{} nodes, seed {seed}", result.nodes);
-    let said =
+    let subtitle =
         format!("{} events emitted, {} handled, {} faults", counts.emitted, counts.handled, counts.faults);
-    Timeline::from_lines(&names, lines.iter(), *time, &title, &said).to_svg()
+    Timeline::from_lines(&names, lines.iter(), *time, &title, &subtitle).to_svg()
 }

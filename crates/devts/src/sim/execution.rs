@@ -1,4 +1,5 @@
-//! One run from start to verdict: form the cluster, run faults and workload, heal, settle, check.
+//! Executes one run: forms the cluster, runs the faults and the workload, heals, waits for the cluster to
+//! settle, and checks the invariants.
 
 use super::cluster::SimCluster;
 use super::failure::Broken;
@@ -17,7 +18,7 @@ use std::time::Duration;
 /// How often the invariants of `eventually` are checked.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The run to execute.
+/// The parameters of one run.
 #[derive(Clone, Debug)]
 pub(crate) struct RunConfig {
     pub(crate) seed: u64,
@@ -27,21 +28,21 @@ pub(crate) struct RunConfig {
     pub(crate) mode: Mode,
 }
 
-/// The counters of one run.
+/// Statistics about one run.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Outcome {
     /// The random seed.
     pub seed: u64,
-    /// The counters.
+    /// Counters for events, faults and view changes.
     pub counts: Counts,
-    /// The virtual time that it took.
+    /// The duration of the run in virtual time.
     pub time: Duration,
-    /// The hash of the trace. Equal for equal runs.
+    /// The hash of the trace. Identical runs have the same hash.
     pub trace_hash: u64,
     /// The number of lines in the trace.
     pub lines: u64,
-    /// The names of [`super::Sim::sometimes`], and those that held.
+    /// The names of all [`super::Sim::sometimes`] conditions, and the names of the conditions that held.
     pub(crate) sometimes: (BTreeSet<String>, BTreeSet<String>),
 }
 
@@ -57,7 +58,7 @@ pub(crate) struct RunResult {
     pub(crate) trace: Trace,
 }
 
-/// Executes a run.
+/// Runs the scenario once in a fresh world.
 pub(crate) fn execute<N: Node>(scenario: &dyn Fn(&mut Sim<N>), config: &RunConfig) -> RunResult {
     let capture = CapturePanics::new();
     let world = World::with(config.seed, config.settings.clone(), config.mode.clone());
@@ -74,7 +75,8 @@ pub(crate) fn execute<N: Node>(scenario: &dyn Fn(&mut Sim<N>), config: &RunConfi
         }
         (Err(_), ..) => return invalid_test(config, &world, panics::take().join("; ")),
     };
-    // Before `lasting` is read: with a given plan, the run is the one of a scenario that has this plan.
+    // Override the plan before calling `lasting`, which depends on it. The run must be identical to that of a
+    // scenario that sets this plan itself, or a shrunk plan would not reproduce the failure.
     sim.options.plan = config.plan.clone().or(sim.options.plan);
     let plan = plan(config.seed, &sim.options, cluster.len());
     *run.shared.lasting() = sim.options.lasting();
@@ -88,12 +90,13 @@ pub(crate) fn execute<N: Node>(scenario: &dyn Fn(&mut Sim<N>), config: &RunConfi
     RunResult { outcome, broken, values, notes, plan, nodes, trace }
 }
 
-/// The faults of a run. They have their own random numbers, so that random choices of the scenario do not change them.
+/// Returns the fault plan for a run. Plans are generated from a separate RNG, so the scenario's own random
+/// choices do not affect them.
 fn plan(seed: u64, options: &Options, nodes: usize) -> Plan {
     options.plan.clone().unwrap_or_else(|| options.faults.plan(seed, nodes, options.lasting()))
 }
 
-/// Drives the world to the end of the run. Returns the first failure, and the observed values.
+/// Drives the world until the run finishes. Returns the first failure, if any, and the observed values.
 fn drive<N: Node>(
     world: &World,
     cluster: &SimCluster<N>,
@@ -168,8 +171,8 @@ async fn run_phases<N: Node>(
     }
     cluster.recorder().start_checking();
     for workload in workloads {
-        let own = run.clone();
-        run.spawn(async move { workload(own).await });
+        let handle = run.clone();
+        run.spawn(async move { workload(handle).await });
     }
     cluster.play(plan).await.map_err(|error| Broken::Test { text: error.to_string() })?;
     cluster.world().sleep(options.lasting().saturating_sub(cluster.world().now())).await;
@@ -178,18 +181,18 @@ async fn run_phases<N: Node>(
     settled.map_err(|missing| Broken::Unsettled { within, missing })?;
     eventually(cluster).await?;
     run.shared.check_history()?;
-    cluster.recorder().check_invariants(); // a workload can end after the last turn
+    cluster.recorder().check_invariants(); // the workload may have finished after the last turn
     if cluster.recorder().invariants().is_empty() && !run.shared.has_history() && !options.only_delivery {
-        return Err(Broken::Test { text: NOTHING_TO_HOLD.into() });
+        return Err(Broken::Test { text: NO_INVARIANT.into() });
     }
     Ok(())
 }
 
-const NOTHING_TO_HOLD: &str = "this test has no invariant: add `sim.always`, `sim.eventually` or \
+const NO_INVARIANT: &str = "this test has no invariant: add `sim.always`, `sim.eventually` or \
                                `sim.sometimes`, record a `run.history()`, or call `sim.only_delivery()` if \
                                delivery is all that matters";
 
-/// The reasons why the run has not settled yet.
+/// Returns the reasons why the run has not settled yet.
 fn unsettled<N: Node>(cluster: &SimCluster<N>, run: &Run<N>) -> Vec<String> {
     let tasks = run.shared.running().into_iter().map(|task| format!("{task} still runs"));
     tasks.chain(cluster.ended()).chain(cluster.missing()).collect()

@@ -1,85 +1,85 @@
-//! The failures of a run, and the report about them.
+//! Defines the ways in which a run can fail, and formats the failure report.
 
 use devts_sim::{Difference, Plan};
 use std::fmt::{self, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// The failure of a run.
+/// The reason why a run failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Broken {
-    /// An invariant of [`super::Sim::always`] did not hold.
+    /// A [`super::Sim::always`] invariant was violated.
     Always {
-        /// Its name.
+        /// The name of the invariant.
         name: String,
-        /// The report of the invariant.
+        /// The error message that the invariant returned. Empty if it returned `false`.
         found: String,
     },
-    /// An invariant of [`super::Sim::eventually`] did not come to hold.
+    /// A [`super::Sim::eventually`] invariant did not become true in time.
     Eventually {
-        /// Its name.
+        /// The name of the invariant.
         name: String,
-        /// The time that it had.
+        /// The time limit that was exceeded.
         within: Duration,
-        /// The last report of the invariant.
+        /// The last error message that the invariant returned.
         found: String,
     },
-    /// Conditions of [`super::Sim::sometimes`] that held in no run.
+    /// Some [`super::Sim::sometimes`] conditions were never true in any run.
     Sometimes {
-        /// Their names.
+        /// The names of the conditions.
         names: Vec<String>,
-        /// The number of seeds.
+        /// The number of seeds that were run.
         seeds: u64,
     },
     /// Events were handled twice or out of order, or are missing without a reported gap.
     Delivery {
-        /// Which events.
+        /// A description of the violation.
         found: String,
     },
     /// Events were lost and reported as gaps, but the test has [`super::Gaps::Forbidden`].
     Gap {
-        /// Which events.
+        /// A description of the lost events.
         found: String,
     },
     /// The operations of [`super::Run::history`] are not linearizable.
     History {
-        /// The operations, as a table.
+        /// The conflicting operations, formatted as a table.
         found: String,
     },
     /// The workload or a node panicked.
     Panicked {
-        /// The texts of the panics, with their places in the code.
+        /// The panic messages, with their source locations.
         text: String,
     },
     /// The workload returned an error.
     Workload {
-        /// The error.
+        /// The error message.
         error: String,
     },
-    /// A node stopped or could not join, for a reason that does not pass.
+    /// A node stopped or failed to join with an error that is not transient.
     Node {
-        /// The node. 0 is `n1`.
+        /// The index of the node: 0 for `n1`.
         node: usize,
         /// The node's error.
         error: String,
     },
     /// The cluster did not settle after the faults.
     Unsettled {
-        /// The time that it had.
+        /// The time limit that was exceeded.
         within: Duration,
-        /// Missing or still running parts.
+        /// What the run was still waiting for, such as a running workload or an incomplete view.
         missing: Vec<String>,
     },
-    /// The simulation could not continue: nothing was left to do, or a task did something that is not allowed in a
-    /// run.
+    /// The simulation could not continue, because it deadlocked or a task did something that the simulator
+    /// does not support. See [`super::Stuck`].
     World {
-        /// What happened.
+        /// A description of the problem.
         text: String,
     },
-    /// Two runs of this seed differ.
+    /// Two runs with the same seed produced different traces.
     Nondeterminism(Box<Difference>),
-    /// The test itself is written wrongly.
+    /// The test is set up incorrectly.
     Test {
         /// The mistake, and how to correct it.
         text: String,
@@ -87,25 +87,26 @@ pub enum Broken {
 }
 
 impl Broken {
-    /// Whether this is the same failure: of one kind, and of the same invariant or place in the code. For shorter
-    /// plans.
+    /// Returns whether both failures have the same variant and the same invariant name or panic location.
+    /// Shrinking uses this to avoid drifting to a different bug.
     pub(crate) fn is_like(&self, other: &Broken) -> bool {
         let name = |broken: &Broken| match broken {
             Broken::Always { name, .. } | Broken::Eventually { name, .. } => name.clone(),
-            Broken::Panicked { text } => text.rsplit(" (").next().unwrap_or_default().into(), // the place
+            // A panic message ends with its source location in parentheses.
+            Broken::Panicked { text } => text.rsplit(" (").next().unwrap_or_default().into(),
             _ => String::new(),
         };
         std::mem::discriminant(self) == std::mem::discriminant(other) && name(self) == name(other)
     }
 
-    /// The failure that two runs differ, and when they began to.
+    /// Returns a nondeterminism failure, and the time at which the two runs diverged.
     pub(crate) fn difference(difference: Difference) -> (Duration, Broken) {
         let at = difference.first.first().or(difference.second.first()).map_or(0, |line| line.at);
         (Duration::from_nanos(at), Broken::Nondeterminism(Box::new(difference)))
     }
 
-    /// Whether other faults could change the result.
-    pub(crate) fn is_of_a_plan(&self) -> bool {
+    /// Returns whether a different fault plan could change this result.
+    pub(crate) fn depends_on_plan(&self) -> bool {
         !matches!(self, Broken::Sometimes { .. } | Broken::Test { .. } | Broken::Nondeterminism(_))
     }
 }
@@ -147,7 +148,9 @@ impl fmt::Display for Broken {
 
 impl std::error::Error for Broken {}
 
-/// A failing run with everything that is needed to repeat it. `Display` prints the report of [`super::Seeds::check`].
+/// A failed run, with everything needed to reproduce it.
+///
+/// The `Display` implementation prints the report that [`super::Seeds::check`] panics with.
 #[derive(Clone, Debug)]
 pub struct Failure {
     pub(crate) seed: Option<u64>,
@@ -155,7 +158,9 @@ pub struct Failure {
     pub(crate) at: Duration,
     pub(crate) values: Vec<String>,
     pub(crate) notes: Vec<String>,
+    /// The shrunk plan, and the number of steps in the original plan.
     pub(crate) plan: Option<(Plan, usize)>,
+    /// Whether a replay of the seed failed to reproduce the failure.
     pub(crate) flaky: bool,
     pub(crate) timeline: Option<PathBuf>,
     pub(crate) replay: Option<String>,
@@ -176,41 +181,42 @@ impl Failure {
         }
     }
 
-    /// The random seed, unless the failure concerns all seeds.
+    /// Returns the random seed of the failed run, or `None` if the failure is not specific to one seed.
     pub fn seed(&self) -> Option<u64> {
         self.seed
     }
 
-    /// The failure.
+    /// Returns the reason for the failure.
     pub fn broken(&self) -> &Broken {
         &self.broken
     }
 
-    /// When it failed, in virtual time since the start of the run.
+    /// Returns the time of the failure, in virtual time since the start of the run.
     pub fn at(&self) -> Duration {
         self.at
     }
 
-    /// The shortest plan of faults that caused this failure.
+    /// Returns the smallest fault plan found that reproduces the failure, or `None` if the plan was not
+    /// shrunk.
     pub fn plan(&self) -> Option<&Plan> {
         self.plan.as_ref().map(|(plan, _)| plan)
     }
 
-    /// The file with the timeline of the run.
+    /// Returns the path of the SVG timeline of the run, if one was written.
     pub fn timeline(&self) -> Option<&Path> {
         self.timeline.as_deref()
     }
 
-    /// The shell command that repeats the run.
+    /// Returns a shell command that reproduces the run.
     pub fn replay(&self) -> Option<&str> {
         self.replay.as_deref()
     }
 
-    fn script(&self, text: &mut String) -> fmt::Result {
+    fn write_plan(&self, text: &mut String) -> fmt::Result {
         match &self.plan {
             Some((plan, _)) if plan.steps.is_empty() => write!(text, "\n  faults   none are needed"),
-            Some((plan, of)) => {
-                write!(text, "\n  faults   {} of {of} are enough:", plan.steps.len())?;
+            Some((plan, original_steps)) => {
+                write!(text, "\n  faults   {} of {original_steps} are enough:", plan.steps.len())?;
                 plan.to_string().lines().try_for_each(|line| write!(text, "\n    {line}"))
             }
             None => Ok(()),
@@ -228,12 +234,12 @@ impl fmt::Display for Failure {
                 write!(text, "\n  {:<8} {line}", if index == 0 { word } else { "" })?;
             }
         }
-        self.script(&mut text)?;
+        self.write_plan(&mut text)?;
         if self.flaky {
             write!(
                 text,
-                "\n  beware   a second run of this seed did not fail like this: the test depends on more \
-                 than the seed"
+                "\n  warning  a second run of this seed did not reproduce the failure: the test depends on \
+                 more than the seed"
             )?;
         }
         if let Some(timeline) = &self.timeline {

@@ -1,4 +1,4 @@
-//! The first failure of a run, and the task that waits for it.
+//! Stores the first failure of a run and wakes the task that waits for it.
 
 use super::failure::Broken;
 use crate::sync::lock;
@@ -7,7 +7,7 @@ use std::sync::Mutex;
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
-/// Empty until the first failure.
+/// A write-once cell for the first failure and its time.
 #[derive(Debug, Default)]
 pub(crate) struct FirstFailure(Mutex<State>);
 
@@ -18,7 +18,7 @@ struct State {
 }
 
 impl FirstFailure {
-    /// Records a failure. Returns whether it is the first.
+    /// Records a failure unless one is already stored. Returns `true` if this failure was the first.
     pub(crate) fn set(&self, at: Duration, broken: Broken) -> bool {
         let mut state = lock(&self.0);
         let first = state.first.is_none();

@@ -1,21 +1,25 @@
-//! Records the operations of a store's clients during a run, with their times, for the check at its end.
+//! Records client operations with their start and end times, for the linearizability check at the end of a
+//! run.
 
 use devts_sim::World;
 use devts_sim::check::register;
 use std::fmt::Display;
 
-/// The reads and writes of a run's clients. At the end each key is checked to be linearizable.
+/// A history of client reads and writes, which is checked for linearizability, key by key, at the end of the
+/// run.
 ///
-/// [`super::Run::history`] returns it; clones share the same records. Record each operation before the call, and
-/// again when its answer arrives. An operation that is dropped in between may or may not have taken effect, for
-/// example because its node was killed.
+/// Obtain it from [`super::Run::history`]. Clones share the same history. Record each operation just before
+/// you invoke it, and complete the returned value when the response arrives. If you drop the value instead,
+/// for example because the node was killed, the checker assumes that the operation may or may not have taken
+/// effect.
 ///
-/// Values with the same text count as equal, so write different ones.
+/// Values are compared by their `Display` output. Write a distinct value each time, so that the checker can
+/// tell which write a read observed.
 ///
 /// ```
 /// # use devts::sim::{Broken, Faults, Run, Sim};
 /// # #[derive(Default)]
-/// # struct Local(u64); // each node has its own value: no register
+/// # struct Local(u64); // not replicated, so not linearizable
 /// # #[devts::node("local")] impl devts::Node for Local {}
 /// let failure = devts::sim::seeds(10).run(|sim: &mut Sim<Local>| {
 ///     sim.nodes(3, |_| Local::default());
@@ -37,7 +41,7 @@ use std::fmt::Display;
 ///         Ok(())
 ///     });
 /// });
-/// let failure = failure.expect_err("the nodes tell each other nothing");
+/// let failure = failure.expect_err("the nodes do not replicate the value");
 /// assert!(matches!(failure.broken(), Broken::History { .. }), "{failure}");
 /// ```
 #[derive(Clone, Debug)]
@@ -56,7 +60,7 @@ impl History {
         Writing(self.log.write(client, key, value, self.world.now()), self.world.clone())
     }
 
-    /// Records that a client begins to remove the key's value.
+    /// Records the start of an operation that deletes the key.
     pub fn remove(&self, client: impl Display, key: impl Display) -> Writing {
         Writing(self.log.remove(client, key, self.world.now()), self.world.clone())
     }
@@ -66,7 +70,8 @@ impl History {
         Reading(self.log.read(client, key, self.world.now()), self.world.clone())
     }
 
-    /// Records the start of a compare-and-set from `expected` to `new`. `None` expects no value.
+    /// Records the start of a compare-and-set from `expected` to `new`. Pass `None` to expect that the key is
+    /// absent.
     pub fn compare_and_set<V: Display>(
         &self,
         client: impl Display,
@@ -79,7 +84,7 @@ impl History {
     }
 }
 
-/// A write without an answer yet. If dropped, it may or may not have taken effect.
+/// A write in flight. Dropping it records an unknown outcome: the write may or may not have taken effect.
 #[derive(Debug)]
 #[must_use = "a dropped write counts as one with an unknown outcome"]
 pub struct Writing(register::Writing, World);
@@ -90,41 +95,43 @@ impl Writing {
         self.0.returned(self.1.now());
     }
 
-    /// Records that the write was refused and never takes effect. After a timeout drop the value instead.
+    /// Records that the write was rejected and will never take effect.
+    ///
+    /// Do not call this after a timeout, where the outcome is unknown. Drop the `Writing` instead.
     pub fn refused(self) {
         self.0.refused(self.1.now());
     }
 }
 
-/// A read without an answer yet. If dropped, it is ignored.
+/// A read in flight. If it is dropped, the checker ignores the read.
 #[derive(Debug)]
 #[must_use = "a dropped read is ignored"]
 pub struct Reading(register::Reading, World);
 
 impl Reading {
-    /// Records that the key had this value.
+    /// Records that the read returned `value`.
     pub fn found(self, value: impl Display) {
         self.0.read(self.1.now(), value);
     }
 
-    /// Records that the key had no value.
+    /// Records that the read found no value for the key.
     pub fn nothing(self) {
         self.0.read_nothing(self.1.now());
     }
 }
 
-/// A compare-and-set without an answer yet. If dropped, it may or may not have taken effect.
+/// A compare-and-set in flight. Dropping it records an unknown outcome: it may or may not have taken effect.
 #[derive(Debug)]
 #[must_use = "a dropped compare-and-set counts as one with an unknown outcome"]
 pub struct Comparing(register::Comparing, World);
 
 impl Comparing {
-    /// Records the answer: whether the expected value was there and was replaced.
+    /// Records the response. `set` is `true` if the expected value matched and was replaced.
     pub fn done(self, set: bool) {
         self.0.returned(self.1.now(), set);
     }
 
-    /// Records that it was refused and never takes effect.
+    /// Records that the operation was rejected and will never take effect.
     pub fn refused(self) {
         self.0.refused(self.1.now());
     }

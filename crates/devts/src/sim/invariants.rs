@@ -1,4 +1,5 @@
-//! The invariants of a run: closures that must hold always, in the end, or at least once.
+//! Stores and evaluates the invariants of a run: closures that must hold always, eventually, or at least
+//! once.
 
 use super::failure::Broken;
 use super::panics;
@@ -7,13 +8,15 @@ use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
-/// The result of an invariant: `true` or `Ok(())` if it holds. The text of an `Err` appears in the report.
+/// The return type of an invariant: `true` or `Ok(())` if the invariant holds.
+///
+/// The message of an `Err` is included in the failure report.
 #[diagnostic::on_unimplemented(
-    message = "an invariant answers a `bool`, or a `Result<(), E>` whose error says what was found",
-    note = "this closure answers `{Self}`: is there a `;` after its last expression?"
+    message = "an invariant must return `bool`, or `Result<(), E>` with an error that describes the violation",
+    note = "this closure returns `{Self}`: is there a `;` after its last expression?"
 )]
 pub trait Verdict {
-    /// Converts to a result with a text.
+    /// Converts the value to a `Result` whose error is the message for the report.
     fn verdict(self) -> Result<(), String>;
 }
 
@@ -29,7 +32,7 @@ impl<E: fmt::Display> Verdict for Result<(), E> {
     }
 }
 
-/// The closure of an invariant.
+/// A type-erased invariant.
 pub(crate) type Check = Box<dyn FnMut() -> Result<(), String> + Send>;
 
 struct Named {
@@ -82,7 +85,7 @@ impl Invariants {
     fn named(&mut self, name: &str, check: Check) -> Named {
         assert!(
             self.names.insert(name.to_string()),
-            "two invariants are called {name:?}: give each its own name, which reports show"
+            "two invariants are called {name:?}: names identify invariants in reports, so they must be unique"
         );
         Named { name: name.to_string(), check }
     }
@@ -91,7 +94,8 @@ impl Invariants {
         self.names.is_empty()
     }
 
-    /// Checks what must hold now. Returns the first invariant that does not.
+    /// Evaluates the `sometimes` and `always` invariants. Returns an error for the first `always` invariant
+    /// that is violated.
     pub(crate) fn check_now(&mut self) -> Result<(), Broken> {
         self.sometimes.retain_mut(|named| {
             let holds = named.holds().is_ok();
@@ -106,7 +110,8 @@ impl Invariants {
         Ok(())
     }
 
-    /// Checks what must hold in the end, this long after the cluster settled. `Ok(true)` if everything has held.
+    /// Evaluates the pending `eventually` invariants, where `after` is the time since the cluster settled.
+    /// Returns `Ok(true)` once each of them has held.
     pub(crate) fn check_eventually(&mut self, after: Duration) -> Result<bool, Broken> {
         let mut late = None;
         self.eventually.retain_mut(|(named, within)| match named.holds() {
@@ -121,7 +126,7 @@ impl Invariants {
         late.map_or_else(|| Ok(self.eventually.is_empty()), Err)
     }
 
-    /// The conditions of `sometimes`: all names, and those that have held.
+    /// Returns the names of all `sometimes` conditions, and the names of the conditions that have held.
     pub(crate) fn held(&self) -> (BTreeSet<String>, BTreeSet<String>) {
         let waiting = self.sometimes.iter().map(|named| named.name.clone());
         (waiting.chain(self.held.iter().cloned()).collect(), self.held.clone())
@@ -136,12 +141,12 @@ mod tests {
     #[test]
     fn each_kind_of_invariant_is_checked() {
         let mut invariants = Invariants::default();
-        let mut asked = 0;
+        let mut calls = 0;
         invariants.sometimes(
             "seen",
             Box::new(move || {
-                asked += 1;
-                (asked == 2).verdict()
+                calls += 1;
+                (calls == 2).verdict()
             }),
         );
         let mut late = 0;
@@ -167,18 +172,18 @@ mod tests {
     }
 
     #[test]
-    fn a_failed_eventually_reports_its_last_result() {
+    fn failed_eventually_invariant_reports_its_last_error() {
         let mut invariants = Invariants::default();
         let within = Duration::from_secs(3);
-        invariants.eventually("equal", within, Box::new(|| Err("n1 lacks 7".into())));
+        invariants.eventually("equal", within, Box::new(|| Err("n1 is missing 7".into())));
         assert_eq!(invariants.check_eventually(Duration::from_secs(2)), Ok(false));
-        let broken = Broken::Eventually { name: "equal".into(), within, found: "n1 lacks 7".into() };
+        let broken = Broken::Eventually { name: "equal".into(), within, found: "n1 is missing 7".into() };
         assert_eq!(invariants.check_eventually(within), Err(broken));
     }
 
     #[test]
     #[should_panic(expected = "two invariants are called \"equal\"")]
-    fn names_are_unique() {
+    fn duplicate_invariant_name_panics() {
         let mut invariants = Invariants::default();
         invariants.always("equal", Box::new(|| Ok(())));
         invariants.sometimes("equal", Box::new(|| Ok(())));

@@ -1,7 +1,8 @@
-//! Tests of *your* node in simulated clusters, with crashes, partitions and slow links.
+//! Deterministic simulation testing: runs your node in a simulated cluster with crashes, partitions and slow
+//! links.
 //!
-//! A whole cluster runs in one thread, on virtual time. Everything follows from one random seed, so a failing run can
-//! be repeated exactly.
+//! The whole cluster runs on one thread in virtual time. All nondeterminism is derived from one random seed,
+//! so a failing run can be reproduced exactly.
 //!
 //! ```
 //! use devts::sim::{Faults, Run, Sim};
@@ -36,10 +37,10 @@
 //! # fn main() {
 //! // In a `#[test]`:
 //! devts::sim::seeds(5).check(|sim: &mut Sim<Store>| {
-//!     sim.nodes(3, |_place| Store::default()); // at the first start, and after each restart
-//!     let stores = sim.observe(|store: &Store| store.0.clone()); // after every turn
+//!     sim.nodes(3, |_place| Store::default()); // called on every start and restart
+//!     let stores = sim.observe(|store: &Store| store.0.clone()); // sampled after every turn
 //!     sim.faults(Faults::only_partitions());
-//!     sim.lasting(Duration::from_secs(30)); // then all faults end, and the cluster must settle
+//!     sim.lasting(Duration::from_secs(30)); // afterwards faults are healed and the cluster must settle
 //!     sim.workload(async |run: Run<Store>| {
 //!         let mut value = 0;
 //!         while !run.is_over() {
@@ -60,29 +61,32 @@
 //! # }
 //! ```
 //!
-//! # Runs
+//! # How a run works
 //!
-//! Each random seed makes one run in its own [`World`]. Nodes start on the machines `n1`, `n2` and so on, and form a
-//! cluster. Then the workload begins, and faults occur: drawn from [`Sim::faults`] by the seed, or given by
-//! [`Sim::plan`].
+//! Each random seed produces one run in a fresh [`World`]:
 //!
-//! After [`Sim::lasting`] all faults are healed and all stopped nodes are started. Within [`Sim::settling`] the
-//! cluster must settle: the workload has ended, every node sees every other, and all events are handled or reported
-//! as gaps. Finally the invariants of `eventually` must come to hold.
+//! 1. Nodes start on the machines `n1`, `n2`, ... and form a cluster.
+//! 2. The workload starts and faults are injected. The faults are either generated from the seed and
+//!    [`Sim::faults`], or scripted with [`Sim::plan`].
+//! 3. After the time set with [`Sim::lasting`], all faults are healed and all stopped nodes are restarted.
+//! 4. The cluster must settle within the time set with [`Sim::settling`]: the workload has finished, every
+//!    node has every other node in its view, and every event has been handled or reported as part of a gap.
+//! 5. The [`Sim::eventually`] invariants must become true.
 //!
-//! Every run also checks that events arrive once and in their emitter's order, that gaps are reported, that views
-//! become equal again, and that no node panics.
+//! In addition to your invariants, every run checks that events are handled once and in emit order, that lost
+//! events are reported as gaps, that views converge, and that no node panics.
 //!
-//! The first seeds run twice, to check that a run depends on its seed alone. If your node iterates a `HashMap`, reads
-//! `SystemTime` or draws its own random numbers, its runs differ, and the test fails.
+//! The first few seeds run twice to check for nondeterminism. If your node iterates over a `HashMap`, reads
+//! `SystemTime` or uses its own source of randomness, the two runs diverge and the test fails.
 //!
-//! # When it fails
+//! # Failure reports
 //!
-//! [`Seeds::check`] repeats the failing run, removes faults that are not needed for the failure, draws a timeline,
-//! and panics with a report. Its last line is the command that repeats the run:
+//! When a run fails, [`Seeds::check`] replays it, shrinks the fault plan to the faults that are needed for
+//! the failure, renders a timeline, and panics with a report. The last line of the report is a command that
+//! reproduces the run:
 //!
 //! ```text
-//! seed 3, at 70.050 s: eventually "every acknowledged write is everywhere" does not hold within 10s: n1 lacks 8
+//! seed 3, at 70.050 s: eventually "acknowledged writes survive" does not hold within 10s: n1 is missing 8
 //!   seen     n1 has {1, 2, 3, 4, 5, 6, 7, 9, 10}
 //!            n2 has {1, 2, 3, 4, 5, 6, 7, 9, 10}
 //!   faults   2 of 4 are enough:
@@ -92,18 +96,20 @@
 //!   replay   DEVTS_SEED=3 cargo test -p store writes_are_kept
 //! ```
 //!
-//! | variable | meaning |
+//! | environment variable | effect |
 //! |---|---|
 //! | `DEVTS_SEED=77` | runs only seed 77 |
 //! | `DEVTS_SEEDS=1000` | runs this many seeds in each test |
 //!
 //! # Lower layers
 //!
-//! [`SimCluster`] is the cluster without seeds and invariants. [`World`] and [`Machine`] are the simulated runtime
-//! below it. [`block_on`] runs one future on a machine, for tests that run on every runtime.
+//! [`SimCluster`] runs a cluster without the seed loop and the invariants. [`World`] and [`Machine`] are the
+//! simulated runtime underneath it. [`block_on`] runs a single future on one simulated machine, which is
+//! useful for tests that are generic over the runtime.
 //!
-//! The second node below has a wrapped transport: every other dial fails. To change bytes too, wrap the streams that `connect` and `accept`
-//! return. Such a wrapper works on tokio and smol, too.
+//! To inject your own network faults, wrap a node's transport. In the example below, every other connection
+//! attempt of the second node fails. To corrupt data as well, wrap the streams that `connect` and `accept`
+//! return. The same wrapper also works on tokio and smol.
 //!
 //! ```
 //! use devts::rt::{BoxFuture, Listener, Runtime, Stream, Transport};
@@ -182,7 +188,7 @@ pub use seeds::Seeds;
 pub use shared::Shared;
 pub use summary::Summary;
 
-/// The simulated runtime with all its parts: traces, timelines, and checkers for plain data.
+/// The complete simulated runtime, including traces, timelines and the standalone checkers.
 pub use devts_sim as host;
 pub use devts_sim::{
     Difference, Disk, Fault, FaultError, Faults, File, Machine, MachineId, Nodes, Plan, PlanError, Settings,
@@ -193,12 +199,17 @@ use crate::Runtime;
 use std::future::Future;
 use std::sync::Arc;
 
-/// A test with this many random seeds, from 0. [`Seeds::check`] runs them on all cores. See [the module](self).
+/// Creates a test that runs the random seeds `0..count`.
+///
+/// Call [`Seeds::check`] to run them in parallel on all cores. See the [module documentation](self) for an
+/// example.
 pub fn seeds(count: u64) -> Seeds {
     Seeds::new(count)
 }
 
-/// Runs a future on one simulated machine, which it gets as a runtime. For tests that run on every runtime.
+/// Runs a future to completion on one simulated machine.
+///
+/// `work` receives the machine as its runtime. This is useful for tests that are generic over the runtime.
 ///
 /// ```
 /// use std::time::Duration;
@@ -212,7 +223,7 @@ pub fn seeds(count: u64) -> Seeds {
 ///
 /// # Panics
 ///
-/// If the future cannot end, or uses threads or real time.
+/// Panics if the future deadlocks, or if it depends on other threads or on real time.
 pub fn block_on<F: Future>(seed: u64, work: impl FnOnce(Arc<dyn Runtime>) -> F) -> F::Output {
     let world = World::new(seed);
     let machine = Arc::new(world.machine("n1"));

@@ -1,17 +1,17 @@
-//! `Observed`: a value of each running node, taken after its last turn.
+//! Defines `Observed`, which samples a value from each running node after every turn.
 
 use crate::sync::lock;
 use std::collections::BTreeMap;
 use std::fmt::{self, Debug};
 use std::sync::{Arc, Mutex};
 
-/// How many characters of a value a report shows.
+/// The maximum number of characters of a value that a report shows.
 const SHOWN: usize = 120;
 
-/// One value for each running node, taken after its last turn. Made by [`super::Sim::observe`].
+/// The latest value sampled from each running node. Created by [`super::Sim::observe`].
 ///
-/// Nodes are numbered from 0; reports call the first one `n1`. A node has no value while it is down, and until its
-/// first turn.
+/// Nodes are indexed from 0, so index 0 is `n1` in reports. A node has no value while it is down or before
+/// its first turn.
 ///
 /// ```
 /// use devts::sim::{Faults, Run, Sim};
@@ -29,8 +29,8 @@ const SHOWN: usize = 120;
 ///         Ok(())
 ///     });
 ///     let second = turns.clone();
-///     sim.eventually("each had its turn", Duration::ZERO, move || turns.count(|turns| *turns == 1) == 3);
-///     sim.eventually("n2 as all others", Duration::ZERO, move || second.get(1) == second.get(0));
+///     sim.eventually("all ran once", Duration::ZERO, move || turns.count(|turns| *turns == 1) == 3);
+///     sim.eventually("n2 equals n1", Duration::ZERO, move || second.get(1) == second.get(0));
 /// });
 /// ```
 pub struct Observed<T>(Arc<Mutex<BTreeMap<usize, T>>>);
@@ -60,7 +60,7 @@ impl<T> Observed<T> {
         lock(&self.0).remove(&node);
     }
 
-    /// One line for each node.
+    /// Formats the values for a report, one line per node.
     pub(crate) fn lines(&self) -> Vec<String>
     where
         T: Debug,
@@ -68,40 +68,40 @@ impl<T> Observed<T> {
         lines(&lock(&self.0))
     }
 
-    /// The number of nodes for which this holds.
+    /// Returns the number of nodes whose value satisfies the predicate.
     pub fn count(&self, mut holds: impl FnMut(&T) -> bool) -> usize {
         lock(&self.0).values().filter(|value| holds(value)).count()
     }
 
-    /// Whether this holds for every node.
+    /// Returns `true` if every value satisfies the predicate.
     pub fn all(&self, holds: impl FnMut(&T) -> bool) -> bool {
         lock(&self.0).values().all(holds)
     }
 
-    /// Whether this holds for any node.
+    /// Returns `true` if any value satisfies the predicate.
     pub fn any(&self, holds: impl FnMut(&T) -> bool) -> bool {
         lock(&self.0).values().any(holds)
     }
 }
 
 impl<T: Clone> Observed<T> {
-    /// The value of one node.
+    /// Returns the latest value of `node`, if it has one.
     pub fn get(&self, node: usize) -> Option<T> {
         lock(&self.0).get(&node).cloned()
     }
 
-    /// The values of all nodes.
+    /// Returns the latest values, keyed by node index.
     pub fn values(&self) -> BTreeMap<usize, T> {
         lock(&self.0).clone()
     }
 }
 
 impl<T: Debug + PartialEq> Observed<T> {
-    /// Whether all values are equal. The result can be returned by an invariant.
+    /// Checks that all nodes have the same value. An invariant can return the result directly.
     ///
     /// # Errors
     ///
-    /// All values as text, if two of them differ.
+    /// Returns a message that lists all values if any two of them differ.
     pub fn all_equal(&self) -> Result<(), String> {
         let values = lock(&self.0);
         let mut each = values.values();
@@ -112,13 +112,13 @@ impl<T: Debug + PartialEq> Observed<T> {
     }
 }
 
-/// Texts like `n1 has {1, 2}`. Long values are shortened.
+/// Formats each value as a line such as `n1 has {1, 2}`, abbreviating long values.
 fn lines<T: Debug>(values: &BTreeMap<usize, T>) -> Vec<String> {
-    values.iter().map(|(node, value)| format!("n{} has {}", node + 1, cut(&format!("{value:?}")))).collect()
+    values.iter().map(|(node, value)| format!("n{} has {}", node + 1, abbreviate(&format!("{value:?}")))).collect()
 }
 
-/// Removes the middle of a long text: new parts are usually at its end.
-fn cut(text: &str) -> String {
+/// Elides the middle of a long text. The end is kept because that is usually where recent data is.
+fn abbreviate(text: &str) -> String {
     let ends: Vec<usize> = text.char_indices().map(|(at, _)| at).collect();
     if ends.len() <= SHOWN {
         return text.to_string();
@@ -132,7 +132,7 @@ mod tests {
     use super::Observed;
 
     #[test]
-    fn differences_are_shown() {
+    fn all_equal_lists_the_values_when_they_differ() {
         let values = Observed::new();
         assert_eq!(values.all_equal(), Ok(()));
         values.set(0, vec![1]);
@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn long_values_are_cut() {
+    fn long_values_are_abbreviated() {
         let values = Observed::new();
         values.set(0, "x".repeat(1000));
         assert!(format!("{values:?}").contains("x … x") && format!("{values:?}").len() < 150);

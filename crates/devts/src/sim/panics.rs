@@ -1,5 +1,5 @@
-//! Records panics in runs instead of printing them. Runs are repeated many times, and the report shows each panic
-//! once.
+//! Captures panics during a run instead of printing them. A failing run is replayed many times, and its panic
+//! should appear only once, in the report.
 
 use crate::node_core::turn;
 use crate::shape;
@@ -8,13 +8,13 @@ use std::panic::{self, PanicHookInfo};
 use std::sync::Once;
 
 thread_local! {
-    /// The panics on this thread. `None` outside of runs.
+    /// The panics captured on this thread, or `None` outside of a run.
     static PANICS: RefCell<Option<Vec<String>>> = const { RefCell::new(None) };
 }
 
 static HOOK: Once = Once::new();
 
-/// Records the panics of this thread while it exists.
+/// A guard that captures this thread's panics until it is dropped.
 #[derive(Debug)]
 pub(crate) struct CapturePanics(());
 
@@ -32,12 +32,12 @@ impl Drop for CapturePanics {
     }
 }
 
-/// The panics on this thread since the last call, with their places in the code.
+/// Returns the panics captured on this thread since the last call, with their source locations.
 pub(crate) fn take() -> Vec<String> {
     PANICS.with(|panics| panics.borrow_mut().as_mut().map(std::mem::take).unwrap_or_default())
 }
 
-/// Panics of other threads go to the earlier hook.
+/// Installs the panic hook. Panics on threads that are not capturing are passed to the previous hook.
 fn install() {
     let before = panic::take_hook();
     panic::set_hook(Box::new(move |info| {
@@ -73,7 +73,7 @@ mod tests {
     use std::panic::catch_unwind;
 
     #[test]
-    fn a_panic_is_recorded_with_its_place() {
+    fn panic_is_captured_with_its_source_location() {
         let capture = CapturePanics::new();
         assert!(catch_unwind(|| panic!("the {} is lost", "key")).is_err());
         let panics = take();

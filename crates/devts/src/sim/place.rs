@@ -1,4 +1,4 @@
-//! `Place`: where a node is about to start.
+//! Defines `Place`, the environment that is passed to a node's constructor.
 
 use super::recorder::id_of;
 use crate::NodeId;
@@ -6,21 +6,23 @@ use devts_rt::Runtime;
 use devts_sim::{Disk, Machine};
 use std::sync::Arc;
 
-/// The machine on which a node is about to start. The closure of [`super::Sim::nodes`] gets it.
+/// The environment of a node that is about to start: its id, disk, runtime and seed addresses.
+///
+/// It is passed to the closure of [`super::Sim::nodes`].
 ///
 /// ```
 /// use devts::sim::{Faults, Place, Sim};
 /// # struct Logging { starts: u64 }
 /// # #[devts::node("logging")] impl devts::Node for Logging {}
 /// fn open(place: &Place) -> std::io::Result<Logging> {
-///     let log = place.disk().open("starts")?; // what an earlier start has written is there
+///     let log = place.disk().open("starts")?; // the disk survives restarts
 ///     log.append(b"x")?;
 ///     log.sync()?;
 ///     Ok(Logging { starts: log.len()? })
 /// }
 ///
 /// devts::sim::seeds(1).check(|sim: &mut Sim<Logging>| {
-///     sim.nodes(3, |place| open(place).expect("the disk is well"));
+///     sim.nodes(3, |place| open(place).expect("no disk faults are injected"));
 ///     sim.faults(Faults::only_crashes());
 ///     let starts = sim.observe(|node: &Logging| node.starts);
 ///     sim.always("a start is logged", move || starts.all(|starts| *starts > 0));
@@ -35,33 +37,36 @@ pub struct Place {
 }
 
 impl Place {
-    /// The index of the node: 0 for `n1`.
+    /// Returns the index of the node: 0 for `n1`.
     pub fn node(&self) -> usize {
         self.node
     }
 
-    /// The node id, the same at every start.
+    /// Returns the node id, which stays the same across restarts.
     pub fn id(&self) -> NodeId {
         id_of(self.node)
     }
 
-    /// The number of this start, from 1.
+    /// Returns how many times the node has been started, including this start.
     pub fn start(&self) -> u64 {
         u64::from(self.start)
     }
 
-    /// The machine's disk, with the files of earlier starts as crashes have left them.
+    /// Returns the machine's disk. It holds the files of previous processes, minus any writes lost in a
+    /// crash.
     pub fn disk(&self) -> Disk {
         self.machine.disk()
     }
 
-    /// The seed addresses: none for the first start of `n1`, `n1` for the first start of the others, later all other
-    /// nodes.
+    /// Returns the seed addresses to join through.
+    ///
+    /// On the first start the list is empty for `n1` and contains `n1` for every other node. After a restart
+    /// it contains all other nodes.
     pub fn seeds(&self) -> Vec<String> {
         self.seeds.clone()
     }
 
-    /// The machine as a runtime, for use before the node has a [`crate::Context`].
+    /// Returns the machine as a runtime, for use before the node has a [`crate::Context`].
     pub fn runtime(&self) -> Arc<dyn Runtime> {
         Arc::new(self.machine.clone())
     }

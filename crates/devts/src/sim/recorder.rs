@@ -1,5 +1,5 @@
-//! Records what the nodes of a run report: writes the trace, counts, checks the delivery guarantees, and then checks
-//! the invariants.
+//! Records the activity of the nodes in a run: writes the trace, updates the counters, and checks the
+//! delivery guarantees and the invariants.
 
 use super::delivery::DeliveryCheck;
 use super::failure::Broken;
@@ -17,25 +17,25 @@ use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard};
 
-/// The counters of one run, or the sum of many.
+/// Counters for one run, or their totals over several runs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Counts {
-    /// Emitted events.
+    /// The number of events emitted.
     pub emitted: u64,
-    /// Events handled by other nodes.
+    /// The number of events handled, summed over all receivers other than the emitter.
     pub handled: u64,
-    /// Reported gaps.
+    /// The number of gaps reported.
     pub gaps: u64,
-    /// Snapshots that nodes restored or merged.
+    /// The number of snapshots that nodes restored or merged.
     pub restored: u64,
-    /// Changes of views.
+    /// The number of view changes, summed over all nodes.
     pub views: u64,
-    /// Sends that were reported as undeliverable.
+    /// The number of sends that were reported as undeliverable.
     pub undeliverable: u64,
-    /// Starts of nodes, including the first ones.
+    /// The number of node starts, including each node's first.
     pub starts: u64,
-    /// Applied faults, including starts.
+    /// The number of faults applied, including `start` steps.
     pub faults: u64,
 }
 
@@ -52,18 +52,18 @@ impl std::ops::AddAssign for Counts {
     }
 }
 
-/// Everything that is observed in one run.
+/// Collects everything that is observed in one run.
 pub(crate) struct Recorder {
     tracer: Tracer,
     pub(crate) first_failure: FirstFailure,
     records: Mutex<Records>,
     invariants: Mutex<Invariants>,
-    /// Whether the cluster has formed, so that invariants must hold.
+    /// Whether invariants are being checked. Set once the cluster has formed.
     checking: AtomicBool,
     settings: Mutex<Allowed>,
 }
 
-/// Events that do not fail the run.
+/// Conditions that the test tolerates instead of failing the run.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Allowed {
     pub(crate) gaps: bool,
@@ -115,7 +115,7 @@ impl Recorder {
         count(&mut self.records().counts);
     }
 
-    /// Records the first failure in the trace. It ends the run.
+    /// Fails the run. Only the first failure is stored and written to the trace.
     pub(crate) fn fail(&self, broken: Broken) {
         let text = broken.to_string();
         if self.first_failure.set(self.tracer.now(), broken) {
@@ -123,7 +123,7 @@ impl Recorder {
         }
     }
 
-    /// Adds a note of the workload.
+    /// Adds a note from the workload to the trace and the report.
     pub(crate) fn note(&self, text: &str) {
         let at = self.tracer.now().as_secs_f64();
         self.records().notes.push(format!("at {at:.3} s: {text}"));
@@ -134,8 +134,9 @@ impl Recorder {
         self.records().notes.clone()
     }
 
-    /// Checks the invariants, after a turn or when a node started or stopped. Calls made by an invariant itself are
-    /// ignored.
+    /// Checks the invariants. Called after each turn and whenever a node starts or stops.
+    ///
+    /// Re-entrant calls, made from inside an invariant, are ignored.
     pub(crate) fn check_invariants(&self) {
         self.panicked();
         if !self.checking.load(Relaxed) || self.first_failure.get().is_some() {
@@ -150,13 +151,13 @@ impl Recorder {
         }
     }
 
-    /// Checks the invariants from now on.
+    /// Enables invariant checking and runs the first check.
     pub(crate) fn start_checking(&self) {
         self.checking.store(true, Relaxed);
         self.check_invariants();
     }
 
-    /// Whether something panicked although that is not allowed.
+    /// Fails the run and returns `true` if a panic was captured and the test does not allow panics.
     pub(crate) fn panicked(&self) -> bool {
         let texts = panics::take();
         let counts = !texts.is_empty() && !self.allowed().panics;
@@ -172,12 +173,12 @@ impl Recorder {
         drop(invariants);
     }
 
-    /// The events that the running nodes have not yet handled.
+    /// Describes the events that the given incarnations have not handled yet.
     pub(crate) fn missing(&self, lives: &BTreeSet<Life>) -> Vec<String> {
         self.records().delivery.missing(lives)
     }
 
-    /// Records a fact and checks the delivery guarantees.
+    /// Passes an observation to the delivery checker, and fails the run on a violation.
     fn check_delivery(&self, fact: impl FnOnce(&mut DeliveryCheck) -> Result<(), String>) {
         let verdict = fact(&mut self.records().delivery);
         if let Err(found) = verdict {
@@ -191,7 +192,7 @@ impl Recorder {
 pub(crate) struct ProcessObserver {
     recorder: Arc<Recorder>,
     machine: u16,
-    /// The number of this start. The trace identifies a life by it.
+    /// The start number, which identifies this incarnation in the trace.
     start: u16,
     life: Mutex<Option<Life>>,
 }
@@ -205,7 +206,7 @@ impl ProcessObserver {
         *lock(&self.life)
     }
 
-    /// Records the end of the life, once.
+    /// Records that the process exited. Idempotent.
     pub(crate) fn close(&self) {
         let life = lock(&self.life).take();
         if let Some(life) = life {
@@ -218,7 +219,7 @@ impl ProcessObserver {
         self.recorder.tracer.record(what);
     }
 
-    /// Machine and start of an origin.
+    /// Returns the machine index and start number of an origin.
     fn origin(&self, origin: Life) -> (u16, u16) {
         self.recorder.records().delivery.origin_of(origin).unwrap_or((NOBODY, 0))
     }
@@ -228,8 +229,9 @@ impl ProcessObserver {
         (origin, first, last): (Life, u64, u64),
         check: impl FnOnce(&mut DeliveryCheck) -> Result<(), String>,
     ) {
-        let (machine, (of, origin_boot)) = (self.machine, self.origin(origin));
-        let what = What::Gap { machine, origin: of, origin_boot, first, last };
+        let machine = self.machine;
+ let (origin_machine, origin_boot) = self.origin(origin);
+        let what = What::Gap { machine, origin: origin_machine, origin_boot, first, last };
         let found = what.to_string();
         self.record(what);
         self.recorder.count(|counts| counts.gaps += 1);
@@ -304,9 +306,9 @@ impl Observer for ProcessObserver {
     }
 }
 
-/// The node id on a machine: its number in reports.
+/// Returns the id of the node on a machine: 1 for `n1`, and so on.
 pub(crate) fn id_of(machine: usize) -> NodeId {
-    NodeId::new(machine as u64 + 1).expect("it is at least 1")
+    NodeId::new(machine as u64 + 1).expect("the id is nonzero")
 }
 
 fn machine_of(id: NodeId) -> u16 {

@@ -1,29 +1,29 @@
-//! Which seeds the environment asks for, and the command that repeats a failing run.
+//! Reads the seed selection from environment variables, and builds the command that reproduces a failing run.
 
 use std::env;
 use std::path::{Path, PathBuf};
 
-/// The variable that runs one random seed only.
+/// The environment variable that selects a single random seed.
 const SEED: &str = "DEVTS_SEED";
-/// The variable for the number of random seeds.
+/// The environment variable that overrides the number of random seeds.
 const SEEDS: &str = "DEVTS_SEEDS";
 
 /// The random seeds to run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SeedChoice {
-    /// This many, from 0.
+    /// The seeds `0..count`.
     Count(u64),
-    /// Only this one.
+    /// A single seed.
     One(u64),
 }
 
-/// The seeds of the environment, else the test's own count.
-pub(crate) fn asked(count: u64) -> Result<SeedChoice, String> {
+/// Returns the seeds that the environment selects, falling back to the test's own `count`.
+pub(crate) fn from_env(count: u64) -> Result<SeedChoice, String> {
     let read = |name| env::var_os(name).map(|value| value.to_string_lossy().into_owned());
-    chosen(count, read(SEED).as_deref(), read(SEEDS).as_deref())
+    parse_choice(count, read(SEED).as_deref(), read(SEEDS).as_deref())
 }
 
-fn chosen(count: u64, seed: Option<&str>, seeds: Option<&str>) -> Result<SeedChoice, String> {
+fn parse_choice(count: u64, seed: Option<&str>, seeds: Option<&str>) -> Result<SeedChoice, String> {
     if let Some(seed) = seed {
         return number(SEED, "77 runs seed 77 and no other", seed).map(SeedChoice::One);
     }
@@ -40,10 +40,10 @@ fn number(name: &str, example: &str, value: &str) -> Result<u64, String> {
     value.trim().parse().map_err(|_| format!("{name} is {value:?}, which is not a number: {name}={example}"))
 }
 
-/// The location of a test, for the command that repeats it.
+/// Identifies the running test, in order to build its replay command and timeline path.
 #[derive(Clone, Debug)]
 pub(crate) struct TestLocation {
-    /// The name of the test, which the harness gives to its thread.
+    /// The name of the test. The test harness names each thread after its test.
     test: Option<String>,
     package: Option<String>,
     exe: PathBuf,
@@ -52,7 +52,7 @@ pub(crate) struct TestLocation {
 }
 
 impl TestLocation {
-    /// The test that runs on this thread.
+    /// Identifies the test that is running on the current thread.
     pub(crate) fn here() -> TestLocation {
         let thread = std::thread::current();
         let test = thread.name().filter(|name| *name != "main").map(ToString::to_string);
@@ -61,7 +61,7 @@ impl TestLocation {
         TestLocation { test, package: env::var("CARGO_PKG_NAME").ok(), exe, arguments }
     }
 
-    /// The shell command that repeats the run of this random seed.
+    /// Returns the shell command that reproduces the run with `seed`.
     pub(crate) fn line(&self, seed: u64) -> String {
         let package = self.package.as_ref().map_or_else(String::new, |package| format!(" -p {package}"));
         let command = match (&self.test, self.example()) {
@@ -69,26 +69,28 @@ impl TestLocation {
             (None, Some(example)) => format!("run{package} --example {example}"),
             (None, None) => format!("test{package}"),
         };
-        let arguments = self.passed_on();
+        let arguments = self.forwarded_arguments();
         let separator = if arguments.is_empty() { "" } else { " --" };
         format!("{SEED}={seed} cargo {command}{separator}{arguments}")
     }
 
-    /// The arguments that the command needs too: all of an example, and those that make a test binary run ignored tests.
-    fn passed_on(&self) -> String {
+    /// Returns the arguments that the replay command must repeat: all arguments for an example, and the flags
+    /// that enable ignored tests for a test binary.
+    fn forwarded_arguments(&self) -> String {
         let is_example = self.test.is_none() && self.example().is_some();
         let needed =
             |word: &&String| is_example || ["--ignored", "--include-ignored"].contains(&word.as_str());
         self.arguments.iter().filter(needed).map(|word| format!(" {}", quoted(word))).collect()
     }
 
-    /// The example's name, if this is the `main` of one.
+    /// Returns the name of the executable if it is a cargo example.
     fn example(&self) -> Option<&str> {
         let of_examples = self.exe.parent()?.file_name()? == "examples";
         self.exe.file_stem()?.to_str().filter(|_| of_examples)
     }
 
-    /// The possible files for a timeline: in cargo's target folder, else in the system's temporary folder.
+    /// Returns the candidate paths for a timeline: first in cargo's target directory, then in the temporary
+    /// directory.
     pub(crate) fn timelines(&self, seed: u64) -> Vec<PathBuf> {
         let words = self.test.as_deref().or(self.example()).unwrap_or("run");
         let name: String = words.chars().map(|c| if c.is_ascii_alphanumeric() { c } else { '_' }).collect();
@@ -97,7 +99,8 @@ impl TestLocation {
         target.into_iter().chain([env::temp_dir().join(&file)]).collect()
     }
 
-    /// `target` of `target/debug/deps/test-0a1b2c` or `target/debug/examples/name`.
+    /// Returns cargo's target directory, given an executable such as `target/debug/deps/test-0a1b2c` or
+    /// `target/debug/examples/name`.
     fn target(&self) -> Option<PathBuf> {
         let folder = self.exe.parent()?;
         let known = ["deps", "examples"].iter().any(|name| folder.file_name().is_some_and(|f| f == *name));
@@ -105,7 +108,7 @@ impl TestLocation {
     }
 }
 
-/// The argument, in quotes if a shell would change it.
+/// Quotes an argument for the shell, if necessary.
 fn quoted(word: &str) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_=.,:/+@%".contains(c);
     match !word.is_empty() && word.chars().all(is_plain) {
@@ -116,28 +119,28 @@ fn quoted(word: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{SeedChoice, TestLocation, chosen};
+    use super::{SeedChoice, TestLocation, parse_choice};
 
     #[test]
     fn the_environment_selects_the_seeds() {
-        assert_eq!(chosen(50, None, None), Ok(SeedChoice::Count(50)));
-        assert_eq!(chosen(50, None, Some("1000")), Ok(SeedChoice::Count(1000)));
-        assert_eq!(chosen(50, Some(" 77"), Some("x")), Ok(SeedChoice::One(77)));
+        assert_eq!(parse_choice(50, None, None), Ok(SeedChoice::Count(50)));
+        assert_eq!(parse_choice(50, None, Some("1000")), Ok(SeedChoice::Count(1000)));
+        assert_eq!(parse_choice(50, Some(" 77"), Some("x")), Ok(SeedChoice::One(77)));
     }
 
     #[test]
     fn invalid_numbers_are_reported() {
-        let error = chosen(50, Some("7x"), None).unwrap_err();
+        let error = parse_choice(50, Some("7x"), None).unwrap_err();
         assert_eq!(
             error,
             "DEVTS_SEED is \"7x\", which is not a number: DEVTS_SEED=77 runs seed 77 and no other"
         );
         assert!(
-            chosen(50, None, Some("-1"))
+            parse_choice(50, None, Some("-1"))
                 .unwrap_err()
                 .starts_with("DEVTS_SEEDS is \"-1\", which is not a number")
         );
-        assert!(chosen(50, None, Some("0")).unwrap_err().contains("nothing would be tested"));
+        assert!(parse_choice(50, None, Some("0")).unwrap_err().contains("nothing would be tested"));
     }
 
     fn place(test: Option<&str>, exe: &str) -> TestLocation {
@@ -150,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn the_command_repeats_the_failed_test() {
+    fn replay_command_names_the_failed_test() {
         let test = place(Some("orders::none_is_lost"), "/w/target/debug/deps/orders-0a1b");
         assert_eq!(test.line(7), "DEVTS_SEED=7 cargo test -p shop orders::none_is_lost");
         let example = place(None, "/w/target/debug/examples/lost_update");
@@ -159,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn the_command_keeps_the_needed_arguments() {
+    fn replay_command_forwards_required_arguments() {
         let line = |place: TestLocation, words: &[&str]| {
             TestLocation { arguments: words.iter().map(ToString::to_string).collect(), ..place }.line(7)
         };
@@ -183,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn timelines_go_to_the_target_folder() {
+    fn timelines_are_written_to_the_target_directory() {
         let test = place(Some("orders::none_is_lost"), "/w/target/debug/deps/orders-0a1b");
         let files = test.timelines(7);
         assert_eq!(files[0].to_str(), Some("/w/target/devts-sim/orders__none_is_lost-7.svg"));

@@ -1,4 +1,5 @@
-//! `Run`: the interface of a workload: find nodes, wait, draw random numbers, stop and start machines.
+//! Defines `Run`, the handle through which a workload reaches nodes, sleeps, draws random numbers and injects
+//! faults.
 
 use super::cluster::SimCluster;
 use super::failure::Broken;
@@ -19,11 +20,13 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-/// A loop that asks so often in one instant waits for nothing, so time stands still.
-const MAX_ASKED: u32 = 1_000_000;
+/// The number of `is_over` calls in one virtual instant above which the workload is considered to be in a
+/// busy loop. Such a loop keeps virtual time from advancing.
+const MAX_POLLS_PER_INSTANT: u32 = 1_000_000;
 
-/// A run, as its workload and invariants see it. Cheap to clone. Nodes are numbered from 0; reports and plans call
-/// the first one `n1`.
+/// A handle to the current run, for workloads and invariants. It is cheap to clone.
+///
+/// Nodes are indexed from 0, so index 0 is `n1` in reports and plans.
 ///
 /// ```
 /// use devts::sim::{Faults, Run, Sim};
@@ -34,7 +37,7 @@ const MAX_ASKED: u32 = 1_000_000;
 ///     let run = sim.nodes(3, |_| Quiet);
 ///     sim.faults(Faults::none());
 ///     sim.workload(async |run: Run<Quiet>| {
-///         let second = run.node(1).expect("nobody is down yet");
+///         let second = run.node(1).expect("all nodes are still running");
 ///         run.note("n2 is killed");
 ///         run.kill(1);
 ///         assert!(second.with(|_, _| ()).await.is_err()); // calls to a killed process fail
@@ -45,14 +48,14 @@ const MAX_ASKED: u32 = 1_000_000;
 ///             Ok(())
 ///         });
 ///         while !run.is_over() {
-///             let node = run.pick().expect("two of three run");
+///             let node = run.pick().expect("at least two nodes are running");
 ///             let _ = node.with(|_, _| ()).await;
 ///             run.sleep(Duration::from_secs(1)).await;
 ///         }
 ///         assert_eq!(run.running().len(), 3);
 ///         Ok(())
 ///     });
-///     sim.always("one is down at most", move || run.down() <= 1);
+///     sim.always("at most one node is down", move || run.down() <= 1);
 /// });
 /// ```
 pub struct Run<N> {
@@ -63,36 +66,38 @@ pub struct Run<N> {
 /// The data that all clones of a run share.
 #[derive(Debug)]
 pub(crate) struct RunData {
-    /// Random numbers for the workload alone, so that faults do not change its choices.
+    /// A separate RNG for the workload, so that faults do not affect its choices.
     rng: Mutex<Rng>,
     lasting: Mutex<Duration>,
     tasks: Mutex<Tasks>,
     history: register::History,
     has_history: AtomicBool,
-    /// How often the workload has asked in this instant whether the run is over.
-    asked: Mutex<(Duration, u32)>,
+    /// The virtual time of the latest `is_over` call, and the number of calls made at that time.
+    polls: Mutex<(Duration, u32)>,
 }
 
 #[derive(Debug, Default)]
 struct Tasks {
     count: usize,
-    running: BTreeMap<usize, (String, Part)>,
+    running: BTreeMap<usize, (String, WorkloadTask)>,
 }
 
-/// One part of the workload. The world's task holds only this handle, so that a run that ends early can drop the
-/// future, which may hold the world.
+/// A task of the workload.
+///
+/// The world's executor holds only this handle. That lets a run that fails early drop the future, which may
+/// hold the world in a reference cycle.
 #[derive(Clone, Default)]
-struct Part(Arc<Mutex<Option<Work>>>);
+struct WorkloadTask(Arc<Mutex<Option<Work>>>);
 
 type Work = Pin<Box<dyn Future<Output = ()> + Send>>;
 
-impl fmt::Debug for Part {
+impl fmt::Debug for WorkloadTask {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Part")
+        f.write_str("WorkloadTask")
     }
 }
 
-impl Future for Part {
+impl Future for WorkloadTask {
     type Output = ();
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
@@ -107,11 +112,12 @@ impl Future for Part {
 
 impl RunData {
     pub(crate) fn new(rng: Rng) -> Arc<RunData> {
-        let (lasting, tasks, history, has_history, asked) = Default::default();
-        Arc::new(RunData { rng: Mutex::new(rng), lasting, tasks, history, has_history, asked })
+        let (lasting, tasks, history, has_history, polls) = Default::default();
+        Arc::new(RunData { rng: Mutex::new(rng), lasting, tasks, history, has_history, polls })
     }
 
-    /// Whether the workload records its reads and writes. Under some faults it can make none.
+    /// Returns whether the workload called `Run::history`. The history can still be empty if faults prevented
+    /// every operation.
     pub(crate) fn has_history(&self) -> bool {
         self.has_history.load(Relaxed)
     }
@@ -123,17 +129,17 @@ impl RunData {
         if verdict.is_linearizable() { Ok(()) } else { Err(Broken::History { found }) }
     }
 
-    /// When the faults end.
+    /// Returns the time at which fault injection stops.
     pub(crate) fn lasting(&self) -> MutexGuard<'_, Duration> {
         lock(&self.lasting)
     }
 
-    /// The parts of the workload that still run.
+    /// Returns the names of the workload tasks that are still running.
     pub(crate) fn running(&self) -> Vec<String> {
         lock(&self.tasks).running.values().map(|(name, _)| name.clone()).collect()
     }
 
-    /// Drops the parts that still run, at the end of the run.
+    /// Drops the workload tasks that are still running at the end of the run.
     pub(crate) fn close(&self) {
         let running = std::mem::take(&mut lock(&self.tasks).running);
         for (_, part) in running.into_values() {
@@ -156,108 +162,123 @@ impl<N> fmt::Debug for Run<N> {
 }
 
 impl<N: Node> Run<N> {
-    /// The running process of a node. `None` while it is down or joins. Calls to a killed process return an error.
+    /// Returns a handle to `node`, or `None` while the node is down or still joining.
+    ///
+    /// The handle refers to the current process. Once that process is killed, calls on the handle return an
+    /// error.
     pub fn node(&self, node: usize) -> Option<NodeHandle<N>> {
         self.cluster.node(node)
     }
 
-    /// All running nodes.
+    /// Returns handles to all running nodes.
     pub fn running(&self) -> Vec<NodeHandle<N>> {
         self.cluster.running()
     }
 
-    /// A running node, chosen by the seed. `None` if all are down.
+    /// Returns a random running node, or `None` if no node is running.
     ///
-    /// A node that is down changes only the choices that would have picked it. So faults that are not needed for a
-    /// failure can be removed from its plan.
+    /// If the chosen node is down, the next running node is returned. A crash therefore affects only the
+    /// picks that would have chosen the crashed node, which lets shrinking remove unrelated faults from a
+    /// plan.
     pub fn pick(&self) -> Option<NodeHandle<N>> {
         let (len, first) = (self.len(), self.below(self.len() as u64) as usize);
         (first..first + len).find_map(|node| self.node(node % len))
     }
 
-    /// The number of nodes, running or not.
+    /// Returns the number of nodes, including nodes that are down.
     pub fn len(&self) -> usize {
         self.cluster.len()
     }
 
-    /// Whether there are no nodes.
+    /// Returns `true` if the run has no nodes.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// The number of nodes that are down or joining.
+    /// Returns the number of nodes that are down or still joining.
     pub fn down(&self) -> usize {
         self.cluster.absent().len()
     }
 
-    /// Waits for this virtual time.
+    /// Sleeps for `time` in virtual time.
     pub async fn sleep(&self, time: Duration) {
         self.cluster.world().sleep(time).await;
     }
 
-    /// The virtual time since the start of the run.
+    /// Returns the virtual time since the start of the run.
     pub fn now(&self) -> Duration {
         self.cluster.world().now()
     }
 
-    /// Whether the time for faults is over. A workload that loops should end then.
+    /// Returns `true` once the fault injection phase is over. A looping workload should then exit.
     ///
     /// # Panics
     ///
-    /// If a loop asks again and again while no time passes, which would never end.
+    /// Panics if it is called more than a million times without virtual time advancing, which indicates a
+    /// loop that never sleeps.
     pub fn is_over(&self) -> bool {
         let now = self.now();
-        let asked = {
-            let mut asked = lock(&self.shared.asked);
-            *asked = if asked.0 == now { (now, asked.1 + 1) } else { (now, 1) };
-            asked.1
+        let polls = {
+            let mut polls = lock(&self.shared.polls);
+            *polls = if polls.0 == now { (now, polls.1 + 1) } else { (now, 1) };
+            polls.1
         };
         assert!(
-            asked <= MAX_ASKED,
+            polls <= MAX_POLLS_PER_INSTANT,
             "a loop of the workload never waits: let it `sleep` in each round, also while all nodes are down"
         );
         now >= *self.shared.lasting()
     }
 
-    /// A random number that follows from the seed and the number of earlier calls.
+    /// Returns a random number, determined by the seed and the number of previous calls.
     pub fn random(&self) -> u64 {
         lock(&self.shared.rng).next_u64()
     }
 
-    /// A random number in `0..bound`, or 0 for a bound of 0.
+    /// Returns a random number in `0..bound`, or 0 if `bound` is 0.
     pub fn below(&self, bound: u64) -> u64 {
         ((u128::from(self.random()) * u128::from(bound)) >> 64) as u64
     }
 
-    /// Kills the node's process: see [`Fault::Kill`]. It stays down until [`Run::start`], a step of the plan, or the
-    /// end of the faults.
+    /// Kills the node's process. See [`Fault::Kill`].
+    ///
+    /// The node stays down until it is restarted by [`Run::start`], by a step of the plan, or at the end of
+    /// the fault injection phase.
     ///
     /// # Panics
     ///
-    /// If there is no such node. The same holds for `power_off` and `start`.
+    /// Panics if there is no such node.
     pub fn kill(&self, node: usize) {
-        self.must(Fault::kill(MachineId(node)));
+        self.apply_or_panic(Fault::kill(MachineId(node)));
     }
 
-    /// Cuts the power of the node's machine: see [`Fault::PowerOff`].
+    /// Powers off the node's machine. See [`Fault::PowerOff`].
+    ///
+    /// # Panics
+    ///
+    /// Panics if there is no such node.
     pub fn power_off(&self, node: usize) {
-        self.must(Fault::power_off(MachineId(node)));
+        self.apply_or_panic(Fault::power_off(MachineId(node)));
     }
 
-    /// Starts a node that is down, with the same id and disk.
+    /// Restarts a node that is down, with the same id and disk.
+    ///
+    /// # Panics
+    ///
+    /// Panics if there is no such node.
     pub fn start(&self, node: usize) {
-        self.must(Fault::start(MachineId(node)));
+        self.apply_or_panic(Fault::start(MachineId(node)));
     }
 
-    fn must(&self, fault: Fault) {
+    fn apply_or_panic(&self, fault: Fault) {
         self.apply(&fault).unwrap_or_else(|error| panic!("`{fault}`: {error}"));
     }
 
-    /// Applies a fault of any kind.
+    /// Applies an arbitrary fault.
     ///
     /// # Errors
     ///
-    /// If the fault is invalid: see [`SimCluster::apply`].
+    /// Returns an error if the fault is invalid. See [`SimCluster::apply`].
     pub fn apply(&self, fault: &Fault) -> std::result::Result<(), FaultError> {
         self.cluster.apply(fault)
     }
@@ -267,20 +288,23 @@ impl<N: Node> Run<N> {
         self.cluster.recorder().note(&text.to_string());
     }
 
-    /// The recorded reads and writes of the run. They are checked at its end.
+    /// Returns the run's history of reads and writes, which is checked for linearizability at the end of the
+    /// run.
     pub fn history(&self) -> History {
         self.shared.has_history.store(true, Relaxed);
         History::new(self.shared.history.clone(), self.cluster.world().clone())
     }
 
-    /// The cluster, for everything that `Run` does not offer.
+    /// Returns the underlying cluster, for operations that `Run` does not provide.
     pub fn cluster(&self) -> &SimCluster<N> {
         &self.cluster
     }
 
-    /// Runs a future as part of the workload: the run waits for its end, and an error fails the run.
+    /// Spawns a task as part of the workload.
+    ///
+    /// The run waits for the task to finish, and fails if the task returns an error or panics.
     pub fn spawn(&self, work: impl Future<Output = Result> + Send + 'static) {
-        let part = Part::default();
+        let part = WorkloadTask::default();
         let number = {
             let mut tasks = lock(&self.shared.tasks);
             tasks.count += 1;

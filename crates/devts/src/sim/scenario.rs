@@ -1,4 +1,4 @@
-//! `Sim`: the definition of a run: nodes, faults, workload and invariants.
+//! Defines `Sim`, with which a test configures the nodes, faults, workload and invariants of a run.
 
 use super::cluster::SimCluster;
 use super::invariants::{Check, Verdict};
@@ -14,28 +14,30 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Separates the random numbers of scenario and workload from those of world and plan, which have the same seed.
+/// XORed into the seed so that the scenario and the workload do not share a random sequence with the world
+/// and the plan.
 const SCENARIO: u64 = 0x5ce7_a210;
-/// How long faults last by default.
+/// The default length of the fault injection phase.
 const FAULT_TIME: Duration = Duration::from_secs(60);
-/// How long the cluster may take to settle by default. Nodes that lost each other dial at least once a minute.
+/// The default time limit for settling. Disconnected nodes redial each other at least once a minute.
 const SETTLE_TIME: Duration = Duration::from_secs(120);
-/// The same above nine nodes, where flap damping can delay a node by ten minutes (`Config::engine.steady_after`).
-const SETTLE_TIME_OF_MANY: Duration = Duration::from_secs(720);
+/// The default time limit for settling with more than nine nodes, where flap damping can keep a node out for
+/// ten minutes (`Config::engine.steady_after`).
+const LARGE_CLUSTER_SETTLE_TIME: Duration = Duration::from_secs(720);
 
 pub(crate) type Workload<N> = Box<dyn FnOnce(Run<N>) -> Pin<Box<dyn Future<Output = Result> + Send>> + Send>;
 
-/// Whether gaps are failures of the test.
+/// Whether a gap (a reported loss of events) fails the test.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Gaps {
-    /// The nodes handle gaps in their `gap` hook.
+    /// Gaps are tolerated. Nodes are expected to handle them in their `gap` hook.
     #[default]
     Allowed,
     /// A gap fails the test.
     Forbidden,
 }
 
-/// One run during its setup: its nodes, faults, workload and invariants.
+/// Configures one run: its nodes, faults, workload and invariants.
 ///
 /// ```
 /// use devts::sim::{Faults, Sim};
@@ -49,11 +51,11 @@ pub enum Gaps {
 ///     sim.faults(Faults::only_crashes().every(Duration::from_secs(5)));
 ///     let also = run.clone();
 ///     sim.sometimes("a node is down", move || also.down() > 0);
-///     sim.always("a majority runs", move || match run.down() {
+///     sim.always("a majority is up", move || match run.down() {
 ///         down if 2 * down < nodes => Ok(()),
 ///         down => Err(format!("{down} of {nodes} are down")),
 ///     });
-///     sim.eventually("a node has started again", Duration::ZERO, move || starts.any(|starts| *starts > 1));
+///     sim.eventually("a node has restarted", Duration::ZERO, move || starts.any(|starts| *starts > 1));
 /// });
 /// ```
 pub struct Sim<N> {
@@ -64,7 +66,7 @@ pub struct Sim<N> {
     pub(crate) run: Option<Run<N>>,
     pub(crate) options: Options,
     pub(crate) workloads: Vec<Workload<N>>,
-    /// Values for the report.
+    /// Callbacks that format the observed values for the report.
     pub(crate) shown: Vec<Box<dyn Fn() -> Vec<String> + Send>>,
 }
 
@@ -107,33 +109,34 @@ impl<N: Node> Sim<N> {
         }
     }
 
-    /// The random seed of this run.
+    /// Returns the random seed of this run.
     pub fn seed(&self) -> u64 {
         self.seed
     }
 
-    /// A random number that follows from the seed, for example for the size of the cluster.
+    /// Returns a random number derived from the seed, for example to choose the size of the cluster.
     pub fn random(&mut self) -> u64 {
         self.rng.next_u64()
     }
 
     // ---- nodes -----------------------------------------------------------------------------------------------
 
-    /// Sets the number of nodes and the closure that makes them, at the first start and after each restart.
+    /// Sets the number of nodes and the closure that constructs a node on every start and restart.
     ///
-    /// The [`Place`] says which start it is and has the machine's disk. The returned [`Run`] is for invariants that
-    /// ask which nodes run.
+    /// The [`Place`] provides the start number and the machine's disk. Invariants can use the returned
+    /// [`Run`] to find out which nodes are running.
     ///
     /// # Panics
     ///
-    /// If nodes were already set, or `count` is 0.
+    /// Panics if the nodes have already been set, or if `count` is 0.
     pub fn nodes(&mut self, count: usize, mut make: impl FnMut(&Place) -> N + Send + 'static) -> Run<N> {
         self.joining(count, move |place| crate::join(place.seeds(), make(place)))
     }
 
-    /// The same as [`Sim::nodes`], with control over the [`Builder`]: settings, info, or an [`crate::app`].
+    /// Like [`Sim::nodes`], but the closure returns a [`Builder`], so that it can set the configuration or
+    /// the member info, or use an [`crate::app`].
     ///
-    /// The simulator sets address and runtime, and the node id if the builder has none.
+    /// The simulator sets the address and the runtime. It also sets the node id unless the builder has one.
     ///
     /// ```
     /// # use devts::sim::Sim;
@@ -145,20 +148,20 @@ impl<N: Node> Sim<N> {
     ///         config.engine.history = 1 << 20;
     ///         devts::join(place.seeds(), Quiet).config(config).info(&place.node())
     ///     });
-    ///     sim.always("all can be up", move || run.down() <= 3);
+    ///     sim.always("at most three nodes are down", move || run.down() <= 3);
     /// });
     /// ```
     ///
     /// # Panics
     ///
-    /// The same as [`Sim::nodes`].
+    /// Panics if the nodes have already been set, or if `count` is 0.
     pub fn joining(
         &mut self,
         count: usize,
         make: impl FnMut(&Place) -> Builder<N> + Send + 'static,
     ) -> Run<N> {
         assert!(self.cluster.is_none(), "call `nodes` or `joining` once: all nodes of a run have one type");
-        assert!(count > 0, "a cluster has at least one node");
+        assert!(count > 0, "a cluster needs at least one node");
         let cluster = SimCluster::new(&self.world, count, make);
         let run = Run { cluster: cluster.clone(), shared: RunData::new(self.rng.fork()) };
         (self.cluster, self.run) = (Some(cluster), Some(run.clone()));
@@ -166,44 +169,49 @@ impl<N: Node> Sim<N> {
     }
 
     fn cluster(&self) -> &SimCluster<N> {
-        self.cluster.as_ref().expect("`nodes` comes first: call `sim.nodes(3, |_| ..)` before this")
+        self.cluster.as_ref().expect("`nodes` comes first: call `sim.nodes(3, |_| ..)` before this method")
     }
 
     fn recorder(&self) -> &Arc<Recorder> {
         self.cluster().recorder()
     }
 
-    /// Records a value of each node after its turns, for invariants and for the report.
+    /// Samples a value from each node after every turn, for use in invariants and in the failure report.
     ///
     /// # Panics
     ///
-    /// If `nodes` was not called before. The same holds for all methods that concern nodes.
+    /// Panics if the nodes have not been set yet. The same applies to the methods that add invariants, and to
+    /// [`Sim::gaps`] and [`Sim::allow_panics`].
     pub fn observe<T, F>(&mut self, mut see: F) -> Observed<T>
     where
         T: fmt::Debug + Send + 'static,
         F: FnMut(&N) -> T + Send + 'static,
     {
         let observed = Observed::new();
-        let (sees, shows) = (observed.clone(), observed.clone());
+        let (writer, reader) = (observed.clone(), observed.clone());
         self.cluster().after_turns(Box::new(move |node, seen| match seen {
-            Some(seen) => sees.set(node, see(seen)),
-            None => sees.clear(node),
+            Some(seen) => writer.set(node, see(seen)),
+            None => writer.clear(node),
         }));
-        self.shown.push(Box::new(move || shows.lines()));
+        self.shown.push(Box::new(move || reader.lines()));
         observed
     }
 
     // ---- faults ----------------------------------------------------------------------------------------------
 
-    /// Sets which faults can occur. Default [`Faults::all`]. The seed decides which do, and when.
+    /// Sets the kinds of faults to inject. The seed determines which faults occur and when.
+    ///
+    /// Defaults to [`Faults::all`].
     pub fn faults(&mut self, faults: Faults) {
         self.options.faults = faults;
     }
 
-    /// Sets the exact faults, the same for every seed. Times count from the start of the run.
+    /// Replaces the random faults with a fixed plan, which is the same for every seed. Times in the plan are
+    /// measured from the start of the run.
     ///
-    /// Everything is healed when the plan ends, but not before the default time for faults, unless [`Sim::lasting`]
-    /// says otherwise. So a plan that a failing run reported meets the same workload again.
+    /// Unless [`Sim::lasting`] is set, faults are healed after the last step of the plan or after the default
+    /// 60 s, whichever is later. A shrunk plan from a failure report therefore runs against the same workload
+    /// as the original run.
     ///
     /// ```
     /// # use devts::sim::{Plan, Sim};
@@ -221,36 +229,39 @@ impl<N: Node> Sim<N> {
         self.options.plan = Some(plan);
     }
 
-    /// Sets how long faults occur, from the start of the run. Default 60 s of virtual time.
+    /// Sets the length of the fault injection phase, measured from the start of the run. Defaults to 60 s of
+    /// virtual time.
     ///
-    /// Then everything is healed, all stopped nodes are started, and the cluster must settle.
+    /// Afterwards all faults are healed, all stopped nodes are restarted, and the cluster must settle.
     pub fn lasting(&mut self, time: Duration) {
         self.options.lasting = Some(time);
     }
 
-    /// Sets how long the cluster may take to settle after the faults. Default 2 minutes of virtual time, and 12
-    /// minutes above nine nodes.
+    /// Sets how long the cluster may take to settle after the faults are healed.
     ///
-    /// It has settled when the workload has ended, every node sees every other, and all events are handled or
-    /// reported as gaps. Nodes that lost each other dial once a minute, and above nine nodes flap damping delays
-    /// those that failed repeatedly.
+    /// The cluster has settled when the workload has finished, every node has every other node in its view,
+    /// and every event has been handled or reported as part of a gap.
+    ///
+    /// Defaults to 2 minutes of virtual time, because disconnected nodes may redial each other only once a
+    /// minute. With more than nine nodes the default is 12 minutes, because flap damping delays the return of
+    /// nodes that failed repeatedly.
     pub fn settling(&mut self, time: Duration) {
         self.options.settling = Some(time);
     }
 
-    /// Starts faults and workload at once, while the first nodes still join. By default they wait for the cluster to
-    /// form.
+    /// Starts the faults and the workload immediately, while the nodes are still joining. By default both
+    /// wait until the cluster has formed.
     pub fn cold_start(&mut self) {
         self.options.cold = true;
     }
 
     // ---- workload --------------------------------------------------------------------------------------------
 
-    /// Adds a workload. It runs outside of all machines, so no fault stops it, and begins when the cluster has
-    /// formed.
+    /// Adds a workload, which starts once the cluster has formed.
     ///
-    /// An error of the workload fails the run, so it must expect that nodes are down and that calls fail. Several
-    /// workloads run side by side.
+    /// The workload runs outside of the simulated machines, so faults never interrupt it. It must expect
+    /// nodes to be down and calls to fail, because returning an error fails the run. Multiple workloads run
+    /// concurrently.
     ///
     /// ```
     /// # use devts::sim::{Run, Sim};
@@ -262,7 +273,7 @@ impl<N: Node> Sim<N> {
     ///     sim.workload(async |run: Run<Quiet>| {
     ///         while !run.is_over() {
     ///             if let Some(node) = run.pick() {
-    ///                 let _ = node.with(|_quiet, _cx| ()).await; // it may be killed meanwhile
+    ///                 let _ = node.with(|_quiet, _cx| ()).await; // fails if the node is killed
     ///             }
     ///             run.sleep(Duration::from_secs(1)).await;
     ///         }
@@ -281,16 +292,17 @@ impl<N: Node> Sim<N> {
 
     // ---- invariants ------------------------------------------------------------------------------------------
 
-    /// Adds an invariant that must always hold, from when the cluster has formed until the run ends.
+    /// Adds an invariant that must hold from the time the cluster has formed until the end of the run.
     ///
-    /// It is checked after each turn and whenever a node starts or stops. Consecutive events or calls of one type and origin
-    /// count as one turn.
+    /// The invariant is checked after each turn and whenever a node starts or stops. Consecutive events or
+    /// calls with the same type and origin are handled in a single turn.
     pub fn always<V: Verdict>(&mut self, name: &str, mut holds: impl FnMut() -> V + Send + 'static) {
         let check: Check = Box::new(move || holds().verdict());
         self.recorder().invariants().always(name, check);
     }
 
-    /// Adds an invariant that must hold within this virtual time after the cluster has settled.
+    /// Adds an invariant that must become true no later than `within` (in virtual time) after the cluster has
+    /// settled.
     pub fn eventually<V: Verdict>(
         &mut self,
         name: &str,
@@ -301,16 +313,16 @@ impl<N: Node> Sim<N> {
         self.recorder().invariants().eventually(name, within, check);
     }
 
-    /// Adds a condition that must hold at least once in all runs. Otherwise the test does not reach the situation
-    /// that it is for.
+    /// Adds a condition that must be true at least once in at least one run.
     ///
-    /// Not checked if only one seed is repeated.
+    /// Use it to confirm that the test reaches the situation that it is meant to cover. The condition is not
+    /// enforced when the environment selects a single seed, or fewer seeds than the test specifies.
     pub fn sometimes<V: Verdict>(&mut self, name: &str, mut holds: impl FnMut() -> V + Send + 'static) {
         let check: Check = Box::new(move || holds().verdict());
         self.recorder().invariants().sometimes(name, check);
     }
 
-    /// Sets whether gaps fail the test. Default [`Gaps::Allowed`].
+    /// Sets whether gaps fail the test. Defaults to [`Gaps::Allowed`].
     ///
     /// ```
     /// # use devts::sim::{Faults, Gaps, Sim};
@@ -327,27 +339,28 @@ impl<N: Node> Sim<N> {
         self.recorder().allowed().gaps = gaps == Gaps::Allowed;
     }
 
-    /// Allows panics of nodes, for nodes that continue after one.
+    /// Keeps panics in nodes from failing the run. Use this to test nodes that recover from panics.
     pub fn allow_panics(&mut self) {
         self.recorder().allowed().panics = true;
     }
 
-    /// Declares that this test needs no invariant of its own. It checks that the nodes form one cluster, deliver all
-    /// events and do not panic.
+    /// Declares that this test has no invariants of its own, which is otherwise an error.
+    ///
+    /// The run still checks that the nodes form one cluster, deliver all events and do not panic.
     pub fn only_delivery(&mut self) {
         self.options.only_delivery = true;
     }
 }
 
 impl Options {
-    /// How long faults occur.
+    /// Returns the length of the fault injection phase.
     pub(crate) fn lasting(&self) -> Duration {
         let plan = self.plan.as_ref().map_or(Duration::ZERO, Plan::ends);
         self.lasting.unwrap_or_else(|| plan.max(FAULT_TIME))
     }
 
-    /// How long a cluster of this size may take to settle.
+    /// Returns the time limit for a cluster of this size to settle.
     pub(crate) fn settling(&self, nodes: usize) -> Duration {
-        self.settling.unwrap_or(if nodes > 9 { SETTLE_TIME_OF_MANY } else { SETTLE_TIME })
+        self.settling.unwrap_or(if nodes > 9 { LARGE_CLUSTER_SETTLE_TIME } else { SETTLE_TIME })
     }
 }

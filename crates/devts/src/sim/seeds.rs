@@ -1,9 +1,9 @@
-//! Runs many random seeds on all cores. The first failing one is repeated, shortened and reported.
+//! Runs a scenario for many random seeds in parallel, and reports the lowest seed that fails.
 
 use super::examine::{Case, as_found, examine};
 use super::execution::{Outcome, RunConfig, RunResult, execute};
 use super::failure::{Broken, Failure};
-use super::replay::{SeedChoice, TestLocation, asked};
+use super::replay::{SeedChoice, TestLocation, from_env};
 use super::scenario::Sim;
 use super::summary::{Progress, Summary};
 use crate::Node;
@@ -12,12 +12,12 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread;
 
-/// How many seeds run twice by default.
+/// How many seeds run twice by default, to detect nondeterminism.
 const TWICE: u64 = 5;
-/// How many lines of a run are kept to compare it with the second one: 32 bytes each.
+/// The maximum number of trace lines, 32 bytes each, that are kept for comparison with the second run.
 const MAX_LINES: usize = 2_000_000;
 
-/// How many random seeds a test runs, and how. Made by [`super::seeds`].
+/// Runs a scenario for a range of random seeds. Created by [`super::seeds`].
 ///
 /// ```
 /// # use devts::sim::{Settings, Sim};
@@ -25,7 +25,7 @@ const MAX_LINES: usize = 2_000_000;
 /// # struct Quiet;
 /// # #[devts::node("quiet")] impl devts::Node for Quiet {}
 /// let mut settings = Settings::default();
-/// settings.latency = Duration::from_millis(40); // far away
+/// settings.latency = Duration::from_millis(40); // a wide-area network
 /// let summary = devts::sim::seeds(2).twice(1).settings(settings).run(|sim: &mut Sim<Quiet>| {
 ///     sim.nodes(3, |_| Quiet);
 ///     sim.only_delivery();
@@ -48,16 +48,17 @@ impl Seeds {
         Seeds { count, twice: TWICE, shrinks: true, settings: Settings::default() }
     }
 
-    /// Sets how many of the first seeds run twice, to check that a run depends on its seed alone. Default 5.
+    /// Sets how many of the first seeds run twice to check for nondeterminism. Defaults to 5.
     ///
-    /// A failing seed always runs again.
+    /// A failing seed is replayed regardless of this setting.
     pub fn twice(self, seeds: u64) -> Seeds {
         Seeds { twice: seeds, ..self }
     }
 
-    /// Reports a failure as it was found, without repeating the run, shortening its faults or drawing a timeline.
+    /// Reports a failure immediately, without replaying the run, shrinking its fault plan or rendering a
+    /// timeline.
     ///
-    /// For tests that only ask whether a seed fails, and which.
+    /// Use this when a test only needs to know whether a seed fails, and which one.
     ///
     /// ```
     /// # use devts::sim::Sim;
@@ -67,25 +68,25 @@ impl Seeds {
     ///     sim.nodes(3, |_| Quiet);
     ///     sim.always("pigs fly", || false);
     /// });
-    /// let failure = failed.expect_err("they do not");
+    /// let failure = failed.expect_err("the invariant is never true");
     /// assert_eq!((failure.seed(), failure.plan(), failure.timeline()), (Some(0), None, None));
     /// ```
     pub fn unshrunk(self) -> Seeds {
         Seeds { shrinks: false, ..self }
     }
 
-    /// Sets properties of the simulated world, such as the usual latency of its network.
+    /// Sets the properties of the simulated world, such as its base network latency.
     pub fn settings(self, settings: Settings) -> Seeds {
         Seeds { settings, ..self }
     }
 
     /// Runs the scenario for each seed, and panics with a report if one fails.
     ///
-    /// The scenario is called again for each run, so everything that it makes is new.
+    /// The scenario closure is called once per run, so any state that it creates is fresh.
     ///
     /// # Panics
     ///
-    /// With the text of the [`Failure`].
+    /// Panics with the [`Failure`] report if a run fails.
     #[track_caller]
     pub fn check<N: Node>(self, scenario: impl Fn(&mut Sim<N>) + Sync) {
         if let Err(failure) = self.run(scenario) {
@@ -93,17 +94,17 @@ impl Seeds {
         }
     }
 
-    /// The same as [`Seeds::check`], but returns the counters or the failure.
+    /// Like [`Seeds::check`], but returns a summary or the failure instead of panicking.
     ///
     /// # Errors
     ///
-    /// The failure of the smallest failing seed.
+    /// Returns the failure of the lowest seed that fails.
     pub fn run<N: Node>(self, scenario: impl Fn(&mut Sim<N>) + Sync) -> Result<Summary, Box<Failure>> {
-        let asked = asked(self.count).map_err(test_fault)?;
+        let choice = from_env(self.count).map_err(invalid_test)?;
         let place = TestLocation::here();
-        let (seeds, all) = match asked {
+        let (seeds, all) = match choice {
             SeedChoice::One(seed) => ((seed, 1), false),
-            SeedChoice::Count(0) => return Err(test_fault("`seeds(0)` tests nothing".into())),
+            SeedChoice::Count(0) => return Err(invalid_test("`seeds(0)` tests nothing".into())),
             SeedChoice::Count(count) => ((0, count), count >= self.count),
         };
         let (summary, failed) = self.run_all(&scenario, seeds);
@@ -120,7 +121,8 @@ impl Seeds {
         }
     }
 
-    /// Runs `count` seeds from the first one. Returns the counters and the smallest failing seed.
+    /// Runs `count` seeds starting at `first`. Returns the summary, and the lowest failing seed with its
+    /// result.
     fn run_all<N: Node>(
         &self,
         scenario: &(dyn Fn(&mut Sim<N>) + Sync),
@@ -140,7 +142,8 @@ impl Seeds {
         })
     }
 
-    /// The work of one core. After a failure only smaller seeds still run.
+    /// Runs seeds on one worker thread. After a failure only lower seeds are still run, so the reported seed
+    /// does not depend on thread scheduling.
     fn work<N: Node>(
         &self,
         scenario: &(dyn Fn(&mut Sim<N>) + Sync),
@@ -191,7 +194,7 @@ struct Trial {
     failed: Option<Box<RunResult>>,
 }
 
-/// Adds up the results, and returns the smallest failing seed.
+/// Aggregates the results into a summary, and picks out the lowest failing seed.
 fn gather(results: &Receiver<Trial>, mut progress: Progress) -> (Summary, Option<(u64, Box<RunResult>)>) {
     let mut summary = Summary::default();
     let mut failed: Option<(u64, Box<RunResult>)> = None;
@@ -208,6 +211,6 @@ fn gather(results: &Receiver<Trial>, mut progress: Progress) -> (Summary, Option
     (summary, failed)
 }
 
-fn test_fault(text: String) -> Box<Failure> {
+fn invalid_test(text: String) -> Box<Failure> {
     Box::new(Failure::of_test(Broken::Test { text }))
 }

@@ -1,4 +1,4 @@
-//! Checks whether a cluster has settled. If not, lists missing members and unhandled events.
+//! Checks whether a cluster has settled, and lists the missing members and unhandled events if it has not.
 
 use super::cluster::SimCluster;
 use super::recorder::id_of;
@@ -7,21 +7,23 @@ use devts_proto::claim::GUEST;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// How often a condition is checked.
+/// The polling interval while waiting for a condition.
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
-/// How long the first node may found the cluster alone.
+/// How long to wait for the first node to bootstrap the cluster before starting the other nodes.
 const FOUNDING: Duration = Duration::from_secs(1);
-/// How many missing things a report shows.
+/// The maximum number of unmet conditions that a report lists.
 const MAX_LINES: usize = 12;
 
 impl<N: Node> SimCluster<N> {
-    /// Starts the first node, then all others through it, and waits until every node sees every other.
+    /// Forms the cluster: starts the first node, joins the other nodes through it, and waits until all views
+    /// are complete.
     ///
-    /// A node that [expects](crate::Builder::expect) others founds nothing alone. They start after a second.
+    /// If the first node [expects](crate::Builder::expect) other nodes, it cannot bootstrap the cluster
+    /// alone. The other nodes then start after one second.
     ///
     /// # Errors
     ///
-    /// The missing parts, if it takes longer than `within`.
+    /// Returns the unmet conditions if the cluster has not formed after `within`.
     pub async fn form(&self, within: Duration) -> Result<(), Vec<String>> {
         self.launch(0);
         let founded_at = self.world().now() + FOUNDING.min(within);
@@ -33,16 +35,17 @@ impl<N: Node> SimCluster<N> {
         self.until(within, || ended().into_iter().chain(self.missing()).collect()).await
     }
 
-    /// The nodes that have stopped, or could not start.
+    /// Describes the nodes that have stopped or failed to start.
     pub(crate) fn ended(&self) -> Vec<String> {
         let ended = self.absent().into_iter().filter(|(_, since)| since.is_none());
         ended.map(|(node, _)| format!("n{} has stopped by itself", node + 1)).collect()
     }
 
-    /// The missing parts until the running nodes are one cluster that has handled everything. Empty if it has.
+    /// Describes what keeps the running nodes from being one settled cluster. Returns an empty list if they
+    /// are.
     ///
-    /// It lists nodes that still join, members that views lack, and events that have not arrived. Stopped nodes are
-    /// ignored.
+    /// The list covers nodes that are still joining, members that are missing from a view, and events that
+    /// have not been handled. Stopped nodes are ignored.
     pub fn missing(&self) -> Vec<String> {
         let mut missing: Vec<String> =
             self.absent().into_iter().filter_map(|(node, since)| self.joining_since(node, since)).collect();
@@ -55,10 +58,13 @@ impl<N: Node> SimCluster<N> {
         shorten(missing)
     }
 
-    /// The events that some of these lives lack, although they have got no gap for them. Lives that have ended count as emitters only: all
-    /// others must have the same of their events.
+    /// Describes the events that any of the given processes has neither handled nor reported as a gap.
     ///
-    /// For tests in which only a part of the nodes can have everything. See [`SimCluster::missing`].
+    /// Processes that have exited count only as emitters: all other processes must have handled the same
+    /// events from them.
+    ///
+    /// Use this instead of [`SimCluster::missing`] when only a subset of the nodes is expected to receive
+    /// every event.
     pub fn unhandled(&self, lives: impl IntoIterator<Item = Life>) -> Vec<String> {
         shorten(self.recorder().missing(&lives.into_iter().collect()))
     }
@@ -72,12 +78,12 @@ impl<N: Node> SimCluster<N> {
     ///
     /// # Errors
     ///
-    /// The missing parts, if it takes longer than `within`.
+    /// Returns the unmet conditions if the cluster has not settled after `within`.
     pub async fn settled(&self, within: Duration) -> Result<(), Vec<String>> {
         self.until(within, || self.missing()).await
     }
 
-    /// Waits until `missing` returns nothing.
+    /// Polls `missing` until it returns an empty list. On timeout, returns its last result as the error.
     pub(crate) async fn until(
         &self,
         within: Duration,
@@ -94,23 +100,24 @@ impl<N: Node> SimCluster<N> {
     }
 }
 
-/// How a view differs from the running nodes.
+/// Describes how a node's view differs from the set of running nodes, or returns `None` if they match.
 fn view_difference(node: usize, view: &View, lives: &BTreeSet<Life>) -> Option<String> {
-    // Both are sorted. With a thousand nodes this runs a million times for each check.
-    let ready = |member: &Member| member.ready || member.kind == GUEST; // a guest takes no state
+    // Fast path: both are sorted, so compare them pairwise. With a thousand nodes, each check compares a
+    // million members.
+    let ready = |member: &Member| member.ready || member.kind == GUEST; // guests need no state transfer
     let same = |(member, life): (&Member, &Life)| ready(member) && member.life() == *life;
     if view.len() == lives.len() && view.iter().zip(lives).all(same) {
         return None;
     }
     let name = |life: &Life| format!("n{}", life.node.get());
     let known = |life: &Life| view.iter().any(|member| member.life() == *life);
-    let lacking: Vec<String> = lives.iter().filter(|life| !known(life)).map(name).collect();
-    let beyond = view.iter().filter(|member| !lives.contains(&member.life()));
-    let beyond: Vec<String> =
-        beyond.map(|member| format!("an earlier process of {}", name(&member.life()))).collect();
+    let absent: Vec<String> = lives.iter().filter(|life| !known(life)).map(name).collect();
+    let stale = view.iter().filter(|member| !lives.contains(&member.life()));
+    let stale: Vec<String> =
+        stale.map(|member| format!("an earlier process of {}", name(&member.life()))).collect();
     let unready = view.iter().filter(|member| lives.contains(&member.life()) && !ready(member));
     let unready: Vec<String> = unready.map(|member| name(&member.life())).collect();
-    let parts = [("lacks", lacking), ("still has", beyond), ("waits for the state of", unready)];
+    let parts = [("lacks", absent), ("still has", stale), ("waits for the state of", unready)];
     let parts: Vec<String> = parts
         .into_iter()
         .filter(|(_, names)| !names.is_empty())

@@ -1,13 +1,13 @@
-//! `Shared`: a value that a workload writes and an invariant reads.
+//! Defines `Shared`, a value that a workload writes and an invariant reads.
 
 use crate::sync::lock;
 use std::fmt;
 use std::sync::{Arc, Mutex};
 
-/// A value for workload and invariants. Clone it into each.
+/// A mutable value shared between workloads and invariants. Clones refer to the same value.
 ///
-/// Create it in the scenario, so that each run has its own. It is only accessed in closures, so it is never locked
-/// over an `.await`.
+/// Create it inside the scenario closure, so that each run has its own. The lock guard is never exposed, so
+/// it cannot be held across an `.await`.
 ///
 /// ```
 /// use devts::sim::Shared;
@@ -35,17 +35,17 @@ impl<T: fmt::Debug> fmt::Debug for Shared<T> {
 }
 
 impl<T> Shared<T> {
-    /// Creates it with this value.
+    /// Creates a shared value.
     pub fn new(value: T) -> Shared<T> {
         Shared(Arc::new(Mutex::new(value)))
     }
 
-    /// Runs a closure with the value.
+    /// Calls the closure with exclusive access to the value.
     pub fn with<R>(&self, act: impl FnOnce(&mut T) -> R) -> R {
         act(&mut lock(&self.0))
     }
 
-    /// A copy of the value.
+    /// Returns a clone of the value.
     pub fn get(&self) -> T
     where
         T: Clone,

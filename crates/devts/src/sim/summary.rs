@@ -1,4 +1,4 @@
-//! The counters of many runs, and their progress.
+//! Aggregates the counters of many runs and prints progress.
 
 use super::execution::Outcome;
 use super::failure::Broken;
@@ -8,11 +8,11 @@ use std::fmt;
 use std::io::{IsTerminal, Write, stderr};
 use std::time::{Duration, Instant};
 
-/// How often progress is printed: on a terminal, and in a log.
+/// The interval between progress messages, depending on whether stderr is a terminal.
 const TERMINAL_INTERVAL: Duration = Duration::from_secs(1);
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The counters of all runs of a test.
+/// Totals over all runs of a test.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct Summary {
@@ -20,11 +20,11 @@ pub struct Summary {
     pub seeds: u64,
     /// The sum of the counters of all runs.
     pub counts: Counts,
-    /// The virtual time of all runs.
+    /// The total virtual time of all runs.
     pub virtual_time: Duration,
-    /// The real time that they took, on all cores.
+    /// The wall-clock time that the test took.
     pub real_time: Duration,
-    /// The number of lines in their traces.
+    /// The total number of trace lines.
     pub lines: u64,
     sometimes: (BTreeSet<String>, BTreeSet<String>),
 }
@@ -39,13 +39,13 @@ impl Summary {
         self.sometimes.1.extend(outcome.sometimes.1.iter().cloned());
     }
 
-    /// Fails if a condition of `sometimes` never held.
+    /// Returns an error if any `sometimes` condition never held.
     pub(crate) fn checked(self) -> Result<Summary, Broken> {
         let names: Vec<String> = self.sometimes.0.difference(&self.sometimes.1).cloned().collect();
         if names.is_empty() { Ok(self) } else { Err(Broken::Sometimes { names, seeds: self.seeds }) }
     }
 
-    /// Virtual seconds for each real second.
+    /// Returns the number of virtual seconds simulated per wall-clock second.
     pub fn speed(&self) -> f64 {
         self.virtual_time.as_secs_f64() / self.real_time.as_secs_f64().max(1e-9)
     }
@@ -66,10 +66,10 @@ impl fmt::Display for Summary {
     }
 }
 
-/// Prints the progress: on a terminal, or if the test takes long.
+/// Prints progress to stderr at regular intervals.
 pub(crate) struct Progress {
     count: u64,
-    began: Instant,
+    started: Instant,
     printed_at: Instant,
     is_terminal: bool,
 }
@@ -77,12 +77,12 @@ pub(crate) struct Progress {
 impl Progress {
     pub(crate) fn new(count: u64) -> Progress {
         let now = Instant::now();
-        Progress { count, began: now, printed_at: now, is_terminal: stderr().is_terminal() }
+        Progress { count, started: now, printed_at: now, is_terminal: stderr().is_terminal() }
     }
 
     pub(crate) fn show(&mut self, summary: &Summary) {
-        let pause = if self.is_terminal { TERMINAL_INTERVAL } else { LOG_INTERVAL };
-        if self.printed_at.elapsed() < pause {
+        let interval = if self.is_terminal { TERMINAL_INTERVAL } else { LOG_INTERVAL };
+        if self.printed_at.elapsed() < interval {
             return;
         }
         self.printed_at = Instant::now();
@@ -90,22 +90,22 @@ impl Progress {
             "devts: {} of {} seeds, {:.0} s",
             summary.seeds,
             self.count,
-            self.began.elapsed().as_secs_f64()
+            self.started.elapsed().as_secs_f64()
         );
         let (before, after) = if self.is_terminal { ("\r", "\x1b[K") } else { ("", "\n") };
         print(&format!("{before}{line}{after}"));
     }
 
-    /// The time that it took.
+    /// Clears the progress line and returns the elapsed time.
     pub(crate) fn end(self) -> Duration {
-        if self.is_terminal && self.printed_at > self.began {
+        if self.is_terminal && self.printed_at > self.started {
             print("\r\x1b[K");
         }
-        self.began.elapsed()
+        self.started.elapsed()
     }
 }
 
-/// Writes directly to stderr, since a test harness holds back printed text. Errors are ignored.
+/// Writes directly to stderr, bypassing the test harness's output capture. Errors are ignored.
 fn print(text: &str) {
     let mut stderr = stderr();
     let _ = stderr.write_all(text.as_bytes()).and_then(|()| stderr.flush());

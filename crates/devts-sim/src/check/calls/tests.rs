@@ -1,4 +1,4 @@
-//! One test for each promise about sends and requests, with the text of its violation.
+//! Tests each guarantee of sends and requests, and the message that reports its violation.
 
 use super::*;
 
@@ -10,7 +10,7 @@ fn at(millis: u64) -> Duration {
     Duration::from_millis(millis)
 }
 
-/// n1 has sent 1, 2 and 3 to n2, and made request 7, due at 1 s.
+/// Returns a checker in which n1 has sent messages 1 to 3 to n2, and made request 7 with a deadline of 1 s.
 fn calls() -> Calls {
     let mut calls = Calls::new(at(10));
     (1..=3).for_each(|number| calls.sent(life(1), life(2), number));

@@ -1,45 +1,45 @@
-//! The violations that the checker of sends and requests finds.
+//! Defines the violations that the checker for sends and requests reports.
 
 use crate::check::LifeId;
 use std::fmt;
 use std::time::Duration;
 
-/// A broken promise about sends and requests. Its text names the machines and numbers.
+/// A violated guarantee of sends or requests. Its `Display` output names the machines and messages involved.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 #[expect(missing_docs, reason = "the fields are named as the arguments of `Calls`' verbs")]
 pub enum Violation {
     /// A send arrived twice.
     Twice { from: LifeId, to: LifeId, number: u64 },
-    /// A send arrived after a later one.
+    /// A send arrived out of order.
     OutOfOrder { from: LifeId, to: LifeId, number: u64, after: u64 },
-    /// A send arrived that was never made.
+    /// A message arrived that was never sent.
     FromNowhere { from: LifeId, to: LifeId, number: u64 },
-    /// A send was reported undeliverable that was never made.
+    /// A message that was never sent was reported as undeliverable.
     ToldFromNowhere { from: LifeId, to: LifeId, number: u64 },
-    /// A send was reported undeliverable twice.
+    /// A send was reported as undeliverable twice.
     ToldTwice { from: LifeId, to: LifeId, number: u64 },
-    /// The number of a send was not above the last one. This is a mistake in the records.
+    /// A send's number was not greater than the previous send's. This is a bug in the recording code.
     Numbered { from: LifeId, to: LifeId, number: u64, after: u64 },
-    /// A send between two living nodes never arrived, and was not reported undeliverable.
+    /// A send between two running nodes was lost without being reported as undeliverable.
     Silence { from: LifeId, to: LifeId, number: u64 },
-    /// Two requests have the same id. This is a mistake in the records.
+    /// Two requests have the same id. This is a bug in the recording code.
     AskedTwice { id: u64 },
     /// The handler of a request ran twice.
     RanTwice { id: u64, by: LifeId },
-    /// A request ran that was never made.
+    /// A handler ran for a request that was never made.
     RanFromNowhere { id: u64 },
-    /// A request ended twice.
+    /// A request completed twice.
     AnsweredTwice { id: u64, by: LifeId },
-    /// A request ended that was never made.
+    /// A completion was recorded for a request that was never made.
     AnswerFromNowhere { id: u64 },
-    /// A reply came, but the handler never ran.
+    /// The caller received a response although the handler never ran.
     RepliedUnrun { id: u64, by: LifeId },
-    /// A request ended after its deadline and the slack.
+    /// A request missed its deadline by more than the allowed slack.
     Late { id: u64, by: LifeId, at: Duration, late: Duration },
-    /// A request never ended, although its deadline is over.
+    /// A request never completed, although its deadline has passed.
     Unanswered { id: u64, by: LifeId, deadline: Duration },
-    /// The number of further violations, which were not kept.
+    /// The number of additional violations that were not stored.
     More { count: u64 },
 }
 

@@ -1,4 +1,4 @@
-//! One test for each promise about delivery, with the text of its violation.
+//! Tests each delivery guarantee, and the message that reports its violation.
 
 use super::*;
 use proptest::prelude::*;
@@ -7,7 +7,7 @@ fn life(machine: u16) -> LifeId {
     LifeId::new(machine - 1, 0)
 }
 
-/// n1, n2 and n3 have joined, and n1 has emitted ten events.
+/// Returns a checker in which n1, n2 and n3 have joined and n1 has emitted ten events.
 fn three() -> Delivery {
     let mut delivery = Delivery::new();
     (1..=3).for_each(|machine| delivery.joined(life(machine), []));
@@ -216,7 +216,7 @@ fn many_violations_are_counted() {
 }
 
 proptest! {
-    /// Any division of a stream into runs and gaps is accepted, unless a number is missing.
+    /// Any split of an event stream into batches and gaps is accepted, unless a range is left out.
     #[test]
     fn one_missing_event_is_found(cuts in prop::collection::vec((1..5u64, any::<bool>()), 2..30), out: usize) {
         let total: u64 = cuts.iter().map(|cut| cut.0).sum();

@@ -1,18 +1,20 @@
-//! The violations that the checker of deliveries finds.
+//! Defines the violations that the delivery checker reports.
 
 use crate::check::LifeId;
 use std::fmt;
 
-/// A broken promise about the delivery of events. Its text names the machines and numbers.
+/// A violated delivery guarantee. Its `Display` output names the machines and sequence numbers involved.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 #[expect(missing_docs, reason = "the fields are named as the arguments of `Delivery`'s verbs")]
 pub enum Violation {
-    /// An event was handled that the receiver already had: handled before, restored, reported as a gap, or older than its join.
+    /// The receiver handled an event that it had already handled, restored from a snapshot or seen reported
+    /// as a gap, or that predates its join.
     Twice { receiver: LifeId, origin: LifeId, number: u64, known: u64 },
-    /// Events were skipped without a gap. `came` says whether an event followed, or a gap.
+    /// Events were skipped without a gap being reported. `came` is `true` if an event followed the skipped
+    /// range, and `false` if a gap did.
     OutOfOrder { receiver: LifeId, origin: LifeId, number: u64, after: u64, came: bool },
-    /// Events were handled, or reported as a gap, that were never emitted.
+    /// Events that were never emitted were handled or reported as a gap.
     FromNowhere { receiver: LifeId, origin: LifeId, first: u64, last: u64, emitted: u64, came: bool },
     /// A baseline or a restored state contains events that were never emitted.
     VectorFromNowhere { receiver: LifeId, origin: LifeId, last: u64, emitted: u64 },
@@ -20,23 +22,24 @@ pub enum Violation {
     GapOfKnown { receiver: LifeId, origin: LifeId, first: u64, last: u64, known: u64 },
     /// A gap was reported in a run that allows none.
     GapForbidden { receiver: LifeId, origin: LifeId, first: u64, last: u64 },
-    /// A gap ends before its start.
+    /// A gap's last sequence number is lower than its first.
     EmptyGap { receiver: LifeId, origin: LifeId, first: u64, last: u64 },
-    /// A life did something after its end.
+    /// A process was active after it had stopped.
     AfterStop { life: LifeId, what: String },
-    /// A life did something before it joined.
+    /// A process was active before it had joined.
     BeforeJoining { life: LifeId, what: String },
-    /// A life is alive at the end of the run, but never joined.
+    /// A process is alive at the end of the run but never joined.
     NeverJoined { receiver: LifeId },
-    /// A life joined twice.
+    /// A process joined twice.
     JoinedTwice { receiver: LifeId },
-    /// The number of an event does not follow on the last one of its origin.
+    /// An origin's sequence numbers are not consecutive.
     Numbered { origin: LifeId, number: u64, after: u64 },
-    /// At the end of the run, a living receiver has neither these events of a living origin nor a gap for them.
+    /// At the end of the run, a live receiver has neither handled these events from a live origin nor been
+    /// notified of a gap.
     Lost { receiver: LifeId, origin: LifeId, first: u64, last: u64 },
-    /// At the end of the run, two receivers have different events of an origin that has ended.
+    /// At the end of the run, two receivers disagree on the events of an origin that has stopped.
     Disagree { origin: LifeId, receiver: LifeId, last: u64, other: LifeId, most: u64 },
-    /// The number of further violations, which were not kept.
+    /// The number of additional violations that were not stored.
     More { count: u64 },
 }
 
@@ -52,7 +55,7 @@ impl fmt::Display for Range {
     }
 }
 
-/// All events up to a number.
+/// Formats the sequence numbers from 1 up to the given number.
 struct UpTo(u64);
 
 impl fmt::Display for UpTo {

@@ -1,4 +1,4 @@
-//! Records the operations of clients on a store.
+//! Records the operations that clients perform on a store.
 
 use super::search::{self, Answer};
 use super::verdict::{Action, Linearizability, Operation, Outcome, Violation};
@@ -8,16 +8,19 @@ use std::fmt::Display;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// The default limit of states that a check visits for each key. It takes a few seconds and about 50 MB.
+/// The default maximum number of states to explore per key. Reaching it takes a few seconds and about 50 MB.
 const STATES: usize = 500_000;
 
-/// The operations of all clients on a store, and their results. Clones share one history, so give one to each client.
+/// A history of client operations on a store, with their results. Clones share the same history, so each
+/// client can have its own clone.
 ///
-/// Record each operation when it is called and when it returns, with the virtual time of the run. If it never returns, because
-/// its client crashed or timed out, drop the value that `write`, `read` or `compare_and_set` returned: the operation may have
-/// taken place at any later time, or not at all.
+/// Record each operation when it is invoked and again when it returns, using the run's virtual time. If an
+/// operation never returns because its client crashed or timed out, drop the value returned by `write`,
+/// `read` or `compare_and_set`. The checker then assumes that the operation may have taken effect at any
+/// later time, or not at all.
 ///
-/// Keys and values are compared by their printed form. Use a different value for each write: the check is stricter and faster.
+/// Keys and values are compared by their `Display` output. Writing a distinct value each time makes the check
+/// both stricter and faster.
 ///
 /// ```
 /// use devts_sim::check::register::History;
@@ -28,12 +31,12 @@ const STATES: usize = 500_000;
 /// let write = history.write("n1", "x", 1, at(0));
 /// write.returned(at(10));
 /// let lost = history.write("n1", "x", 2, at(20));
-/// drop(lost); // its client crashed, but the write may still take place
+/// drop(lost); // the client crashed, but the write may still take effect
 /// history.read("n2", "x", at(30)).read(at(40), 1);
 /// history.read("n2", "x", at(50)).read(at(60), 2);
 /// assert!(history.check().is_linearizable());
 ///
-/// history.read("n3", "x", at(70)).read(at(80), 1); // the old value cannot return
+/// history.read("n3", "x", at(70)).read(at(80), 1); // a stale read
 /// let verdict = history.check();
 /// assert!(!verdict.is_linearizable());
 /// println!("{verdict}");
@@ -46,17 +49,17 @@ pub struct History {
 #[derive(Debug, Default)]
 struct Log {
     operations: Vec<Operation>,
-    /// Counts calls and returns, which orders those of the same time.
+    /// A logical clock that orders invocations and responses with the same timestamp.
     step: u64,
 }
 
 impl History {
-    /// Creates an empty history. No key has a value.
+    /// Creates an empty history. All keys are initially absent.
     pub fn new() -> History {
         History::default()
     }
 
-    /// Records the call of a write of `value` to `key`.
+    /// Records the start of a write of `value` to `key`.
     pub fn write(
         &self,
         client: impl Display,
@@ -67,17 +70,18 @@ impl History {
         Writing(self.call(client, key, Action::Write(Some(value.to_string())), at))
     }
 
-    /// Records the call of a removal of `key`.
+    /// Records the start of an operation that deletes `key`.
     pub fn remove(&self, client: impl Display, key: impl Display, at: Duration) -> Writing {
         Writing(self.call(client, key, Action::Write(None), at))
     }
 
-    /// Records the call of a read of `key`.
+    /// Records the start of a read of `key`.
     pub fn read(&self, client: impl Display, key: impl Display, at: Duration) -> Reading {
         Reading(self.call(client, key, Action::Read, at))
     }
 
-    /// Records the call of a compare-and-set, which sets `key` to `new` if its value is `expected`. `None` means no value.
+    /// Records the start of a compare-and-set, which sets `key` to `new` if its value is `expected`. Pass
+    /// `None` to expect that the key is absent.
     pub fn compare_and_set<V: Display>(
         &self,
         client: impl Display,
@@ -90,12 +94,12 @@ impl History {
         Comparing(self.call(client, key, Action::CompareAndSet { expected, new: new.to_string() }, at))
     }
 
-    /// The number of recorded operations.
+    /// Returns the number of recorded operations.
     pub fn len(&self) -> usize {
         self.lock().operations.len()
     }
 
-    /// Whether there are no operations.
+    /// Returns `true` if no operations have been recorded.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
@@ -105,12 +109,14 @@ impl History {
         self.check_within(STATES)
     }
 
-    /// Checks every key, and visits at most `states` states for each.
+    /// Checks every key, exploring at most `states` states per key.
     ///
-    /// If that does not suffice, the verdict is [`Undecided`](Linearizability::Undecided), which is not a pass. There are few states if
-    /// few operations overlap. Each operation that never returned, but whose value was read, can double them.
+    /// If the limit is reached, the result is [`Undecided`](Linearizability::Undecided), which must not be
+    /// treated as a pass. The number of states grows with the number of concurrent operations. Each operation
+    /// that never returned but whose value was read can double it.
     ///
-    /// The search is that of Wing and Gong (1993) with Lowe's cache of visited states (2017), as in Knossos and porcupine.
+    /// The algorithm is Wing and Gong's search (1993) with Lowe's memoization (2017), as used by Knossos and
+    /// Porcupine.
     pub fn check_within(&self, states: usize) -> Linearizability {
         let mut keys: BTreeMap<String, Vec<Operation>> = BTreeMap::new();
         for operation in
@@ -155,12 +161,12 @@ impl History {
     }
 
     fn lock(&self) -> MutexGuard<'_, Log> {
-        // A poisoned lock is ignored: no call can leave the log half changed.
+        // Poisoning can be ignored, because no method leaves the log in an inconsistent state.
         self.log.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// An operation between its call and its return.
+/// An operation that has been invoked but has not returned yet.
 #[derive(Debug)]
 struct Call {
     history: History,
@@ -179,52 +185,55 @@ impl Call {
     }
 }
 
-/// A write that has not returned. If it is dropped, it may have taken place or not.
+/// A write in flight. Dropping it records an unknown outcome: the write may or may not have taken effect.
 #[derive(Debug)]
-#[must_use = "a write that is dropped counts as one whose outcome nobody knows"]
+#[must_use = "a dropped write counts as one with an unknown outcome"]
 pub struct Writing(Call);
 
 impl Writing {
-    /// Records that the write took place.
+    /// Records that the write succeeded.
     pub fn returned(self, at: Duration) {
         self.0.ended(at, Outcome::Done);
     }
 
-    /// Records that the write was refused, and will never take place. After a timeout that is not certain: drop it instead.
+    /// Records that the write was rejected and will never take effect.
+    ///
+    /// Do not call this after a timeout, where the outcome is unknown. Drop the `Writing` instead.
     pub fn refused(self, at: Duration) {
         self.0.ended(at, Outcome::Refused);
     }
 }
 
-/// A read that has not returned. If it is dropped, it has no effect on the check.
+/// A read in flight. If it is dropped, the checker ignores the read.
 #[derive(Debug)]
-#[must_use = "a read that is dropped says nothing"]
+#[must_use = "a dropped read is ignored"]
 pub struct Reading(Call);
 
 impl Reading {
-    /// Records that the key had this value.
+    /// Records that the read returned `value`.
     pub fn read(self, at: Duration, value: impl Display) {
         self.0.ended(at, Outcome::Found(Some(value.to_string())));
     }
 
-    /// Records that the key had no value.
+    /// Records that the read found no value for the key.
     pub fn read_nothing(self, at: Duration) {
         self.0.ended(at, Outcome::Found(None));
     }
 }
 
-/// A compare-and-set that has not returned. If it is dropped, it may have taken place or not.
+/// A compare-and-set in flight. Dropping it records an unknown outcome: it may or may not have taken effect.
 #[derive(Debug)]
-#[must_use = "a compare-and-set that is dropped counts as one whose outcome nobody knows"]
+#[must_use = "a dropped compare-and-set counts as one with an unknown outcome"]
 pub struct Comparing(Call);
 
 impl Comparing {
-    /// Records the result: whether the value was the expected one, and was replaced.
+    /// Records the response. `set` is `true` if the expected value matched and was replaced.
     pub fn returned(self, at: Duration, set: bool) {
         self.0.ended(at, Outcome::Compared(set));
     }
 
-    /// Records that the operation was refused, and will never take place. The value remains unknown.
+    /// Records that the operation was rejected and will never take effect. This implies nothing about the
+    /// key's value.
     pub fn refused(self, at: Duration) {
         self.0.ended(at, Outcome::Refused);
     }

@@ -1,23 +1,25 @@
-//! Searches for an order of operations that explains all results of one key (Wing and Gong, with Lowe's cache).
+//! Searches for a linearization of the operations on one key, using Wing and Gong's backtracking algorithm
+//! with Lowe's memoization.
 
 use super::verdict::{Action, Operation, Outcome};
 use crate::Rng;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// A value of the key. 0 means no value.
+/// An interned value of the key. 0 means that the key is absent.
 pub(super) type Value = u32;
 
-/// A time, and the place in the record.
+/// A timestamp, with the history's logical clock as a tiebreaker.
 type Moment = (Duration, u64);
 
-/// An operation that must or can be in the order.
+/// An operation to be linearized.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Call {
     pub(super) place: usize,
     pub(super) effect: Effect,
     called: Moment,
-    /// `None` if it never returned. It can take place at any time after its call then, or not at all.
+    /// `None` if the operation never returned. It may then take effect at any time after its invocation, or
+    /// not at all.
     returned: Option<Moment>,
 }
 
@@ -29,12 +31,13 @@ pub(super) enum Effect {
         expected: Value,
         new: Value,
     },
-    /// A compare-and-set that found another value.
+    /// A compare-and-set that failed because the key did not have this value.
     Differs(Value),
 }
 
 impl Effect {
-    /// The value after this operation, or `None` if it cannot take place now.
+    /// Returns the key's value after this operation, or `None` if the operation's result is inconsistent with
+    /// `value`.
     fn apply(self, value: Value) -> Option<Value> {
         match self {
             Effect::Read(found) => (found == value).then_some(value),
@@ -44,22 +47,23 @@ impl Effect {
         }
     }
 
-    /// Whether it changes nothing. If possible now, it can take place at once.
+    /// Returns whether the operation leaves the value unchanged. Such an operation can be linearized as soon
+    /// as it is consistent, without trying alternatives.
     pub(super) fn only_looks(self) -> bool {
         matches!(self, Effect::Read(_) | Effect::Differs(_))
     }
 }
 
-/// Whether an order exists.
+/// Whether a linearization exists.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Answer {
     Yes,
     No,
-    /// The limit of states did not suffice.
+    /// The search reached the state limit.
     Unknown,
 }
 
-/// Numbers the values of a key.
+/// Interns the values of a key as small integers.
 struct Values<'a>(BTreeMap<Option<&'a str>, Value>);
 
 impl<'a> Values<'a> {
@@ -73,7 +77,7 @@ impl<'a> Values<'a> {
     }
 }
 
-/// The operations of one key, without reads that never returned.
+/// Converts the operations on one key for the search, dropping reads that never returned.
 pub(super) fn calls(operations: &[Operation]) -> Vec<Call> {
     let mut values = Values(BTreeMap::from([(None, 0)]));
     let mut calls = Vec::new();
@@ -95,45 +99,46 @@ pub(super) fn calls(operations: &[Operation]) -> Vec<Call> {
     calls
 }
 
-/// Searches for an order, and subtracts the visited states from `states`.
+/// Searches for a linearization, and subtracts the number of explored states from the budget `states`.
 pub(super) fn search(calls: &[Call], states: &mut usize) -> Answer {
     Search::new(calls).run(states)
 }
 
-/// The head of the list of operations that returned, sorted by their calls and returns.
+/// The sentinel node of the list of completed operations, whose invocations and responses are sorted by time.
 const CERTAIN: usize = 0;
-/// The head of the list of operations that never returned, sorted by their calls.
+/// The sentinel node of the list of operations that never returned, sorted by invocation time.
 const POSSIBLE: usize = 1;
 
 struct Search<'a> {
     calls: &'a [Call],
-    /// Two linked lists of the operations that are not in the order yet. See `node`.
+    /// Two circular doubly linked lists of the operations that have not been linearized yet. See `node` for
+    /// the indexing.
     next: Vec<usize>,
     previous: Vec<usize>,
-    /// A random number for each call. Combined they identify the set of calls in the order.
+    /// A random number for each call. Their XOR identifies the set of linearized calls (Zobrist hashing).
     marks: Vec<u128>,
-    /// Sets of calls and the resulting value from which the search failed.
+    /// The states explored so far, each a set of linearized calls and the resulting value.
     visited: BTreeSet<(u128, Value)>,
     order: Vec<Taken>,
     set: u128,
     value: Value,
-    /// The number of returned operations that are not in the order yet.
+    /// The number of completed operations that have not been linearized yet.
     missing: usize,
-    /// The earliest return of these.
+    /// The earliest response among those operations. Only a call invoked before it can be linearized next.
     bound: Option<Moment>,
-    /// Whether a compare-and-set never returned. It reads as well as writes.
+    /// Whether any compare-and-set never returned. Unlike a plain write, it can also observe a value.
     possible_sets: bool,
 }
 
-/// A call in the order.
+/// An entry of the partial linearization, with what is needed to undo it.
 struct Taken {
     call: usize,
     before: Value,
-    /// Whether it was the only choice.
+    /// Whether the call was linearized without trying alternatives, so that backtracking skips it.
     forced: bool,
 }
 
-/// The list node of a call. The next one belongs to its return.
+/// Returns the list node for a call's invocation. The node for its response has the next index.
 fn node(call: usize) -> usize {
     2 + 2 * call
 }
@@ -214,7 +219,8 @@ impl<'a> Search<'a> {
         Answer::Yes
     }
 
-    /// The first possible next call from this node on: first returned operations, then the others.
+    /// Returns the first candidate for the next call, starting at `node`. Completed operations are tried
+    /// before those that never returned.
     fn choice(&self, node: usize) -> Option<usize> {
         let node = if node == CERTAIN || is_return(node) { self.next[POSSIBLE] } else { node };
         (node > POSSIBLE && self.bound.is_some_and(|bound| self.call(node).called < bound)).then_some(node)
@@ -228,18 +234,18 @@ impl<'a> Search<'a> {
         (node != CERTAIN).then(|| self.call(node).returned).flatten()
     }
 
-    /// All possible next calls.
+    /// Returns all calls that could be linearized next.
     fn choices(&self) -> impl Iterator<Item = usize> + '_ {
         let first = self.choice(self.next[CERTAIN]);
         std::iter::successors(first, |node| self.choice(self.next[*node])).map(|node| (node - 2) / 2)
     }
 
-    /// The possible next calls that have returned.
+    /// Returns the completed calls that could be linearized next.
     fn certain_choices(&self) -> impl Iterator<Item = usize> + '_ {
         self.choices().take_while(|call| self.calls[*call].returned.is_some())
     }
 
-    /// A possible next call that changes nothing. It can be taken at once.
+    /// Returns a read-only candidate that is consistent with the current value, if there is one.
     fn looking(&self) -> Option<usize> {
         let looks = |call: &usize| {
             let effect = self.calls[*call].effect;
@@ -248,9 +254,10 @@ impl<'a> Search<'a> {
         self.certain_choices().find(looks)
     }
 
-    /// The value after this call, if it can be next.
+    /// Returns the value after `call`, or `None` if the call cannot or need not be linearized next.
     ///
-    /// An operation that never returned is only useful if another one sees its value directly afterwards.
+    /// An operation that never returned is worth linearizing only if another candidate observes its value
+    /// immediately afterwards.
     fn useful(&self, call: usize) -> Option<Value> {
         let value = self.calls[call].effect.apply(self.value)?;
         let sees = |other: usize| match self.calls[other].effect {
@@ -273,7 +280,7 @@ impl<'a> Search<'a> {
         self.bound = self.first_return();
     }
 
-    /// Goes back to the last choice.
+    /// Backtracks to the latest choice point and returns the call that was chosen there.
     fn take_back(&mut self) -> Option<usize> {
         loop {
             let Taken { call, before, forced } = self.order.pop()?;
@@ -289,7 +296,8 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// Removes a node from its list. A return that is in no list is its own neighbour.
+    /// Removes a node from its list. The response node of a call that never returned links to itself, so
+    /// unlinking it is a no-op.
     fn unlink(&mut self, node: usize) {
         let (previous, next) = (self.previous[node], self.next[node]);
         (self.next[previous], self.previous[next]) = (next, previous);

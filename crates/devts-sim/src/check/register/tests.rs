@@ -1,4 +1,5 @@
-//! Linearizable and other histories, their texts, and a comparison with a search that tries every order.
+//! Tests the checker on linearizable and non-linearizable histories, and compares it with a brute-force
+//! search.
 
 use super::search::{Answer, Call, Effect, calls, search};
 use super::*;
@@ -9,7 +10,7 @@ fn at(millis: u64) -> Duration {
     Duration::from_millis(millis)
 }
 
-/// Short forms of `write` and `read` for one key.
+/// A history of a single key, with shorthand methods for recording operations.
 struct Story(History);
 
 impl Story {
@@ -214,7 +215,7 @@ fn a_long_history_with_many_lost_writes_is_checked() {
     assert!(text.lines().count() < 10, "{text}");
 }
 
-// ---- against every order ---------------------------------------------------------------------------------------
+// ---- comparison with a brute-force search ----
 
 #[derive(Clone, Debug)]
 struct Drawn {
@@ -235,7 +236,8 @@ fn drawn() -> impl Strategy<Value = Drawn> {
     })
 }
 
-/// Value 0 means no value. Moments differ by their place, as in a real record.
+/// Builds an operation from generated parameters. Value 0 means that the key is absent, and `place` breaks
+/// timestamp ties as in a real history.
 fn operation(place: usize, drawn: &Drawn) -> Operation {
     let value = |value: u64| (value > 0).then(|| value.to_string());
     let compare = Action::CompareAndSet { expected: value(drawn.value), new: (drawn.other + 1).to_string() };
@@ -253,7 +255,7 @@ fn operation(place: usize, drawn: &Drawn) -> Operation {
     Operation { client, key, action, called: at(drawn.called), returned, outcome, steps }
 }
 
-/// Whether some order of the remaining operations explains their results.
+/// Returns whether any order of the remaining operations explains their results, by trying every order.
 fn any_order(operations: &[Operation], rest: &[usize], value: Option<&str>) -> bool {
     let certain = |place: &usize| operations[*place].returned.is_some();
     if !rest.iter().any(certain) {

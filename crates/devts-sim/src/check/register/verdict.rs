@@ -1,4 +1,4 @@
-//! The result of checking a history.
+//! Defines the result of a linearizability check and formats counterexamples.
 
 use std::fmt;
 use std::time::Duration;
@@ -12,7 +12,7 @@ pub enum Action {
     Read,
     /// Sets the key to `new` if its value is `expected`.
     CompareAndSet {
-        /// The expected value. `None` means no value.
+        /// The expected value, or `None` to expect that the key is absent.
         expected: Option<String>,
         /// The new value.
         new: String,
@@ -22,59 +22,61 @@ pub enum Action {
 /// The result of an operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// It never returned. It took place at some later time, or not at all.
+    /// The operation never returned. It may have taken effect at any time after its invocation, or not at
+    /// all.
     Unknown,
-    /// The write took place.
+    /// The write succeeded.
     Done,
-    /// The read found this value.
+    /// The read returned this value.
     Found(Option<String>),
-    /// Whether the compare-and-set found the expected value.
+    /// The compare-and-set completed. The flag is `true` if the expected value matched.
     Compared(bool),
-    /// It did not take place.
+    /// The operation was rejected and had no effect.
     Refused,
 }
 
-/// An operation of a client.
+/// A recorded client operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Operation {
-    /// The client that called it.
+    /// The client that invoked the operation.
     pub client: String,
     /// The key.
     pub key: String,
     /// The kind of operation.
     pub action: Action,
-    /// The time of the call.
+    /// The time of the invocation.
     pub called: Duration,
-    /// The time of the return, if it returned.
+    /// The time of the response, or `None` if the operation never returned.
     pub returned: Option<Duration>,
     /// The result.
     pub outcome: Outcome,
-    /// The places of call and return in the record.
+    /// The logical times of the invocation and the response, which break timestamp ties.
     pub(super) steps: (u64, u64),
 }
 
 /// Whether a history is linearizable.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[must_use = "a verdict is to be looked at"]
+#[must_use = "the check only has an effect if its result is inspected"]
 pub enum Linearizability {
     /// All keys are linearizable.
     Linearizable,
     /// A key is not linearizable.
     Violated(Violation),
-    /// The limit of states did not suffice for this key, and no violation was found. This is not a pass.
+    /// The search reached the state limit for a key without finding a violation. This must not be treated as
+    /// a pass.
     Undecided {
         /// The key.
         key: String,
-        /// The number of its operations.
+        /// The number of operations on the key.
         operations: usize,
-        /// The number of visited states.
+        /// The number of states explored.
         states: usize,
     },
 }
 
-/// Operations on one key that fit no order, reduced to the fewest that still show it.
+/// A minimized set of operations on one key that cannot be linearized.
 ///
-/// It prints as a table:
+/// It is displayed as a table:
 ///
 /// ```text
 /// key "x" is not linearizable: these 3 operations, 0.000s to 0.060s, fit no order
@@ -86,12 +88,13 @@ pub enum Linearizability {
 pub struct Violation {
     /// The key.
     pub key: String,
-    /// The operations, sorted by their calls.
+    /// The operations, in order of invocation.
     pub operations: Vec<Operation>,
 }
 
 impl Linearizability {
-    /// Whether all keys are linearizable. False also for [`Undecided`](Linearizability::Undecided).
+    /// Returns `true` if all keys are linearizable. Returns `false` for
+    /// [`Undecided`](Linearizability::Undecided).
     pub fn is_linearizable(&self) -> bool {
         matches!(self, Linearizability::Linearizable)
     }

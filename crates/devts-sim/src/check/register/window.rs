@@ -1,12 +1,13 @@
-//! Reduces a violation to the fewest operations that still show it.
+//! Minimizes a non-linearizable history to a small counterexample.
 
 use super::search::{Answer, Call, Effect, Value, search};
 use std::collections::BTreeSet;
 
-/// How many times the states of the check can be spent on the reduction.
+/// The state budget for minimization, as a multiple of the budget for the check itself.
 const EFFORT: usize = 8;
 
-/// Removes calls, the latest first, as long as the rest fits no order. Returns the places of the rest.
+/// Removes chunks of calls, latest first, as long as the remaining calls are still not linearizable. Returns
+/// the indexes of the remaining operations.
 pub(super) fn shortest(calls: &[Call], states: usize) -> Vec<usize> {
     let mut states = states.saturating_mul(EFFORT);
     let mut rest = calls.to_vec();
@@ -29,12 +30,15 @@ pub(super) fn shortest(calls: &[Call], states: usize) -> Vec<usize> {
     }
 }
 
-/// Removes the calls from `start` to `end` that no other call depends on: reads, and writes of values that no other call saw.
+/// Removes the calls in `start..end` that no other call depends on: reads, and writes whose value no
+/// remaining call observed.
 fn without(calls: &[Call], start: usize, end: usize) -> Vec<Call> {
     let inside = |place: usize| (start..end).contains(&place);
     let goes = |place: usize, call: &Call| inside(place) && call.effect.only_looks();
     let looks_away =
         |(place, call): (usize, &Call)| matches!(call.effect, Effect::Differs(_)) && !goes(place, call);
+    // A failed compare-and-set does not reveal which value it observed, so it could depend on any write.
+    // While one remains, only read-only calls are removed.
     if calls.iter().enumerate().any(looks_away) {
         return keep(calls, |place, call| !goes(place, call));
     }
@@ -57,7 +61,7 @@ fn keep(calls: &[Call], keeps: impl Fn(usize, &Call) -> bool) -> Vec<Call> {
     calls.iter().enumerate().filter(|(place, call)| keeps(*place, call)).map(|(_, call)| *call).collect()
 }
 
-/// The value that a call found.
+/// Returns the value that a call observed, if it is known.
 fn sees(call: &Call) -> Option<Value> {
     match call.effect {
         Effect::Read(value) | Effect::Set { expected: value, .. } => Some(value),

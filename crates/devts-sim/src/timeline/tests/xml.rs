@@ -1,8 +1,8 @@
-//! A small SVG parser for the tests. It panics if the file is not well-formed, or something is outside of the view box.
+//! A minimal SVG parser for tests. It panics if the document is malformed or draws outside of its view box.
 
 use std::collections::BTreeMap;
 
-/// The content of the file.
+/// A summary of the parsed document.
 #[derive(Default)]
 pub(super) struct Found {
     pub(super) elements: usize,
@@ -108,7 +108,7 @@ fn attributes(mut text: &str) -> BTreeMap<String, String> {
     attributes
 }
 
-/// All points of a path. Supports only the commands that the timeline uses.
+/// Returns the points of a path. Only the commands that the timeline uses are supported.
 fn points(d: &str) -> Vec<(f64, f64)> {
     let (mut x, mut y, mut points) = (0.0, 0.0, Vec::new());
     let starts: Vec<usize> =

@@ -1,4 +1,4 @@
-//! The processes of a simulated cluster: each runs a node from its start to its end, and may be followed by another one.
+//! Supervises the processes of a simulated cluster: runs each node until it exits, and restarts it if needed.
 
 use super::{Inner, PORT, SimCluster, State};
 use crate::node_core::turn;
@@ -15,30 +15,31 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, TryLockError, Weak};
 use std::time::Duration;
 
-/// How long a node waits before it tries to join again, as under a supervisor.
-const RETRY: Duration = Duration::from_secs(1);
+/// The delay before a failed node is restarted.
+const RESTART_DELAY: Duration = Duration::from_secs(1);
 
 impl<N: Node> Inner<N> {
-    /// Records that this process has ended, unless another one has been started since.
+    /// Marks the node as down, unless a newer process has already started on its machine.
     fn ended(&self, place: &Place) {
         if lock(&self.slots)[place.node].start == place.start {
             self.down(place.node);
         }
     }
 
-    /// The node on a machine. Others can belong to clients, or to another cluster.
+    /// Returns the index of the node on `machine`, or `None` if the machine belongs to a client or to another
+    /// cluster.
     pub(super) fn node_on(&self, machine: MachineId) -> Option<usize> {
         lock(&self.slots).iter().position(|slot| slot.machine.id() == machine)
     }
 
-    /// Records that no process runs on this machine.
+    /// Marks `node` as down and notifies the `after_turn` callbacks.
     pub(super) fn down(&self, node: usize) {
-        let (was, observer) = {
+        let (previous, observer) = {
             let mut slots = lock(&self.slots);
             let slot = &mut slots[node];
             (std::mem::replace(&mut slot.state, State::Down), slot.observer.take())
         };
-        drop(was);
+        drop(previous);
         if let Some(observer) = observer {
             observer.close();
             lock(&self.ended).push(node);
@@ -48,7 +49,10 @@ impl<N: Node> Inner<N> {
         }
     }
 
-    /// Tells the observers which processes have ended. Returns `false` inside of an observer, which reports them when it returns.
+    /// Reports the queued process exits to the `after_turn` callbacks.
+    ///
+    /// Returns `false` without doing so when called from inside a callback. In that case `call_observers`
+    /// reports the exits once the callback has returned.
     fn report_ended(&self) -> bool {
         let mut observers = match self.after_turn.try_lock() {
             Ok(observers) => observers,
@@ -61,13 +65,15 @@ impl<N: Node> Inner<N> {
         true
     }
 
-    /// The node's builder, set up for this machine and its observer.
+    /// Creates the node's builder and attaches it to its machine and observer. Returns `None` if the user's
+    /// closure panics.
     fn builder(self: &Arc<Self>, place: &Place, observer: &Arc<ProcessObserver>) -> Option<Builder<N>> {
         let made = catch_unwind(AssertUnwindSafe(|| (lock(&self.make))(place)));
         let builder = match made {
             Ok(builder) => builder,
             Err(panic) => {
-                // Known already, with its place in the code, if this run captures panics.
+                // If this run captures panics, `panicked` has already recorded this one with its source
+                // location.
                 if !self.recorder.panicked() && !self.recorder.allowed().panics {
                     self.recorder.fail(Broken::Panicked { text: turn::text(&*panic) });
                 }
@@ -85,58 +91,64 @@ impl<N: Node> Inner<N> {
         Some(builder)
     }
 
-    /// Whether this process has not ended, by its machine and the number of its start.
+    /// Returns whether the process identified by node index and start number is still alive.
     fn is_alive(&self, (node, start): (usize, u16)) -> bool {
         let slot = &lock(&self.slots)[node];
         slot.start == start && slot.observer.is_some()
     }
 
-    /// Calls the observers after a turn. A killed process finishes the turns that it has begun, and nobody sees them.
+    /// Calls the `after_turn` callbacks and checks the invariants.
+    ///
+    /// A killed process still finishes the turns that it has started. Those turns are not observed.
     fn call_observers(&self, (node, start): (usize, u16), seen: &N) {
         if !self.is_alive((node, start)) {
             return;
         }
         let after_turn =
             || lock(&self.after_turn).iter_mut().for_each(|call_observers| call_observers(node, Some(seen)));
-        let _ = catch_unwind(AssertUnwindSafe(after_turn)); // the panic is recorded, and read next
+        // The panic hook records a panic here, and `check_invariants` picks it up below.
+        let _ = catch_unwind(AssertUnwindSafe(after_turn));
         self.report_ended();
         self.recorder.check_invariants();
     }
 
-    fn entered(&self, place: &Place, observer: &ProcessObserver, handle: &NodeHandle<N>) {
+    fn mark_running(&self, place: &Place, observer: &ProcessObserver, handle: &NodeHandle<N>) {
         let Some(life) = observer.life() else { return };
         lock(&self.slots)[place.node].state = State::Running { handle: handle.clone(), life };
         self.recorder.check_invariants();
     }
 
-    /// Whether a node that stopped or could not join starts again. `passes` is the answer without a rule of the test.
-    fn restarts(&self, place: &Place, error: impl Into<Error>, passes: bool) -> bool {
+    /// Decides whether to restart a node that stopped or failed to join.
+    ///
+    /// Without a custom restart policy, the node restarts if the error `is_transient`. Any other error fails
+    /// the run.
+    fn should_restart(&self, place: &Place, error: impl Into<Error>, is_transient: bool) -> bool {
         let error = error.into();
         if let Some(restart_if) = &mut *lock(&self.restart_if) {
             return restart_if(place.node, &error);
         }
-        if !self.recorder.panicked() && !passes {
+        if !self.recorder.panicked() && !is_transient {
             self.recorder.fail(Broken::Node { node: place.node, error: error.line() });
         }
-        passes
+        is_transient
     }
 }
 
-/// Runs a node from start to end. Starts it again if [`Inner::restarts`] says so.
+/// Runs a node until it exits, then restarts it if [`Inner::should_restart`] says so.
 pub(super) async fn supervise<N: Node>(inner: Weak<Inner<N>>, place: Place, observer: Arc<ProcessObserver>) {
     let restart = run_process(&inner, &place, &observer).await;
     if let Some(inner) = inner.upgrade() {
         inner.ended(&place);
     }
     if restart {
-        place.machine.sleep(RETRY).await;
+        place.machine.sleep(RESTART_DELAY).await;
         if let Some(inner) = inner.upgrade() {
             SimCluster(inner).launch(place.node);
         }
     }
 }
 
-/// Runs one life. Returns whether another should follow.
+/// Runs one incarnation of a node. Returns whether the node should be restarted.
 async fn run_process<N: Node>(
     inner: &Weak<Inner<N>>,
     place: &Place,
@@ -145,32 +157,32 @@ async fn run_process<N: Node>(
     let builder = inner.upgrade().and_then(|inner| inner.builder(place, observer));
     let Some(builder) = builder else { return false };
     let joined = AssertUnwindSafe(builder.into_future()).catch_unwind().await;
-    let Some(here) = inner.upgrade() else { return false };
+    let Some(cluster) = inner.upgrade() else { return false };
     let handle = match joined {
         Ok(Ok(handle)) => handle,
         Ok(Err(error)) => {
-            let passes = error.is_retryable() || matches!(error, JoinError::Stopped);
-            return here.restarts(place, error, passes);
+            let is_transient = error.is_retryable() || matches!(error, JoinError::Stopped);
+            return cluster.should_restart(place, error, is_transient);
         }
-        Err(_) => return here.restarts(place, Error::msg("its start panicked"), false),
+        Err(_) => return cluster.should_restart(place, Error::msg("its start panicked"), false),
     };
-    here.entered(place, observer, &handle);
-    drop(here);
+    cluster.mark_running(place, observer, &handle);
+    drop(cluster);
     let stopped = handle.stopped().await;
-    let Some(here) = inner.upgrade() else { return false };
+    let Some(cluster) = inner.upgrade() else { return false };
     match stopped {
         Ok(()) | Err(StopError::TurnsDropped) => false,
         // A node that catches a panic in user code reports it this way.
-        Err(StopError::Failed { .. }) if here.recorder.allowed().panics => false,
+        Err(StopError::Failed { .. }) if cluster.recorder.allowed().panics => false,
         Err(error) => {
-            let passes = matches!(
+            let is_transient = matches!(
                 error,
                 StopError::DuplicateId { .. }
                     | StopError::ClockSetBack
                     | StopError::Minority { .. }
-                    | StopError::Data { .. } // a test has let a sync fail
+                    | StopError::Data { .. } // the test injected an fsync failure
             );
-            here.restarts(place, error, passes)
+            cluster.should_restart(place, error, is_transient)
         }
     }
 }
