@@ -1,10 +1,10 @@
-//! The performance targets, and whether they are met.
+//! Defines the performance targets and checks the results against them.
 
 use crate::idle::Idle;
 use crate::pair::{IN_FLIGHT, MAX_IN_FLIGHT};
 use crate::rounds::Cell;
 
-/// One target.
+/// A performance target and the measured result.
 #[derive(Debug)]
 pub(crate) struct Bar {
     pub(crate) what: String,
@@ -13,13 +13,13 @@ pub(crate) struct Bar {
     pub(crate) holds: bool,
 }
 
-/// The limit of allocations per event at which they count as those of a batch. A batch has thousands of the smallest
-/// events, and sixteen of 4 KiB. Allocations of the event type itself do not count.
+/// Returns the number of extra allocations per event that can be attributed to per-batch work. A batch holds
+/// thousands of 16 B events, or sixteen 4 KiB events.
 fn no_allocation(size: usize) -> f64 {
     if size == 16 { 0.01 } else { 0.5 }
 }
 
-/// The results for all targets, in order.
+/// Evaluates all targets.
 pub(crate) fn bars(cells: &[Cell], fans: &[Cell], idle: &[Idle]) -> Vec<Bar> {
     let mut bars = Vec::new();
     bars.extend(cells.iter().map(one_way));
@@ -69,7 +69,8 @@ fn echo_many(cell: &Cell) -> Bar {
 }
 
 fn allocations(cell: &Cell) -> Bar {
-    // Above 16 B the event type owns its body, which is one allocation at each end, also without devts.
+    // Events larger than 16 B own their body, which costs one allocation at each end even without devts.
+    // Subtract the baseline's allocations to exclude it.
     let extra = [0, 1].map(|end| {
         let [raw, devts] = cell.medians(|sample| sample.allocations[end]);
         (devts - raw).max(0.0)

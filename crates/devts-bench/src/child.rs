@@ -1,5 +1,5 @@
-//! The child processes of a run, started with hidden arguments: a receiver that prints its port, an emitter that prints
-//! its sample, and an idle node.
+//! Implements the benchmark's child processes, which are selected by undocumented arguments: a receiver that
+//! prints its port, an emitter that prints its sample, and an idle node.
 
 use crate::core::{self, End};
 use crate::host::Host;
@@ -14,10 +14,10 @@ use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The first argument of a child process.
+/// The subcommand that starts a child process.
 pub(crate) const WORD: &str = "child";
 
-/// The transport of the events.
+/// The transport being measured.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Way {
     Raw,
@@ -31,7 +31,7 @@ pub(crate) enum Way {
 /// The role of a child process.
 #[derive(Clone, Debug)]
 pub(crate) enum Role {
-    /// The receivers are numbered from 0. All others join through the port of the first.
+    /// A receiver. Receivers are numbered from 0, and the others join through the port of receiver 0.
     Receive {
         way: Way,
         size: usize,
@@ -39,7 +39,7 @@ pub(crate) enum Role {
         port: Option<u16>,
         pinned: bool,
     },
-    /// `ports` lists all receivers.
+    /// The emitter. `ports` lists the ports of all receivers.
     Emit {
         way: Way,
         ports: Vec<u16>,
@@ -51,7 +51,7 @@ pub(crate) enum Role {
     },
 }
 
-/// The arguments for a child process.
+/// Returns the command-line arguments that start a child process in this role.
 pub(crate) fn arguments(host: Host, role: Role) -> Vec<String> {
     [WORD.to_owned(), host.to_string()]
         .into_iter()
@@ -59,7 +59,7 @@ pub(crate) fn arguments(host: Host, role: Role) -> Vec<String> {
         .collect()
 }
 
-/// Runs a child process. It ends with its parent at the latest.
+/// Runs a child process until it finishes or its parent exits.
 pub(crate) fn run(arguments: &[String]) -> Result {
     let (host, role) = arguments.split_first().ok_or("no host")?;
     let role: Role = role.join(" ").parse()?;
@@ -72,10 +72,10 @@ pub(crate) fn run(arguments: &[String]) -> Result {
     host.parse::<Host>()?.run(move |host| play(host, role))
 }
 
-/// Ends this process when its parent ends.
+/// Makes this process exit when its parent does.
 fn end_with_parent() -> Result {
     std::thread::Builder::new().stack_size(64 << 10).spawn(|| {
-        // The parent writes nothing, so this read returns when the parent ends.
+        // The parent never writes to stdin, so this read only returns when the parent exits.
         let _ = std::io::stdin().read(&mut [0]);
         std::process::exit(0)
     })?;
@@ -124,12 +124,12 @@ async fn emit<E: Payload>(host: Arc<dyn Runtime>, way: Way, ports: &[u16], load:
     Ok(())
 }
 
-/// Runs an idle node and prints its port. If it is measured, also prints its processor time in ms per second, its
-/// memory, and the part of it without a file behind.
+/// Runs an idle node and prints its port. If `watch` is nonzero, also prints the node's CPU time in ms per
+/// second, its resident memory, and its anonymous resident memory.
 async fn idle(host: Arc<dyn Runtime>, port: Option<u16>, watch: Duration) -> Result {
     let _node = cluster::idle(port, |port| println!("{port}")).await?;
     if !watch.is_zero() {
-        // The work of the join has ended by then.
+        // Wait for the activity caused by the join to die down.
         host.sleep(Duration::from_secs(2)).await;
         let start = meter::cpu();
         host.sleep(watch).await;

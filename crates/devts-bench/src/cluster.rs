@@ -1,4 +1,5 @@
-//! The measured devts nodes with default settings: an emitter, and receivers that count events and answer requests.
+//! Implements the devts side of the benchmark, with default settings: an emitter, and receivers that count
+//! events and respond to requests.
 
 use crate::Result;
 use crate::meter::{Meter, Used};
@@ -8,7 +9,7 @@ use devts::{Builder, Context, Event, Keyring, Node, NodeHandle, NodeId};
 use futures_util::future::try_join_all;
 use serde::{Deserialize, Serialize};
 
-/// Announces the number of the next events.
+/// Announces how many events will follow.
 #[derive(Debug, Serialize, Deserialize, Event)]
 #[event("bench.begin")]
 struct Begin {
@@ -22,7 +23,7 @@ struct Done {
     used: Used,
 }
 
-/// Counts events and answers requests.
+/// A node that counts events and responds to requests.
 #[derive(Debug)]
 struct Receiver {
     size: usize,
@@ -75,7 +76,7 @@ impl Node for Receiver {
     }
 }
 
-/// Waits for the reports of the receivers.
+/// A node that collects the receivers' reports.
 #[derive(Debug)]
 struct Emitter {
     done: async_channel::Sender<Used>,
@@ -89,13 +90,13 @@ impl Node for Emitter {
     }
 }
 
-/// Sets a constant cluster key, or plaintext.
+/// Enables TLS with a fixed cluster key if `secured` is set.
 fn secure<N: Node>(node: Builder<N>, secured: bool) -> Result<Builder<N>> {
     let key = format!("devtskey1_{}8a9136aa", "00".repeat(32)); // with its checksum
     Ok(if secured { node.security(key.parse::<Keyring>()?) } else { node })
 }
 
-/// Runs a receiver until its process ends. Without a port it starts a cluster.
+/// Runs a receiver until the process exits. If `port` is `None`, it starts a new cluster.
 pub(crate) async fn serve(
     port: Option<u16>,
     size: usize,
@@ -113,14 +114,14 @@ pub(crate) struct Idle {
     _node: NodeHandle<Receiver>,
 }
 
-/// Starts an idle node. Without a port it starts a cluster.
+/// Starts an idle node. If `port` is `None`, it starts a new cluster.
 pub(crate) async fn idle(port: Option<u16>, started: impl FnOnce(u16)) -> Result<Idle> {
     let node = devts::join(port, Receiver::new(16)).await?;
     started(node.address().port());
     Ok(Idle { _node: node })
 }
 
-/// The emitter.
+/// The emitter's side of the devts benchmark.
 #[derive(Debug)]
 pub(crate) struct DevtsClient {
     node: NodeHandle<Emitter>,
@@ -130,7 +131,7 @@ pub(crate) struct DevtsClient {
 }
 
 impl DevtsClient {
-    /// Joins through this port, and waits until the cluster has this many receivers.
+    /// Joins through `port` and waits until all receivers are in the view.
     pub(crate) async fn join(port: u16, receivers: usize, size: usize, secured: bool) -> Result<DevtsClient> {
         let (sender, done) = async_channel::bounded(receivers);
         let node = secure(devts::join(port, Emitter { done: sender }), secured)?.must_join().await?;
@@ -147,7 +148,7 @@ impl DevtsClient {
         Ok(DevtsClient { receivers, node, done, size })
     }
 
-    /// Makes every [`IN_FLIGHT`]th request from `first` on, one after the other.
+    /// Sequentially issues every [`IN_FLIGHT`]th request, starting at `first`.
     async fn ask_in_turn<E: Payload>(&self, event: &E, first: u64, count: u64) -> Result {
         for number in (first..count).step_by(IN_FLIGHT as usize) {
             let answer = self.node.request(self.receivers[0], event.numbered(number).ask()).await?;
@@ -172,7 +173,7 @@ impl<E: Payload> Client<E> for DevtsClient {
     }
 
     async fn begin_echo(&mut self, _: u64) -> Result {
-        // The receiver always answers requests.
+        // The receiver needs no announcement to respond to requests.
         Ok(())
     }
 

@@ -1,15 +1,17 @@
-//! Binds processes to processor cores. The emitter has a core of its own, and the receivers share the others. Otherwise
-//! the scheduler would sometimes put both on one core, which changes a result by a factor of two.
+//! Pins processes to CPU cores. The emitter gets its own core and the receivers share the rest. Without
+//! pinning, the scheduler sometimes puts both on one core, which changes the result by a factor of two.
 
-/// The emitter, or a receiver by its number from 0.
+/// The emitter, or the receiver with the given index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum End {
     Emitter,
     Receiver(usize),
 }
 
-/// Binds this process to one of its cores: the emitter to the first, receivers to the others, from the last. Call it
-/// before the process starts threads. Has no effect with a single core, or if the system does not support it.
+/// Pins this process to one of its allowed cores. The emitter gets the first core, and receivers get the
+/// other cores round-robin, starting from the last.
+///
+/// Call this before spawning threads. It has no effect on a single core or on systems other than Linux.
 pub(crate) fn keep(end: End) -> crate::Result {
     #[cfg(target_os = "linux")]
     {

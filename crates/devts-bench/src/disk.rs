@@ -1,6 +1,6 @@
-//! Measures a `Kv` that keeps its map on disk: puts of many tasks at once, and how long a start with a large map takes.
+//! Measures a persistent `Kv`: its throughput under concurrent puts, and its startup time with a large map.
 //!
-//! The rate of syncs of a disk varies, so it is measured in turn with the puts.
+//! A disk's fsync rate varies over time, so it is measured in alternation with the puts.
 
 use crate::Result;
 use crate::host::Host;
@@ -16,19 +16,22 @@ use std::process::Command;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// The first argument of these measurements.
+/// The subcommand for this benchmark.
 pub(crate) const WORD: &str = "disk";
 
 const ROUNDS: usize = 5;
-/// How long syncs and puts are counted in each round.
+/// How long fsyncs and puts are each measured per round.
 const TIME: Duration = Duration::from_secs(2);
 const TASKS: usize = 2048;
 const VALUE: usize = 128;
-/// The map of the measured starts. It is written in events of `BATCH` entries.
+/// The size of the map for the startup measurement. It is written in batches of `BATCH` entries.
 const ENTRIES: usize = 1_000_000;
 const BATCH: usize = 100;
 
-/// `disk DIRECTORY`, or `disk DIRECTORY fill HOW` in the process that writes the map: it `stop`s its node, or ends without that.
+/// Runs `disk DIRECTORY`.
+///
+/// The child process that writes the map is started as `disk DIRECTORY fill HOW`. It stops its node
+/// gracefully if `HOW` is `stop`, and exits abruptly otherwise.
 pub(crate) fn run(arguments: &[String]) -> Result {
     let (directory, rest) = arguments.split_first().ok_or("disk takes a directory, see --help")?;
     let (directory, fill) = (PathBuf::from(directory), rest.get(1).cloned());
@@ -39,7 +42,7 @@ pub(crate) fn run(arguments: &[String]) -> Result {
 }
 
 fn kv(runtime: &Arc<dyn Runtime>, directory: &Path) -> Builder<Kv> {
-    // A stop ends only when the whole map is stored.
+    // Stopping waits until the whole map is persisted, so allow plenty of time.
     let mut config = Config::lan();
     config.stop_timeout = Duration::from_secs(60);
     devts::join((), Kv::default()).config(config).runtime(runtime.clone()).data(directory)
@@ -80,7 +83,7 @@ pub(crate) fn print(what: &str, values: Vec<f64>) {
     println!("| {what} | {median:.0} | {least:.0} - {most:.0} |");
 }
 
-/// How often a second a file can be extended by 4 KiB and synced.
+/// Measures how many times per second a 4 KiB append can be fsynced.
 pub(crate) fn count_syncs(path: &Path) -> Result<f64> {
     let (mut file, start, mut count) = (File::create(path)?, Instant::now(), 0);
     while start.elapsed() < TIME {
@@ -92,7 +95,9 @@ pub(crate) fn count_syncs(path: &Path) -> Result<f64> {
     Ok(f64::from(count) / start.elapsed().as_secs_f64())
 }
 
-/// Puts a second. Each task puts one entry after the other, and waits until it is stored. `put` gets the task's number, and a number below 100.
+/// Measures puts per second with `tasks` concurrent tasks, each of which issues one put at a time.
+///
+/// `put` receives the task's index and a counter that wraps at 100.
 pub(crate) async fn count_puts<P, F>(runtime: &Arc<dyn Runtime>, tasks: usize, put: P) -> Result<f64>
 where
     P: Fn(usize, usize) -> F + Clone + Send + 'static,
@@ -136,7 +141,7 @@ async fn write_map(runtime: Arc<dyn Runtime>, directory: &Path, stops: bool) -> 
     }
 }
 
-/// Milliseconds until a node that another process has left has joined.
+/// Fills a map in a child process, then returns how many milliseconds a node takes to start from that data.
 async fn start_with_map(runtime: &Arc<dyn Runtime>, directory: &Path, how: &str) -> Result<f64> {
     let filled =
         Command::new(std::env::current_exe()?).arg(WORD).arg(directory).args(["fill", how]).status()?;

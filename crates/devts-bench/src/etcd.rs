@@ -1,4 +1,4 @@
-//! etcd, for comparison: three members on this machine, and a client that writes.
+//! Runs a local three-member etcd cluster for comparison, and provides a minimal client for writes.
 
 use crate::Result;
 use crate::process::{Process, free_ports};
@@ -14,11 +14,11 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::TcpStream;
 
-/// The ports for clients of three members.
+/// The client ports of the three members.
 pub(crate) struct Members([String; 3]);
 
 impl Members {
-    /// The port of the leader, or of a follower.
+    /// Returns the port of the leader if `leads` is set, and of a follower otherwise.
     fn port(&self, leads: bool) -> Result<u16> {
         for port in &self.0 {
             let (port, mut metrics) = (port.parse()?, String::new());
@@ -34,7 +34,7 @@ impl Members {
         Err("no member leads".into())
     }
 
-    /// Starts them with their data in this directory. `None` if the program is not installed.
+    /// Starts the members with their data in `directory`. Returns `None` if etcd is not installed.
     pub(crate) fn start(directory: &Path) -> Result<Option<(Members, Vec<Process>)>> {
         match Command::new("etcd").arg("--version").stdout(Stdio::null()).status() {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
@@ -68,7 +68,7 @@ impl Members {
 pub(crate) struct Client(SendRequest<Bytes>);
 
 impl Client {
-    /// Connects to the leader or to a follower, and waits until the members accept a write.
+    /// Connects to the leader or to a follower, retrying until the cluster accepts a write.
     pub(crate) async fn connect(
         runtime: &Arc<dyn Runtime>,
         members: &Members,
@@ -89,11 +89,11 @@ impl Client {
         let port = members.port(leads)?;
         let stream = TcpStream::connect(("127.0.0.1", port)).await?;
         stream.set_nodelay(true)?;
-        // A thousand short answers can wait for their tasks.
+        // Up to a thousand small responses can be buffered until their tasks read them.
         let (requests, connection) =
             h2::client::Builder::new().data_frame_budget(16 << 20).handshake(stream).await?;
         runtime.spawn(Box::pin(async move {
-            // A write fails if the connection does.
+            // A connection error also fails the pending writes, so it can be ignored here.
             let _ = connection.await;
         }));
         let client = Client(requests);
@@ -101,7 +101,7 @@ impl Client {
         Ok(client)
     }
 
-    /// Puts an entry: a gRPC call with the fields 1 and 2.
+    /// Writes an entry with a hand-encoded gRPC `Put` call, whose key and value are the fields 1 and 2.
     pub(crate) async fn put(&self, key: &str, value: &[u8]) -> Result {
         let mut message = BytesMut::new();
         for (field, bytes) in [(1, key.as_bytes()), (2, value)] {

@@ -1,4 +1,5 @@
-//! Length-prefixed postcard over streams, as fast as hand-written code: one buffer for many events in each direction.
+//! Implements length-prefixed postcard framing for the baseline. Like tuned hand-written code, it buffers
+//! many events per read and write.
 
 use crate::Result;
 use devts_rt::Stream;
@@ -9,14 +10,14 @@ use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
-/// The size of a write. With 64 KiB, events of 4 KiB would cost a third more.
+/// The size of the write buffer. With 64 KiB, 4 KiB events would cost a third more.
 const WRITE: usize = 256 << 10;
-/// The size of a read.
+/// The size of the read buffer.
 const READ: usize = 512 << 10;
-/// The length of the prefix of each event.
+/// The size of the length prefix.
 const PREFIX: usize = 4;
 
-/// Encodes events into a buffer, and writes it when it is full.
+/// Encodes events into a buffer, and flushes the buffer when it is full.
 #[derive(Debug)]
 pub(crate) struct Writer {
     buffer: Vec<u8>,
@@ -78,7 +79,7 @@ impl Writer {
     }
 }
 
-/// Writes as much as the stream accepts. Ready when all is written.
+/// Writes as much as the stream accepts, and returns `Ready` once all bytes are written.
 fn poll_write_all(
     stream: &mut Box<dyn Stream>,
     bytes: &[u8],
@@ -94,7 +95,7 @@ fn poll_write_all(
     Poll::Ready(Ok(()))
 }
 
-/// Reads into a buffer, and decodes the values in it.
+/// Reads a stream into a buffer and decodes values from it.
 #[derive(Debug)]
 pub(crate) struct Reader {
     buffer: Vec<u8>,
@@ -107,7 +108,7 @@ impl Reader {
         Reader { buffer: vec![0; READ], start: 0, end: 0 }
     }
 
-    /// The next value, or `None` at the end of the stream.
+    /// Returns the next value, or `None` at the end of the stream.
     #[inline]
     pub(crate) async fn next<T: DeserializeOwned>(
         &mut self,
@@ -123,7 +124,7 @@ impl Reader {
         }
     }
 
-    /// Whether the next value is in the buffer.
+    /// Returns whether a complete value is already buffered.
     #[inline]
     pub(crate) fn has_next(&self) -> bool {
         self.body().is_some()

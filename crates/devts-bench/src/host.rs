@@ -1,4 +1,4 @@
-//! The measured runtimes, by name.
+//! Selects the async runtime to benchmark.
 
 use crate::Result;
 use devts_rt::Runtime;
@@ -9,7 +9,7 @@ use std::future::Future;
 use std::str::FromStr;
 use std::sync::Arc;
 
-/// A runtime.
+/// An async runtime.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Host {
     TokioMulti,
@@ -28,8 +28,8 @@ impl Host {
         }
     }
 
-    /// Runs a future as a task of the runtime. On a multi-threaded runtime a future in `block_on` itself would change
-    /// threads for each read.
+    /// Runs a future as a spawned task. If it ran directly in `block_on` on a multi-threaded runtime, every
+    /// read would involve a thread switch.
     pub(crate) fn run<F: Future<Output = Result> + Send + 'static>(
         self,
         main: impl FnOnce(Arc<dyn Runtime>) -> F + Send + 'static,
@@ -54,7 +54,7 @@ async fn as_task<F: Future<Output = Result> + Send + 'static>(
     let (done, end) = async_channel::bounded(1);
     let task = main(host.clone());
     host.spawn(Box::pin(async move {
-        // The receiver exists until the process ends.
+        // The send cannot fail, because the receiver lives until the process exits.
         let _ = done.send(task.await).await;
     }));
     end.recv().await.map_err(|_| "the task panicked")?

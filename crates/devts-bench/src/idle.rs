@@ -1,4 +1,4 @@
-//! Measures an idle node in a cluster of nine.
+//! Measures the CPU and memory usage of an idle node in a cluster of nine.
 
 use crate::Result;
 use crate::child::Role;
@@ -7,16 +7,16 @@ use crate::options::Options;
 use crate::process::Process;
 use std::time::Duration;
 
-/// The number of nodes. All have links to each other.
+/// The number of nodes, which form a full mesh.
 const NODES: usize = 9;
 
 /// The resources that an idle node uses.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Idle {
     pub(crate) host: Host,
-    /// Processor time in ms per second.
+    /// The CPU time in ms per second.
     pub(crate) cpu: f64,
-    /// MiB in RAM, and the part of it without a file behind.
+    /// The total and the anonymous resident memory, in MiB.
     pub(crate) memory: [f64; 2],
 }
 

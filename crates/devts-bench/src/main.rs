@@ -1,12 +1,13 @@
-//! Compares devts with length-prefixed postcard over plain TCP: events and requests between processes on loopback, on
-//! each runtime, in one interleaved run. Prints tables. `docs/reference/benchmarks.md` has the figures.
+//! Compares devts with length-prefixed postcard over plain TCP. It measures events and requests between
+//! processes on loopback, on each runtime, alternating between the two transports, and prints the results as
+//! Markdown tables.
 //!
 //! ```sh
-//! cargo run --release -p devts-bench             # five pairs for each size and runtime, some minutes
-//! cargo run --release -p devts-bench -- --quick  # two short pairs
-//! cargo run --release -p devts-bench -- disk DIR # a map on disk: puts, and starts
-//! cargo run --release -p devts-bench -- store DIR # writes that a majority of three disks has, beside etcd
-//! cargo run --release -p devts-bench -- state DIR # a store with a state of 1 GiB: checkpoints, and a lost disk
+//! cargo run --release -p devts-bench              # five pairs of runs per size and runtime (minutes)
+//! cargo run --release -p devts-bench -- --quick   # two pairs of short runs
+//! cargo run --release -p devts-bench -- disk DIR  # persistent `Kv`: put throughput and startup time
+//! cargo run --release -p devts-bench -- store DIR # three-node `Store` writes, compared with etcd
+//! cargo run --release -p devts-bench -- state DIR # 1 GiB `Store` state: checkpoints and disk loss
 //! ```
 #![expect(clippy::print_stdout, reason = "the result is a table on stdout")]
 
@@ -44,7 +45,7 @@ use std::time::Instant;
 #[global_allocator]
 static ALLOCATOR: &stats_alloc::StatsAlloc<System> = &stats_alloc::INSTRUMENTED_SYSTEM;
 
-/// Any error ends the run.
+/// The benchmark's result type. Any error aborts the run.
 type Result<T = (), E = Box<dyn Error + Send + Sync>> = std::result::Result<T, E>;
 
 fn main() -> ExitCode {

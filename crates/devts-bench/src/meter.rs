@@ -1,16 +1,16 @@
-//! The processor time, memory and allocations of this process.
+//! Measures the CPU time, memory usage and allocations of this process.
 
 use crate::ALLOCATOR;
 use serde::{Deserialize, Serialize};
 use std::ops::AddAssign;
 use std::time::Duration;
 
-/// The resources used in a span of time.
+/// The resources used during a measurement.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Used {
     /// The number of allocations and reallocations.
     pub(crate) allocations: u64,
-    /// The processor time of all threads, in nanoseconds.
+    /// The CPU time of all threads, in nanoseconds.
     pub(crate) cpu: u64,
 }
 
@@ -21,7 +21,7 @@ impl AddAssign for Used {
     }
 }
 
-/// Measures from its creation.
+/// Measures resource usage from the moment it is created.
 #[derive(Debug)]
 pub(crate) struct Meter(Used);
 
@@ -30,7 +30,7 @@ impl Meter {
         Meter(now())
     }
 
-    /// The resources used since the start.
+    /// Returns the resources used since the meter was started.
     pub(crate) fn read(&self) -> Used {
         let now = now();
         Used { allocations: now.allocations - self.0.allocations, cpu: now.cpu - self.0.cpu }
@@ -42,13 +42,13 @@ fn now() -> Used {
     Used { allocations: (counted.allocations + counted.reallocations) as u64, cpu: cpu().as_nanos() as u64 }
 }
 
-/// The processor time of this process since its start.
+/// Returns the total CPU time of this process.
 pub(crate) fn cpu() -> Duration {
     let time = rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime);
     Duration::new(time.tv_sec as u64, time.tv_nsec as u32)
 }
 
-/// The memory of this process in RAM, in bytes, and the part of it without a file behind.
+/// Returns the total and the anonymous resident memory of this process, in bytes.
 pub(crate) fn memory() -> crate::Result<(u64, u64)> {
     let status = std::fs::read_to_string("/proc/self/status")?;
     let field = |name: &str| -> crate::Result<u64> {

@@ -1,4 +1,4 @@
-//! The command line: what to measure, and how often.
+//! Parses the command line.
 
 use crate::Result;
 use crate::child::Way;
@@ -8,26 +8,26 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 pub(crate) const HELP: &str = "\
-devts-bench: devts against plain framed TCP, as processes on loopback
+devts-bench: compares devts with plain framed TCP, using processes on loopback
 
-  --quick         two short pairs a host and size instead of five
-  --pairs N       so many pairs (raw, devts) a host and size
-  --patience S    wait so many seconds in all for a quiet machine; 600, or 0 if quick
-  --host NAME     this host only: tokio-multi, tokio-current or smol
-  --size BYTES    this size only: 16, 256, 4096 or 65536
-  --fan N,N       one emitter to so many receivers, 16 and 4096 bytes; 3,15, and 0 leaves it out
-  --events N      so many one-way events a run, at each size
-  --echoes N      so many requests a run, at each size
-  --idle S        how many seconds the idle cluster is watched; 0 leaves it out
-  --unpinned      leave it to the system which core runs which process
-  --tls           devts with TLS (\"devts\") against devts without (\"raw\")
-  --svg PATH      also draw the ratios
+--quick         run two short pairs per runtime and size instead of five
+--pairs N       number of pairs of runs (raw, devts) per runtime and size
+--patience S    total seconds to wait for the machine to be idle [default: 600, or 0 with --quick]
+--host NAME     measure only this runtime: tokio-multi, tokio-current or smol
+--size BYTES    measure only this event size: 16, 256, 4096 or 65536
+--fan N,N       receiver counts for the fan-out runs at 16 and 4096 bytes; 0 skips them [default: 3,15]
+--events N      number of one-way events per run, for every size
+--echoes N      number of requests per run, for every size
+--idle S        seconds to measure the idle cluster; 0 skips it
+--unpinned      do not pin processes to cores
+--tls           compare devts with TLS (\"devts\") against devts without TLS (\"raw\")
+--svg PATH      also plot the ratios
 
-devts-bench disk DIRECTORY: a replicated map that keeps its entries there, beside the disk's own rate of syncs
-devts-bench store DIRECTORY: three nodes that agree by majority, beside etcd if that program is installed
-devts-bench state DIRECTORY [MIB]: the same with a state of 1024 MiB, while it is stored and a disk is replaced";
+devts-bench disk DIRECTORY: measures a persistent Kv, along with the disk's raw fsync rate
+devts-bench store DIRECTORY: measures writes to a three-node Store, and to etcd if it is installed
+devts-bench state DIRECTORY [MIB]: measures a large Store (default: 1024 MiB) during checkpoints and disk loss";
 
-/// The measured encoded sizes of events.
+/// The encoded event sizes to measure.
 pub(crate) const SIZES: [usize; 4] = [16, 256, 4096, 65536];
 
 /// The sizes that are also measured with several receivers.
@@ -38,16 +38,16 @@ const FAN_SIZES: [usize; 2] = [16, 4096];
 pub(crate) struct Options {
     pub(crate) quick: bool,
     pub(crate) pairs: usize,
-    /// The total time to wait for a quiet machine, and to repeat disturbed pairs.
+    /// The total time budget for waiting until the machine is idle and for repeating disturbed runs.
     pub(crate) patience: Duration,
     pub(crate) hosts: Vec<Host>,
     sizes: Vec<usize>,
-    /// The measured numbers of receivers, besides one.
+    /// The receiver counts for the fan-out measurements.
     fans: Vec<usize>,
     pinned: bool,
     pub(crate) idle: Duration,
     pub(crate) svg: Option<PathBuf>,
-    /// The compared transports.
+    /// The two transports to compare.
     pub(crate) ways: [Way; 2],
     events: Option<u64>,
     echoes: Option<u64>,
@@ -105,14 +105,15 @@ impl Options {
         Ok(())
     }
 
-    /// The loads with one receiver.
+    /// Returns the workloads with a single receiver.
     pub(crate) fn pair_loads(&self) -> Vec<Load> {
         let (echoes, pinned) = (self.echoes(), self.pinned);
         let load = |&size| Load { receivers: 1, size, events: self.events(size), echoes, pinned };
         self.sizes.iter().map(load).collect()
     }
 
-    /// The loads with several receivers. Together they handle as many events as a single one.
+    /// Returns the fan-out workloads. Each has the same total number of deliveries as the single-receiver
+    /// workload.
     pub(crate) fn fan_loads(&self) -> Vec<Load> {
         let sizes = || self.sizes.iter().filter(|size| FAN_SIZES.contains(size));
         let load = |receivers: usize, size: usize| {
@@ -122,7 +123,7 @@ impl Options {
         self.fans.iter().flat_map(|&receivers| sizes().map(move |&size| load(receivers, size))).collect()
     }
 
-    /// The number of events in a run. Plain TCP needs about half a second for them.
+    /// Returns the number of events per run, chosen so that plain TCP takes about half a second.
     fn events(&self, size: usize) -> u64 {
         let whole = match size {
             0..=64 => 16_000_000,
@@ -133,7 +134,7 @@ impl Options {
         self.events.unwrap_or(if self.quick { whole / 4 } else { whole })
     }
 
-    /// The number of requests in a run.
+    /// Returns the number of requests per run.
     fn echoes(&self) -> u64 {
         self.echoes.unwrap_or(if self.quick { 2_000 } else { 10_000 })
     }

@@ -1,18 +1,18 @@
-//! The load by other processes, which would distort a measurement. Read from `/proc`; without it the load counts as
-//! zero.
+//! Measures the CPU load of unrelated processes, which would distort the results. The load is read from
+//! `/proc`, and is assumed to be zero if that is unavailable.
 
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// The number of ticks per second, in which the system counts processor time.
+/// The number of clock ticks per second, which is the unit of CPU time in `/proc`.
 const TICKS: f64 = 100.0;
 
-/// The highest load by other processes on a quiet machine, in cores.
+/// The maximum background load, in cores, at which the machine counts as idle.
 pub(crate) const QUIET: f64 = 0.1;
 /// The time over which the load is measured.
 const INTERVAL: Duration = Duration::from_millis(300);
 
-/// Waits until the machine is quiet, up to `patience`. Reduces it by the time spent.
+/// Waits until the machine is idle or `wait_budget` is used up, and subtracts the time spent from the budget.
 pub(crate) fn wait(patience: &mut Duration) {
     while *patience >= INTERVAL {
         let others = Others::start();
@@ -24,7 +24,7 @@ pub(crate) fn wait(patience: &mut Duration) {
     }
 }
 
-/// Measures the load from its creation.
+/// Measures the background load from the moment it is created.
 #[derive(Debug)]
 pub(crate) struct Others {
     busy: Option<u64>,
@@ -36,7 +36,8 @@ impl Others {
         Others { busy: busy(), start: Instant::now() }
     }
 
-    /// The load by all processes except `ours`, in cores. These may have ended, but must still have entries in `/proc`.
+    /// Returns the average load of all processes except `ours`, in cores. Our processes may have exited, but
+    /// must not have been reaped yet.
     pub(crate) fn read(&self, ours: &[u32]) -> f64 {
         let (Some(before), Some(now)) = (self.busy, busy()) else { return 0.0 };
         let own: u64 = ours.iter().filter_map(|process| used(*process)).sum();
@@ -44,7 +45,7 @@ impl Others {
     }
 }
 
-/// The ticks that all processors spent in programs and in the kernel, or that a hypervisor took.
+/// Returns the total ticks that all CPUs spent in user mode, in the kernel, or stolen by a hypervisor.
 fn busy() -> Option<u64> {
     let stat = std::fs::read_to_string("/proc/stat").ok()?;
     let ticks: Vec<u64> =
@@ -53,8 +54,8 @@ fn busy() -> Option<u64> {
     Some(user + nice + system + steal)
 }
 
-/// The ticks of one process. The system rounds both of its numbers down, so one tick is added. Otherwise many processes
-/// would look like other load.
+/// Returns the ticks used by one process. The kernel rounds user and system time down, so one tick is added
+/// to keep the rounding errors of many processes from looking like background load.
 fn used(process: u32) -> Option<u64> {
     let stat = std::fs::read_to_string(format!("/proc/{process}/stat")).ok()?;
     // The second field is the name, which can contain spaces.

@@ -1,5 +1,5 @@
-//! One measurement between an emitter and its receivers, usually one: events, and then requests one at a time. The same
-//! for all transports.
+//! Runs one measurement between an emitter and its receivers, independently of the transport: one-way events,
+//! then sequential requests, then concurrent requests.
 
 use crate::Result;
 use crate::meter::{Meter, Used};
@@ -8,37 +8,38 @@ use std::future::Future;
 use std::str::FromStr;
 use std::time::{Duration, Instant};
 
-/// The number of requests that wait for their replies at the same time.
+/// The number of requests in flight in the concurrent measurement.
 pub(crate) const IN_FLIGHT: u64 = 64;
-/// The longest requests that are made so. The system's buffers must hold them all, since plain TCP writes them before it reads.
+/// The maximum request size for the concurrent measurement. All requests in flight must fit into the socket
+/// buffers, because the baseline writes them before it reads any response.
 pub(crate) const MAX_IN_FLIGHT: usize = 256;
 
-/// The emitter.
+/// The emitter's side of a transport.
 pub(crate) trait Client<E: Payload>: Send {
     /// Emits `count` events, and waits until all receivers have handled them. Returns the resources that the receivers
     /// used.
     fn one_way(&mut self, count: u64) -> impl Future<Output = Result<Used>> + Send;
-    /// Announces the number of the next requests. There are none with several receivers.
+    /// Announces how many requests will follow. Fan-out measurements make no requests.
     fn begin_echo(&mut self, count: u64) -> impl Future<Output = Result> + Send;
     /// Makes one request.
     fn echo(&mut self, event: E) -> impl Future<Output = Result<E>> + Send;
-    /// Makes `count` requests, [`IN_FLIGHT`] of them at any time, and checks the replies.
+    /// Makes `count` requests, keeping [`IN_FLIGHT`] of them in flight, and checks the responses.
     fn echo_many(&mut self, event: E, count: u64) -> impl Future<Output = Result> + Send;
 }
 
-/// The amount of work of one measurement.
+/// The workload of one measurement.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Load {
-    /// The number of receivers. Each gets every event.
+    /// The number of receivers, each of which receives every event.
     pub(crate) receivers: usize,
     pub(crate) size: usize,
     pub(crate) events: u64,
     pub(crate) echoes: u64,
-    /// Whether each end is bound to one core.
+    /// Whether each process is pinned to a core.
     pub(crate) pinned: bool,
 }
 
-/// Ends the process if a received event differs from the emitted one.
+/// Exits the process if a received event differs from the emitted one.
 #[inline]
 pub(crate) fn check<E: Payload>(event: &E, number: u64, size: usize) {
     if !event.is(number, size) {
@@ -52,17 +53,18 @@ pub(crate) fn check<E: Payload>(event: &E, number: u64, size: usize) {
 pub(crate) struct Sample {
     /// Events per second, from the first emit until the last receiver has handled the last event.
     pub(crate) events: f64,
-    /// The processor time of all processes, in nanoseconds per event.
+    /// The CPU time of all processes, in nanoseconds per event.
     pub(crate) cpu: f64,
     /// The allocations per event at the emitter and at the receivers.
     pub(crate) allocations: [f64; 2],
     /// The median and the 99th percentile of the request latency, in microseconds.
     pub(crate) echo: [f64; 2],
-    /// Requests per second with [`IN_FLIGHT`] at a time, or 0 if they are too long.
+    /// Requests per second with [`IN_FLIGHT`] in flight, or 0 if the requests are too large for that
+    /// measurement.
     pub(crate) echoes: f64,
 }
 
-/// Warms up, then measures.
+/// Runs a warm-up followed by the measurement.
 pub(crate) async fn measure<E: Payload>(mut client: impl Client<E>, load: Load) -> Result<Sample> {
     let Load { size, events, echoes, .. } = load;
     client.one_way(events.div_ceil(8)).await?;
@@ -87,7 +89,7 @@ pub(crate) async fn measure<E: Payload>(mut client: impl Client<E>, load: Load) 
     })
 }
 
-/// Makes requests. Returns their latencies, sorted.
+/// Makes `count` sequential requests and returns their latencies in ascending order.
 async fn echo<E: Payload>(
     client: &mut impl Client<E>,
     first: u64,
@@ -106,14 +108,14 @@ async fn echo<E: Payload>(
     Ok(latencies)
 }
 
-/// A percentile of the latencies, in microseconds.
+/// Returns a percentile of the latencies, in microseconds.
 fn share(sorted: &[Duration], percent: usize) -> f64 {
     sorted
         .get(sorted.len().saturating_sub(1) * percent / 100)
         .map_or(0.0, |latency| latency.as_secs_f64() * 1e6)
 }
 
-/// One line, which the parent process parses.
+/// Formats the sample as a line for the parent process to parse.
 impl std::fmt::Display for Sample {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let Sample { events, cpu, allocations: [emitter, receiver], echo: [p50, p99], echoes } = self;

@@ -1,13 +1,13 @@
-//! The measured events: a small one with two numbers, and a large one with a body. Each has an exact encoded length and
-//! a number, which receivers check.
+//! Defines the benchmark events: a small one with two numbers, and a large one with a body. Each has an exact
+//! encoded size and a sequence number that receivers verify.
 
 use devts::Event;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-/// The first number. All numbers from here take 8 bytes in postcard.
+/// The first sequence number, chosen so that all numbers used encode to 8 bytes in postcard.
 const FIRST: u64 = 1 << 50;
 
-/// Two numbers of 16 bytes together, without an allocation.
+/// A 16-byte event with two numbers, which needs no allocation.
 #[derive(Clone, Debug, Serialize, Deserialize, Event)]
 #[event("bench.small")]
 pub(crate) struct Small {
@@ -15,7 +15,7 @@ pub(crate) struct Small {
     value: f64,
 }
 
-/// A number and a body. Decoding it takes one allocation.
+/// An event with a body. Decoding it takes one allocation.
 #[derive(Clone, Debug, Serialize, Deserialize, Event)]
 #[event("bench.large")]
 pub(crate) struct Large {
@@ -24,26 +24,26 @@ pub(crate) struct Large {
     body: Vec<u8>,
 }
 
-/// A request whose reply is its content.
+/// An echo request for a small event.
 #[derive(Clone, Debug, Serialize, Deserialize, Event)]
 #[event("bench.ask_small", reply = Small)]
 pub(crate) struct AskSmall(pub(crate) Small);
 
-/// A request whose reply is its content.
+/// An echo request for a large event.
 #[derive(Clone, Debug, Serialize, Deserialize, Event)]
 #[event("bench.ask_large", reply = Large)]
 pub(crate) struct AskLarge(pub(crate) Large);
 
-/// A measured event.
+/// An event type for the benchmark.
 pub(crate) trait Payload: Event + Serialize + DeserializeOwned + Sync {
-    /// The request with this event, which is also its reply.
+    /// The echo request that wraps this event.
     type Ask: Event<Reply = Self>;
 
-    /// An event with an encoded length of `size` bytes.
+    /// Creates an event whose encoding is `size` bytes long.
     fn sized(size: usize) -> Self;
-    /// The same event with another number.
+    /// Returns a clone of the event with a different sequence number.
     fn numbered(&self, number: u64) -> Self;
-    /// Whether the event has this number and size.
+    /// Returns whether the event has this sequence number and size.
     fn is(&self, number: u64, size: usize) -> bool;
     fn ask(self) -> Self::Ask;
 }
@@ -92,7 +92,8 @@ impl Payload for Large {
     }
 }
 
-/// The length of the body in an event of this size. The number takes 8 bytes, and the length of the body 2 or 3.
+/// Returns the body length for an event of `size` bytes. The sequence number takes 8 bytes, and the length
+/// prefix 2 or 3.
 fn body(size: usize) -> usize {
     size - 8 - if size - 10 < 1 << 14 { 2 } else { 3 }
 }

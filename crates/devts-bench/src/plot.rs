@@ -1,4 +1,4 @@
-//! Draws the ratios to plain TCP: a group of bars for each size, with a bar for each runtime.
+//! Plots devts relative to plain TCP as a bar chart, with one group per event size and one bar per runtime.
 
 use crate::host::Host;
 use crate::options::SIZES;
@@ -7,11 +7,11 @@ use std::fmt::Write;
 
 const WIDTH: f64 = 760.0;
 const HEIGHT: f64 = 240.0;
-/// The position of the bars in a panel.
+/// The bounds of a panel's plot area.
 const LEFT: f64 = 48.0;
 const TOP: f64 = 40.0;
 const BASE: f64 = 200.0;
-/// One colour for each runtime. They differ in print too.
+/// One colour per runtime, chosen to be distinguishable in print as well.
 const COLOURS: [&str; 3] = ["#30638e", "#d1495b", "#8aa29e"];
 
 /// Draws two panels: events per second, and the median latency of requests.

@@ -1,4 +1,4 @@
-//! A child process as its parent sees it. It prints lines, and is killed when dropped.
+//! Manages a child process: reads its output line by line, and kills it on drop.
 
 use crate::Result;
 use crate::child::{self, Role};
@@ -10,7 +10,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::thread;
 use std::time::Duration;
 
-/// The timeout for the next line. Even slow machines need far less.
+/// The timeout for the next line of output, which is generous even for slow machines.
 const PATIENCE: Duration = Duration::from_secs(120);
 
 /// A child process.
@@ -22,8 +22,10 @@ pub(crate) struct Process {
 }
 
 impl Process {
-    /// Starts a process. glibc copies without `rep movsb`, which is up to 20 times slower on some AMD processors at some distances between
-    /// the two places: the result would depend on luck.
+    /// Starts a benchmark process in the given role.
+    ///
+    /// glibc's use of `rep movsb` is disabled. On some AMD processors it is up to 20 times slower for certain
+    /// distances between source and destination, which would make results depend on memory layout.
     pub(crate) fn start(host: Host, role: Role) -> Result<Process> {
         let mut command = Command::new(std::env::current_exe()?);
         command
@@ -40,14 +42,14 @@ impl Process {
         let (line, lines) = channel();
         thread::spawn(move || {
             for text in BufReader::new(out).lines().map_while(std::io::Result::ok) {
-                // This fails only after the process was dropped.
+                // This only fails after the `Process` has been dropped.
                 let _ = line.send(text);
             }
         });
         Ok(Process { what, child, lines })
     }
 
-    /// The next line.
+    /// Waits for the next line of output.
     pub(crate) fn line(&mut self) -> Result<String> {
         self.lines.recv_timeout(PATIENCE).map_err(|error| match error {
             RecvTimeoutError::Timeout => format!("`{}` said nothing for {PATIENCE:?}", self.what).into(),
@@ -57,7 +59,7 @@ impl Process {
         })
     }
 
-    /// Writes an empty line to the process, and returns its next one.
+    /// Writes an empty line to the process's stdin and returns its next line of output.
     pub(crate) fn ask(&mut self) -> Result<String> {
         self.child.stdin.as_mut().ok_or("a piped stdin is there")?.write_all(b"\n")?;
         self.line()
@@ -67,7 +69,7 @@ impl Process {
         self.child.id()
     }
 
-    /// The next line, which is a port.
+    /// Reads the next line of output as a port number.
     pub(crate) fn port(&mut self) -> Result<u16> {
         Ok(self.line()?.parse()?)
     }
@@ -75,13 +77,13 @@ impl Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
-        // The process may have ended already.
+        // Errors are ignored, because the process may have exited already.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
 }
 
-/// Free ports, as text.
+/// Returns three free TCP ports, as strings.
 pub(crate) fn free_ports() -> Result<[String; 3]> {
     let listeners = [0; 3].map(|port| TcpListener::bind((Ipv4Addr::LOCALHOST, port)));
     let mut ports = [const { String::new() }; 3];

@@ -1,5 +1,5 @@
-//! The baseline: length-prefixed postcard over plain TCP streams of the runtime. Events for several receivers are
-//! encoded once.
+//! Implements the baseline: length-prefixed postcard over the runtime's plain TCP streams. An event is
+//! encoded only once, even for multiple receivers.
 
 use crate::Result;
 use crate::framed::{Reader, Writer};
@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
-/// Announces the next events or requests.
+/// Announces how many events or requests will follow.
 #[derive(Debug, Serialize, Deserialize)]
 struct Begin {
     count: u64,
@@ -96,7 +96,7 @@ pub(crate) async fn serve<E: Payload>(listener: Box<dyn Listener>, size: usize) 
         let meter = Meter::start();
         for number in 0..count {
             if !reader.has_next() {
-                writer.flush(&mut client).await?; // the replies so far, in one write
+                writer.flush(&mut client).await?; // send the buffered responses in one write
             }
             let event: E = reader.next(&mut client[0]).await?.ok_or("the emitter is gone")?;
             crate::pair::check(&event, number, size);

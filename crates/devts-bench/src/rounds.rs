@@ -1,5 +1,5 @@
-//! Runs all measurements, alternating between plain TCP and devts so that other load of the machine affects both. Also
-//! computes the statistics.
+//! Runs all measurements and computes their statistics. Plain TCP and devts runs alternate, so that
+//! background load affects both equally.
 
 use crate::Result;
 use crate::child::{Role, Way};
@@ -11,11 +11,11 @@ use crate::process::Process;
 use std::fmt;
 use std::time::{Duration, Instant};
 
-/// A sample of plain TCP and one of devts.
+/// A sample of plain TCP and the devts sample taken right after it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Pair {
     pub(crate) samples: [Sample; 2],
-    /// The load by other processes meanwhile, in cores: the higher one of the two samples.
+    /// The higher background load of the two samples, in cores.
     pub(crate) others: f64,
 }
 
@@ -47,7 +47,7 @@ impl Spread {
     }
 }
 
-/// The result of devts, and its ratio to plain TCP, to show the progress.
+/// Formats the devts result and its ratio to plain TCP as a progress line.
 impl fmt::Display for Pair {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Pair { samples: [raw, devts], others } = self;
@@ -63,23 +63,24 @@ impl fmt::Display for Pair {
 }
 
 impl Cell {
-    /// The medians of a value, for plain TCP and devts.
+    /// Returns the medians of a metric for plain TCP and for devts.
     pub(crate) fn medians(&self, what: impl Fn(&Sample) -> f64) -> [f64; 2] {
         [0, 1].map(|way| Spread::of(self.pairs.iter().map(|pair| what(&pair.samples[way]))).median)
     }
 
-    /// The ratio of devts to plain TCP in each pair.
+    /// Returns the spread of the per-pair ratios of devts to plain TCP.
     pub(crate) fn ratio(&self, what: impl Fn(&Sample) -> f64) -> Spread {
         Spread::of(self.pairs.iter().map(|Pair { samples: [raw, devts], .. }| what(devts) / what(raw)))
     }
 
-    /// The highest load by other processes during a pair, in cores.
+    /// Returns the highest background load of any pair, in cores.
     pub(crate) fn others(&self) -> f64 {
         self.pairs.iter().map(|pair| pair.others).fold(0.0, f64::max)
     }
 }
 
-/// Measures each load on each runtime. Reduces `patience` by the time spent waiting for a quiet machine.
+/// Measures each workload on each runtime. Time spent waiting for an idle machine is subtracted from
+/// `wait_budget`.
 pub(crate) fn run(options: &Options, loads: &[Load], patience: &mut Duration) -> Result<Vec<Cell>> {
     let mut cells = Vec::new();
     for &host in &options.hosts {
@@ -101,8 +102,8 @@ fn cell(host: Host, load: Load, options: &Options, patience: &mut Duration) -> R
     Ok(Cell { host, receivers, size, pairs })
 }
 
-/// Measures a pair on a quiet machine. If there is no time left to wait for one, returns the pair with the least other
-/// load.
+/// Measures a pair, retrying until the machine is idle. If `wait_budget` runs out, returns the attempt with
+/// the lowest background load.
 fn quiet_pair(host: Host, load: Load, ways: [Way; 2], patience: &mut Duration) -> Result<Pair> {
     wait(patience);
     let mut start = Instant::now();
@@ -123,7 +124,7 @@ fn pair(host: Host, load: Load, [one, other]: [Way; 2]) -> Result<Pair> {
     Ok(Pair { samples: [raw, devts], others: others.max(more) })
 }
 
-/// Runs an emitter and its receivers. Also returns the load by other processes meanwhile, in cores.
+/// Runs an emitter and its receivers. Returns the sample and the background load during the run, in cores.
 fn sample(host: Host, way: Way, load: Load) -> Result<(Sample, f64)> {
     let others = Others::start();
     let Load { size, pinned, .. } = load;

@@ -1,4 +1,5 @@
-//! Measures a `Store` with a long state: how long turns and writes wait while its three processes store it, and while a new disk gets it.
+//! Measures a three-node `Store` with a large state: the latency of turns and writes while the state is
+//! checkpointed, and while it is transferred to a node with an empty disk.
 
 use crate::Result;
 use crate::host::Host;
@@ -8,19 +9,19 @@ use devts_nodes::store::StoreHandle;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-/// The first argument of these measurements.
+/// The subcommand for this benchmark.
 pub(crate) const WORD: &str = "state";
 
 static VALUE: [u8; 1024] = [7; 1024];
-/// The rows of a command.
+/// The number of rows per command.
 const ROWS: u64 = 64;
-/// The pause between two commands once the state is whole: about 12 MiB a second.
+/// The delay between commands once the state has reached its full size. This yields about 12 MiB per second.
 const PAUSE: Duration = Duration::from_millis(4);
 const REPORT: Duration = Duration::from_secs(1);
-/// The time after which a phase has failed.
+/// The timeout for each phase.
 const PATIENCE: Duration = Duration::from_secs(600);
 
-/// `state DIRECTORY [MIB]`.
+/// Runs `state DIRECTORY [MIB]`.
 pub(crate) fn run(arguments: &[String]) -> Result {
     let directory = PathBuf::from(arguments.first().ok_or("state takes a directory, see --help")?);
     let mib: u64 = arguments.get(1).map_or(Ok(1024), |mib| mib.parse())?;
@@ -52,13 +53,13 @@ async fn measure(writer: &mut Writer) -> Result {
     writer.until("it stores that", move |_| Ok(Instant::now() >= end)).await
 }
 
-/// The greatest number of the files whose names begin like this.
+/// Returns the highest numeric suffix among the files whose names start with `prefix`.
 fn last(directory: &Path, prefix: &str) -> Result<u64> {
     let names = std::fs::read_dir(directory)?.flatten().map(|entry| entry.file_name());
     Ok(names.filter_map(|name| name.to_str()?.strip_prefix(prefix)?.parse().ok()).max().unwrap_or(0))
 }
 
-/// Writes all rows, one command after the other, again and again.
+/// Overwrites all rows in a loop, one command at a time.
 struct Writer {
     trio: Trio,
     rows: u64,
@@ -66,7 +67,7 @@ struct Writer {
 }
 
 impl Writer {
-    /// Writes until the reports of the members end the phase, and prints its row.
+    /// Writes until `has_ended` accepts the members' reports, then prints the phase's table row.
     async fn until(&mut self, phase: &str, has_ended: impl Fn(&[Report]) -> Result<bool>) -> Result {
         let (begun, store) = (Instant::now(), self.trio.store.clone());
         let (mut commands, mut longest, mut wait) = (0, Duration::ZERO, Duration::ZERO);
@@ -91,7 +92,7 @@ impl Writer {
         Err(format!("\"{phase}\" has not ended within {PATIENCE:?}").into())
     }
 
-    /// Applies the next command, and returns its time.
+    /// Applies the next command and returns its latency.
     async fn write(&mut self, store: &StoreHandle<Table>) -> Result<Duration> {
         let rows = (self.next..self.next + ROWS).map(|row| (row % self.rows, Bytes::from_static(&VALUE)));
         let begun = Instant::now();

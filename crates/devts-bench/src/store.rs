@@ -1,6 +1,8 @@
-//! Measures writes that a majority of three disks has: a `Store` of three processes, beside etcd on the same disk.
+//! Measures the write throughput of a three-process `Store`, and of etcd on the same disk. Each write is
+//! durable on a quorum.
 //!
-//! All members stay up, and take turns. The writers are in the process of the leader, or in that of a follower, and talk to such a member of etcd.
+//! Both clusters stay up and are measured alternately. The writers run in the leader's process or in a
+//! follower's, and connect to an etcd member with the same role.
 
 use crate::Result;
 use crate::disk::{count_puts, count_syncs, print};
@@ -13,16 +15,16 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// The first argument of these measurements.
+/// The subcommand for this benchmark.
 pub(crate) const WORD: &str = "store";
 
 const ROUNDS: usize = 5;
 const WRITERS: [usize; 2] = [64, 1024];
-/// All writers together have so many keys.
+/// The number of keys, shared by all writers.
 const KEYS: usize = 6400;
 static VALUE: [u8; 128] = [7; 128];
 
-/// `store DIRECTORY`.
+/// Runs `store DIRECTORY`.
 pub(crate) fn run(arguments: &[String]) -> Result {
     let directory = PathBuf::from(arguments.first().ok_or("store takes a directory, see --help")?);
     Host::TokioMulti.run(async move |runtime| {

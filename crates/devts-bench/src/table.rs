@@ -7,7 +7,7 @@ use crate::pair::{IN_FLIGHT, MAX_IN_FLIGHT};
 use crate::rounds::{Cell, Spread};
 use std::fmt::Write;
 
-/// All tables. `docs/reference/benchmarks.md` holds their figures.
+/// Formats all result tables.
 pub(crate) fn markdown(ways: [Way; 2], cells: &[Cell], fans: &[Cell], idle: &[Idle]) -> String {
     let mut out = String::new();
     write_all(&mut out, ways, cells, fans, idle).expect("a string takes all that is written");
@@ -160,7 +160,7 @@ fn asked(out: &mut String, bars: &[Bar]) -> std::fmt::Result {
     Ok(())
 }
 
-/// A rounded number with separated thousands.
+/// Rounds a number and formats it with thousands separators.
 fn thousands(value: f64) -> String {
     let digits = format!("{value:.0}");
     let mut out = String::new();

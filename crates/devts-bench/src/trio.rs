@@ -1,4 +1,5 @@
-//! A `Store` of three processes with a table as its state. This process is one of them.
+//! Runs a three-member `Store` whose state machine is a table. This process is one member, and the other two
+//! are child processes.
 
 use crate::Result;
 use crate::host::Host;
@@ -15,14 +16,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
-/// The first argument of the other processes.
+/// The subcommand that starts one of the other members.
 pub(crate) const WORD: &str = "store-member";
-/// The first leader is one of the three by chance.
+/// The maximum number of attempts to start a cluster in which this process has the desired role. The first
+/// leader is random.
 const TRIES: usize = 50;
-/// The pause between two turns whose wait is measured.
+/// The interval between two probes of the turn latency.
 const PROBE: Duration = Duration::from_millis(5);
 
-/// Values by their numbers.
+/// A state machine that maps row numbers to values.
 #[derive(Default, Serialize, Deserialize)]
 pub(crate) struct Table(BTreeMap<u64, Bytes>);
 
@@ -37,7 +39,7 @@ impl Machine for Table {
     }
 }
 
-/// What a member has seen.
+/// Samples a member's turn latency and row count.
 #[derive(Debug, Default)]
 struct Probe {
     /// The longest wait for a turn since the last report, in microseconds.
@@ -73,14 +75,16 @@ impl Probe {
     }
 }
 
-/// What a member has seen since its last report.
+/// A member's measurements since its previous report.
 pub(crate) struct Report {
     /// The longest wait for a turn.
     pub(crate) wait: Duration,
     pub(crate) rows: u64,
 }
 
-/// `store-member DIRECTORY PORT PORT PORT`: the first port is its own. It answers each line with a report, and ends with its parent.
+/// Runs `store-member DIRECTORY PORT PORT PORT`, where the first port is this member's own.
+///
+/// The member prints a report for each line on stdin, and exits when its parent does.
 pub(crate) fn run(arguments: &[String]) -> Result {
     let (directory, ports) = arguments.split_first().ok_or("a member needs a directory")?;
     let (directory, ports) = (PathBuf::from(directory), ports.to_vec());
@@ -101,7 +105,7 @@ fn member(runtime: &Arc<dyn Runtime>, directory: &Path, ports: &[String]) -> Res
     Ok(node.expect(3).bind(&*addresses[0]).timeout(Duration::from_secs(100)).runtime(runtime.clone()))
 }
 
-/// See the module.
+/// A running three-member cluster.
 pub(crate) struct Trio {
     pub(crate) store: StoreHandle<Table>,
     probe: Arc<Probe>,
@@ -111,7 +115,8 @@ pub(crate) struct Trio {
 }
 
 impl Trio {
-    /// Starts the three with new directories, again and again until this process leads or follows as it is to.
+    /// Starts a fresh cluster, retrying until this process is the leader if `leads` is set, or a follower
+    /// otherwise.
     pub(crate) async fn start(runtime: &Arc<dyn Runtime>, directory: &Path, leads: bool) -> Result<Trio> {
         for _ in 0..TRIES {
             let (directory, ports) = (directory.join("devts"), free_ports()?);
@@ -130,12 +135,12 @@ impl Trio {
         Err("the same process leads at each start".into())
     }
 
-    /// The directory of a member. This process is the first.
+    /// Returns a member's data directory. This process is member 0.
     pub(crate) fn directory(&self, member: usize) -> PathBuf {
         self.directory.join(member.to_string())
     }
 
-    /// The report of each member.
+    /// Collects a report from each member.
     pub(crate) fn reports(&mut self) -> Result<Vec<Report>> {
         let others = self.others.iter_mut().map(Process::ask);
         let parse = |line: Result<String>| {
@@ -146,7 +151,7 @@ impl Trio {
         std::iter::once(Ok(self.probe.report())).chain(others).map(parse).collect()
     }
 
-    /// Kills the last member, and starts it with an empty directory.
+    /// Kills the last member and restarts it with an empty data directory.
     pub(crate) fn replace_disk(&mut self) -> Result {
         self.others.pop();
         std::fs::rename(self.directory(2), self.directory.join("lost"))?;
@@ -154,7 +159,7 @@ impl Trio {
         Ok(())
     }
 
-    /// Ends all three, and removes their directories.
+    /// Stops all members and removes their data directories.
     pub(crate) async fn stop(self) -> Result {
         self.store.node().stop().await?;
         drop(self.others);

@@ -1,4 +1,5 @@
-//! zenoh, for comparison: the same events and requests, with its defaults. An emitter waits for room, as with devts.
+//! Runs the same events and requests over zenoh, for comparison. It uses zenoh's defaults, except that the
+//! publisher blocks under backpressure, as a devts emitter does.
 
 use crate::Result;
 use crate::meter::{Meter, Used};
@@ -17,7 +18,7 @@ const EVENTS: &str = "bench/events";
 const DONE: &str = "bench/done";
 const ECHO: &str = "bench/echo";
 
-/// The emitter.
+/// The emitter's side of the zenoh benchmark.
 #[derive(Debug)]
 pub(crate) struct ZenohClient {
     session: Session,
@@ -26,7 +27,7 @@ pub(crate) struct ZenohClient {
     size: usize,
 }
 
-/// A session that listens on a port, or connects to it.
+/// Opens a session on `port`. `what` is either `listen` or `connect`.
 async fn open(what: &str, port: u16) -> Result<Session> {
     let mut config = Config::default();
     config.insert_json5("scouting/multicast/enabled", "false")?;
@@ -66,7 +67,7 @@ impl ZenohClient {
         decode(reply.result().map_err(|error| format!("{error:?}"))?.payload())
     }
 
-    /// Makes every [`IN_FLIGHT`]th request from `first` on, one after the other.
+    /// Sequentially issues every [`IN_FLIGHT`]th request, starting at `first`.
     async fn ask_in_turn<E: Payload>(&self, event: &E, first: u64, count: u64) -> Result {
         for number in (first..count).step_by(IN_FLIGHT as usize) {
             pair::check(&self.ask(&event.numbered(number)).await?, number, self.size);
@@ -86,7 +87,7 @@ impl<E: Payload> Client<E> for ZenohClient {
     }
 
     async fn begin_echo(&mut self, _: u64) -> Result {
-        // The receiver always answers requests.
+        // The receiver needs no announcement to respond to requests.
         Ok(())
     }
 
@@ -100,7 +101,7 @@ impl<E: Payload> Client<E> for ZenohClient {
     }
 }
 
-/// Counts events and answers requests until its process ends.
+/// Counts events and responds to requests until the process exits.
 pub(crate) async fn serve<E: Payload>(size: usize, started: impl FnOnce(u16)) -> Result {
     let port = free_ports()?[0].parse()?;
     let session = open("listen", port).await?;

@@ -1,5 +1,5 @@
-//! A short run of everything, raw and devts on each host: every event arrives, numbered and whole, or a process ends
-//! and the run with it. No speed is looked at.
+//! Runs the whole benchmark briefly on each runtime. The processes verify that every event arrives intact and
+//! in order, and fail the run otherwise. Performance is not checked.
 
 use std::process::Command;
 

@@ -23,7 +23,7 @@ use std::process::ExitCode;
 use std::sync::mpsc::channel;
 use std::thread;
 
-/// How many seeds are run twice.
+/// How many seeds run twice, to detect nondeterminism.
 const TWICE: u64 = 20;
 
 fn main() -> ExitCode {
@@ -45,7 +45,7 @@ fn main() -> ExitCode {
             _ => return usage(),
         }
     }
-    // A thousand nodes need gigabytes, so the two kinds of runs do not run at the same time.
+    // A thousand nodes need gigabytes of memory, so stateful and stateless runs must not overlap.
     let beside = size.nodes.1 < Size::HUGE.nodes.1;
     match quick {
         true if beside => at_once(&seeds.twice(0).unshrunk(), size),
@@ -59,7 +59,7 @@ fn in_turn(seeds: &Seeds, size: Size) -> ExitCode {
     if run(true) && run(false) { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-/// Runs nodes with and without a state at the same time, until one of them fails.
+/// Runs the stateful and the stateless variant in parallel, stopping at the first failure.
 fn at_once(seeds: &Seeds, size: Size) -> ExitCode {
     let (tell, ended) = channel();
     for with_state in [true, false] {

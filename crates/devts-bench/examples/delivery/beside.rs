@@ -1,19 +1,20 @@
-//! Measures how a slow node or link affects others: a node that stops reading for a minute, and bulk events on a narrow link.
+//! Measures how a slow node or link affects other traffic, in two cases: a node that stops reading for a
+//! minute, and bulk events on a low-bandwidth link.
 
 use devts::sim::{Fault, MachineId, SimCluster, World};
 use devts::{Bytes, Context, Event, Node, NodeHandle, Result};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// The events a second of the emitter.
+/// The number of events emitted per second.
 pub(crate) const RATE: u32 = 10_000;
 const BATCH: u32 = 10;
 const MINUTE: Duration = Duration::from_secs(60);
-/// 64 MiB in events of 64 KiB, over 1 Mbit/s.
+/// The count and size of the bulk events: 64 MiB in total, sent over a 1 Mbit/s link.
 pub(crate) const BULK: (usize, usize) = (1024, 64 << 10);
 const NARROW: u64 = 125_000;
 
-/// An event with the time of its emission.
+/// An event that carries the time at which it was emitted.
 #[derive(Serialize, Deserialize, Event)]
 #[event("beside.tick")]
 struct Tick(Duration);
@@ -64,7 +65,7 @@ fn formed(count: usize) -> Result<(World, SimCluster<Listener>)> {
     let listener = move || Listener { world: host.clone(), stuck: false, took: Vec::new(), bulk: 0, gaps: 0 };
     let cluster = SimCluster::new(&world, count, move |place| {
         let mut config = devts::Config::lan();
-        config.engine.history = 96 << 20; // more than all bulk events, so no node gets a gap
+        config.engine.history = 96 << 20; // large enough for all bulk events, so no node gets a gap
         devts::join(place.seeds(), listener()).config(config)
     });
     let forming = cluster.clone();
@@ -88,7 +89,7 @@ async fn talk(world: &World, emitter: &NodeHandle<Listener>) -> Result<usize> {
     Ok(emitted)
 }
 
-/// The 99th percentile of the delay at reading nodes, since the last call.
+/// Returns the p99 delivery latency at `readers` since the last call.
 async fn p99(readers: &[NodeHandle<Listener>], emitted: usize) -> Result<Duration> {
     let mut took = Vec::new();
     for reader in readers {
@@ -99,7 +100,7 @@ async fn p99(readers: &[NodeHandle<Listener>], emitted: usize) -> Result<Duratio
     Ok(took[took.len() * 99 / 100])
 }
 
-/// The delay of events before one of five nodes stops reading, and meanwhile.
+/// Returns the p99 delivery latency before and while one of five nodes stops reading.
 pub(crate) fn stuck() -> Result<(Duration, Duration)> {
     let (world, cluster) = formed(5)?;
     let nodes: Vec<_> = cluster.running();
@@ -113,7 +114,8 @@ pub(crate) fn stuck() -> Result<(Duration, Duration)> {
     })?
 }
 
-/// The longest request during a bulk transfer on the same link, and the duration of that transfer.
+/// Returns the maximum request latency during a bulk transfer on the same link, and the duration of the
+/// transfer.
 pub(crate) fn narrow() -> Result<(Duration, Duration)> {
     let (world, cluster) = formed(2)?;
     let nodes: Vec<_> = cluster.running();

@@ -1,4 +1,5 @@
-//! Measures events in a large cluster: the copies that each node gets, the delay of the last node, and the effect of crashes.
+//! Measures broadcasts in a large cluster: redundant deliveries, the latency to the last node, and the effect
+//! of crashes.
 
 use devts::sim::SimCluster;
 use devts::{Context, Error, Event, Gap, Node, Result};
@@ -10,10 +11,10 @@ use std::time::Duration;
 /// The number of emitting nodes.
 pub(crate) const EMITTERS: usize = 20;
 const EVERY: Duration = Duration::from_millis(500);
-/// The time for the last events to reach all nodes.
+/// How long to wait for the last events to reach all nodes.
 const REST: Duration = Duration::from_secs(15);
 
-/// An event with the time of its emission and its number.
+/// A numbered event that carries the time at which it was emitted.
 #[derive(Serialize, Deserialize, Event)]
 #[event("delivery.said")]
 struct Said {
@@ -21,7 +22,7 @@ struct Said {
     at: Duration,
 }
 
-/// The arrival of each event, by emitter and number.
+/// Records the delivery latency of each event, by emitter and event number.
 #[derive(Default)]
 struct Listener {
     heard: BTreeMap<(u64, u32), Duration>,
@@ -66,7 +67,7 @@ impl Cluster {
         let forming = cluster.nodes.clone();
         let formed = cluster.world.block_on(async move { forming.form(Duration::from_secs(300)).await })?;
         formed.map_err(|missing| Error::msg(missing.join(", ")))?;
-        cluster.run(Duration::from_secs(40))?; // links that only the joins needed are closed
+        cluster.run(Duration::from_secs(40))?; // wait until the links opened for joining are closed
         Ok(cluster)
     }
 
@@ -74,7 +75,7 @@ impl Cluster {
         Ok(self.world.block_on(self.world.sleep(time))?)
     }
 
-    /// Emits events for some time, while this many nodes are killed one after the other.
+    /// Emits events for `time`, while killing `deaths` nodes at regular intervals.
     fn talk(&mut self, time: Duration, deaths: usize) -> Result {
         let mut rng = Rng::new(7);
         let pauses = time / (deaths as u32 + 1);
@@ -99,7 +100,8 @@ impl Cluster {
         self.run(REST)
     }
 
-    /// The events that all living nodes got since the last call, and their copies.
+    /// Collects the events that the running nodes have received since the last call, and their delivery
+    /// counters.
     fn heard(&self) -> Result<Heard> {
         let mut heard = Heard::default();
         for handle in self.nodes.running() {
@@ -125,19 +127,19 @@ struct Heard {
     new: u64,
     known: u64,
     listeners: usize,
-    /// Gaps, and events that came twice.
+    /// The number of gaps and of events that were handled twice.
     wrong: usize,
-    /// For each event, the number of nodes that got it, and the delay of the last one.
+    /// For each event, the number of nodes that received it and the highest latency.
     events: BTreeMap<(u64, u32), (usize, Duration)>,
 }
 
 impl Heard {
-    /// The number of events that living nodes did not get.
+    /// Returns the number of deliveries to running nodes that are missing.
     fn missing(&self) -> usize {
         self.events.values().map(|(count, _)| self.listeners - 1 - count).sum()
     }
 
-    /// The 99th percentile of the time until all nodes have an event.
+    /// Returns the p99 of the time that an event takes to reach all nodes.
     fn last(&self) -> Duration {
         let mut times: Vec<Duration> = self.events.values().map(|(_, last)| *last).collect();
         times.sort();
@@ -145,18 +147,18 @@ impl Heard {
     }
 }
 
-/// The results for one size of cluster.
+/// The results for one cluster size.
 pub(crate) struct Large {
     pub(crate) nodes: usize,
-    /// The copies of an event that a node gets.
+    /// How many times a node receives each event on average, including redundant deliveries.
     pub(crate) copies: f64,
-    /// The number of links from an emitter to the farthest node.
+    /// The number of hops from an emitter to the farthest node.
     pub(crate) depth: usize,
-    /// The 99th percentile of the time until all nodes have an event.
+    /// The p99 of the time that an event takes to reach all nodes.
     pub(crate) last: Duration,
-    /// The same while nodes are killed.
+    /// Like `last`, but measured while nodes are being killed.
     pub(crate) last_beside_deaths: Duration,
-    /// The events that a survivor lacks, got twice, or got a gap for.
+    /// The number of events that surviving nodes missed or handled twice, plus the number of gaps.
     pub(crate) wrong: usize,
 }
 

@@ -1,10 +1,10 @@
-//! Measures in virtual time how fast events reach all nodes, and their cost: in large clusters, with crashes, and beside slow nodes
-//! and links.
+//! Measures the latency and overhead of broadcasts in virtual time: in large clusters, with crashes, and with
+//! slow nodes and links.
 //!
 //! ```text
 //! cargo run --release -p devts-bench --example delivery                     200 nodes
-//! cargo run --release -p devts-bench --example delivery -- 32 64 200 1000   of each size: some minutes, and many for 1 000
-//! cargo run --release -p devts-bench --example delivery -- 32 64 200 svg    draws docs/reference/delivery.svg too
+//! cargo run --release -p devts-bench --example delivery -- 32 64 200 1000   these sizes; 1 000 is slow
+//! cargo run --release -p devts-bench --example delivery -- 32 64 200 svg    also writes delivery.svg
 //! ```
 
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "its output is its purpose")]
@@ -20,7 +20,7 @@ use plot::{Panel, Scale, Series};
 use std::path::Path;
 use std::time::Duration;
 
-/// The smallest cluster. It needs receivers besides the emitters, and some of them are killed.
+/// The minimum cluster size. The cluster needs nodes besides the emitters, because some are killed.
 const LEAST: usize = 32;
 
 fn main() -> Result {
@@ -80,7 +80,7 @@ fn trouble() -> Result {
     Ok(())
 }
 
-/// Draws the delay of the last node by the size of the cluster.
+/// Plots the latency to the last node against the cluster size.
 fn picture(measured: &[Large]) -> String {
     let line = |name: &str, colour, dashed, last: fn(&Large) -> Duration| Series {
         name: name.into(),

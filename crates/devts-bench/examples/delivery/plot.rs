@@ -4,12 +4,12 @@ use std::fmt::{Result, Write};
 
 const WIDTH: f64 = 760.0;
 const HEIGHT: f64 = 270.0;
-/// The position of a panel's lines.
+/// The bounds of a panel's plot area.
 const LEFT: f64 = 64.0;
 const RIGHT: f64 = 610.0;
 const TOP: f64 = 40.0;
 const BASE: f64 = 216.0;
-/// The shortest distance between two labels.
+/// The minimum vertical distance between two labels.
 const APART: f64 = 14.0;
 
 /// The scale of an axis.
@@ -28,7 +28,7 @@ impl Scale {
         }
     }
 
-    /// The values of the grid lines, from zero to `most` or just above.
+    /// Returns the values of the grid lines, from zero to at least `most`.
     fn ticks(self, most: f64) -> Vec<f64> {
         match self {
             Scale::Linear => {
@@ -62,7 +62,7 @@ pub(crate) struct Panel {
     pub(crate) series: Vec<Series>,
 }
 
-/// Draws several charts, one below the other.
+/// Renders the charts as an SVG document, stacked vertically.
 pub(crate) fn svg(panels: &[Panel]) -> String {
     let mut out = String::new();
     write_all(&mut out, panels).expect("a string takes all that is written");
@@ -113,14 +113,14 @@ impl Panel {
         self.names(out, &frame)
     }
 
-    /// Draws the names of the series beside the ends of their lines, without overlaps.
+    /// Labels each series at the end of its line, avoiding overlaps.
     fn names(&self, out: &mut String, frame: &Frame) -> Result {
         let end = |series: &Series| series.points.last().map_or(BASE, |(_, up)| frame.y(*up));
         // If two lines end at the same height, the later series gets the higher label.
         let mut ends: Vec<(f64, &Series)> =
             self.series.iter().rev().map(|series| (end(series), series)).collect();
         ends.sort_by(|one, other| one.0.total_cmp(&other.0));
-        // The lowest label is at the base or above, the others follow upwards.
+        // Place labels from the bottom up, starting no lower than the baseline.
         let mut below = BASE + APART;
         for (y, _) in ends.iter_mut().rev() {
             *y = y.min(below - APART);
@@ -148,7 +148,7 @@ fn line(out: &mut String, series: &Series, frame: &Frame) -> Result {
     Ok(())
 }
 
-/// The positions of values in a chart.
+/// Maps data values to chart coordinates.
 struct Frame {
     across: Scale,
     up: Scale,
@@ -174,7 +174,7 @@ impl Frame {
     }
 }
 
-/// Formats a number with few digits.
+/// Formats a number compactly, with a k or M suffix if it is large.
 fn short(value: f64) -> String {
     match value {
         value if value >= 1e6 => format!("{:.0} M", value / 1e6),

@@ -1,8 +1,9 @@
-//! Measures how much faster than real time a simulated cluster runs on one core: twenty nodes that together emit a hundred
-//! events a second, and sixty-four idle ones.
+//! Measures how much faster than real time a simulated cluster runs on one core. It runs a busy cluster of 20
+//! nodes that emit 100 events per second in total, and an idle cluster of 64 nodes.
 //!
-//! `cargo run --release -p devts-bench --example speed` runs all. `-- busy` runs only the busy nodes, and `-- 200 1000` other
-//! numbers of idle ones. For comparison it also measures plain simulated streams with the same traffic.
+//! `cargo run --release -p devts-bench --example speed` runs both. `-- busy` runs only the busy cluster, and
+//! `-- 200 1000` runs idle clusters of those sizes. As a baseline, the same traffic is also sent over plain
+//! simulated streams.
 
 #![allow(clippy::print_stdout, reason = "its output is its purpose")]
 
@@ -36,7 +37,7 @@ impl Node for Counter {
     }
 }
 
-/// Forms one cluster. Several nodes join at a time, since a thousand single joins would take minutes.
+/// Forms a cluster. Nodes join in batches, because a thousand sequential joins would take minutes.
 async fn form(machines: &[Machine]) -> Result<Vec<NodeHandle<Counter>>> {
     let start = |seed: Option<SocketAddr>, machine: &Machine, number: u64| {
         let joining = devts::join(seed, Counter::default()).node_id(NodeId::new(number).expect("not 0"));
@@ -55,7 +56,8 @@ async fn form(machines: &[Machine]) -> Result<Vec<NodeHandle<Counter>>> {
     Ok(handles)
 }
 
-/// Measures a cluster whose nodes emit at this interval, or never.
+/// Measures a cluster whose nodes emit at the interval `every`, or are idle if it is `None`. Returns the
+/// speedup over real time and the number of deliveries.
 fn measure(nodes: u64, every: Option<Duration>, virtual_time: Duration) -> Result<(f64, u64)> {
     let world = World::new(7);
     let machines: Vec<_> = (1..=nodes).map(|number| world.machine(&format!("n{number}"))).collect();
@@ -89,13 +91,13 @@ fn measure(nodes: u64, every: Option<Duration>, virtual_time: Duration) -> Resul
     Ok((virtual_time.as_secs_f64() / seconds, delivered))
 }
 
-/// The pause between the joins and the measurement, in which links that only the joins needed are closed.
+/// The delay between the joins and the measurement, during which the links opened for joining are closed.
 const SETTLED: Duration = Duration::from_secs(60);
 
 /// How many nodes join at the same time.
 const AT_ONCE: usize = 50;
 
-/// The bytes of one event on the wire, with its acknowledgement.
+/// A payload of the size of one event on the wire, including its acknowledgement.
 const EVENT: [u8; 90] = [7; 90];
 
 /// Measures plain streams between all machines, with as many writes as in `measure`.
@@ -171,7 +173,7 @@ fn main() -> Result {
     Ok(())
 }
 
-/// Measures idle nodes.
+/// Measures an idle cluster and prints the result.
 fn idle(nodes: u64) -> Result {
     let begun = CpuTimer::start();
     let (speed, _) = measure(nodes, None, Duration::from_secs(60))?;
@@ -180,7 +182,7 @@ fn idle(nodes: u64) -> Result {
     Ok(())
 }
 
-/// The peak memory of this process, where the kernel reports it.
+/// Returns the peak memory usage of this process, if the kernel reports it.
 fn peak() -> String {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     status.lines().find(|line| line.starts_with("VmHWM")).unwrap_or("memory is not told here").to_owned()

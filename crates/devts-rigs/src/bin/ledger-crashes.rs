@@ -1,8 +1,8 @@
 //! `ledger-crashes KILLS`: tests that the `ledger` example loses no acknowledged write when its nodes crash.
 //!
-//! While a client books lines, three nodes are killed with SIGKILL at random moments, including during their
-//! startup. Every twentieth time, all three are killed at once. The exit code is 0 if every node has every
-//! acknowledged line at the end.
+//! While a client writes ledger entries, the three nodes are killed with SIGKILL at random moments, including
+//! during startup. Every twentieth time, all three are killed at once. The exit code is 0 if every node has
+//! every acknowledged entry at the end.
 //!
 //! ```sh
 //! cargo run --release -p devts-rigs --bin ledger-crashes 100
@@ -42,7 +42,7 @@ impl Node for Client {
     fn booked(&mut self, _: Booked) {}
 }
 
-/// Three free ports.
+/// Returns three free TCP ports.
 fn ports() -> Result<[u16; 3]> {
     let listeners = [(); 3].map(|()| TcpListener::bind("127.0.0.1:0"));
     let mut ports = [0; 3];
@@ -52,7 +52,7 @@ fn ports() -> Result<[u16; 3]> {
     Ok(ports)
 }
 
-/// The standard library has no other random numbers.
+/// Returns a random number, using `RandomState` to avoid a dependency.
 fn random() -> u64 {
     RandomState::new().build_hasher().finish()
 }
@@ -93,7 +93,7 @@ fn ledgers(client: &NodeHandle<Client>) -> Vec<NodeId> {
     client.view().iter().filter(|member| member.kind == "ledger").map(|member| member.id).collect()
 }
 
-/// Books a line at a random node. Returns whether it was acknowledged.
+/// Writes an entry to one of the nodes, chosen round-robin. Returns whether the write was acknowledged.
 async fn book(client: &NodeHandle<Client>, number: u64) -> bool {
     let nodes = ledgers(client);
     match nodes.get(number as usize % nodes.len().max(1)) {
@@ -105,7 +105,7 @@ async fn book(client: &NodeHandle<Client>, number: u64) -> bool {
     }
 }
 
-/// Waits until all three nodes have every acknowledged line.
+/// Waits until all three nodes have every acknowledged entry.
 async fn compare(client: &NodeHandle<Client>, booked: &BTreeSet<u64>) -> Result {
     let mut missing = BTreeMap::new();
     for _ in 0..300 {
@@ -126,7 +126,7 @@ async fn compare(client: &NodeHandle<Client>, booked: &BTreeSet<u64>) -> Result 
     Err(devts::Error::msg(format!("of {} acknowledged lines, nodes lack {missing:?}", booked.len())))
 }
 
-/// A node in a process of its own.
+/// A ledger node that runs in a child process.
 struct Process {
     command: Command,
     child: Child,
@@ -141,7 +141,7 @@ impl Process {
         Ok(Process { command, child })
     }
 
-    /// Kills it, and half of the times again while it starts.
+    /// Kills and restarts the process. Half of the time, it is killed a second time during startup.
     fn restart(&mut self) -> Result {
         let id = self.child.id();
         let pauses = [0, id % 50];

@@ -16,17 +16,17 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 const MIB: usize = 1 << 20;
-/// The pause between two bursts of a hundred events.
+/// The interval between bursts of 100 events.
 const TICK: Duration = Duration::from_millis(10);
-/// How long the joiner counts events after it has the state.
+/// How long the joiner keeps counting events after the state transfer.
 const LISTENS: Duration = Duration::from_secs(3);
 
-/// The only event, numbered by its emitter.
+/// An event with a sequence number.
 #[derive(Serialize, Deserialize, Event)]
 #[event("transfer.tick")]
 struct Tick(u64);
 
-/// The state that a joiner gets: a value, and the number of the last event before it.
+/// The state to transfer: a large value and the number of the last event that it includes.
 #[derive(Serialize, Deserialize)]
 struct State {
     value: Bytes,
@@ -35,7 +35,7 @@ struct State {
 
 struct Store {
     state: State,
-    /// How many events did not follow the one before.
+    /// The number of gaps and out-of-sequence events.
     wrong: u64,
     restored: Option<Instant>,
 }
@@ -129,7 +129,7 @@ async fn join(runtime: Arc<dyn Runtime>, seed: &str) -> Result {
     if wrong == 0 && last > first { Ok(()) } else { Err(Error::msg("events are missing")) }
 }
 
-/// The peak memory of this process, where the kernel reports it.
+/// Returns the peak memory usage of this process, if the kernel reports it.
 fn peak() -> String {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let kib = status

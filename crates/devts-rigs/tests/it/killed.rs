@@ -1,4 +1,4 @@
-//! Runs `killed` for twenty seconds, and then its checker on corrupted records.
+//! Runs `killed` for twenty seconds, then verifies that its checker detects corrupted records.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -15,7 +15,8 @@ fn random_kills_lose_and_repeat_no_event() {
     fs::remove_dir_all(&directory).unwrap();
 }
 
-/// Removes the last `heard` line from the record of a surviving process, and then doubles it. The checker must find both.
+/// Corrupts a surviving process's record in two ways, by removing and by duplicating its last `heard` line.
+/// The checker must detect both.
 fn checker_finds_planted_errors(directory: &Path) {
     let (path, diary) = survivor(directory);
     let heard = diary.lines().rfind(|line| line.starts_with("heard ")).unwrap();

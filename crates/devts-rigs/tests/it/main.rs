@@ -1,4 +1,4 @@
-//! Short runs of the rigs.
+//! Runs the rigs briefly, as smoke tests.
 #![cfg(unix)]
 #![allow(clippy::unwrap_used, reason = "a test that panics has failed")]
 

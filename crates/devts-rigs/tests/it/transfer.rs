@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-/// MiB that a process needs besides the state: event histories, buffers and the program.
+/// The memory in MiB that a process may use in addition to the state, for event histories, buffers and code.
 const OVERHEAD: usize = 48;
 
 #[test]

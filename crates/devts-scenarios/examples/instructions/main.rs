@@ -1,14 +1,16 @@
-//! Counts the instructions of an event and of a request, and fails if one takes more than `kept.md` says.
+//! Counts the CPU instructions per event and per request, and fails if a count exceeds its baseline in
+//! `kept.md`.
 //!
-//! Two nodes run in a simulated cluster, with the same steps in each run. valgrind counts what the process executes, once with a number of events
-//! and once with twice as many. The difference belongs to the events alone. It includes the simulated network.
+//! Two nodes run a deterministic workload in the simulator. valgrind counts the instructions for N and for 2N
+//! events, so that the difference excludes setup costs. The counts include the simulated network.
 //!
-//! `.ci/run` runs this after the tests, from the same build: other settings or features make other instructions, and so does another rustc. The
-//! machine does not matter if it has AVX2, for valgrind shows programs one fixed processor. Each byte of a long copy counts as an instruction there.
+//! `.ci/run` runs this after the tests, using the same build, because the counts depend on the profile, the
+//! features and the rustc version. They do not depend on the machine as long as it has AVX2, because valgrind
+//! emulates a fixed CPU. valgrind counts each byte of a long memory copy as one instruction.
 //!
 //! ```sh
-//! target/debug/examples/instructions         # compares
-//! target/debug/examples/instructions --write # keeps the counts, after an intended change or with another rustc
+//! target/debug/examples/instructions         # compare with the baseline
+//! target/debug/examples/instructions --write # update the baseline after an intended change or a new rustc
 //! ```
 
 #![allow(clippy::print_stdout, reason = "its output is its purpose")]
@@ -20,12 +22,12 @@ use serde::{Deserialize, Serialize};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-/// The counts of the last release, and those that a run is compared with.
+/// The file with the counts of the last release and the current baseline.
 const KEPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/examples/instructions/kept.md");
-/// A count may be this many times as high as the kept one.
+/// The factor by which a count may exceed its baseline.
 const TOLERANCE: f64 = 1.03;
 
-/// What is counted, and how many of them in a run.
+/// The name of each workload and its number of operations per run.
 const LOADS: [(&str, u64); 5] = [
     ("emit of 16 bytes, without another node", 20_000),
     ("event of 16 bytes to one node", 20_000),
@@ -44,7 +46,7 @@ fn main() -> Result {
     }
 }
 
-/// Compares all counts with the kept ones, or keeps them.
+/// Compares all counts with the baseline, or updates the baseline if `write` is set.
 fn compare(write: bool) -> Result {
     let (kept, rustc) = (std::fs::read_to_string(KEPT)?, rustc()?);
     let renew = format!("`{} --write` keeps those of now", std::env::args().next().unwrap_or_default());
@@ -54,7 +56,7 @@ fn compare(write: bool) -> Result {
     }
     let mut table = String::from("| one | last release | kept |\n|---|---:|---:|\n");
     let mut risen = String::new();
-    // All at once, since valgrind takes seconds to start.
+    // Start all runs in parallel, because valgrind takes seconds to start.
     let runs = LOADS.into_iter().enumerate();
     let runs = runs.map(|(load, (_, count))| Ok([start(load, count)?, start(load, 2 * count)?]));
     for ((name, count), runs) in LOADS.into_iter().zip(runs.collect::<Result<Vec<_>>>()?) {
@@ -80,7 +82,7 @@ fn rustc() -> Result<String> {
     Ok(String::from_utf8(output.stdout)?.trim().to_owned())
 }
 
-/// Starts a process that plays a load.
+/// Starts a workload in a child process under valgrind.
 fn start(load: usize, count: u64) -> Result<Child> {
     let mut valgrind = Command::new("valgrind");
     valgrind.env_clear().envs(std::env::var_os("PATH").map(|path| ("PATH", path)));
@@ -90,7 +92,7 @@ fn start(load: usize, count: u64) -> Result<Child> {
     started.map_err(|error| Error::msg(format!("cannot run valgrind: {error}; install it")))
 }
 
-/// Waits for the end of a process. Returns its instructions.
+/// Waits for a process to exit and returns its instruction count.
 fn instructions(process: Child) -> Result<f64> {
     let output = process.wait_with_output()?;
     let text = String::from_utf8_lossy(&output.stderr);
@@ -99,7 +101,7 @@ fn instructions(process: Child) -> Result<f64> {
     Ok(counted.replace([',', ' '], "").parse()?)
 }
 
-/// Plays a load between two nodes that are as far apart as two processes of one machine.
+/// Runs a workload between two nodes whose latency resembles that of loopback.
 fn play(load: usize, count: u64) -> Result {
     let mut settings = Settings::default();
     settings.tick = Duration::from_micros(10);
@@ -154,7 +156,7 @@ struct Large(Bytes);
 #[event("ask", reply = Small)]
 struct Ask(u64, f64);
 
-/// Counts events, and answers requests.
+/// A node that counts events and responds to requests.
 struct Counter {
     left: u64,
     done: async_channel::Sender<()>,

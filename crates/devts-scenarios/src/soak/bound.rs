@@ -1,6 +1,7 @@
-//! Limits the real time in which a run makes no progress. A run that hangs ends the process with a message, and a slow one prints where it is.
+//! Implements a watchdog for simulated runs. It logs runs that are slow to make progress, and exits the
+//! process if a run hangs.
 //!
-//! A thread counts ticks, since simulated runs cannot read real time.
+//! Simulated runs must not read the real clock, so a separate thread counts ticks.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -10,21 +11,22 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 const TICK: Duration = Duration::from_secs(1);
-/// The number of ticks between two progress messages of a run.
+/// The number of ticks between two messages about a stalled run.
 const TELLS: u32 = 30;
 
-/// The current runs, by the address of their progress value.
+/// The seed, the ticks since the last progress and the virtual time of each active run, keyed by the address
+/// of its virtual time.
 type Runs = BTreeMap<usize, (u64, u32, Arc<AtomicU64>)>;
 type Running = Arc<Mutex<Runs>>;
 
-/// The limit for all runs that begin while it exists.
+/// A watchdog for a set of runs. Dropping it stops the watchdog thread.
 #[derive(Debug)]
 pub(crate) struct Bound {
     running: Running,
     _ends_the_watch: Sender<()>,
 }
 
-/// A limited run. It ends when this is dropped.
+/// A guard that keeps a run registered with the watchdog.
 #[derive(Debug)]
 pub(crate) struct Bounded {
     running: Running,
@@ -32,7 +34,7 @@ pub(crate) struct Bounded {
 }
 
 impl Bound {
-    /// Allows runs `most` seconds without progress. `name` appears in the messages.
+    /// Starts a watchdog with a timeout of `most` seconds without progress. `name` is used in its messages.
     pub(crate) fn new(name: &'static str, most: u32) -> Bound {
         let (ends, end) = channel();
         let running = Running::default();
@@ -49,7 +51,7 @@ impl Bound {
         Bound { running, _ends_the_watch: ends }
     }
 
-    /// Begins a run with this random seed.
+    /// Registers the run with this random seed.
     pub(crate) fn begins(&self, seed: u64) -> Bounded {
         let at = Arc::new(AtomicU64::new(0));
         lock(&self.running).insert(key(&at), (seed, 0, at.clone()));
@@ -58,7 +60,8 @@ impl Bound {
 }
 
 impl Bounded {
-    /// Records the virtual time of the run. On a busy machine the whole run may take long, so the limit begins anew.
+    /// Records the run's virtual time and resets its timeout. The total duration is not limited, because it
+    /// can be long on a busy machine.
     pub(crate) fn is_at(&self, now: Duration) {
         self.at.store(now.as_millis() as u64, Relaxed);
         lock(&self.running).entry(key(&self.at)).and_modify(|(_, ticks, _)| *ticks = 0);
@@ -79,7 +82,7 @@ fn lock(running: &Running) -> MutexGuard<'_, Runs> {
     running.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Counts a tick since the last progress, and returns the smallest seed that has exceeded its limit.
+/// Advances each run by one tick, and returns the lowest seed that has timed out, with its virtual time.
 fn late(running: &Running, most: u32) -> Option<(u64, u64)> {
     let mut running = lock(running);
     running.values_mut().for_each(|(_, ticks, _)| *ticks += 1);
@@ -91,12 +94,13 @@ fn tell(name: &str, running: &Running) {
     for (seed, ticks, at) in lock(running).values().filter(|(_, ticks, _)| ticks % TELLS == 0) {
         let seconds = Duration::from_millis(at.load(Relaxed)).as_secs_f64();
         let mut out = std::io::stderr();
-        // Written past the test harness, which would hold it back. A closed stderr is ignored.
+        // Write directly to stderr, bypassing the test harness's output capture. Errors are ignored.
         let _told = writeln!(out, "{name}: seed {seed} is at {seconds:.1} s for {ticks} s of real time");
     }
 }
 
-/// Ends the process, since a hanging thread cannot be stopped. Writes past the test harness, which would hold the text back.
+/// Reports a hung run and exits the process, because its thread cannot be cancelled. The message bypasses the
+/// test harness's output capture.
 fn give_up(name: &str, seed: u64, at: u64, most: u32) -> ! {
     let (seconds, millis) = (at / 1000, at % 1000);
     let text = format!(

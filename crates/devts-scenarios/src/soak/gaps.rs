@@ -1,6 +1,7 @@
-//! Checks that gaps name only events that no member of the view has had for some time.
+//! Checks that a gap is only reported for events that could not have been fetched from a member of the view.
 //!
-//! While histories are not full, each node keeps all events for members that lack them, however long these were away.
+//! As long as event histories are not full, each node retains all events for members that are missing them,
+//! no matter how long those members were away.
 
 use super::nodes::Note;
 use devts::{Gap, Life, View};
@@ -8,24 +9,26 @@ use devts_sim::check::LifeId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// A member that has an event for a shorter time may have been asked before it had it.
+/// How long a member must have had an event before a gap counts as wrong. A member that received it more
+/// recently may have been queried too early.
 const A_WHILE: Duration = Duration::from_secs(8);
 
-/// The gaps of one run, and the notes that each node has.
+/// Tracks the gaps of one run and the notes that each node has received.
 #[derive(Debug, Default)]
 pub(crate) struct Gaps {
     lives: BTreeMap<Life, LifeId>,
-    /// Lives that started another cluster, or joined one. Events from before these clusters merged do not count.
+    /// Incarnations that founded or joined a separate cluster. They are exempt, because they need not receive
+    /// events from before the merge.
     apart: BTreeSet<LifeId>,
-    /// When each receiver got each note, by receiver, emitter and number.
+    /// The time at which each note was received, keyed by receiver, emitter and note number.
     heard: BTreeMap<(LifeId, LifeId, u64), Duration>,
     now: Duration,
-    /// Gaps that are not checked yet: the receiver, the gap and the receiver's view.
+    /// The gaps that have not been checked yet, each with its receiver and the receiver's view.
     told: Vec<(LifeId, Gap, View)>,
 }
 
 impl Gaps {
-    /// Records that a life joined, with its first view.
+    /// Records that an incarnation joined, with its initial view.
     pub(crate) fn joined(&mut self, me: LifeId, life: Life, view: &View) {
         self.lives.insert(life, me);
         let others =
@@ -36,7 +39,7 @@ impl Gaps {
         }
     }
 
-    /// Records a received or emitted note. Its number is that of its event.
+    /// Records a received or emitted note. A note's number equals the sequence number of its event.
     pub(crate) fn heard(&mut self, me: LifeId, note: &Note) {
         let by = LifeId::new(note.by.0, note.by.1);
         self.heard.insert((me, by, note.number), self.now);
@@ -47,7 +50,7 @@ impl Gaps {
         self.told.push((me, gap, view));
     }
 
-    /// Describes the first wrong gap. Called after each handler.
+    /// Returns an error for the first new gap that a member could have repaired. Called after each turn.
     pub(crate) fn wrong(&mut self, now: Duration, lives: impl Fn(Life) -> bool) -> Result<(), String> {
         self.now = now;
         for (me, gap, view) in std::mem::take(&mut self.told) {
@@ -65,7 +68,7 @@ impl Gaps {
         Ok(())
     }
 
-    /// Whether the life has had one of these events for some time.
+    /// Returns whether the incarnation has had any of these events for at least `GRACE_PERIOD`.
     fn has(&self, life: Life, origin: LifeId, (first, last): (u64, u64)) -> bool {
         let Some(life) = self.lives.get(&life) else { return false };
         let mut heard = self.heard.range((*life, origin, first)..=(*life, origin, last));

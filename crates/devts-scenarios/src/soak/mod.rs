@@ -1,5 +1,7 @@
-//! Random runs of a whole cluster: five to twenty nodes, and five virtual minutes of random faults, events, sends and requests.
-//! All promises are checked. The smoke test runs a few seeds, the example `soak` any number.
+//! Implements the randomized cluster test. By default, 5 to 20 nodes exchange events, sends and requests for
+//! five virtual minutes under random faults, while all guarantees are checked.
+//!
+//! The smoke test runs a few seeds, and the `soak` example runs any number.
 
 mod bound;
 mod gaps;
@@ -18,11 +20,12 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use traffic::{Traffic, traffic};
 
-/// The deadline of a request, and how much later its end can be recorded: its node can be suspended for 20 s, or overloaded.
+/// The request timeout, and the slack allowed in recording a request's completion. The slack covers a caller
+/// that is paused for 20 s or starved of CPU.
 const DEADLINE: Duration = Duration::from_secs(3);
 const SLACK: Duration = Duration::from_secs(30);
 
-/// The record of one run, which its nodes, traffic and checkers share.
+/// The checkers and counters of one run, shared by its nodes and its workload.
 #[derive(Clone, Debug)]
 pub(crate) struct Record(Arc<Kept>);
 
@@ -39,17 +42,17 @@ impl Record {
         Record(Arc::new(Kept { calls, numbers: AtomicU64::new(1), gaps: Mutex::default() }))
     }
 
-    /// The next number for a send or request.
+    /// Allocates a unique number for a send or request.
     pub(crate) fn number(&self) -> u64 {
         self.0.numbers.fetch_add(1, Relaxed)
     }
 
-    /// The checker of sends and requests.
+    /// Returns the checker for sends and requests.
     pub(crate) fn calls(&self) -> MutexGuard<'_, Calls> {
         self.0.calls.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The checker of gaps.
+    /// Returns the gap checker.
     pub(crate) fn gaps(&self) -> MutexGuard<'_, gaps::Gaps> {
         self.0.gaps.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -58,33 +61,34 @@ impl Record {
 /// The size of a run.
 #[derive(Clone, Copy, Debug)]
 pub struct Size {
-    /// The least and the greatest number of nodes.
+    /// The minimum and maximum number of nodes.
     pub nodes: (usize, usize),
-    /// How long faults last.
+    /// The length of the fault injection phase.
     pub lasting: Duration,
-    /// The mean pause between two messages in the whole cluster.
+    /// The mean interval between messages, across the whole cluster.
     pub pause: Duration,
-    /// One of this many messages can be long.
+    /// One in this many messages may be large.
     pub long: u64,
 }
 
 impl Size {
-    /// Five to twenty nodes, five minutes.
+    /// Five to twenty nodes for five minutes.
     pub const SMOKE: Size = Size {
         nodes: (5, 20),
         lasting: Duration::from_secs(300),
         pause: Duration::from_millis(250),
         long: 50,
     };
-    /// Nine nodes, the most with which all observe each other.
+    /// Nine nodes: the largest cluster in which every node monitors every other node.
     pub const NINE: Size = Size { nodes: (9, 9), ..Size::SMOKE };
-    /// The most nodes in a full mesh.
+    /// The largest full mesh.
     pub const LARGE: Size = Size { nodes: (64, 64), ..Size::SMOKE };
-    /// A thousand nodes on rings, for a minute. During a large cut, each second of it takes minutes of real time.
+    /// A thousand nodes in a ring overlay, for one minute. During a large partition, each virtual second
+    /// takes minutes of real time.
     pub const HUGE: Size =
         Size { nodes: (1000, 1000), long: 1000, lasting: Duration::from_secs(60), ..Size::SMOKE };
 
-    /// For how many seconds of real time a run may make no progress.
+    /// Returns the watchdog timeout, in seconds of real time.
     fn bound(self) -> u32 {
         match self.nodes.1 {
             ..=20 => 120,
@@ -94,12 +98,12 @@ impl Size {
     }
 }
 
-/// The names of the two kinds of runs.
+/// Returns the name of the stateful or stateless variant, for messages.
 pub fn name(with_state: bool) -> &'static str {
     if with_state { "with a state" } else { "without a state" }
 }
 
-/// Runs nodes with a state, or without one.
+/// Runs the test with stateful or stateless nodes.
 pub fn run(seeds: Seeds, size: Size, with_state: bool) -> Result<Summary, Box<devts::sim::Failure>> {
     let bound = &Bound::new(name(with_state), size.bound());
     if with_state {
@@ -109,14 +113,14 @@ pub fn run(seeds: Seeds, size: Size, with_state: bool) -> Result<Summary, Box<de
     }
 }
 
-/// Variations of a run. Each applies to a part of the seeds only, since it could hide bugs.
+/// Variations of a run. Each applies to only some seeds, because it could mask other bugs.
 #[derive(Clone, Copy, Debug)]
 struct Variation {
-    /// Windows and histories have their smallest sizes, so they fill up and unacknowledged events are lost.
+    /// Use the minimum window and history sizes, so that they fill up and unacknowledged events are lost.
     narrow: bool,
-    /// All nodes start at once, and half of them cannot reach their seed address.
+    /// Start all nodes at once, with about half of them unable to reach their seed address.
     cold: bool,
-    /// The largest full mesh. Larger views use rings.
+    /// The size of the largest full mesh. Larger clusters use the ring overlay.
     full_mesh: usize,
 }
 
@@ -124,7 +128,7 @@ impl Variation {
     fn config(self) -> Config {
         let mut config = Config::lan();
         config.engine.full_mesh = self.full_mesh;
-        // Long enough to occur, and short enough for the end of a run.
+        // Keep flap damping long enough to be exercised, but short enough for the cluster to settle.
         config.engine.steady_after = Duration::from_secs(3);
         if self.narrow {
             config.engine.history = 1 << 20;
@@ -134,7 +138,8 @@ impl Variation {
         config
     }
 
-    /// Nodes that cannot reach their seed start clusters of their own, which must merge.
+    /// Configures the faults. In a cold start, nodes that cannot reach their seed found separate clusters,
+    /// which must merge later.
     fn start<N: Node>(self, sim: &mut Sim<N>, count: usize, size: Size) {
         sim.faults(Faults::all());
         sim.lasting(size.lasting);
@@ -251,7 +256,7 @@ fn protocol_holds<N: Node>(sim: &mut Sim<N>, run: &Run<N>, bounded: Bounded) {
     );
 }
 
-/// Limits an expensive check to once a second.
+/// Wraps an expensive check so that it runs at most once per virtual second.
 fn once_a_second<N: Node>(
     run: Run<N>,
     mut look: impl FnMut(&Run<N>) -> Result<(), String>,

@@ -1,5 +1,5 @@
-//! The nodes of a random run. They log the events that they receive, and answer requests. One kind transfers its log to
-//! joining nodes, the other has no state.
+//! Defines the nodes of the randomized test, which log the events they receive and respond to requests. One
+//! kind transfers its log to joining nodes, and the other is stateless.
 
 use super::Record;
 use devts::{Bytes, Context, Deferred, Event, Gap, Node, Reply};
@@ -7,27 +7,27 @@ use devts_sim::check::LifeId;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
 
-/// An event to all nodes.
+/// A broadcast event.
 #[derive(Clone, Debug, Serialize, Deserialize, Event)]
 #[event("soak.note")]
 pub(crate) struct Note {
-    /// The emitter, as machine and boot.
+    /// The emitter's machine index and boot number.
     pub(crate) by: (u16, u16),
-    /// The number of the note in this life, from 1.
+    /// The note's sequence number within its incarnation, starting at 1.
     pub(crate) number: u64,
-    /// Any bytes.
+    /// Padding that varies the message size.
     pub(crate) pad: Bytes,
 }
 
-/// An event to one node.
+/// A message sent to one node.
 #[derive(Clone, Debug, Serialize, Deserialize, Event)]
 #[event("soak.direct")]
 pub(crate) struct Message {
-    /// The sender, as machine and boot.
+    /// The sender's machine index and boot number.
     pub(crate) from: (u16, u16),
-    /// Its number in the run.
+    /// A number that is unique within the run.
     pub(crate) number: u64,
-    /// Any bytes.
+    /// Padding that varies the message size.
     pub(crate) pad: Bytes,
 }
 
@@ -35,36 +35,37 @@ pub(crate) struct Message {
 #[derive(Clone, Debug, Serialize, Deserialize, Event)]
 #[event("soak.question", reply = u64)]
 pub(crate) struct Request {
-    /// The number in the run. The reply is its double.
+    /// A number that is unique within the run. The response is twice this number.
     pub(crate) number: u64,
 }
 
-/// A request that no handler answers.
+/// A request whose handler never responds.
 #[derive(Clone, Debug, Serialize, Deserialize, Event)]
 #[event("soak.silent", reply = u64)]
 pub(crate) struct UnansweredRequest {
-    /// Its number in the run.
+    /// A number that is unique within the run.
     pub(crate) number: u64,
 }
 
-/// How many unanswered requests a node keeps. It drops older ones.
+/// The maximum number of unanswered requests that a node holds. Older requests are dropped.
 const PENDING: usize = 16;
 
-/// For each emitter, the number of its notes and a hash of them in order.
+/// For each emitter, the number of notes received and an order-dependent hash of them.
 pub(crate) type Received = BTreeMap<(u16, u16), (u64, u64)>;
 
-/// What the invariants read of a node.
+/// The part of a node's state that the invariants inspect.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct NodeSummary {
-    /// The node.
+    /// The node's incarnation.
     pub(crate) me: LifeId,
-    /// The notes that it has.
+    /// The notes that the node has received.
     pub(crate) received: Received,
-    /// Whether its log must contain all notes: it came with a snapshot and has no gap.
+    /// Whether the log must contain all notes, which is the case for a stateful node that has joined and has
+    /// had no gap.
     pub(crate) complete: bool,
 }
 
-/// The notes of one node, and its unanswered requests.
+/// The notes that a node has received, and the requests that it has not responded to.
 #[derive(Debug)]
 pub(crate) struct EventLog {
     me: LifeId,
@@ -194,13 +195,13 @@ impl Node for Stateful {
         Ok(())
     }
 
-    /// The notes in a gap are missing in this log from now on.
+    /// Marks the log as incomplete, because the notes in a gap will never arrive.
     async fn gap(&mut self, _: Gap, _: &mut Context<Self>) {
         self.0.complete = false;
     }
 }
 
-/// A node without a state. Its log is empty after each start.
+/// A stateless node, whose log is empty after each start.
 #[derive(Debug)]
 pub(crate) struct Stateless(pub(crate) EventLog);
 

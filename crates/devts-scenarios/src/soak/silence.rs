@@ -1,21 +1,23 @@
-//! Checks that a dead node is removed from some view in time, even if its machine is silent.
+//! Checks that a dead node is removed from at least one view in time, even if its machine sends no connection
+//! resets.
 
 use devts::sim::Run;
 use devts::{Life, Node, NodeHandle, View};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Much longer than a member can be silent. A single node can be suspended or overloaded for as long, but not all of them.
+/// The deadline for detecting a failure, which is far longer than the failure detector's timeout. One node
+/// can be paused or starved for this long, but not all nodes.
 const MISSED: Duration = Duration::from_secs(30);
 
-/// The end of each machine's last life.
+/// Tracks each node's latest incarnation and when it was last seen running.
 #[derive(Debug, Default)]
 pub(crate) struct Silence {
     lives: BTreeMap<u64, (Life, Duration)>,
 }
 
 impl Silence {
-    /// Describes a dead node that all views still contain after [`MISSED`].
+    /// Returns an error if a node has been dead for [`DETECTION_TIMEOUT`] and is still in every view.
     pub(crate) fn wrong<N: Node>(&mut self, run: &Run<N>) -> Result<(), String> {
         let now = run.now();
         let views: Vec<View> = run.running().iter().map(|node| self.seen(node, now)).collect();

@@ -1,4 +1,5 @@
-//! The traffic of a random run: events to all, sends and requests. Nodes can die meanwhile.
+//! Generates the workload of the randomized test: broadcasts, sends and requests, from nodes that can crash
+//! at any time.
 
 use super::nodes::{EventLog, Message, Request, UnansweredRequest, pair};
 use super::{DEADLINE, Record};
@@ -8,22 +9,22 @@ use devts_sim::check::LifeId;
 use devts_sim::check::calls::Answer;
 use std::time::Duration;
 
-/// One run's traffic.
+/// The parameters of one run's workload.
 pub(crate) struct Traffic<N> {
     pub(crate) run: Run<N>,
     pub(crate) record: Record,
     pub(crate) pause: Duration,
-    /// One of this many messages can be long.
+    /// One in this many messages may be large.
     pub(crate) long: u64,
-    /// The end of the traffic.
+    /// The time at which the workload stops.
     pub(crate) lasting: Duration,
 }
 
-/// The length of normal notes, at most. Longer ones are sent in fragments.
+/// The maximum size of a normal note. Large notes exercise fragmentation.
 const USUAL: u64 = 2_000;
 const LONG: u64 = 150_000;
 
-/// The number of sends in a burst.
+/// The maximum number of additional sends in a burst.
 const MANY: u64 = 150;
 
 pub(crate) async fn traffic<N: Node + AsMut<EventLog> + AsRef<EventLog>>(traffic: Traffic<N>) -> Result {
@@ -31,7 +32,7 @@ pub(crate) async fn traffic<N: Node + AsMut<EventLog> + AsRef<EventLog>>(traffic
     let quiet = quiet(&run, lasting);
     while !run.is_over() {
         let pause = pause.as_millis() as u64;
-        // Most pauses are short and some are long, so there are bursts and silence.
+        // Mix short and occasional long delays, to get both bursts and idle periods.
         let pause = if run.below(4) == 0 { run.below(pause * 6) } else { run.below(pause) };
         run.sleep(Duration::from_millis(pause)).await;
         let (kind, other, length) =
@@ -47,8 +48,8 @@ pub(crate) async fn traffic<N: Node + AsMut<EventLog> + AsRef<EventLog>>(traffic
     Ok(())
 }
 
-/// The time after which each machine emits nothing more, for half of them before the end. So their last events must arrive
-/// without later ones.
+/// Returns the time at which each machine stops emitting. About half of them stop early, which checks that
+/// their last events are delivered without any later event to reveal the loss.
 fn quiet<N: Node>(run: &Run<N>, lasting: Duration) -> Vec<Duration> {
     let most = lasting.as_secs();
     let until = |_| if run.below(2) == 0 { lasting } else { Duration::from_secs(run.below(most)) };
@@ -60,7 +61,8 @@ fn length<N: Node>(run: &Run<N>, long: u64) -> usize {
     run.below(most) as usize
 }
 
-/// Emits a note, or sometimes several at once, so that some share a run and snapshots fall between others.
+/// Emits a note, or occasionally a burst, so that some notes are batched together and some snapshots are
+/// taken mid-burst.
 fn emit_notes<N: Node + AsMut<EventLog>>(run: &Run<N>, node: NodeHandle<N>, length: usize) {
     let count = if run.below(25) == 0 { 2 + run.below(10) } else { 1 };
     let (own, pause) = (run.clone(), Duration::from_millis(run.below(60)));
@@ -74,7 +76,7 @@ fn emit_notes<N: Node + AsMut<EventLog>>(run: &Run<N>, node: NodeHandle<N>, leng
 }
 
 async fn emit_note<N: Node + AsMut<EventLog>>(node: &NodeHandle<N>, length: usize) {
-    // If the node dies before this call runs, no note was emitted.
+    // If the node dies before the closure runs, no note is emitted, so the error can be ignored.
     let _spoken = node
         .with(move |node, cx| {
             let note = node.as_mut().emit_note(vec![7; length]);
@@ -83,7 +85,8 @@ async fn emit_note<N: Node + AsMut<EventLog>>(node: &NodeHandle<N>, length: usiz
         .await;
 }
 
-/// The lives of two different running nodes.
+/// Returns the incarnations of a sender and a receiver, or `None` unless they are two different running
+/// nodes.
 async fn lives<N: Node + AsRef<EventLog>>(
     run: &Run<N>,
     from: &NodeHandle<N>,
@@ -96,7 +99,7 @@ async fn lives<N: Node + AsRef<EventLog>>(
     Some((from, to, id))
 }
 
-/// Sends a message, or sometimes many, at once or one after the other, so that some are on their way when a link is lost.
+/// Sends a message, or occasionally a burst, so that some messages are in flight when a link fails.
 fn send_messages<N: Node + AsRef<EventLog>>(
     run: &Run<N>,
     record: &Record,
@@ -104,7 +107,8 @@ fn send_messages<N: Node + AsRef<EventLog>>(
     to: usize,
     length: usize,
 ) {
-    // Never more than fit into the outgoing buffer, since senders that wait for room continue in any order.
+    // A burst must fit into the outgoing buffer, because senders that wait for capacity resume in arbitrary
+    // order.
     let many = run.below(30) == 0 && length <= USUAL as usize;
     let count = if many { 2 + run.below(MANY) } else { 1 };
     let pause = if run.below(2) == 0 { 0 } else { 1 + run.below(50) };
@@ -129,7 +133,8 @@ async fn deliver<N: Node>(
     (from, to, id): (LifeId, LifeId, NodeId),
     length: usize,
 ) -> Result {
-    // The first poll accepts the message, and nothing happens before it, so the numbers are in order.
+    // There is no await between taking the number and the first poll, which accepts the message, so numbers
+    // match the send order.
     let number = record.number();
     record.calls().sent(from, to, number);
     let sent =

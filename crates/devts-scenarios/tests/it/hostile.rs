@@ -1,4 +1,5 @@
-//! Faults that scenarios cannot express: damaged bytes, connections that do not come from nodes, and unknown events.
+//! Tests faults that scenario scripts cannot express: corrupted bytes, connections from clients that are not
+//! nodes, and unknown events.
 
 use devts::rt::{Accepted, BoxFuture, Listener, Runtime, Stream, Transport};
 use devts::{Builder, Context, Event, Node, NodeHandle, NodeId, PeerEvent, Rejected, RequestError};
@@ -70,7 +71,7 @@ async fn receivers(world: &World, count: usize) -> Vec<NodeHandle<Receiver>> {
     nodes
 }
 
-/// Waits until the condition holds, for a limited virtual time.
+/// Polls until the condition holds, and panics if that takes longer than `bound` in virtual time.
 async fn until<F: Future<Output = bool>>(
     world: &World,
     bound: Duration,
@@ -110,7 +111,7 @@ async fn nobody_failed(nodes: &[NodeHandle<Receiver>]) {
     }
 }
 
-/// Runs the test in worlds of several random seeds.
+/// Runs a test with three different random seeds.
 fn in_worlds<F: Future<Output = ()>>(test: impl Fn(World) -> F) {
     for seed in 1..=3 {
         let world = World::new(seed);
@@ -119,9 +120,9 @@ fn in_worlds<F: Future<Output = ()>>(test: impl Fn(World) -> F) {
     }
 }
 
-// ---- damaged bytes -----------------------------------------------------------------------------------------------------
+// ---- corrupted bytes ----
 
-/// The network interface of a machine, which sometimes damages a bit in what is read.
+/// A transport that occasionally flips a bit in the received data.
 #[derive(Clone, Debug)]
 struct Damaging {
     inner: Arc<dyn Transport>,
@@ -227,8 +228,8 @@ impl futures_io::AsyncWrite for Damaged {
     }
 }
 
-/// n2 reads a flipped bit every few kilobytes. Each closes a link, but no event is damaged or lost, and no member is declared
-/// failed.
+/// n2 receives a flipped bit every few kilobytes. Each flip closes a link, but no event is corrupted or lost,
+/// and no member is declared failed.
 #[test]
 fn flipped_bits_damage_no_event_and_fail_no_member() {
     in_worlds(async |world| {
@@ -240,7 +241,8 @@ fn flipped_bits_damage_no_event_and_fail_no_member() {
         until(&world, 5 * S, "all are members", async || nodes.iter().all(|node| node.view().len() == 3))
             .await;
         for node in &nodes {
-            // n2 had to join twice if its link broke meanwhile, and the others saw the end of its first life.
+            // If n2's link broke during its join, it joined again and the other nodes saw its first
+            // incarnation fail. Ignore those failures.
             node.with(|node, _| node.failed.clear()).await.unwrap();
         }
         for number in 0..3000 {
@@ -258,7 +260,8 @@ fn flipped_bits_damage_no_event_and_fail_no_member() {
 
 // ---- silent connections ------------------------------------------------------------------------------------------------
 
-/// Opens connections to a node that send nothing, or a byte a second, and records how long each lasts.
+/// Repeatedly opens a connection that sends nothing, or one byte per second, and records how long the node
+/// keeps it open.
 async fn silent(machine: Machine, to: SocketAddr, trickle: bool, held: Arc<Mutex<Vec<Duration>>>) {
     loop {
         let Ok(mut stream) = machine.transport().connect(to).await else {
@@ -286,14 +289,14 @@ async fn silent(machine: Machine, to: SocketAddr, trickle: bool, held: Arc<Mutex
     }
 }
 
-/// 320 connections from 20 addresses send nothing, or a byte a second. Each is closed after 5 s, and a member can join
-/// meanwhile.
+/// 320 connections from 20 addresses send nothing, or one byte per second. Each must be closed after 5 s, and
+/// a new member must be able to join in the meantime.
 #[test]
 fn silent_connections_are_closed_after_five_seconds() {
     in_worlds(|world| connect_silently(world, 20));
 }
 
-/// More silent connections than the 1 024 that a node accepts.
+/// Opens more silent connections than the node's limit of 1 024.
 #[test]
 fn a_thousand_silent_connections_do_not_prevent_a_join() {
     in_worlds(|world| connect_silently(world, 70));
@@ -333,7 +336,7 @@ async fn connect_silently(world: World, clients: usize) {
 
 // ---- clocks ------------------------------------------------------------------------------------------------------------
 
-/// For an hour one clock is 1 % fast and another 1 % slow, and no member is suspected.
+/// One clock runs 1 % fast and another 1 % slow for an hour, and no member is suspected.
 #[test]
 fn clocks_of_different_speed_cause_no_suspicion() {
     in_worlds(async |world| {
@@ -352,14 +355,14 @@ fn clocks_of_different_speed_cause_no_suspicion() {
 
 // ---- unknown events ----------------------------------------------------------------------------------------------------
 
-/// A node that emits events which the others do not know.
+/// A node that emits events for which its peers have no handler.
 struct UnknownEmitter;
 
 #[devts::node("emitter")]
 impl Node for UnknownEmitter {}
 
-/// A request without a handler gets an error. An unknown event is reported once to its receiver and counted. The link stays
-/// open for known events.
+/// A request without a handler fails with an error. Unknown events are counted and reported once to the
+/// receiver, and the link stays open for known events.
 #[test]
 fn events_without_a_handler_are_reported_once_and_keep_the_link_open() {
     in_worlds(async |world| {

@@ -1,4 +1,4 @@
-//! The smoke test: random runs of whole clusters. The example `soak` runs any number of them.
+//! Runs a few seeds of the randomized cluster test. The `soak` example runs any number of them.
 
 #![allow(clippy::print_stdout, reason = "how fast the runs were")]
 

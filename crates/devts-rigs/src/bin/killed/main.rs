@@ -10,7 +10,7 @@
 //! .ci/upgrade 5m   # half of the processes run the last release
 //! ```
 
-// The member processes and their checker are those of the `chaos` example.
+// The member processes and the checker are shared with the `chaos` example.
 #[path = "../../../../../examples/chaos/check.rs"]
 mod check;
 #[path = "../../../../../examples/chaos/diary.rs"]
@@ -29,9 +29,10 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use storm::Storm;
 
-/// How long the nodes may take after the last fault until all have all events: members that are down are dialled every 5 s.
+/// The timeout for all nodes to receive all events after the last fault. Unreachable members are redialled
+/// every 5 s.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// How many faults are printed at most.
+/// The maximum number of violations to print.
 const SHOWN: usize = 20;
 
 fn main() -> ExitCode {
@@ -80,7 +81,8 @@ fn nine() -> Result {
     Ok(())
 }
 
-/// The findings on the diaries, once they have been good twice in a row, or after `PATIENCE`.
+/// Checks the processes' records repeatedly, and returns the findings once two checks have passed or
+/// `TIMEOUT` has expired.
 fn settled(directory: &Path, living: usize) -> Result<Findings> {
     let (start, mut well) = (Instant::now(), false);
     loop {

@@ -1,4 +1,4 @@
-//! Starts, kills and stops the nine processes. The times and the order follow from the random seed.
+//! Starts, kills and pauses the nine processes, on a schedule determined by the random seed.
 
 use crate::process::Process;
 use devts::{Error, Result};
@@ -11,12 +11,13 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 const NODES: u16 = 9;
-/// How many processes are joined and running at any time: a joiner needs one that answers.
+/// The number of joined, unpaused processes that a kill must leave, so that a new process has a member to
+/// join through.
 const AWAKE: usize = 5;
-/// How long joining may take on a busy machine.
+/// The timeout for a join, allowing for a busy machine.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// The living processes, and counts of the faults.
+/// The running processes, and the number of faults injected so far.
 pub(crate) struct Storm {
     directory: PathBuf,
     rng: Rng,
@@ -32,7 +33,7 @@ impl fmt::Display for Storm {
 }
 
 impl Storm {
-    /// Starts all nine, and waits until they are in one cluster.
+    /// Starts all nine processes and waits until they have joined.
     pub(crate) fn new(directory: &Path, seed: u64) -> Result<Storm> {
         let (directory, rng) = (directory.to_owned(), Rng::new(seed));
         let mut storm = Storm { directory, rng, members: Vec::new(), killed: 0, stopped: 0 };
@@ -43,7 +44,7 @@ impl Storm {
         Ok(storm)
     }
 
-    /// Waits for a random time, then kills or stops processes.
+    /// Waits for a random time, then kills or pauses processes.
     pub(crate) fn strike(&mut self) -> Result {
         sleep(Duration::from_millis(100 + self.rng.below(2400)));
         self.look()?;
@@ -54,24 +55,25 @@ impl Storm {
         }
     }
 
-    /// Continues all processes, and asks them to stop emitting.
+    /// Resumes all paused processes and asks every process to stop emitting.
     pub(crate) fn calm(&mut self) -> Result {
         self.members.iter_mut().try_for_each(Process::wake)?;
         self.wait_joined()?;
         self.members.iter_mut().try_for_each(Process::rest)
     }
 
-    /// How many processes are alive.
+    /// Returns the number of live processes.
     pub(crate) fn living(&self) -> usize {
         self.members.len()
     }
 
-    /// Lets all processes leave.
+    /// Makes all processes leave the cluster gracefully.
     pub(crate) fn end(self) -> Result {
         Process::end(self.members)
     }
 
-    /// Starts a process. If `KILLED_OTHER` names the same program of another version, every second process runs that.
+    /// Starts a process. If `KILLED_OTHER` is the path of another version of this binary, half of the
+    /// processes run that version.
     fn start(&mut self, id: LifeId) -> Result {
         let other = std::env::var_os("KILLED_OTHER").filter(|_| (id.machine / 2 + id.boot) % 2 == 1);
         let program = other.map_or_else(std::env::current_exe, |other| Ok(other.into()))?;
@@ -80,7 +82,7 @@ impl Storm {
         Ok(())
     }
 
-    /// Kills some processes at once, and starts others in their places.
+    /// Kills `count` processes at once and starts replacements.
     fn kill(&mut self, count: usize) -> Result {
         if self.members.iter().filter(|member| member.is_awake()).count() < AWAKE + count {
             return Ok(());
@@ -100,7 +102,7 @@ impl Storm {
         Ok(())
     }
 
-    /// Stops one process for up to ten seconds. Other faults go on meanwhile.
+    /// Pauses one process for up to ten seconds. Other faults continue in the meantime.
     fn stop(&mut self) -> Result {
         let at = self.rng.below(self.members.len() as u64) as usize;
         let time = Duration::from_millis(500 + self.rng.below(9500));
@@ -112,7 +114,8 @@ impl Storm {
         Ok(())
     }
 
-    /// Records which processes have joined, continues those whose pause is over, and fails if one has ended by itself.
+    /// Polls the processes: records which have joined, resumes those whose pause has expired, and fails if
+    /// any has exited unexpectedly.
     fn look(&mut self) -> Result {
         self.members.iter_mut().try_for_each(Process::look)
     }

@@ -1,8 +1,9 @@
-//! Sends, requests and events under load: bursts, late replies, and receivers that do not read.
+//! Tests sends, requests and events under load: bursts, late responses, and stalled receivers.
 
 use super::*;
 
-/// Bytes come a few at a time over a slow line, or as thousands of frames at once. The same events result.
+/// Events must be decoded correctly whether their bytes trickle in over a slow link or thousands of frames
+/// arrive at once.
 #[test]
 fn events_arrive_however_their_bytes_are_split() {
     scenario(3, "2m").check(async |s| {
@@ -17,7 +18,8 @@ fn events_arrive_however_their_bytes_are_split() {
     });
 }
 
-/// A reply that comes after its deadline is ignored, and is not taken for a later one.
+/// A response that arrives after its deadline is discarded, and is not mistaken for the response to a later
+/// request.
 #[test]
 fn a_late_reply_is_not_matched_to_a_later_request() {
     scenario(2, "2m").allow([Timeout]).check(async |s| {
@@ -31,7 +33,8 @@ fn a_late_reply_is_not_matched_to_a_later_request() {
     });
 }
 
-/// A node that does not answer takes 256 of ten thousand requests, and the others fail at once. Afterwards it serves the caller again.
+/// A stalled node accepts 256 of 10 000 requests, and the rest fail immediately with `Busy`. Once it
+/// recovers, it serves the caller again.
 #[test]
 fn excess_requests_to_a_stalled_node_fail_with_busy() {
     scenario(3, "1m").allow([Busy, Timeout]).check(async |s| {
@@ -49,7 +52,8 @@ fn excess_requests_to_a_stalled_node_fail_with_busy() {
     });
 }
 
-/// A node stops reading while others emit more than histories hold. It gets a gap, and delays no other node.
+/// A node stops reading while its peers emit more than their event histories can hold. It gets a gap, and
+/// does not delay any other node.
 #[test]
 fn a_stalled_reader_gets_a_gap_and_delays_no_other_node() {
     let small = |config: &mut Config, _: &mut Settings| {
@@ -68,7 +72,8 @@ fn a_stalled_reader_gets_a_gap_and_delays_no_other_node() {
     });
 }
 
-/// 64 MiB of events take nine minutes at 1 Mbit/s. Heartbeats and requests overtake them.
+/// A backlog of 64 MiB of events takes nine minutes at 1 Mbit/s. Heartbeats and requests must not queue
+/// behind it.
 #[test]
 fn requests_overtake_an_event_backlog_on_a_slow_link() {
     scenario(3, "10m30s").seeds(2).with(|config, _| config.engine.history = 96 << 20).check(async |s| {

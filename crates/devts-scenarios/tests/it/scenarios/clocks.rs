@@ -1,8 +1,9 @@
-//! Clocks that jump or run wrong, and processes that sleep or starve.
+//! Tests clock jumps, clock drift, process pauses and CPU starvation.
 
 use super::*;
 
-/// The others miss a process that stands still for 20 s. It declares nobody failed, and is back within 3 s.
+/// A process that is paused for 20 s is declared failed by its peers. After resuming, it rejoins within 3 s
+/// and does not declare any peer failed.
 #[test]
 fn a_paused_node_rejoins_without_declaring_others_failed() {
     scenario(4, "2m").allow([Undeliverable]).twice().check(async |s| {
@@ -17,7 +18,8 @@ fn a_paused_node_rejoins_without_declaring_others_failed() {
     });
 }
 
-/// A node of eighty sleeps while another dies. It learns of that death, although all reports of it have ended when it wakes.
+/// One of 80 nodes is paused while another node dies. It learns of the failure even though all failure
+/// reports have expired by the time it resumes.
 #[test]
 fn a_paused_node_learns_of_a_failure_that_it_missed() {
     scenario(80, "35s").seeds(2).check(async |s| {
@@ -30,7 +32,7 @@ fn a_paused_node_learns_of_a_failure_that_it_missed() {
     });
 }
 
-/// A node gets the processor up to a second late.
+/// One node's tasks are scheduled up to a second late.
 #[test]
 fn a_scheduling_delay_of_one_second_causes_no_failure() {
     scenario(4, "2m").twice().check(async |s| {
@@ -40,7 +42,7 @@ fn a_scheduling_delay_of_one_second_causes_no_failure() {
     });
 }
 
-/// 3 s are more than `silent_after`, so the others may miss the late node. No other node is declared failed.
+/// A delay of 3 s exceeds `silent_after`, so the starved node may be declared failed. No other node may be.
 #[test]
 fn a_starved_node_causes_no_failure_of_other_nodes() {
     scenario(4, "2m45s").seeds(10).check(async |s| {
@@ -52,7 +54,8 @@ fn a_starved_node_causes_no_failure_of_other_nodes() {
     });
 }
 
-/// A node restarts with its clock set back a day, and two seeds know its earlier life. It takes a newer boot number once.
+/// A node restarts with its clock set back by a day, and two of its seeds know its previous incarnation. It
+/// must raise its boot number only once.
 #[test]
 fn a_node_with_its_clock_set_back_rejoins_through_two_seeds() {
     scenario(4, "1m").check(async |s| {
@@ -66,7 +69,8 @@ fn a_node_with_its_clock_set_back_rejoins_through_two_seeds() {
     });
 }
 
-/// A node restarts alone with its clock set back, and the others take it for its own predecessor. It stops, and joins at its next start.
+/// A node restarts in isolation with its clock set back, so its peers later mistake it for an older
+/// incarnation. It stops, and joins successfully on its next start.
 #[test]
 fn an_isolated_node_with_its_clock_set_back_stops_and_then_rejoins() {
     scenario(3, "3m").allow([Stopped]).check(async |s| {
@@ -82,7 +86,8 @@ fn an_isolated_node_with_its_clock_set_back_stops_and_then_rejoins() {
     });
 }
 
-/// Membership ignores wall clocks. A node that restarts with its clock set back is a new life all the same.
+/// Membership does not depend on wall clocks. A node that restarts with its clock set back is still
+/// recognized as a new incarnation.
 #[test]
 fn wall_clock_jumps_do_not_affect_membership() {
     scenario(4, "1m15s").allow(UNANSWERED).check(async |s| {
@@ -99,7 +104,7 @@ fn wall_clock_jumps_do_not_affect_membership() {
     });
 }
 
-/// The clock advances in steps of 40 ms, so it shows the same time again and again.
+/// The clock has a resolution of 40 ms, so consecutive readings are often equal.
 #[test]
 fn a_coarse_clock_causes_no_failure() {
     scenario(4, "1m30s").spare(1).with(|_, world| world.tick = time("40ms")).check(async |s| {
@@ -111,7 +116,8 @@ fn a_coarse_clock_causes_no_failure() {
     });
 }
 
-/// After half an hour of sleep every timer is overdue. The sleeper declares nobody failed, and is back at once.
+/// After a 30-minute pause, all of the node's timers are overdue. It must rejoin promptly without declaring
+/// any peer failed.
 #[test]
 fn a_node_rejoins_promptly_after_a_long_pause() {
     scenario(3, "35m").seeds(2).check(async |s| {
@@ -125,7 +131,7 @@ fn a_node_rejoins_promptly_after_a_long_pause() {
     });
 }
 
-/// For an hour one clock runs 1/12 fast and another 1/12 slow, as while NTP corrects them.
+/// One clock runs 1/12 fast and another 1/12 slow for an hour, as during an NTP slew.
 #[test]
 fn clock_drift_causes_no_failure() {
     scenario(3, "1h").seeds(1).check(async |s| {

@@ -1,8 +1,9 @@
-//! Partitions, and cuts that relays bridge.
+//! Tests full partitions, and partial partitions that are bridged by relays.
 
 use super::*;
 
-/// Each side sees the other fail within 6 s and continues alone. Five minutes later the partition heals, and no event is lost.
+/// Each side declares the other failed within 6 s and keeps running. The partition heals after five minutes,
+/// and no event is lost.
 #[test]
 fn a_partition_heals_without_losing_events() {
     scenario(5, "6m40s").check(async |s| {
@@ -14,12 +15,13 @@ fn a_partition_heals_without_losing_events() {
         s.sees([3, 4, 5], Failed, [1, 2]);
         s.together([1, 2]);
         s.play("at 5m10s heal").await;
-        s.at("6m30s").await.together(1..=5); // the next dial can be 75 s away
+        s.at("6m30s").await.together(1..=5); // the redial backoff can be up to 75 s
         s.never(ALL, Failed, ALL);
     });
 }
 
-/// The sides are apart for longer than they remember each other. They meet again through their seed addresses.
+/// The partition outlasts `forget_after`, so the sides forget each other. They reconnect through their seed
+/// addresses.
 #[test]
 fn sides_that_forgot_each_other_merge_through_their_seeds() {
     scenario(5, "3m30s").with(|config, _| config.engine.forget_after = time("20s")).allow([Gap]).check(
@@ -33,7 +35,8 @@ fn sides_that_forgot_each_other_merge_through_their_seeds() {
     );
 }
 
-/// n2 does not hear n1, while n1 hears n2. n3 relays their link within 2 s.
+/// Traffic from n1 to n2 is dropped, while the reverse direction works. n3 starts relaying their link within
+/// 2 s.
 #[test]
 fn a_one_way_cut_is_bridged_by_a_relay() {
     scenario(3, "2m40s").twice().check(async |s| {
@@ -47,7 +50,7 @@ fn a_one_way_cut_is_bridged_by_a_relay() {
     });
 }
 
-/// The same without a relay: both know within 6 s.
+/// With a one-way partition and no node to act as a relay, both ends detect the failure within 6 s.
 #[test]
 fn both_ends_detect_a_one_way_cut_without_a_relay() {
     scenario(2, "2m40s").allow(UNANSWERED).check(async |s| {
@@ -57,12 +60,13 @@ fn both_ends_detect_a_one_way_cut_without_a_relay() {
         s.at("16s").await.sees([1], Failed, [2]);
         s.sees([2], Failed, [1]);
         s.play("at 1m heal").await;
-        s.at("2m20s").await.together([1, 2]); // the next dial can be 75 s away
+        s.at("2m20s").await.together([1, 2]); // the redial backoff can be up to 75 s
         s.never(ALL, Failed, ALL);
     });
 }
 
-/// An answer through the relay takes 2 s, as long as a link may be silent. The relayed link comes up all the same.
+/// A round trip through the relay takes 2 s, which equals the link's silence timeout. The relayed link must
+/// still be established.
 #[test]
 fn a_relay_is_established_despite_high_latency() {
     scenario(3, "1m").with(|_, world| world.latency = time("500ms")).check(async |s| {
@@ -74,7 +78,7 @@ fn a_relay_is_established_despite_high_latency() {
     });
 }
 
-/// n3 relays the link of n1 and n2 for ten minutes. Then a direct link replaces it, and no view changes.
+/// n3 relays between n1 and n2 for ten minutes, until a direct link replaces the relay. No view may change.
 #[test]
 fn a_partial_cut_is_relayed_without_view_changes() {
     scenario(3, "12m").seeds(2).check(async |s| {
@@ -89,7 +93,7 @@ fn a_partial_cut_is_relayed_without_view_changes() {
     });
 }
 
-/// Each node reaches only the one before it and the one after it.
+/// Each node can reach only its predecessor and its successor.
 #[test]
 fn nodes_connected_as_a_chain_stay_one_cluster() {
     scenario(6, "7m").seeds(2).check(async |s| {
@@ -103,7 +107,7 @@ fn nodes_connected_as_a_chain_stay_one_cluster() {
     });
 }
 
-/// Each node reaches only its two neighbours, so there are two ways to each other one.
+/// Each node can reach only its two neighbours, so there are two routes to every other node.
 #[test]
 fn nodes_connected_as_a_ring_stay_one_cluster() {
     scenario(6, "7m").seeds(2).check(async |s| {
@@ -117,19 +121,20 @@ fn nodes_connected_as_a_ring_stay_one_cluster() {
     });
 }
 
-/// Flap damping: the node fails, returns, fails again, and then stays out until it has been reachable for a minute.
+/// Tests flap damping: after the node has failed twice, it is kept out until it has been reachable for a
+/// minute.
 #[test]
 fn a_flapping_node_causes_few_view_changes() {
     scenario(12, "12m30s").check(async |s| {
         s.never(1..=11, Failed, 1..=11);
-        s.at_most_changes(4, 1..=11); // not thirty
+        s.at_most_changes(4, 1..=11); // without damping there would be thirty
         s.every("5s", |s| s.emit(ALL));
         s.play("at 10s flap n12 from others up 20s down 20s for 10m").await;
         s.at("12m").await.together(1..=12);
     });
 }
 
-/// One link flaps. Each time it is relayed, and then direct again.
+/// One link flaps, and switches between relayed and direct in each cycle.
 #[test]
 fn a_flapping_link_causes_no_view_change() {
     scenario(4, "7m").check(async |s| {

@@ -1,4 +1,4 @@
-//! Joins: odd seed addresses, ids in use, full clusters, and interrupted snapshots.
+//! Tests joins with unusual seed addresses, duplicate ids, full clusters and interrupted state transfers.
 
 use super::node::Note;
 use super::*;
@@ -16,18 +16,18 @@ fn a_node_ignores_its_own_address_among_the_seeds() {
             s.at(at).await.together(1..=3);
             s.together([4]);
         }
-        s.play("at 2m kill n4").await; // a scenario ends with one cluster
+        s.play("at 2m kill n4").await; // the final checks require a single cluster
     });
 }
 
-/// A full cluster refuses the next node, and is not disturbed.
+/// A cluster at `max_members` rejects another node, without any effect on its members.
 #[test]
 fn a_full_cluster_is_not_disturbed_by_a_refused_joiner() {
     scenario(4, "2m").with(|config, _| config.engine.max_members = 4).check(async |s| {
         s.never(ALL, Joined, [5]);
         s.every("200ms", |s| s.emit(ALL));
         s.at("10s").await;
-        // `Sim` expects that all its nodes join in the end, so this one has a machine of its own.
+        // `Sim` expects all of its nodes to join eventually, so run this node on a separate machine.
         let (fifth, machine) = (Reader(Probe::new(&s.log, 5, 5)), s.run.cluster().world().machine("n5"));
         let joined = devts::join("n1:4000", fifth).node_id(node::id(5)).runtime(machine).await;
         assert!(matches!(joined, Err(devts::JoinError::Refused { .. })), "{joined:?}");
@@ -36,7 +36,7 @@ fn a_full_cluster_is_not_disturbed_by_a_refused_joiner() {
     });
 }
 
-/// A node returns with its id on another machine. It is one member, not two.
+/// A node that returns with the same id on a different machine must appear as one member, not two.
 #[test]
 fn a_node_that_returns_at_a_new_address_is_one_member() {
     scenario(4, "1m30s").spare(2).allow([Undeliverable]).check(async |s| {
@@ -54,7 +54,8 @@ fn a_node_that_returns_at_a_new_address_is_one_member() {
     });
 }
 
-/// One seed address does not resolve, and nothing runs at the other. The node starts alone after 10 s, and keeps trying.
+/// One seed address does not resolve and nothing listens on the other. The node starts alone after 10 s and
+/// keeps retrying its seeds.
 #[test]
 fn unreachable_seeds_are_retried_after_starting_alone() {
     scenario(2, "2m").spare(4).twice().check(async |s| {
@@ -63,15 +64,16 @@ fn unreachable_seeds_are_retried_after_starting_alone() {
         s.at("5s").await.join(4, &["nobody", "n3"]);
         s.at("18s").await.together([4]);
         s.at("30s").await.join(3, &["n1"]);
-        s.at("40s").await.together(1..=4); // a node that is alone tries every 5 s
-        s.at("45s").await.join(5, &["nobody", "n6", "n1"]); // one that answers is enough
+        s.at("40s").await.together(1..=4); // a lone node retries every 5 s
+        s.at("45s").await.join(5, &["nobody", "n6", "n1"]); // one reachable seed is enough
         s.at("46s").await.join(6, &["nobody", "n2"]);
         s.at("48s").await.together(1..=6);
         s.at("2m").await.together(1..=6);
     });
 }
 
-/// A second process has the id of n1, and n1 as its only seed. n1 names another member, through which it joins once n1 has left.
+/// A second process uses n1's id and has n1 as its only seed. n1 refers it to another member, through which
+/// it joins after n1 has left.
 #[test]
 fn a_process_with_the_id_of_its_seed_joins_after_the_seed_leaves() {
     scenario(4, "2m").spare(1).check(async |s| {
@@ -82,7 +84,8 @@ fn a_process_with_the_id_of_its_seed_joins_after_the_seed_leaves() {
     });
 }
 
-/// A running process keeps its id, and no other member notices the second one. That takes over once the first has left.
+/// A running process keeps its id, and other members do not notice a second process with the same id. The
+/// second process takes over after the first has left.
 #[test]
 fn a_process_with_a_duplicate_id_waits_until_the_first_leaves() {
     scenario(4, "2m").spare(1).check(async |s| {
@@ -108,10 +111,10 @@ fn sixty_three_nodes_join_at_once_through_one_seed() {
 
 // ---- snapshots ---------------------------------------------------------------------------------------------------
 
-/// The number of notes of each life, by node id and boot number.
+/// The number of notes from each incarnation, keyed by node id and boot number.
 type Notes = BTreeMap<(u64, u64), u64>;
 
-/// A node whose snapshot has 8 MiB.
+/// A node with an 8 MiB snapshot.
 struct Keeper(Probe, Notes);
 
 #[devts::node("keeper")]
@@ -138,7 +141,7 @@ impl Node for Keeper {
     }
 }
 
-/// Three keepers change their state all the time, and n4 joins over a line of 2 MB/s.
+/// Makes all nodes update their state continuously, and starts n4's join over a 2 MB/s link.
 async fn join_slowly(s: &Scene<Keeper>) {
     s.every("100ms", |s| {
         for node in s.run.running() {
@@ -171,7 +174,7 @@ fn a_state_transfer_survives_connection_resets() {
     });
 }
 
-/// The joiner starts again with another donor.
+/// The joiner must restart the transfer with another donor.
 #[test]
 fn a_state_transfer_restarts_when_the_donor_dies() {
     scenario_of(|probe| Keeper(probe, Notes::new()), 3, "1m").spare(1).seeds(5).check(async |s| {

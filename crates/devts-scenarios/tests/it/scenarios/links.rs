@@ -1,9 +1,10 @@
-//! Links that break, lose packets or are late.
+//! Tests connection resets, packet loss and high latency.
 
 use super::node::{CHANGES, Fact};
 use super::*;
 
-/// A hundred times the connection breaks and both ends dial at once. One link stays.
+/// The connection is reset 100 times, and each time both ends redial simultaneously. One of the two links
+/// must survive.
 #[test]
 fn simultaneous_redials_lose_no_message() {
     scenario(2, "1m50s").seeds(5).check(async |s| {
@@ -28,7 +29,7 @@ fn packet_loss_of_5_percent_causes_no_failure() {
     });
 }
 
-/// A stalled stream is replaced by a new one. A node is seldom declared failed, and then returns.
+/// Stalled streams are replaced by new ones. A node may occasionally be declared failed, but it must rejoin.
 #[test]
 fn packet_loss_of_20_percent_causes_few_view_changes() {
     scenario(3, "11m").allow(UNANSWERED).twice().check(async |s| {
@@ -49,7 +50,8 @@ fn packet_loss_of_20_percent_causes_few_view_changes() {
     });
 }
 
-/// Members fail and return as their streams do. Afterwards all are there, and no event is lost.
+/// Members repeatedly fail and rejoin as their streams stall and recover. After healing, all views are
+/// complete and no event is lost.
 #[test]
 fn packet_loss_of_40_percent_loses_no_event() {
     scenario(3, "12m").allow([Undeliverable]).check(async |s| {
@@ -64,7 +66,7 @@ fn packet_loss_of_40_percent_loses_no_event() {
     });
 }
 
-/// The nine others never declare each other failed.
+/// The nine healthy nodes must never declare each other failed.
 #[test]
 fn a_lossy_node_causes_no_failure_of_other_nodes() {
     scenario(10, "12m").seeds(2).check(async |s| {
@@ -77,7 +79,7 @@ fn a_lossy_node_causes_no_failure_of_other_nodes() {
     });
 }
 
-/// The latency jumps to 1.4 s and back, and then varies. Late is not dead.
+/// The latency jumps to 1.4 s and back, and then becomes jittery. A slow node must not be declared failed.
 #[test]
 fn latency_spikes_cause_no_failure() {
     scenario(3, "3m20s").with(|_, world| world.latency = time("50ms")).check(async |s| {
@@ -93,7 +95,7 @@ fn latency_spikes_cause_no_failure() {
     });
 }
 
-/// The latency is between 0.1 s and 1.3 s, at random.
+/// The latency varies randomly between 0.1 s and 1.3 s.
 #[test]
 fn jitter_causes_no_failure() {
     scenario(3, "2m30s").seeds(10).check(async |s| {

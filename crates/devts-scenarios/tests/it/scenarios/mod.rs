@@ -5,7 +5,7 @@
 //!
 //! - events, sends and requests arrive once and in order, and nothing panics;
 //! - there is no gap, no call fails and no node stops by itself, unless [`Scenario::allow`] permits it;
-//! - after the traffic, all running nodes see each other and have all events, with the last faults in place;
+//! - after the traffic stops, all running nodes see each other and have all events, even before healing;
 //! - the cluster converges again once all faults are healed and all machines run.
 
 #![allow(unreachable_pub, reason = "modules of a test")]
@@ -26,14 +26,14 @@ use scene::Scene;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-/// The nodes of any scenario.
+/// A range that covers every node of any scenario.
 const ALL: RangeInclusive<usize> = 1..=80;
-/// All errors of requests.
+/// All the ways in which a request can fail.
 const UNANSWERED: [Seen; 4] = [Busy, Timeout, Down, Restarted];
-/// The time without traffic at the end of a scenario, in which the last messages arrive.
+/// The idle time at the end of a scenario, during which messages in flight are delivered.
 const QUIET: Duration = Duration::from_secs(10);
 
-/// A time as in plans: `250ms`, `5m10s`.
+/// Parses a duration in the syntax of a plan, such as `250ms` or `5m10s`.
 fn time(text: &str) -> Duration {
     Plan::parse(&format!("at {text} heal"), 1).unwrap().ends()
 }
@@ -51,7 +51,8 @@ struct Scenario<N> {
     make: fn(Probe) -> N,
 }
 
-/// A scenario of this many nodes, whose traffic lasts so long. It runs from three random seeds.
+/// Creates a scenario with `nodes` nodes and traffic for the duration `lasts`. It runs three random seeds by
+/// default.
 fn scenario(nodes: usize, lasts: &str) -> Scenario<Reader> {
     scenario_of(Reader, nodes, lasts)
 }
@@ -71,7 +72,8 @@ impl<N: Node> Scenario<N> {
         Scenario { seeds, ..self }
     }
 
-    /// Runs the first seed twice and compares the traces. With `DEVTS_SEEDS` every scenario does.
+    /// Runs the first seed twice and compares the traces. Setting `DEVTS_SEEDS` enables this for every
+    /// scenario.
     fn twice(self) -> Self {
         Scenario { twice: true, ..self }
     }
@@ -94,7 +96,7 @@ impl<N: Node> Scenario<N> {
     fn run(&self, script: &Script<'_, N>) -> Result<Summary, Box<Failure>> {
         let twice = self.twice || std::env::var_os("DEVTS_SEEDS").is_some();
         let seeds = devts::sim::seeds(self.seeds).twice(twice.into()).settings(self.settings.clone());
-        // The assertions of a scenario need all its faults, so there is no shorter plan.
+        // Do not shrink, because a scenario's assertions depend on all of its faults.
         seeds.unshrunk().run(|sim| self.set_up(sim, script))
     }
 
@@ -112,7 +114,7 @@ impl<N: Node> Scenario<N> {
             shared.with(|log| log.add(node + 1, Stopped, node + 1, error.to_string()));
             false
         });
-        // `Sim` starts all machines. The spare ones are killed before their first step.
+        // `Sim` starts all machines, so kill the spare machines before they run anything.
         let spare = (self.nodes..self.machines).map(|machine| Fault::kill(MachineId(machine)));
         sim.plan(Plan::new().all_at(Duration::ZERO, spare));
         sim.cold_start();

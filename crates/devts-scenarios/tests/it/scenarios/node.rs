@@ -1,4 +1,4 @@
-//! The node of scenarios, and the log of what all nodes have seen.
+//! Defines the node that scenarios run, and the shared log of what each node observed.
 
 use devts::sim::host::check::{LifeId, calls::Calls};
 use devts::sim::{Shared, World};
@@ -13,17 +13,17 @@ use std::time::Duration;
 #[event("scenario.note")]
 pub struct Note(pub Bytes);
 
-/// A send: the life of its sender, and its number in the run.
+/// A direct message, carrying its sender's incarnation and a number that is unique within the run.
 #[derive(Serialize, Deserialize, Event)]
 #[event("scenario.message")]
 pub struct Message(pub (u16, u16), pub u64);
 
-/// A request with its number in the run.
+/// A request, carrying a number that is unique within the run.
 #[derive(Serialize, Deserialize, Event)]
 #[event("scenario.request", reply = u64)]
 pub struct Request(pub u64);
 
-/// Its handler takes this long, and the node reads nothing meanwhile.
+/// Blocks the receiver's handler for the given duration, so that it processes nothing else.
 #[derive(Serialize, Deserialize, Event)]
 #[event("scenario.stall")]
 pub struct Stall(pub Duration);
@@ -71,7 +71,7 @@ impl Node for Reader {
     }
 }
 
-/// Writes what one process sees to the log.
+/// Records one process's observations in the shared log.
 #[derive(Clone)]
 pub struct Probe {
     log: Shared<Log>,
@@ -92,7 +92,7 @@ impl Probe {
         self.log.with(|log| log.add(self.machine, what, of.get() as usize, String::new()));
     }
 
-    /// Logs the changes of the view as they happen, also while a handler is stalled.
+    /// Logs view changes from a separate task, so that they are recorded even while a handler is stalled.
     pub fn watch(&self, node: &Cluster) {
         let (probe, mut membership) = (self.clone(), node.membership());
         node.spawn(async move {
@@ -127,14 +127,14 @@ pub enum Seen {
     Timeout,
     Down,
     Restarted,
-    /// The node stopped with an error, or could not join.
+    /// The node stopped with an error or failed to join.
     Stopped,
 }
 
-/// The changes of a view.
+/// The observations that are view changes.
 pub const CHANGES: [Seen; 4] = [Seen::Joined, Seen::Left, Seen::Failed, Seen::Rejoined];
 
-/// The process on machine `by` saw something about the node with the id `of`.
+/// An observation that the process on machine `by` made about the node with the id `of`.
 pub struct Fact {
     pub at: Duration,
     pub by: usize,
@@ -149,7 +149,7 @@ impl fmt::Debug for Fact {
     }
 }
 
-/// No machine may see more than `most` facts that count.
+/// An assertion that no machine makes more than `most` observations for which `counts` is true.
 pub struct Limit {
     pub most: usize,
     pub counts: Box<dyn Fn(&Fact) -> bool + Send>,
@@ -162,20 +162,20 @@ pub struct Log {
     pub facts: Vec<Fact>,
     pub limits: Vec<Limit>,
     pub calls: Calls,
-    /// The number of the last send or request.
+    /// The number of the most recent send or request.
     pub number: u64,
     pub slowest_answer: Duration,
-    /// The last process with each id, as `calls` names it.
+    /// The latest incarnation of each node id, as identified in `calls`.
     pub lives: BTreeMap<NodeId, LifeId>,
-    /// The lives that left in order.
+    /// The incarnations that left gracefully.
     pub left: Vec<Life>,
-    /// The seed addresses and the id for the next start of a machine.
+    /// The seed addresses and the node id to use at a machine's next start.
     pub joins: BTreeMap<usize, (Vec<String>, usize)>,
 }
 
 impl Log {
     pub fn new() -> Log {
-        // Timers are not exact, so a request can end a little after its deadline.
+        // Timers are imprecise, so allow a request to complete slightly after its deadline.
         Log { calls: Calls::new(Duration::from_millis(100)), ..Log::default() }
     }
 

@@ -1,8 +1,8 @@
-//! Processes that die, leave and restart.
+//! Tests crashes, graceful leaves and restarts.
 
 use super::*;
 
-/// No connection is closed or reset. Silence is enough, within 4 s.
+/// No connection is closed or reset, so the failure must be detected by timeout, within 4 s.
 #[test]
 fn a_powered_off_node_is_removed_within_four_seconds() {
     scenario(5, "1m").check(async |s| {
@@ -15,7 +15,7 @@ fn a_powered_off_node_is_removed_within_four_seconds() {
     });
 }
 
-/// The kernel closes the connections of a killed process, so all know at once.
+/// The kernel closes a killed process's connections, so all peers detect the failure quickly.
 #[test]
 fn a_killed_process_is_detected_by_its_closed_connections() {
     scenario(9, "30s").check(async |s| {
@@ -28,7 +28,7 @@ fn a_killed_process_is_detected_by_its_closed_connections() {
     });
 }
 
-/// Only n2 has the event of 4 MiB when its emitter dies. n3 gets it from there, at 1 Mbit/s.
+/// Only n2 has received the 4 MiB event when its emitter dies. n3 must fetch it from n2 over a 1 Mbit/s link.
 #[test]
 fn a_large_event_of_a_dead_node_is_repaired_over_a_slow_link() {
     scenario(3, "3m").seeds(2).check(async |s| {
@@ -41,7 +41,8 @@ fn a_large_event_of_a_dead_node_is_repaired_over_a_slow_link() {
     });
 }
 
-/// A node is back before it is missed. The new process replaces the old one at once, whose calls fail.
+/// A node restarts before its failure is detected. The new process replaces the old one immediately, and
+/// calls to the old process fail.
 #[test]
 fn a_fast_restart_replaces_the_previous_process() {
     scenario(3, "1m").allow(UNANSWERED).allow([Undeliverable]).twice().check(async |s| {
@@ -60,7 +61,7 @@ fn a_fast_restart_replaces_the_previous_process() {
     });
 }
 
-/// Nine nodes restart one after the other, under load.
+/// Nine nodes restart one at a time, under load.
 #[test]
 fn a_rolling_restart_causes_no_failure() {
     scenario(9, "35s").allow(UNANSWERED).check(async |s| {
@@ -76,7 +77,8 @@ fn a_rolling_restart_causes_no_failure() {
     });
 }
 
-/// Half of the largest full mesh is killed at once. Each death is reported once, within 8 s.
+/// Half of the nodes in the largest full mesh are killed at once. Each failure is reported exactly once,
+/// within 8 s.
 #[test]
 fn each_failure_is_reported_once_when_half_of_the_nodes_die() {
     scenario(64, "20s").seeds(1).check(async |s| {
@@ -91,7 +93,8 @@ fn each_failure_is_reported_once_when_half_of_the_nodes_die() {
     });
 }
 
-/// All know within a second that a node has left. A node whose leave nobody hears fails instead.
+/// All members learn of a graceful leave within a second. If the leave reaches no member, the node is
+/// reported as failed instead.
 #[test]
 fn a_leave_is_reported_as_a_failure_only_if_no_member_hears_it() {
     scenario(6, "2m").twice().check(async |s| {
@@ -100,7 +103,7 @@ fn a_leave_is_reported_as_a_failure_only_if_no_member_hears_it() {
         s.every("200ms", |s| s.emit([1, 2, 3, 6]));
         s.at("10s").await.leave(3);
         s.at("11s").await.sees([1, 2, 4, 5, 6], Left, [3]);
-        s.play("at 20s cut n4 from n1").await; // n1 hears of the leave from the others
+        s.play("at 20s cut n4 from n1").await; // n1 must learn of the leave indirectly
         s.at("20.1s").await.leave(4);
         s.at("21s").await.sees([1, 2, 5, 6], Left, [4]);
         s.play("at 30s cut n5 from n1,n2,n6").await;
@@ -112,7 +115,7 @@ fn a_leave_is_reported_as_a_failure_only_if_no_member_hears_it() {
     });
 }
 
-/// The last events of n1 reach only n2 before n1 dies. n3 gets them from n2, in order.
+/// The last events of n1 reach only n2 before n1 dies. n3 must receive them from n2, in order.
 #[test]
 fn the_last_events_of_a_dead_node_arrive_through_another_member() {
     scenario(3, "1m").seeds(5).check(async |s| {
@@ -120,7 +123,7 @@ fn the_last_events_of_a_dead_node_arrive_through_another_member() {
         s.every("20ms", |s| s.emit([1]));
         s.every("100ms", |s| s.emit([2]));
         s.play("at 20s cut n1 from n3").await;
-        s.play("at 20.5s kill n1").await; // n3 has not missed it yet
+        s.play("at 20.5s kill n1").await; // before n3 has detected the partition
         s.at("24s").await.sees([2, 3], Failed, [1]);
     });
 }

@@ -1,4 +1,4 @@
-//! `Scene`: the actions and assertions of a scenario's script.
+//! Defines `Scene`, which provides the actions and assertions for scenario scripts.
 
 use super::node::{CHANGES, Fact, Limit, Log, Message, Note, Request, Seen, Stall, id};
 use super::{ALL, QUIET, time};
@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use std::panic::Location;
 use std::time::Duration;
 
-/// Some nodes: `[1, 3]`, `2..=9` or `ALL`.
+/// A set of nodes, such as `[1, 3]`, `2..=9` or `ALL`.
 pub trait Nodes: IntoIterator<Item = usize> + Clone {}
 impl<T: IntoIterator<Item = usize> + Clone> Nodes for T {}
 
@@ -40,19 +40,19 @@ impl<N: Node> Scene<N> {
 
     // ---- time, faults, joins -------------------------------------------------------------------------------------
 
-    /// Waits until this time of the scenario.
+    /// Sleeps until the given time since the start of the scenario.
     pub async fn at(&self, at: &str) -> &Self {
         assert!((self.run.now()..=self.lasts).contains(&time(at)), "{at} is over, or after the end");
         self.run.sleep(time(at) - self.run.now()).await;
         self
     }
 
-    /// Waits until the traffic has ended and has had time to arrive.
+    /// Waits until the traffic has stopped and messages in flight have had time to arrive.
     pub async fn quiet(&self) {
         self.run.sleep((self.lasts + QUIET).saturating_sub(self.run.now())).await;
     }
 
-    /// Applies the faults of a plan, and returns at its last step.
+    /// Applies the steps of a plan at their scheduled times, and returns after the last step.
     pub async fn play(&self, plan: &str) {
         self.run.cluster().play(&Plan::parse(plan, self.run.len()).unwrap()).await.unwrap();
     }
@@ -61,7 +61,7 @@ impl<N: Node> Scene<N> {
         self.join_as(n, n, through);
     }
 
-    /// Starts a node on machine `n` with the id of another.
+    /// Starts a node with the given node id on machine `n`.
     pub fn join_as(&self, n: usize, id: usize, through: &[&str]) {
         let seeds = through.iter().map(|name| format!("{name}:4000")).collect();
         self.log.with(|log| log.joins.insert(n, (seeds, id)));
@@ -79,7 +79,7 @@ impl<N: Node> Scene<N> {
         self.node(n).send(id(n), Stall(time(how_long))).await.unwrap();
     }
 
-    // ---- traffic: nodes that do not run are skipped --------------------------------------------------------------
+    // ---- traffic (nodes that are not running are skipped) ----
 
     /// Repeats an action until the end of the scenario.
     pub fn every(&self, pause: &str, act: fn(&Self)) {
@@ -108,7 +108,7 @@ impl<N: Node> Scene<N> {
         }
     }
 
-    /// Calls `act` with each running node and the id of each other one.
+    /// Calls `act` for each ordered pair of running nodes, with the sender's machine and the receiver's id.
     fn pairs(&self, act: impl Fn(usize, usize)) {
         let running: Vec<_> = self.running(ALL).map(|(n, node)| (n, node.id().get() as usize)).collect();
         for (from, own) in &running {
@@ -129,9 +129,9 @@ impl<N: Node> Scene<N> {
         let (node, log) = (Cluster::clone(&handle), self.log.clone());
         handle.spawn(async move {
             if node.view().member(id(to)).is_none() {
-                return; // the send would fail at once
+                return; // the send would fail immediately
             }
-            // The first poll accepts the message, so the numbers are in the order of the sends.
+            // The first poll accepts the message, so numbers match the send order.
             let (from, receiver, number) = log.with(|log| {
                 log.number += 1;
                 let (from, receiver) = (log.lives[&node.id()], log.lives[&id(to)]);
@@ -175,7 +175,7 @@ impl<N: Node> Scene<N> {
 
     // ---- assertions ----------------------------------------------------------------------------------------------
 
-    /// These nodes run, and each view has their processes and no other.
+    /// Asserts that `nodes` are running and that each of their views contains exactly these processes.
     #[track_caller]
     pub fn together(&self, nodes: impl Nodes) {
         let lives: BTreeSet<Life> = nodes.clone().into_iter().map(|n| life(&self.node(n))).collect();
@@ -185,7 +185,8 @@ impl<N: Node> Scene<N> {
         }
     }
 
-    /// These nodes run, and this is the last change of each of the `members` in their views.
+    /// Asserts that `nodes` are running and that `change` is the latest view change they saw for each of
+    /// `members`.
     #[track_caller]
     pub fn sees(&self, nodes: impl Nodes, change: Seen, members: impl Nodes) {
         for (n, of) in nodes.into_iter().flat_map(|n| members.clone().into_iter().map(move |of| (n, of))) {
@@ -196,21 +197,22 @@ impl<N: Node> Scene<N> {
         }
     }
 
-    /// The node has got this error by now.
+    /// Asserts that node `n` has received this error about node `of`.
     #[track_caller]
     pub fn got(&self, n: usize, error: Seen, of: usize) {
         let got = self.log.with(|log| log.facts.iter().any(|f| (f.by, f.what, f.of) == (n, error, of)));
         assert!(got, "n{n} got no {error:?} of n{of}");
     }
 
-    /// From now on none of the nodes sees this of any of the `members`.
+    /// Asserts that, from now on, none of `nodes` observes `what` about any of `members`.
     #[track_caller]
     pub fn never(&self, nodes: impl Nodes, what: Seen, members: impl Nodes) {
         let (now, members) = (self.run.now(), Vec::from_iter(members));
         self.limit(0, nodes, move |fact| fact.at >= now && fact.what == what && members.contains(&fact.of));
     }
 
-    /// After the first 5 s, in which the cluster forms, the view of each node changes at most so often.
+    /// Asserts that each node's view changes at most `most` times, ignoring the first 5 s while the cluster
+    /// forms.
     #[track_caller]
     pub fn at_most_changes(&self, most: usize, nodes: impl Nodes) {
         self.limit(most, nodes, |fact| fact.at.as_secs() >= 5 && CHANGES.contains(&fact.what));
@@ -223,7 +225,7 @@ impl<N: Node> Scene<N> {
         self.log.with(|log| log.limits.push(Limit { most, counts, line }));
     }
 
-    /// Checks the limits, and the expectations of every scenario.
+    /// Checks the registered limits and the invariants that apply to every scenario.
     pub async fn end(&self, allowed: &[Seen]) {
         self.quiet().await;
         let (cluster, running) = (self.run.cluster(), self.run.running());
@@ -238,14 +240,14 @@ impl<N: Node> Scene<N> {
                     assert!(facts.len() <= *most, "{line} allows {most}, but there are {facts:?}");
                 }
             }
-            // A node that left in order has delivered all its events.
+            // A node that left gracefully must have delivered all of its events.
             let lives = running.iter().map(|node| life(node)).chain(log.left.iter().copied());
             let mut missing = [cluster.missing(), cluster.unhandled(lives)].concat();
             let callers: Vec<_> = running.iter().map(|node| log.lives[&node.id()]).collect();
             missing.extend(log.calls.finish(&callers, Duration::MAX).iter().map(ToString::to_string));
             assert!(missing.is_empty(), "at the end: {missing:#?}");
         });
-        // Next `Sim` starts all machines, each with its own id.
+        // `Sim` will now start every machine with its default id, so kill the nodes that borrowed another id.
         self.running(ALL).filter(|(n, node)| node.id() != id(*n)).for_each(|(n, _)| self.run.kill(n - 1));
     }
 }
