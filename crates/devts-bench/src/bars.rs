@@ -8,7 +8,7 @@ use crate::rounds::Cell;
 #[derive(Debug)]
 pub(crate) struct Bar {
     pub(crate) what: String,
-    pub(crate) asked: &'static str,
+    pub(crate) target: &'static str,
     pub(crate) measured: String,
     pub(crate) holds: bool,
 }
@@ -32,13 +32,13 @@ pub(crate) fn bars(cells: &[Cell], fans: &[Cell], idle: &[Idle]) -> Vec<Bar> {
 }
 
 fn one_way(cell: &Cell) -> Bar {
-    let (asked, least) = match cell.size {
+    let (target, least) = match cell.size {
         16 => ("≥ 0.7 × raw events/s", 0.7),
         256 => ("≥ 0.8 × raw events/s", 0.8),
         _ => ("≥ 0.75 × raw events/s", 0.75),
     };
     let ratio = cell.ratio(|sample| sample.events).median;
-    bar(format!("one way, {} B, {}", cell.size, cell.host), asked, format!("{ratio:.2}"), ratio >= least)
+    bar(format!("one way, {} B, {}", cell.size, cell.host), target, format!("{ratio:.2}"), ratio >= least)
 }
 
 fn fan(cell: &Cell) -> Bar {
@@ -79,7 +79,7 @@ fn allocations(cell: &Cell) -> Bar {
     let what = format!("allocations, {} B, {}", cell.size, cell.host);
     bar(
         what,
-        "none an event beyond the user's type",
+        "none per event beyond the event type's own",
         format!("{extra:.4}"),
         extra <= no_allocation(cell.size),
     )
@@ -88,11 +88,11 @@ fn allocations(cell: &Cell) -> Bar {
 fn idles(idle: &Idle) -> [Bar; 2] {
     let Idle { host, cpu, memory } = idle;
     [
-        bar(format!("idle of 9, {host}"), "≤ 1 ms CPU a second", format!("{cpu:.2}"), *cpu <= 1.0),
+        bar(format!("idle of 9, {host}"), "≤ 1 ms CPU per second", format!("{cpu:.2}"), *cpu <= 1.0),
         bar(format!("idle of 9, {host}"), "≤ 8 MiB in RAM", format!("{:.1}", memory[0]), memory[0] <= 8.0),
     ]
 }
 
-fn bar(what: String, asked: &'static str, measured: String, holds: bool) -> Bar {
-    Bar { what, asked, measured, holds }
+fn bar(what: String, target: &'static str, measured: String, holds: bool) -> Bar {
+    Bar { what, target, measured, holds }
 }

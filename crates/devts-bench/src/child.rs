@@ -15,11 +15,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The subcommand that starts a child process.
-pub(crate) const WORD: &str = "child";
+pub(crate) const SUBCOMMAND: &str = "child";
 
 /// The transport being measured.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Way {
+pub(crate) enum Transport {
     Raw,
     Devts,
     /// devts with a cluster key.
@@ -33,7 +33,7 @@ pub(crate) enum Way {
 pub(crate) enum Role {
     /// A receiver. Receivers are numbered from 0, and the others join through the port of receiver 0.
     Receive {
-        way: Way,
+        transport: Transport,
         size: usize,
         number: usize,
         port: Option<u16>,
@@ -41,7 +41,7 @@ pub(crate) enum Role {
     },
     /// The emitter. `ports` lists the ports of all receivers.
     Emit {
-        way: Way,
+        transport: Transport,
         ports: Vec<u16>,
         load: Load,
     },
@@ -53,7 +53,7 @@ pub(crate) enum Role {
 
 /// Returns the command-line arguments that start a child process in this role.
 pub(crate) fn arguments(host: Host, role: Role) -> Vec<String> {
-    [WORD.to_owned(), host.to_string()]
+    [SUBCOMMAND.to_owned(), host.to_string()]
         .into_iter()
         .chain(role.to_string().split(' ').map(str::to_owned))
         .collect()
@@ -61,11 +61,11 @@ pub(crate) fn arguments(host: Host, role: Role) -> Vec<String> {
 
 /// Runs a child process until it finishes or its parent exits.
 pub(crate) fn run(arguments: &[String]) -> Result {
-    let (host, role) = arguments.split_first().ok_or("no host")?;
+    let (host, role) = arguments.split_first().ok_or("missing runtime argument")?;
     let role: Role = role.join(" ").parse()?;
     match role {
-        Role::Receive { number, pinned: true, .. } => core::keep(End::Receiver(number))?,
-        Role::Emit { load: Load { pinned: true, .. }, .. } => core::keep(End::Emitter)?,
+        Role::Receive { number, pinned: true, .. } => core::pin(End::Receiver(number))?,
+        Role::Emit { load: Load { pinned: true, .. }, .. } => core::pin(End::Emitter)?,
         _ => {}
     }
     end_with_parent()?;
@@ -84,38 +84,51 @@ fn end_with_parent() -> Result {
 
 async fn play(host: Arc<dyn Runtime>, role: Role) -> Result {
     match role {
-        Role::Receive { way, size, port, .. } if size <= 16 => receive::<Small>(host, way, size, port).await,
-        Role::Receive { way, size, port, .. } => receive::<Large>(host, way, size, port).await,
-        Role::Emit { way, ports, load } if load.size <= 16 => emit::<Small>(host, way, &ports, load).await,
-        Role::Emit { way, ports, load } => emit::<Large>(host, way, &ports, load).await,
+        Role::Receive { transport, size, port, .. } if size <= 16 => {
+            receive::<Small>(host, transport, size, port).await
+        }
+        Role::Receive { transport, size, port, .. } => receive::<Large>(host, transport, size, port).await,
+        Role::Emit { transport, ports, load } if load.size <= 16 => {
+            emit::<Small>(host, transport, &ports, load).await
+        }
+        Role::Emit { transport, ports, load } => emit::<Large>(host, transport, &ports, load).await,
         Role::Idle { port, watch } => idle(host, port, watch).await,
     }
 }
 
-async fn receive<E: Payload>(host: Arc<dyn Runtime>, way: Way, size: usize, port: Option<u16>) -> Result {
-    match way {
-        Way::Raw => {
+async fn receive<E: Payload>(
+    host: Arc<dyn Runtime>,
+    transport: Transport,
+    size: usize,
+    port: Option<u16>,
+) -> Result {
+    match transport {
+        Transport::Raw => {
             let listener = raw::listen(&host).await?;
             println!("{}", listener.address().port());
             raw::serve::<E>(listener, size).await
         }
         #[cfg(feature = "zenoh")]
-        Way::Zenoh => crate::zenoh::serve::<E>(size, |port| println!("{port}")).await,
-        way => cluster::serve(port, size, way == Way::Secured, |port| println!("{port}")).await,
+        Transport::Zenoh => crate::zenoh::serve::<E>(size, |port| println!("{port}")).await,
+        transport => {
+            cluster::serve(port, size, transport == Transport::Secured, |port| println!("{port}")).await
+        }
     }
 }
 
-async fn emit<E: Payload>(host: Arc<dyn Runtime>, way: Way, ports: &[u16], load: Load) -> Result {
+async fn emit<E: Payload>(host: Arc<dyn Runtime>, transport: Transport, ports: &[u16], load: Load) -> Result {
     let Load { receivers, size, .. } = load;
-    let first = *ports.first().ok_or("no receiver")?;
-    let sample: Sample = match way {
-        Way::Raw => pair::measure::<E>(raw::RawClient::connect(&host, ports, size).await?, load).await?,
+    let first = *ports.first().ok_or("missing receiver port")?;
+    let sample: Sample = match transport {
+        Transport::Raw => {
+            pair::measure::<E>(raw::RawClient::connect(&host, ports, size).await?, load).await?
+        }
         #[cfg(feature = "zenoh")]
-        Way::Zenoh => {
+        Transport::Zenoh => {
             pair::measure::<E>(crate::zenoh::ZenohClient::connect(first, size).await?, load).await?
         }
-        way => {
-            let secured = way == Way::Secured;
+        transport => {
+            let secured = transport == Transport::Secured;
             let client = cluster::DevtsClient::join(first, receivers, size, secured).await?;
             pair::measure::<E>(client, load).await?
         }
@@ -134,8 +147,8 @@ async fn idle(host: Arc<dyn Runtime>, port: Option<u16>, watch: Duration) -> Res
         let start = meter::cpu();
         host.sleep(watch).await;
         let cpu = (meter::cpu() - start).as_secs_f64() * 1e3 / watch.as_secs_f64();
-        let (all, own) = meter::memory()?;
-        println!("{cpu} {all} {own}");
+        let (all, anonymous) = meter::memory()?;
+        println!("{cpu} {all} {anonymous}");
     }
     std::future::pending().await
 }
@@ -143,12 +156,12 @@ async fn idle(host: Arc<dyn Runtime>, port: Option<u16>, watch: Duration) -> Res
 impl fmt::Display for Role {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Role::Receive { way, size, number, port, pinned } => {
-                write!(f, "receive {way} {pinned} {size} {number} {}", port.unwrap_or(0))
+            Role::Receive { transport, size, number, port, pinned } => {
+                write!(f, "receive {transport} {pinned} {size} {number} {}", port.unwrap_or(0))
             }
-            Role::Emit { way, ports, load } => {
+            Role::Emit { transport, ports, load } => {
                 let Load { size, events, echoes, pinned, .. } = load;
-                write!(f, "emit {way} {pinned} {size} {events} {echoes}")?;
+                write!(f, "emit {transport} {pinned} {size} {events} {echoes}")?;
                 ports.iter().try_for_each(|port| write!(f, " {port}"))
             }
             Role::Idle { port, watch } => write!(f, "idle {} {}", port.unwrap_or(0), watch.as_secs()),
@@ -163,50 +176,52 @@ impl FromStr for Role {
         let words: Vec<&str> = text.split(' ').collect();
         let first = |port: &str| Ok::<_, ParseIntError>(Some(port.parse()?).filter(|port| *port != 0));
         Ok(match words[..] {
-            ["receive", way, pinned, size, number, port] => Role::Receive {
-                way: way.parse()?,
+            ["receive", transport, pinned, size, number, port] => Role::Receive {
+                transport: transport.parse()?,
                 size: size.parse()?,
                 number: number.parse()?,
                 port: first(port)?,
                 pinned: pinned.parse()?,
             },
-            ["emit", way, pinned, size, events, echoes, ref ports @ ..] => {
+            ["emit", transport, pinned, size, events, echoes, ref ports @ ..] => {
                 let ports = ports.iter().map(|port| port.parse()).collect::<Result<Vec<u16>, _>>()?;
-                let (size, events, echoes) = (size.parse()?, events.parse()?, echoes.parse()?);
+                let size = size.parse()?;
+                let events = events.parse()?;
+                let echoes = echoes.parse()?;
                 let load = Load { receivers: ports.len(), size, events, echoes, pinned: pinned.parse()? };
-                Role::Emit { way: way.parse()?, ports, load }
+                Role::Emit { transport: transport.parse()?, ports, load }
             }
             ["idle", port, watch] => {
                 Role::Idle { port: first(port)?, watch: Duration::from_secs(watch.parse()?) }
             }
-            _ => return Err(format!("no role: {text:?}").into()),
+            _ => return Err(format!("invalid role: {text:?}").into()),
         })
     }
 }
 
-impl fmt::Display for Way {
+impl fmt::Display for Transport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.pad(match self {
-            Way::Raw => "raw",
-            Way::Devts => "devts",
-            Way::Secured => "secured",
+            Transport::Raw => "raw",
+            Transport::Devts => "devts",
+            Transport::Secured => "secured",
             #[cfg(feature = "zenoh")]
-            Way::Zenoh => "zenoh",
+            Transport::Zenoh => "zenoh",
         })
     }
 }
 
-impl FromStr for Way {
+impl FromStr for Transport {
     type Err = String;
 
-    fn from_str(name: &str) -> Result<Way, String> {
+    fn from_str(name: &str) -> Result<Transport, String> {
         match name {
-            "raw" => Ok(Way::Raw),
-            "devts" => Ok(Way::Devts),
-            "secured" => Ok(Way::Secured),
+            "raw" => Ok(Transport::Raw),
+            "devts" => Ok(Transport::Devts),
+            "secured" => Ok(Transport::Secured),
             #[cfg(feature = "zenoh")]
-            "zenoh" => Ok(Way::Zenoh),
-            _ => Err(format!("no way: {name}")),
+            "zenoh" => Ok(Transport::Zenoh),
+            _ => Err(format!("unknown transport: {name}")),
         }
     }
 }

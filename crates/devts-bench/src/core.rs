@@ -12,13 +12,13 @@ pub(crate) enum End {
 /// other cores round-robin, starting from the last.
 ///
 /// Call this before spawning threads. It has no effect on a single core or on systems other than Linux.
-pub(crate) fn keep(end: End) -> crate::Result {
+pub(crate) fn pin(end: End) -> crate::Result {
     #[cfg(target_os = "linux")]
     {
         use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
         let may = sched_getaffinity(None)?;
         let cores: Vec<usize> = (0..CpuSet::MAX_CPU).filter(|core| may.is_set(*core)).collect();
-        let (first, others) = cores.split_first().ok_or("no core")?;
+        let (first, others) = cores.split_first().ok_or("the CPU affinity mask is empty")?;
         let core = match end {
             End::Emitter => None,
             End::Receiver(number) => others.iter().rev().cycle().nth(number),

@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// The subcommand for this benchmark.
-pub(crate) const WORD: &str = "disk";
+pub(crate) const SUBCOMMAND: &str = "disk";
 
 const ROUNDS: usize = 5;
 /// How long fsyncs and puts are each measured per round.
@@ -33,8 +33,9 @@ const BATCH: usize = 100;
 /// The child process that writes the map is started as `disk DIRECTORY fill HOW`. It stops its node
 /// gracefully if `HOW` is `stop`, and exits abruptly otherwise.
 pub(crate) fn run(arguments: &[String]) -> Result {
-    let (directory, rest) = arguments.split_first().ok_or("disk takes a directory, see --help")?;
-    let (directory, fill) = (PathBuf::from(directory), rest.get(1).cloned());
+    let (directory, rest) = arguments.split_first().ok_or("disk requires a directory, see --help")?;
+    let directory = PathBuf::from(directory);
+    let fill = rest.get(1).cloned();
     Host::TokioMulti.run(async move |runtime| match fill {
         Some(how) => write_map(runtime, &directory, how == "stop").await,
         None => measure(runtime, &directory).await,
@@ -52,7 +53,8 @@ async fn measure(runtime: Arc<dyn Runtime>, directory: &Path) -> Result {
     std::fs::create_dir_all(directory)?;
     let map = directory.join("puts");
     let node = kv(&runtime, &map).await?;
-    let (mut syncs, mut puts) = (Vec::new(), Vec::new());
+    let mut syncs = Vec::new();
+    let mut puts = Vec::new();
     for round in 1..=ROUNDS {
         syncs.push(count_syncs(&directory.join("syncs"))?);
         let kv = KvHandle::from(node.clone());
@@ -65,15 +67,15 @@ async fn measure(runtime: Arc<dyn Runtime>, directory: &Path) -> Result {
     }
     node.stop().await?;
     std::fs::remove_dir_all(map)?;
-    println!("| | median | least - most |\n|---|---:|---:|");
-    print("syncs a second", syncs);
-    print(&format!("puts a second, {TASKS} tasks"), puts);
+    println!("| | median | min - max |\n|---|---:|---:|");
+    print("fsyncs per second", syncs);
+    print(&format!("puts per second, {TASKS} tasks"), puts);
     for how in ["stop", "exit"] {
         let mut starts = Vec::new();
         for _ in 0..3 {
             starts.push(start_with_map(&runtime, &directory.join("map"), how).await?);
         }
-        print(&format!("ms of a start with {ENTRIES} entries, after `{how}`"), starts);
+        print(&format!("startup time in ms with {ENTRIES} entries, after `{how}`"), starts);
     }
     Ok(())
 }
@@ -85,7 +87,9 @@ pub(crate) fn print(what: &str, values: Vec<f64>) {
 
 /// Measures how many times per second a 4 KiB append can be fsynced.
 pub(crate) fn count_syncs(path: &Path) -> Result<f64> {
-    let (mut file, start, mut count) = (File::create(path)?, Instant::now(), 0);
+    let mut file = File::create(path)?;
+    let start = Instant::now();
+    let mut count = 0;
     while start.elapsed() < TIME {
         file.write_all(&[1; 4096])?;
         file.sync_data()?;
@@ -106,7 +110,8 @@ where
     let (done, ended) = async_channel::bounded(tasks);
     let start = Instant::now();
     for task in 0..tasks {
-        let (put, done) = (put.clone(), done.clone());
+        let put = put.clone();
+        let done = done.clone();
         runtime.spawn(Box::pin(async move {
             let mut count = 0;
             let end = loop {
@@ -144,16 +149,16 @@ async fn write_map(runtime: Arc<dyn Runtime>, directory: &Path, stops: bool) -> 
 /// Fills a map in a child process, then returns how many milliseconds a node takes to start from that data.
 async fn start_with_map(runtime: &Arc<dyn Runtime>, directory: &Path, how: &str) -> Result<f64> {
     let filled =
-        Command::new(std::env::current_exe()?).arg(WORD).arg(directory).args(["fill", how]).status()?;
+        Command::new(std::env::current_exe()?).arg(SUBCOMMAND).arg(directory).args(["fill", how]).status()?;
     if !filled.success() {
-        return Err("the process that writes the map has failed".into());
+        return Err("the child process failed to write the map".into());
     }
     let start = Instant::now();
     let node = kv(runtime, directory).await?;
     let took = start.elapsed();
     let entries = node.with(|kv, _| kv.store().entries()).await?;
     if entries != ENTRIES {
-        return Err(format!("the map has {entries} entries").into());
+        return Err(format!("expected {ENTRIES} entries after the restart, found {entries}").into());
     }
     node.stop().await?;
     std::fs::remove_dir_all(directory)?;

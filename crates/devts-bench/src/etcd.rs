@@ -21,7 +21,8 @@ impl Members {
     /// Returns the port of the leader if `leads` is set, and of a follower otherwise.
     fn port(&self, leads: bool) -> Result<u16> {
         for port in &self.0 {
-            let (port, mut metrics) = (port.parse()?, String::new());
+            let port = port.parse()?;
+            let mut metrics = String::new();
             let mut stream = std::net::TcpStream::connect(("127.0.0.1", port))?;
             stream.write_all(b"GET /metrics HTTP/1.0\r\n\r\n")?;
             stream.read_to_string(&mut metrics)?;
@@ -31,7 +32,7 @@ impl Members {
                 return Ok(port);
             }
         }
-        Err("no member leads".into())
+        Err("the etcd cluster has no leader".into())
     }
 
     /// Starts the members with their data in `directory`. Returns `None` if etcd is not installed.
@@ -40,7 +41,8 @@ impl Members {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
             found => found?,
         };
-        let (peers, clients) = (free_ports()?, free_ports()?);
+        let peers = free_ports()?;
+        let clients = free_ports()?;
         let url = |port: &String| format!("http://127.0.0.1:{port}");
         let cluster: Vec<String> = peers.iter().map(|port| format!("{port}={}", url(port))).collect();
         let mut members = Vec::new();
@@ -78,7 +80,7 @@ impl Client {
         loop {
             match Client::try_connect(runtime, members, leads).await {
                 Ok(client) => return Ok(client),
-                Err(error) if tries == 100 => return Err(format!("etcd does not answer: {error}").into()),
+                Err(error) if tries == 100 => return Err(format!("cannot connect to etcd: {error}").into()),
                 Err(_) => runtime.sleep(Duration::from_millis(100)).await,
             }
             tries += 1;

@@ -133,7 +133,8 @@ impl Reader {
     #[inline]
     fn decode<T: DeserializeOwned>(&mut self) -> Result<Option<T>> {
         let Some(body) = self.body() else { return Ok(None) };
-        let (len, value) = (body.len(), postcard::from_bytes(body)?);
+        let len = body.len();
+        let value = postcard::from_bytes(body)?;
         self.start += PREFIX + len;
         Ok(Some(value))
     }

@@ -71,6 +71,6 @@ impl FromStr for Host {
 
     fn from_str(name: &str) -> Result<Host, String> {
         let found = Host::ALL.into_iter().find(|host| host.name() == name);
-        found.ok_or_else(|| format!("no host {name}: tokio-multi, tokio-current or smol"))
+        found.ok_or_else(|| format!("unknown runtime {name}: expected tokio-multi, tokio-current or smol"))
     }
 }

@@ -39,8 +39,10 @@ fn watch(host: Host, time: Duration) -> Result<Idle> {
     last.port()?;
     let line = last.line()?;
     let numbers = line.split_whitespace().map(str::parse).collect::<Result<Vec<f64>, _>>()?;
-    let [cpu, all, own] = numbers[..] else { return Err(format!("no idle sample: {line:?}").into()) };
+    let [cpu, all, anonymous] = numbers[..] else {
+        return Err(format!("invalid idle sample: {line:?}").into());
+    };
     let mib = |bytes: f64| bytes / f64::from(1 << 20);
     eprintln!("{host:13} idle  {cpu:.3} ms/s  {:.1} MiB", mib(all));
-    Ok(Idle { host, cpu, memory: [mib(all), mib(own)] })
+    Ok(Idle { host, cpu, memory: [mib(all), mib(anonymous)] })
 }

@@ -51,11 +51,11 @@ type Result<T = (), E = Box<dyn Error + Send + Sync>> = std::result::Result<T, E
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let result = match arguments.split_first() {
-        Some((first, rest)) if first == child::WORD => child::run(rest),
-        Some((first, rest)) if first == disk::WORD => disk::run(rest),
-        Some((first, rest)) if first == store::WORD => store::run(rest),
-        Some((first, rest)) if first == state::WORD => state::run(rest),
-        Some((first, rest)) if first == trio::WORD => trio::run(rest),
+        Some((first, rest)) if first == child::SUBCOMMAND => child::run(rest),
+        Some((first, rest)) if first == disk::SUBCOMMAND => disk::run(rest),
+        Some((first, rest)) if first == store::SUBCOMMAND => store::run(rest),
+        Some((first, rest)) if first == state::SUBCOMMAND => state::run(rest),
+        Some((first, rest)) if first == trio::SUBCOMMAND => trio::run(rest),
         _ => measure(&arguments),
     };
     match result {
@@ -73,11 +73,11 @@ fn measure(arguments: &[String]) -> Result {
         return Ok(());
     };
     let start = Instant::now();
-    let mut patience = options.patience;
-    let cells = rounds::run(&options, &options.pair_loads(), &mut patience)?;
-    let fans = rounds::run(&options, &options.fan_loads(), &mut patience)?;
+    let mut wait_budget = options.wait_budget;
+    let cells = rounds::run(&options, &options.pair_loads(), &mut wait_budget)?;
+    let fans = rounds::run(&options, &options.fan_loads(), &mut wait_budget)?;
     let idle = idle::run(&options)?;
-    print!("{}", table::markdown(options.ways, &cells, &fans, &idle));
+    print!("{}", table::markdown(options.transports, &cells, &fans, &idle));
     if let Some(path) = &options.svg {
         std::fs::write(path, plot::svg(&cells))?;
     }

@@ -52,7 +52,10 @@ pub(crate) fn cpu() -> Duration {
 pub(crate) fn memory() -> crate::Result<(u64, u64)> {
     let status = std::fs::read_to_string("/proc/self/status")?;
     let field = |name: &str| -> crate::Result<u64> {
-        let line = status.lines().find_map(|line| line.strip_prefix(name)).ok_or("no such line in /proc")?;
+        let line = status
+            .lines()
+            .find_map(|line| line.strip_prefix(name))
+            .ok_or("missing field in /proc/self/status")?;
         Ok(line.trim_end_matches("kB").trim().parse::<u64>()? * 1024)
     };
     Ok((field("VmRSS:")?, field("RssAnon:")?))

@@ -1,7 +1,7 @@
 //! Parses the command line.
 
 use crate::Result;
-use crate::child::Way;
+use crate::child::Transport;
 use crate::host::Host;
 use crate::pair::Load;
 use std::path::PathBuf;
@@ -39,7 +39,7 @@ pub(crate) struct Options {
     pub(crate) quick: bool,
     pub(crate) pairs: usize,
     /// The total time budget for waiting until the machine is idle and for repeating disturbed runs.
-    pub(crate) patience: Duration,
+    pub(crate) wait_budget: Duration,
     pub(crate) hosts: Vec<Host>,
     sizes: Vec<usize>,
     /// The receiver counts for the fan-out measurements.
@@ -48,7 +48,7 @@ pub(crate) struct Options {
     pub(crate) idle: Duration,
     pub(crate) svg: Option<PathBuf>,
     /// The two transports to compare.
-    pub(crate) ways: [Way; 2],
+    pub(crate) transports: [Transport; 2],
     events: Option<u64>,
     echoes: Option<u64>,
 }
@@ -60,14 +60,14 @@ impl Options {
         let mut options = Options {
             quick,
             pairs: if quick { 2 } else { 5 },
-            patience: Duration::from_secs(if quick { 0 } else { 600 }),
+            wait_budget: Duration::from_secs(if quick { 0 } else { 600 }),
             hosts: Host::ALL.to_vec(),
             sizes: SIZES.to_vec(),
             fans: vec![3, 15],
             pinned: true,
             idle: Duration::from_secs(if quick { 3 } else { 10 }),
             svg: None,
-            ways: [Way::Raw, Way::Devts],
+            transports: [Transport::Raw, Transport::Devts],
             events: None,
             echoes: None,
         };
@@ -76,14 +76,16 @@ impl Options {
             match flag.as_str() {
                 "--quick" => {}
                 "--unpinned" => options.pinned = false,
-                "--tls" => options.ways = [Way::Devts, Way::Secured],
+                "--tls" => options.transports = [Transport::Devts, Transport::Secured],
                 #[cfg(feature = "zenoh")]
-                "--zenoh" => (options.ways, options.fans) = ([Way::Zenoh, Way::Devts], Vec::new()),
+                "--zenoh" => {
+                    (options.transports, options.fans) = ([Transport::Zenoh, Transport::Devts], Vec::new())
+                }
                 #[cfg(not(feature = "zenoh"))]
                 "--zenoh" => return Err("--zenoh needs a build with `--features zenoh`".into()),
                 "--help" | "-h" => return Ok(None),
                 _ => options
-                    .set(flag, rest.next().ok_or_else(|| format!("{flag} takes a value, see --help"))?)?,
+                    .set(flag, rest.next().ok_or_else(|| format!("{flag} requires a value, see --help"))?)?,
             }
         }
         Ok(Some(options))
@@ -95,19 +97,20 @@ impl Options {
             "--host" => self.hosts = vec![value.parse()?],
             "--size" => self.sizes = vec![size(value)?],
             "--fan" => self.fans = fans(value)?,
-            "--patience" => self.patience = Duration::from_secs(value.parse()?),
+            "--patience" => self.wait_budget = Duration::from_secs(value.parse()?),
             "--events" => self.events = Some(value.parse()?),
             "--echoes" => self.echoes = Some(value.parse()?),
             "--idle" => self.idle = Duration::from_secs(value.parse()?),
             "--svg" => self.svg = Some(value.into()),
-            _ => return Err(format!("no option {flag}, see --help").into()),
+            _ => return Err(format!("unknown option {flag}, see --help").into()),
         }
         Ok(())
     }
 
     /// Returns the workloads with a single receiver.
     pub(crate) fn pair_loads(&self) -> Vec<Load> {
-        let (echoes, pinned) = (self.echoes(), self.pinned);
+        let echoes = self.echoes();
+        let pinned = self.pinned;
         let load = |&size| Load { receivers: 1, size, events: self.events(size), echoes, pinned };
         self.sizes.iter().map(load).collect()
     }
@@ -142,7 +145,11 @@ impl Options {
 
 fn size(text: &str) -> Result<usize> {
     let size = text.parse()?;
-    if SIZES.contains(&size) { Ok(size) } else { Err(format!("sizes are {SIZES:?}").into()) }
+    if SIZES.contains(&size) {
+        Ok(size)
+    } else {
+        Err(format!("unsupported size {size}: expected one of {SIZES:?}").into())
+    }
 }
 
 /// Parses a list such as `3,15`. `0` means none.

@@ -13,14 +13,14 @@ pub(crate) const QUIET: f64 = 0.1;
 const INTERVAL: Duration = Duration::from_millis(300);
 
 /// Waits until the machine is idle or `wait_budget` is used up, and subtracts the time spent from the budget.
-pub(crate) fn wait(patience: &mut Duration) {
-    while *patience >= INTERVAL {
+pub(crate) fn wait(wait_budget: &mut Duration) {
+    while *wait_budget >= INTERVAL {
         let others = Others::start();
         thread::sleep(INTERVAL);
         if others.read(&[]) <= QUIET {
             return;
         }
-        *patience -= INTERVAL;
+        *wait_budget -= INTERVAL;
     }
 }
 
@@ -70,7 +70,7 @@ mod tests {
 
     #[test]
     #[cfg(target_os = "linux")]
-    fn what_is_ours_is_not_others() {
+    fn own_cpu_time_is_part_of_the_total_and_load_is_not_negative() {
         let own = std::process::id();
         assert!(busy().unwrap() + 1 >= used(own).unwrap());
         assert!(Others::start().read(&[own]) >= 0.0);

@@ -16,8 +16,8 @@ pub(crate) const MAX_IN_FLIGHT: usize = 256;
 
 /// The emitter's side of a transport.
 pub(crate) trait Client<E: Payload>: Send {
-    /// Emits `count` events, and waits until all receivers have handled them. Returns the resources that the receivers
-    /// used.
+    /// Emits `count` events, and waits until all receivers have handled them. Returns the resources that the
+    /// receivers used.
     fn one_way(&mut self, count: u64) -> impl Future<Output = Result<Used>> + Send;
     /// Announces how many requests will follow. Fan-out measurements make no requests.
     fn begin_echo(&mut self, count: u64) -> impl Future<Output = Result> + Send;
@@ -68,9 +68,11 @@ pub(crate) struct Sample {
 pub(crate) async fn measure<E: Payload>(mut client: impl Client<E>, load: Load) -> Result<Sample> {
     let Load { size, events, echoes, .. } = load;
     client.one_way(events.div_ceil(8)).await?;
-    let (meter, start) = (Meter::start(), Instant::now());
+    let meter = Meter::start();
+    let start = Instant::now();
     let receivers = client.one_way(events).await?;
-    let (one_way, emitter) = (start.elapsed(), meter.read());
+    let one_way = start.elapsed();
+    let emitter = meter.read();
     let event = |total: u64| total as f64 / events as f64;
     client.begin_echo(echoes.div_ceil(8) + echoes).await?;
     echo(&mut client, 0, echoes.div_ceil(8), size).await?;
@@ -84,7 +86,7 @@ pub(crate) async fn measure<E: Payload>(mut client: impl Client<E>, load: Load) 
         events: events as f64 / one_way.as_secs_f64(),
         cpu: event(emitter.cpu + receivers.cpu),
         allocations: [event(emitter.allocations), event(receivers.allocations)],
-        echo: [share(&latencies, 50), share(&latencies, 99)],
+        echo: [percentile(&latencies, 50), percentile(&latencies, 99)],
         echoes: many as f64 / took.as_secs_f64(),
     })
 }
@@ -109,7 +111,7 @@ async fn echo<E: Payload>(
 }
 
 /// Returns a percentile of the latencies, in microseconds.
-fn share(sorted: &[Duration], percent: usize) -> f64 {
+fn percentile(sorted: &[Duration], percent: usize) -> f64 {
     sorted
         .get(sorted.len().saturating_sub(1) * percent / 100)
         .map_or(0.0, |latency| latency.as_secs_f64() * 1e6)
@@ -129,7 +131,7 @@ impl FromStr for Sample {
     fn from_str(line: &str) -> Result<Sample> {
         let numbers = line.split_whitespace().map(str::parse).collect::<Result<Vec<f64>, _>>()?;
         let [events, cpu, emitter, receiver, p50, p99, echoes] = numbers[..] else {
-            return Err(format!("no sample: {line:?}").into());
+            return Err(format!("invalid sample: {line:?}").into());
         };
         Ok(Sample { events, cpu, allocations: [emitter, receiver], echo: [p50, p99], echoes })
     }
@@ -137,11 +139,11 @@ impl FromStr for Sample {
 
 #[cfg(test)]
 mod tests {
-    use super::{Sample, share};
+    use super::{Sample, percentile};
     use std::time::Duration;
 
     #[test]
-    fn a_sample_crosses_as_a_line() {
+    fn sample_round_trips_through_text() {
         let sample =
             Sample { events: 1.5e6, cpu: 80.25, allocations: [0.0, 1.0], echo: [31.5, 99.0], echoes: 2e5 };
         assert_eq!(sample.to_string().parse::<Sample>().unwrap(), sample);
@@ -149,9 +151,9 @@ mod tests {
     }
 
     #[test]
-    fn shares_of_latencies() {
+    fn percentiles_are_computed_from_sorted_latencies() {
         let sorted: Vec<_> = (1..=101).map(Duration::from_micros).collect();
-        assert_eq!((share(&sorted, 50).round(), share(&sorted, 99).round()), (51.0, 100.0));
-        assert_eq!(share(&[], 50), 0.0);
+        assert_eq!((percentile(&sorted, 50).round(), percentile(&sorted, 99).round()), (51.0, 100.0));
+        assert_eq!(percentile(&[], 50), 0.0);
     }
 }

@@ -103,7 +103,7 @@ mod tests {
     use super::{Large, Payload, Small};
 
     #[test]
-    fn sizes_are_exact() {
+    fn events_encode_to_the_requested_size() {
         let encoded = |value: &dyn Fn() -> Vec<u8>| value().len();
         assert_eq!(encoded(&|| postcard::to_allocvec(&Small::sized(16).numbered(5_000_000)).unwrap()), 16);
         for size in [256, 4096, 65536] {

@@ -17,7 +17,7 @@ const COLOURS: [&str; 3] = ["#30638e", "#d1495b", "#8aa29e"];
 /// Draws two panels: events per second, and the median latency of requests.
 pub(crate) fn svg(cells: &[Cell]) -> String {
     let mut out = String::new();
-    write_all(&mut out, cells).expect("a string takes all that is written");
+    write_all(&mut out, cells).expect("writing to a string cannot fail");
     out
 }
 
@@ -58,8 +58,10 @@ fn bar(out: &mut String, cell: &Cell, ratio: Spread, unit: f64) -> std::fmt::Res
     let host = Host::ALL.iter().position(|host| *host == cell.host).unwrap_or_default();
     let x = LEFT + group * size as f64 + 18.0 + 46.0 * host as f64;
     let top = BASE - ratio.median * unit;
-    let (high, low) = (BASE - ratio.most * unit, BASE - ratio.least * unit);
-    let (centre, colour) = (x + 20.0, COLOURS[host]);
+    let high = BASE - ratio.most * unit;
+    let low = BASE - ratio.least * unit;
+    let centre = x + 20.0;
+    let colour = COLOURS[host];
     writeln!(
         out,
         r#"<rect x="{x:.1}" y="{top:.1}" width="40" height="{:.1}" fill="{colour}"/>"#,

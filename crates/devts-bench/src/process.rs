@@ -11,7 +11,7 @@ use std::thread;
 use std::time::Duration;
 
 /// The timeout for the next line of output, which is generous even for slow machines.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A child process.
 #[derive(Debug)]
@@ -38,7 +38,7 @@ impl Process {
     pub(crate) fn spawn(mut command: Command) -> Result<Process> {
         let what = format!("{command:?}");
         let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
-        let out = child.stdout.take().ok_or("a piped stdout is there")?;
+        let out = child.stdout.take().ok_or("the child's stdout is not piped")?;
         let (line, lines) = channel();
         thread::spawn(move || {
             for text in BufReader::new(out).lines().map_while(std::io::Result::ok) {
@@ -51,17 +51,17 @@ impl Process {
 
     /// Waits for the next line of output.
     pub(crate) fn line(&mut self) -> Result<String> {
-        self.lines.recv_timeout(PATIENCE).map_err(|error| match error {
-            RecvTimeoutError::Timeout => format!("`{}` said nothing for {PATIENCE:?}", self.what).into(),
+        self.lines.recv_timeout(TIMEOUT).map_err(|error| match error {
+            RecvTimeoutError::Timeout => format!("`{}` printed nothing for {TIMEOUT:?}", self.what).into(),
             RecvTimeoutError::Disconnected => {
-                format!("`{}` ended early: {:?}", self.what, self.child.wait()).into()
+                format!("`{}` exited early: {:?}", self.what, self.child.wait()).into()
             }
         })
     }
 
     /// Writes an empty line to the process's stdin and returns its next line of output.
     pub(crate) fn ask(&mut self) -> Result<String> {
-        self.child.stdin.as_mut().ok_or("a piped stdin is there")?.write_all(b"\n")?;
+        self.child.stdin.as_mut().ok_or("the child's stdin is not piped")?.write_all(b"\n")?;
         self.line()
     }
 

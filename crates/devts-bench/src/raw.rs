@@ -29,7 +29,8 @@ pub(crate) struct RawClient {
 
 impl RawClient {
     pub(crate) async fn connect(host: &Arc<dyn Runtime>, ports: &[u16], size: usize) -> Result<RawClient> {
-        let (mut streams, mut readers) = (Vec::new(), Vec::new());
+        let mut streams = Vec::new();
+        let mut readers = Vec::new();
         for port in ports {
             let address = SocketAddr::from((Ipv4Addr::LOCALHOST, *port));
             streams.push(host.transport().connect(address).await?);
@@ -50,7 +51,7 @@ impl<E: Payload> Client<E> for RawClient {
         writer.flush(streams).await?;
         let mut used = Used::default();
         for (reader, stream) in readers.iter_mut().zip(streams) {
-            used += reader.next(stream).await?.ok_or("a receiver is gone")?;
+            used += reader.next(stream).await?.ok_or("a receiver disconnected")?;
         }
         Ok(used)
     }
@@ -62,7 +63,7 @@ impl<E: Payload> Client<E> for RawClient {
     async fn echo(&mut self, event: E) -> Result<E> {
         self.writer.put(&mut self.streams, &event).await?;
         self.writer.flush(&mut self.streams).await?;
-        self.readers[0].next(&mut self.streams[0]).await?.ok_or_else(|| "the receiver is gone".into())
+        self.readers[0].next(&mut self.streams[0]).await?.ok_or_else(|| "the receiver disconnected".into())
     }
 
     async fn echo_many(&mut self, event: E, count: u64) -> Result {
@@ -76,7 +77,7 @@ impl<E: Payload> Client<E> for RawClient {
                 }
                 writer.flush(streams).await?;
             }
-            let answer: E = readers[0].next(&mut streams[0]).await?.ok_or("the receiver is gone")?;
+            let answer: E = readers[0].next(&mut streams[0]).await?.ok_or("the receiver disconnected")?;
             crate::pair::check(&answer, number, *size);
         }
         Ok(())
@@ -91,14 +92,15 @@ pub(crate) async fn listen(host: &Arc<dyn Runtime>) -> Result<Box<dyn Listener>>
 /// Serves one client until it disconnects.
 pub(crate) async fn serve<E: Payload>(listener: Box<dyn Listener>, size: usize) -> Result {
     let mut client = [listener.accept().await?.0];
-    let (mut writer, mut reader) = (Writer::new(), Reader::new());
+    let mut writer = Writer::new();
+    let mut reader = Reader::new();
     while let Some(Begin { count, echo }) = reader.next(&mut client[0]).await? {
         let meter = Meter::start();
         for number in 0..count {
             if !reader.has_next() {
                 writer.flush(&mut client).await?; // send the buffered responses in one write
             }
-            let event: E = reader.next(&mut client[0]).await?.ok_or("the emitter is gone")?;
+            let event: E = reader.next(&mut client[0]).await?.ok_or("the emitter disconnected")?;
             crate::pair::check(&event, number, size);
             if echo {
                 writer.put(&mut client, &event).await?;

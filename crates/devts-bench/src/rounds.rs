@@ -2,7 +2,7 @@
 //! background load affects both equally.
 
 use crate::Result;
-use crate::child::{Role, Way};
+use crate::child::{Role, Transport};
 use crate::host::Host;
 use crate::options::Options;
 use crate::others::{Others, QUIET, wait};
@@ -41,7 +41,8 @@ impl Spread {
         let mut sorted: Vec<f64> = values.collect();
         sorted.sort_by(f64::total_cmp);
         let at = |index: usize| sorted.get(index).copied().unwrap_or(f64::NAN);
-        let (low, high) = (sorted.len().saturating_sub(1) / 2, sorted.len() / 2);
+        let low = sorted.len().saturating_sub(1) / 2;
+        let high = sorted.len() / 2;
         let median = (at(low) + at(high)) / 2.0;
         Spread { median, least: at(0), most: at(sorted.len().saturating_sub(1)) }
     }
@@ -65,7 +66,8 @@ impl fmt::Display for Pair {
 impl Cell {
     /// Returns the medians of a metric for plain TCP and for devts.
     pub(crate) fn medians(&self, what: impl Fn(&Sample) -> f64) -> [f64; 2] {
-        [0, 1].map(|way| Spread::of(self.pairs.iter().map(|pair| what(&pair.samples[way]))).median)
+        [0, 1]
+            .map(|transport| Spread::of(self.pairs.iter().map(|pair| what(&pair.samples[transport]))).median)
     }
 
     /// Returns the spread of the per-pair ratios of devts to plain TCP.
@@ -81,21 +83,22 @@ impl Cell {
 
 /// Measures each workload on each runtime. Time spent waiting for an idle machine is subtracted from
 /// `wait_budget`.
-pub(crate) fn run(options: &Options, loads: &[Load], patience: &mut Duration) -> Result<Vec<Cell>> {
+pub(crate) fn run(options: &Options, loads: &[Load], wait_budget: &mut Duration) -> Result<Vec<Cell>> {
     let mut cells = Vec::new();
     for &host in &options.hosts {
         for &load in loads {
-            cells.push(cell(host, load, options, patience)?);
+            cells.push(cell(host, load, options, wait_budget)?);
         }
     }
     Ok(cells)
 }
 
-fn cell(host: Host, load: Load, options: &Options, patience: &mut Duration) -> Result<Cell> {
+fn cell(host: Host, load: Load, options: &Options, wait_budget: &mut Duration) -> Result<Cell> {
     let Load { receivers, size, .. } = load;
-    let (mut pairs, count) = (Vec::new(), options.pairs);
+    let mut pairs = Vec::new();
+    let count = options.pairs;
     for number in 1..=count {
-        let pair = quiet_pair(host, load, options.ways, patience)?;
+        let pair = quiet_pair(host, load, options.transports, wait_budget)?;
         eprintln!("{host:13} {size:>5} B to {receivers:<2}  {number}/{count}  {pair}");
         pairs.push(pair);
     }
@@ -104,31 +107,37 @@ fn cell(host: Host, load: Load, options: &Options, patience: &mut Duration) -> R
 
 /// Measures a pair, retrying until the machine is idle. If `wait_budget` runs out, returns the attempt with
 /// the lowest background load.
-fn quiet_pair(host: Host, load: Load, ways: [Way; 2], patience: &mut Duration) -> Result<Pair> {
-    wait(patience);
+fn quiet_pair(
+    host: Host,
+    load: Load,
+    transports: [Transport; 2],
+    wait_budget: &mut Duration,
+) -> Result<Pair> {
+    wait(wait_budget);
     let mut start = Instant::now();
-    let mut best = pair(host, load, ways)?;
-    while best.others > QUIET && !patience.is_zero() {
-        *patience = patience.saturating_sub(start.elapsed());
-        wait(patience);
+    let mut best = pair(host, load, transports)?;
+    while best.others > QUIET && !wait_budget.is_zero() {
+        *wait_budget = wait_budget.saturating_sub(start.elapsed());
+        wait(wait_budget);
         start = Instant::now();
-        let next = pair(host, load, ways)?;
+        let next = pair(host, load, transports)?;
         best = if next.others < best.others { next } else { best };
     }
     Ok(best)
 }
 
-fn pair(host: Host, load: Load, [one, other]: [Way; 2]) -> Result<Pair> {
+fn pair(host: Host, load: Load, [one, other]: [Transport; 2]) -> Result<Pair> {
     let (raw, others) = sample(host, one, load)?;
     let (devts, more) = sample(host, other, load)?;
     Ok(Pair { samples: [raw, devts], others: others.max(more) })
 }
 
 /// Runs an emitter and its receivers. Returns the sample and the background load during the run, in cores.
-fn sample(host: Host, way: Way, load: Load) -> Result<(Sample, f64)> {
+fn sample(host: Host, transport: Transport, load: Load) -> Result<(Sample, f64)> {
     let others = Others::start();
     let Load { size, pinned, .. } = load;
-    let receive = |number, port| Process::start(host, Role::Receive { way, size, number, port, pinned });
+    let receive =
+        |number, port| Process::start(host, Role::Receive { transport, size, number, port, pinned });
     let mut processes = vec![receive(0, None)?];
     let mut ports = vec![processes[0].port()?];
     for number in 1..load.receivers {
@@ -137,7 +146,7 @@ fn sample(host: Host, way: Way, load: Load) -> Result<(Sample, f64)> {
     for process in &mut processes[1..] {
         ports.push(process.port()?);
     }
-    let mut emitter = Process::start(host, Role::Emit { way, ports, load })?;
+    let mut emitter = Process::start(host, Role::Emit { transport, ports, load })?;
     let sample = emitter.line()?.parse()?;
     processes.push(emitter);
     let ours: Vec<u32> = processes.iter().map(Process::id).collect();
@@ -149,7 +158,7 @@ mod tests {
     use super::Spread;
 
     #[test]
-    fn spreads() {
+    fn spread_reports_median_minimum_and_maximum() {
         let odd = Spread::of([3.0, 1.0, 2.0].into_iter());
         assert_eq!(odd, Spread { median: 2.0, least: 1.0, most: 3.0 });
         assert_eq!(Spread::of([4.0, 1.0].into_iter()).median, 2.5);

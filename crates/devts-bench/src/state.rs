@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 /// The subcommand for this benchmark.
-pub(crate) const WORD: &str = "state";
+pub(crate) const SUBCOMMAND: &str = "state";
 
 static VALUE: [u8; 1024] = [7; 1024];
 /// The number of rows per command.
@@ -19,17 +19,17 @@ const ROWS: u64 = 64;
 const PAUSE: Duration = Duration::from_millis(4);
 const REPORT: Duration = Duration::from_secs(1);
 /// The timeout for each phase.
-const PATIENCE: Duration = Duration::from_secs(600);
+const TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Runs `state DIRECTORY [MIB]`.
 pub(crate) fn run(arguments: &[String]) -> Result {
-    let directory = PathBuf::from(arguments.first().ok_or("state takes a directory, see --help")?);
+    let directory = PathBuf::from(arguments.first().ok_or("state requires a directory, see --help")?);
     let mib: u64 = arguments.get(1).map_or(Ok(1024), |mib| mib.parse())?;
     Host::TokioMulti.run(async move |runtime| {
         std::fs::create_dir_all(&directory)?;
         let trio = Trio::start(&runtime, &directory, true).await?;
         let mut writer = Writer { trio, rows: mib << 10, next: 0 };
-        println!("| while | takes | commands a second | longest command | longest wait for a turn |\n|---|---:|---:|---:|---:|");
+        println!("| phase | duration | commands/s | max command latency | max wait for a turn |\n|---|---:|---:|---:|---:|");
         measure(&mut writer).await?;
         writer.trio.stop().await
     })
@@ -38,7 +38,7 @@ pub(crate) fn run(arguments: &[String]) -> Result {
 async fn measure(writer: &mut Writer) -> Result {
     let rows = writer.rows;
     let all_have_it = move |reports: &[Report]| Ok(reports.iter().all(|report| report.rows == rows));
-    writer.until("the state grows", all_have_it).await?;
+    writer.until("filling the state", all_have_it).await?;
     let directories = [0, 1, 2].map(|member| writer.trio.directory(member));
     let segments = directories.iter().map(|directory| last(directory, "log-")).collect::<Result<Vec<_>>>()?;
     let all_have_stored_it = move |_: &[Report]| {
@@ -46,11 +46,11 @@ async fn measure(writer: &mut Writer) -> Result {
             directories.iter().map(|directory| last(directory, "state-")).collect::<Result<Vec<_>>>()?;
         Ok(states.iter().zip(&segments).all(|(state, segment)| state > segment))
     };
-    writer.until("all three compact it and store a checkpoint", all_have_stored_it).await?;
+    writer.until("compaction and checkpoint on all members", all_have_stored_it).await?;
     writer.trio.replace_disk()?;
-    writer.until("a new disk gets it", all_have_it).await?;
+    writer.until("transfer to an empty disk", all_have_it).await?;
     let end = Instant::now() + 10 * REPORT;
-    writer.until("it stores that", move |_| Ok(Instant::now() >= end)).await
+    writer.until("persisting the transferred state", move |_| Ok(Instant::now() >= end)).await
 }
 
 /// Returns the highest numeric suffix among the files whose names start with `prefix`.
@@ -69,9 +69,12 @@ struct Writer {
 impl Writer {
     /// Writes until `has_ended` accepts the members' reports, then prints the phase's table row.
     async fn until(&mut self, phase: &str, has_ended: impl Fn(&[Report]) -> Result<bool>) -> Result {
-        let (begun, store) = (Instant::now(), self.trio.store.clone());
-        let (mut commands, mut longest, mut wait) = (0, Duration::ZERO, Duration::ZERO);
-        while begun.elapsed() < PATIENCE {
+        let begun = Instant::now();
+        let store = self.trio.store.clone();
+        let mut commands = 0;
+        let mut longest = Duration::ZERO;
+        let mut wait = Duration::ZERO;
+        while begun.elapsed() < TIMEOUT {
             let second = Instant::now();
             while second.elapsed() < REPORT {
                 longest = longest.max(self.write(&store).await?);
@@ -89,7 +92,7 @@ impl Writer {
                 return Ok(());
             }
         }
-        Err(format!("\"{phase}\" has not ended within {PATIENCE:?}").into())
+        Err(format!("phase \"{phase}\" did not finish within {TIMEOUT:?}").into())
     }
 
     /// Applies the next command and returns its latency.

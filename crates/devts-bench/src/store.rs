@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 /// The subcommand for this benchmark.
-pub(crate) const WORD: &str = "store";
+pub(crate) const SUBCOMMAND: &str = "store";
 
 const ROUNDS: usize = 5;
 const WRITERS: [usize; 2] = [64, 1024];
@@ -26,14 +26,14 @@ static VALUE: [u8; 128] = [7; 128];
 
 /// Runs `store DIRECTORY`.
 pub(crate) fn run(arguments: &[String]) -> Result {
-    let directory = PathBuf::from(arguments.first().ok_or("store takes a directory, see --help")?);
+    let directory = PathBuf::from(arguments.first().ok_or("store requires a directory, see --help")?);
     Host::TokioMulti.run(async move |runtime| {
         std::fs::create_dir_all(&directory)?;
         let (etcd, _processes) = Members::start(&directory)?.unzip();
         if etcd.is_none() {
-            eprintln!("the program etcd is not installed: measuring devts alone");
+            eprintln!("etcd is not installed: measuring only devts");
         }
-        println!("| a second | median | least - most |\n|---|---:|---:|");
+        println!("| per second | median | min - max |\n|---|---:|---:|");
         for leads in [true, false] {
             measure(&runtime, &directory, etcd.as_ref(), leads).await?;
         }
@@ -67,7 +67,8 @@ async fn measure(
             rates.entry((writers, "`put`")).or_default().push(count_puts(runtime, writers, put).await?);
             let store = trio.store.clone();
             let apply = move |writer, count| {
-                let (store, row) = (store.clone(), (key(writer, count) as u64, Bytes::from_static(&VALUE)));
+                let store = store.clone();
+                let row = (key(writer, count) as u64, Bytes::from_static(&VALUE));
                 async move { Ok(store.apply(vec![row]).await?) }
             };
             rates.entry((writers, "`apply`")).or_default().push(count_puts(runtime, writers, apply).await?);

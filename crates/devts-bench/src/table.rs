@@ -1,29 +1,29 @@
 //! Prints the results as Markdown tables.
 
 use crate::bars::{self, Bar};
-use crate::child::Way;
+use crate::child::Transport;
 use crate::idle::Idle;
 use crate::pair::{IN_FLIGHT, MAX_IN_FLIGHT};
 use crate::rounds::{Cell, Spread};
 use std::fmt::Write;
 
 /// Formats all result tables.
-pub(crate) fn markdown(ways: [Way; 2], cells: &[Cell], fans: &[Cell], idle: &[Idle]) -> String {
+pub(crate) fn markdown(transports: [Transport; 2], cells: &[Cell], fans: &[Cell], idle: &[Idle]) -> String {
     let mut out = String::new();
-    write_all(&mut out, ways, cells, fans, idle).expect("a string takes all that is written");
+    write_all(&mut out, transports, cells, fans, idle).expect("writing to a string cannot fail");
     out
 }
 
 fn write_all(
     out: &mut String,
-    ways: [Way; 2],
+    transports: [Transport; 2],
     cells: &[Cell],
     fans: &[Cell],
     idle: &[Idle],
 ) -> std::fmt::Result {
-    let is_usual = ways == [Way::Raw, Way::Devts];
+    let is_usual = transports == [Transport::Raw, Transport::Devts];
     if !is_usual {
-        writeln!(out, "Here \"raw\" is {}, and \"devts\" is {}.\n", ways[0], ways[1])?;
+        writeln!(out, "Here \"raw\" is {}, and \"devts\" is {}.\n", transports[0], transports[1])?;
     }
     one_way(out, cells)?;
     used(out, cells)?;
@@ -36,20 +36,21 @@ fn write_all(
         idles(out, idle)?;
     }
     // The targets are relative to plain TCP.
-    if is_usual { asked(out, &bars::bars(cells, fans, idle)) } else { Ok(()) }
+    if is_usual { targets(out, &bars::bars(cells, fans, idle)) } else { Ok(()) }
 }
 
 fn one_way(out: &mut String, cells: &[Cell]) -> std::fmt::Result {
     out.push_str("### One way\n\n");
     out.push_str(
-        "| host | bytes | raw events/s | devts events/s | devts MiB/s | devts / raw | least - most |\n",
+        "| runtime | bytes | raw events/s | devts events/s | devts MiB/s | devts / raw | min - max |\n",
     );
     out.push_str("|---|---:|---:|---:|---:|---:|---:|\n");
     for cell in cells {
         let [raw, devts] = cell.medians(|sample| sample.events);
         let Spread { median, least, most } = cell.ratio(|sample| sample.events);
         let mib = devts * cell.size as f64 / f64::from(1 << 20);
-        let (host, size) = (cell.host, cell.size);
+        let host = cell.host;
+        let size = cell.size;
         writeln!(
             out,
             "| {host} | {size} | {} | {} | {mib:.0} | **{median:.2}** | {least:.2} - {most:.2} |",
@@ -62,16 +63,13 @@ fn one_way(out: &mut String, cells: &[Cell]) -> std::fmt::Result {
 
 fn others(out: &mut String, cells: &[Cell]) -> std::fmt::Result {
     let others = cells.iter().map(Cell::others).fold(0.0, f64::max);
-    writeln!(
-        out,
-        "\nOthers used at most {others:.2} cores of the machine while a pair was measured that counts here."
-    )
+    writeln!(out, "\nThe background load was at most {others:.2} cores during these measurements.")
 }
 
 fn used(out: &mut String, cells: &[Cell]) -> std::fmt::Result {
-    out.push_str("\n### What an event uses, one way\n\n");
+    out.push_str("\n### Cost per event, one way\n\n");
     out.push_str(
-        "| host | bytes | raw CPU ns, both ends | devts CPU ns | devts / raw | allocations: raw | devts |\n",
+        "| runtime | bytes | raw CPU ns, both ends | devts CPU ns | devts / raw | allocations: raw | devts |\n",
     );
     out.push_str("|---|---:|---:|---:|---:|---:|---:|\n");
     for cell in cells {
@@ -92,16 +90,17 @@ fn used(out: &mut String, cells: &[Cell]) -> std::fmt::Result {
 }
 
 fn echo(out: &mut String, cells: &[Cell]) -> std::fmt::Result {
-    out.push_str("\n### Request and answer, one at a time\n\n");
+    out.push_str("\n### Requests, one at a time\n\n");
     out.push_str(
-        "| host | bytes | raw p50 µs | p99 | devts p50 µs | p99 | p50: devts / raw | least - most |\n",
+        "| runtime | bytes | raw p50 µs | p99 | devts p50 µs | p99 | p50: devts / raw | min - max |\n",
     );
     out.push_str("|---|---:|---:|---:|---:|---:|---:|---:|\n");
     for cell in cells {
         let [raw, devts] = cell.medians(|sample| sample.echo[0]);
         let [raw99, devts99] = cell.medians(|sample| sample.echo[1]);
         let Spread { median, least, most } = cell.ratio(|sample| sample.echo[0]);
-        let (host, size) = (cell.host, cell.size);
+        let host = cell.host;
+        let size = cell.size;
         writeln!(
             out,
             "| {host} | {size} | {raw:.1} | {raw99:.1} | {devts:.1} | {devts99:.1} | **{median:.2}** | {least:.2} - {most:.2} |"
@@ -112,12 +111,13 @@ fn echo(out: &mut String, cells: &[Cell]) -> std::fmt::Result {
 
 fn echo_many(out: &mut String, cells: &[Cell]) -> std::fmt::Result {
     write!(out, "\n### Requests, {IN_FLIGHT} at a time\n\n")?;
-    out.push_str("| host | bytes | raw calls/s | devts calls/s | devts / raw | least - most |\n");
+    out.push_str("| runtime | bytes | raw calls/s | devts calls/s | devts / raw | min - max |\n");
     out.push_str("|---|---:|---:|---:|---:|---:|\n");
     for cell in cells.iter().filter(|cell| cell.size <= MAX_IN_FLIGHT) {
         let [raw, devts] = cell.medians(|sample| sample.echoes).map(thousands);
         let Spread { median, least, most } = cell.ratio(|sample| sample.echoes);
-        let (host, size) = (cell.host, cell.size);
+        let host = cell.host;
+        let size = cell.size;
         writeln!(out, "| {host} | {size} | {raw} | {devts} | **{median:.2}** | {least:.2} - {most:.2} |")?;
     }
     Ok(())
@@ -126,7 +126,7 @@ fn echo_many(out: &mut String, cells: &[Cell]) -> std::fmt::Result {
 fn fan_out(out: &mut String, fans: &[Cell]) -> std::fmt::Result {
     out.push_str("\n### One emitter, several receivers, one way\n\n");
     out.push_str(
-        "| host | receivers | bytes | raw events/s | devts events/s | devts / raw | least - most | CPU: devts / raw |\n",
+        "| runtime | receivers | bytes | raw events/s | devts events/s | devts / raw | min - max | CPU: devts / raw |\n",
     );
     out.push_str("|---|---:|---:|---:|---:|---:|---:|---:|\n");
     for cell in fans {
@@ -144,18 +144,18 @@ fn fan_out(out: &mut String, fans: &[Cell]) -> std::fmt::Result {
 
 fn idles(out: &mut String, idle: &[Idle]) -> std::fmt::Result {
     out.push_str("\n### One idle node in a cluster of 9 processes\n\n");
-    out.push_str("| host | CPU ms a second | MiB in RAM | of these no file behind |\n|---|---:|---:|---:|\n");
-    for Idle { host, cpu, memory: [all, own] } in idle {
-        writeln!(out, "| {host} | {cpu:.3} | {all:.1} | {own:.1} |")?;
+    out.push_str("| runtime | CPU ms/s | resident MiB | anonymous MiB |\n|---|---:|---:|---:|\n");
+    for Idle { host, cpu, memory: [all, anonymous] } in idle {
+        writeln!(out, "| {host} | {cpu:.3} | {all:.1} | {anonymous:.1} |")?;
     }
     Ok(())
 }
 
-fn asked(out: &mut String, bars: &[Bar]) -> std::fmt::Result {
-    out.push_str("\n### What was asked\n\n| what | asked | measured | |\n|---|---|---:|---|\n");
+fn targets(out: &mut String, bars: &[Bar]) -> std::fmt::Result {
+    out.push_str("\n### Targets\n\n| benchmark | target | measured | |\n|---|---|---:|---|\n");
     for bar in bars {
-        let verdict = if bar.holds { "holds" } else { "**missed**" };
-        writeln!(out, "| {} | {} | {} | {verdict} |", bar.what, bar.asked, bar.measured)?;
+        let verdict = if bar.holds { "met" } else { "**missed**" };
+        writeln!(out, "| {} | {} | {} | {verdict} |", bar.what, bar.target, bar.measured)?;
     }
     Ok(())
 }
@@ -178,7 +178,7 @@ mod tests {
     use super::thousands;
 
     #[test]
-    fn thousands_stand_apart() {
+    fn numbers_are_formatted_with_thousands_separators() {
         assert_eq!([0.4, 999.0, 1234.0, 1_234_567.0].map(thousands), ["0", "999", "1 234", "1 234 567"]);
     }
 }

@@ -17,7 +17,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 /// The subcommand that starts one of the other members.
-pub(crate) const WORD: &str = "store-member";
+pub(crate) const SUBCOMMAND: &str = "store-member";
 /// The maximum number of attempts to start a cluster in which this process has the desired role. The first
 /// leader is random.
 const TRIES: usize = 50;
@@ -50,7 +50,8 @@ struct Probe {
 impl Probe {
     fn start(store: &StoreHandle<Table>) -> Arc<Probe> {
         let probe = Arc::new(Probe::default());
-        let (node, seen) = (store.node().clone(), probe.clone());
+        let node = store.node().clone();
+        let seen = probe.clone();
         store.node().spawn(async move {
             loop {
                 let begun = Instant::now();
@@ -59,7 +60,8 @@ impl Probe {
                 node.sleep(PROBE).await;
             }
         });
-        let (reader, seen) = (store.clone(), probe.clone());
+        let reader = store.clone();
+        let seen = probe.clone();
         store.node().spawn(async move {
             loop {
                 let rows = reader.read_local(|table| table.0.len() as u64).await;
@@ -87,7 +89,8 @@ pub(crate) struct Report {
 /// The member prints a report for each line on stdin, and exits when its parent does.
 pub(crate) fn run(arguments: &[String]) -> Result {
     let (directory, ports) = arguments.split_first().ok_or("a member needs a directory")?;
-    let (directory, ports) = (PathBuf::from(directory), ports.to_vec());
+    let directory = PathBuf::from(directory);
+    let ports = ports.to_vec();
     Host::TokioMulti.run(async move |runtime| {
         let store = StoreHandle::from(member(&runtime, &directory, &ports)?.await?);
         let probe = Probe::start(&store);
@@ -119,7 +122,8 @@ impl Trio {
     /// otherwise.
     pub(crate) async fn start(runtime: &Arc<dyn Runtime>, directory: &Path, leads: bool) -> Result<Trio> {
         for _ in 0..TRIES {
-            let (directory, ports) = (directory.join("devts"), free_ports()?);
+            let directory = directory.join("devts");
+            let ports = free_ports()?;
             std::fs::create_dir(&directory).map_err(|error| format!("{}: {error}", directory.display()))?;
             let others = vec![spawn(&directory, &ports, 1)?, spawn(&directory, &ports, 2)?];
             let store = StoreHandle::from(member(runtime, &directory.join("0"), &ports)?.await?);
@@ -127,12 +131,12 @@ impl Trio {
             trio.store.put("first", "").await?;
             let node = trio.store.node();
             let own = status(node).await.into_iter().find(|(id, _)| *id == node.id());
-            if own.ok_or("a member is in its view")?.1?.leads == leads {
+            if own.ok_or("this member is missing from its own view")?.1?.leads == leads {
                 return Ok(trio);
             }
             trio.stop().await?;
         }
-        Err("the same process leads at each start".into())
+        Err("cannot start a cluster in which this process has the desired role".into())
     }
 
     /// Returns a member's data directory. This process is member 0.
@@ -145,7 +149,7 @@ impl Trio {
         let others = self.others.iter_mut().map(Process::ask);
         let parse = |line: Result<String>| {
             let line = line?;
-            let (wait, rows) = line.split_once(' ').ok_or("a report has two numbers")?;
+            let (wait, rows) = line.split_once(' ').ok_or("invalid report: expected two numbers")?;
             Ok(Report { wait: Duration::from_micros(wait.parse()?), rows: rows.parse()? })
         };
         std::iter::once(Ok(self.probe.report())).chain(others).map(parse).collect()
@@ -169,6 +173,9 @@ impl Trio {
 
 fn spawn(directory: &Path, ports: &[String; 3], member: usize) -> Result<Process> {
     let mut command = Command::new(std::env::current_exe()?);
-    command.arg(WORD).arg(directory.join(member.to_string())).args(ports.iter().cycle().skip(member).take(3));
+    command
+        .arg(SUBCOMMAND)
+        .arg(directory.join(member.to_string()))
+        .args(ports.iter().cycle().skip(member).take(3));
     Process::spawn(command)
 }

@@ -49,7 +49,7 @@ impl ZenohClient {
         let session = open("connect", port).await?;
         let (sender, done) = async_channel::bounded(1);
         let report = move |sample: zenoh::sample::Sample| {
-            let used = decode(sample.payload()).expect("the receiver sends what it used");
+            let used = decode(sample.payload()).expect("the receiver sends a usage report");
             sender.try_send(used).expect("one report is awaited at a time");
         };
         session.declare_subscriber(DONE).callback(report).background().await?;
@@ -106,7 +106,9 @@ pub(crate) async fn serve<E: Payload>(size: usize, started: impl FnOnce(u16)) ->
     let port = free_ports()?[0].parse()?;
     let session = open("listen", port).await?;
     let done = session.declare_publisher(DONE).await?;
-    let (mut count, mut handled, mut meter) = (0, 0, Meter::start());
+    let mut count = 0;
+    let mut handled = 0;
+    let mut meter = Meter::start();
     let handle = move |sample: zenoh::sample::Sample| {
         if handled == count {
             count = decode(sample.payload()).expect("the emitter sends a number first");
@@ -117,14 +119,15 @@ pub(crate) async fn serve<E: Payload>(size: usize, started: impl FnOnce(u16)) ->
         pair::check(&event, handled, size);
         handled += 1;
         if handled == count {
-            let used = encode(&meter.read()).expect("it consists of numbers");
+            let used = encode(&meter.read()).expect("a usage report can be encoded");
             done.put(used).wait().expect("the session is open");
         }
     };
     session.declare_subscriber(EVENTS).callback_mut(handle).background().await?;
     let answer = |query: zenoh::query::Query| {
-        let event: E = decode(query.payload().expect("requests have a payload")).expect("of this type");
-        let reply = encode(&event).expect("it was encoded before");
+        let event: E =
+            decode(query.payload().expect("requests have a payload")).expect("the payload has this type");
+        let reply = encode(&event).expect("a decoded event can be re-encoded");
         query.reply(ECHO, reply).wait().expect("the session is open");
     };
     session.declare_queryable(ECHO).callback(answer).background().await?;

@@ -4,7 +4,7 @@
 use std::process::Command;
 
 #[test]
-fn a_few_hundred_events_pass_each_way() {
+fn short_run_produces_all_tables_and_the_chart() {
     let picture = std::env::temp_dir().join(format!("devts-bench-{}.svg", std::process::id()));
     let output = Command::new(env!("CARGO_BIN_EXE_devts-bench"))
         .args([
@@ -25,8 +25,8 @@ fn a_few_hundred_events_pass_each_way() {
         .arg(&picture)
         .output()
         .unwrap();
-    let (table, progress) =
-        (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    let table = String::from_utf8_lossy(&output.stdout);
+    let progress = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{progress}");
     for host in ["tokio-multi", "tokio-current", "smol"] {
         for size in [16, 256, 4096, 65536] {

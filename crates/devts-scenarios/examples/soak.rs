@@ -14,7 +14,7 @@
 //!
 //! `DEVTS_SEED=77` runs only that seed. If a seed fails, the example prints the report and exits with 1.
 
-#![allow(clippy::print_stdout, reason = "its output is its purpose")]
+#![allow(clippy::print_stdout, reason = "this program reports its results on stdout")]
 
 use devts::sim::{Failure, Seeds, Summary};
 use devts_scenarios::huge_pages;
@@ -35,7 +35,8 @@ fn main() -> ExitCode {
         Some(_) => return usage(),
     };
     let seeds = devts::sim::seeds(count / 2);
-    let (mut size, mut quick) = (Size::SMOKE, false);
+    let mut size = Size::SMOKE;
+    let mut quick = false;
     for word in arguments {
         match word.as_str() {
             "nine" => size = Size::NINE,
@@ -46,35 +47,37 @@ fn main() -> ExitCode {
         }
     }
     // A thousand nodes need gigabytes of memory, so stateful and stateless runs must not overlap.
-    let beside = size.nodes.1 < Size::HUGE.nodes.1;
+    let can_overlap = size.nodes.1 < Size::HUGE.nodes.1;
     match quick {
-        true if beside => at_once(&seeds.twice(0).unshrunk(), size),
-        true => in_turn(&seeds.twice(0).unshrunk(), size),
-        false => in_turn(&seeds.twice(TWICE), size),
+        true if can_overlap => run_in_parallel(&seeds.twice(0).unshrunk(), size),
+        true => run_sequentially(&seeds.twice(0).unshrunk(), size),
+        false => run_sequentially(&seeds.twice(TWICE), size),
     }
 }
 
-fn in_turn(seeds: &Seeds, size: Size) -> ExitCode {
-    let run = |with_state| told(with_state, soak::run(seeds.clone(), size, with_state));
+fn run_sequentially(seeds: &Seeds, size: Size) -> ExitCode {
+    let run = |with_state| report(with_state, soak::run(seeds.clone(), size, with_state));
     if run(true) && run(false) { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
 /// Runs the stateful and the stateless variant in parallel, stopping at the first failure.
-fn at_once(seeds: &Seeds, size: Size) -> ExitCode {
-    let (tell, ended) = channel();
+fn run_in_parallel(seeds: &Seeds, size: Size) -> ExitCode {
+    let (sender, ended) = channel();
     for with_state in [true, false] {
-        let (tell, seeds) = (tell.clone(), seeds.clone());
+        let sender = sender.clone();
+        let seeds = seeds.clone();
         thread::spawn(move || {
-            let _ended_before = tell.send((with_state, soak::run(seeds, size, with_state))).is_err();
+            let _receiver_gone = sender.send((with_state, soak::run(seeds, size, with_state))).is_err();
         });
     }
-    drop(tell);
-    let all_well = (0..2).all(|_| ended.recv().is_ok_and(|(with_state, result)| told(with_state, result)));
-    if all_well { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    drop(sender);
+    let all_passed =
+        (0..2).all(|_| ended.recv().is_ok_and(|(with_state, result)| report(with_state, result)));
+    if all_passed { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
 /// Prints the result, and returns whether all runs passed.
-fn told(with_state: bool, result: Result<Summary, Box<Failure>>) -> bool {
+fn report(with_state: bool, result: Result<Summary, Box<Failure>>) -> bool {
     let name = soak::name(with_state);
     match &result {
         Ok(summary) => println!("{name}: {summary}"),
@@ -85,8 +88,8 @@ fn told(with_state: bool, result: Result<Summary, Box<Failure>>) -> bool {
 
 fn usage() -> ExitCode {
     eprintln!(
-        "soak [SEEDS] [nine|large|huge] [quick]: a number of seeds from 2 on; `nine` for 9 nodes, `large` for 64, `huge` for 1 000; \
-         `quick` to ask only which fails"
+        "usage: soak [SEEDS] [nine|large|huge] [quick]\n\
+         SEEDS must be at least 2. `nine`, `large` and `huge` run 9, 64 and 1000 nodes. `quick` skips shrinking."
     );
     ExitCode::from(2)
 }

@@ -19,10 +19,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 /// The maximum file size. Without a limit, a write at a bogus offset could exhaust the test's memory.
-const LONGEST_FILE: u64 = 1 << 30;
+const MAX_FILE_LEN: u64 = 1 << 30;
 
 /// The cost of an fsync, expressed as the number of bytes that could be written in the same time.
-const SYNC: u64 = 4096;
+const SYNC_COST: u64 = 4096;
 
 /// How much unsynced data a power loss destroys. Real disks often lose all of it or none, but partial loss
 /// exposes rarer bugs.
@@ -340,7 +340,7 @@ impl State {
     }
 
     fn stored(&mut self, file: u64) -> &mut Stored {
-        self.files.get_mut(&file).expect("a file with a name or a handle is kept")
+        self.files.get_mut(&file).expect("files with a name or a handle are never freed")
     }
 
     fn used(&self) -> u64 {
@@ -356,13 +356,13 @@ impl State {
     /// Returns the maximum length that a file of length `len` can grow to.
     fn longest(&self, len: u64) -> u64 {
         let limit = self.limit().filter(|_| !self.is_late);
-        limit.map_or(LONGEST_FILE, |limit| len + limit.saturating_sub(self.used()))
+        limit.map_or(MAX_FILE_LEN, |limit| len + limit.saturating_sub(self.used()))
     }
 
     fn write(&mut self, file: u64, offset: u64, bytes: &[u8]) -> io::Result<()> {
         let len = self.stored(file).content.len();
         let end = offset.saturating_add(bytes.len() as u64);
-        if end > LONGEST_FILE {
+        if end > MAX_FILE_LEN {
             return Err(too_long());
         }
         let longest = if end > len { self.longest(len) } else { len };
@@ -378,7 +378,7 @@ impl State {
 
     fn set_len(&mut self, file: u64, len: u64) -> io::Result<()> {
         let before = self.stored(file).content.len();
-        if len > LONGEST_FILE {
+        if len > MAX_FILE_LEN {
             return Err(too_long());
         }
         if len > before && len > self.longest(before) {
@@ -407,7 +407,7 @@ impl State {
             return Err(io::Error::from_raw_os_error(EIO));
         }
         self.counts.syncs += 1;
-        self.written += SYNC;
+        self.written += SYNC_COST;
         Ok(())
     }
 

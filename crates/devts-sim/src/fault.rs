@@ -18,7 +18,7 @@ pub use nodes::{MachineId, Nodes};
 /// `to`. A one-way partition also blocks the acknowledgements for the opposite direction, so those streams
 /// stall once their windows are full.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(missing_docs, reason = "the text of a variant names its fields")]
+#[expect(missing_docs, reason = "the fields are described in the docs of their variants")]
 pub enum Fault {
     /// A network partition: all packets between the two sides are dropped.
     ///
@@ -96,7 +96,8 @@ pub enum Fault {
         /// The step in milliseconds. Negative values set the clock back.
         by_ms: i64,
     },
-    /// The disk is full: writes that need more space fail with `StorageFull`. Reading and overwriting still work.
+    /// The disk is full: writes that need more space fail with `StorageFull`. Reading and overwriting still
+    /// work.
     ///
     /// Use `full: false` to free the disk again.
     DiskFull { node: MachineId, full: bool },
@@ -281,7 +282,8 @@ mod tests {
     use super::*;
 
     fn joined(cuts: &[Fault], a: usize, b: usize) -> bool {
-        let (a, b) = (MachineId(a), MachineId(b));
+        let a = MachineId(a);
+        let b = MachineId(b);
         let between = |(from, to, _): (&Nodes, &Nodes, bool)| {
             (from.contains(a) && to.contains(b)) || (from.contains(b) && to.contains(a))
         };
@@ -289,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn in_a_ring_each_reaches_its_two_neighbours_only() {
+    fn ring_connects_each_machine_to_exactly_its_two_neighbours() {
         for n in 0..12 {
             let cuts = Fault::ring(n);
             assert!(cuts.iter().all(|cut| cut.check(n).is_ok()));
@@ -301,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn a_chain_is_a_ring_whose_ends_do_not_meet() {
+    fn chain_connects_neighbours_but_not_its_ends() {
         assert!(Fault::chain(2).is_empty());
         for n in 3..12 {
             let cuts = Fault::chain(n);

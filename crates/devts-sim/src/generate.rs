@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn a_chain_of_many_machines_is_one_of_parts() {
+    fn chain_in_a_large_cluster_is_formed_from_groups() {
         let faults = Faults { kinds: [FaultKind::Chain].into(), ..Faults::none() };
         let cuts = |machines| {
             let plan = faults.plan(1, machines, Duration::from_secs(300));
@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn a_majority_of_machines_runs() {
+    fn at_most_a_minority_is_down_by_default() {
         let most = |machines| Faults::all().most_down_of(machines);
         assert_eq!([0, 1, 2, 3, 4, 5, 20].map(most), [0, 1, 1, 1, 1, 2, 9]);
         assert_eq!(Faults::all().most_down(4).most_down_of(3), 3);

@@ -94,8 +94,8 @@ impl Machine {
         Machine { life, ..self.clone() }
     }
 
-    fn here(&self, what: &str) {
-        self.shared.must_be_here(what, Some(self.id));
+    fn check_thread(&self, what: &str) {
+        self.shared.check_thread(what, Some(self.id));
     }
 }
 
@@ -124,7 +124,7 @@ impl Runtime for Machine {
     }
 
     fn spawn(&self, future: BoxFuture<()>) {
-        self.here("a task was spawned");
+        self.check_thread("a task was spawned");
         drop(spawn(&self.shared, Some((self.id, self.life)), future));
     }
 
@@ -154,11 +154,12 @@ impl Runtime for Machine {
     /// Runs the work on the world's thread after a short random delay. The work itself takes no virtual time,
     /// except for its writes to a [slow disk](Disk::set_speed).
     fn blocking(&self, work: Box<dyn FnOnce() + Send + 'static>) -> BoxFuture<()> {
-        self.here("blocking work was started");
+        self.check_thread("blocking work was started");
         let done = Arc::new(Mutex::new(Done::default()));
         let result = done.clone();
         let latency = self.shared.with(|state| state.rng.below(nanos(state.settings.tick) + 1));
-        let (sleep, machine) = (self.sleep(Duration::from_nanos(latency)), self.clone());
+        let sleep = self.sleep(Duration::from_nanos(latency));
+        let machine = self.clone();
         self.spawn(Box::pin(async move {
             sleep.await;
             let (ended, time) = Machine::disk(&machine).timed(|| catch_unwind(AssertUnwindSafe(work)));
@@ -243,22 +244,23 @@ impl Future for Sleep {
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
         let Sleep { shared, machine, until, armed } = &mut *self;
         let machine = machine.map(|(id, _)| id);
-        shared.must_be_here("a sleep was polled", machine);
+        shared.check_thread("a sleep was polled", machine);
         shared.with(|state| {
             let machine = machine.map(|id| &state.machines[id]);
             if machine.map_or(state.now, |machine| machine.local(state.now)) >= *until {
                 return Poll::Ready(());
             }
-            match armed.filter(|(slot, round)| state.agenda.is_armed(*slot, *round)) {
+            match armed.filter(|(slot, generation)| state.events.is_armed(*slot, *generation)) {
                 Some((slot, _)) => {
-                    if let Some(old) = state.agenda.rearm(slot, cx.waker()) {
-                        state.waste.push(old);
+                    if let Some(old) = state.events.rearm(slot, cx.waker()) {
+                        state.wakers_to_drop.push(old);
                     }
                 }
                 None => {
                     let at = machine.map_or(*until, |machine| machine.when(state.now, *until));
-                    let (at, tie) = (state.tick(at), state.tie());
-                    *armed = Some(state.agenda.arm(at, tie, cx.waker().clone()));
+                    let at = state.tick(at);
+                    let tie = state.tie();
+                    *armed = Some(state.events.arm(at, tie, cx.waker().clone()));
                 }
             }
             Poll::Pending
@@ -268,8 +270,8 @@ impl Future for Sleep {
 
 impl Drop for Sleep {
     fn drop(&mut self) {
-        if let Some((slot, round)) = self.armed {
-            drop(self.shared.with(|state| state.agenda.disarm(slot, round)));
+        if let Some((slot, generation)) = self.armed {
+            drop(self.shared.with(|state| state.events.disarm(slot, generation)));
         }
     }
 }

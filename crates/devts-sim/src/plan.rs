@@ -150,7 +150,8 @@ impl Plan {
     ///
     /// ```
     /// let error = devts_sim::Plan::parse("at 1s kill n1\nat 2s strat n1", 3).unwrap_err();
-    /// assert_eq!(error.to_string(), "line 2: `at 2s strat n1`: `strat` is not known here: did you mean `start`?");
+    /// let expected = "line 2: `at 2s strat n1`: `strat` is not known here: did you mean `start`?";
+    /// assert_eq!(error.to_string(), expected);
     /// ```
     pub fn parse(text: &str, machines: usize) -> Result<Plan, PlanError> {
         read::plan(text, machines)
@@ -188,21 +189,21 @@ mod tests {
     }
 
     #[test]
-    fn steps_are_kept_in_order_and_equal_times_as_added() {
+    fn steps_are_sorted_by_time_then_insertion_order() {
         let plan =
             Plan::new().at(secs(2), Fault::start(N1)).at(secs(1), Fault::kill(N1)).at(secs(1), Fault::Heal);
         assert_eq!(plan.to_string(), "at 1s kill n1\nat 1s heal\nat 2s start n1\n");
     }
 
     #[test]
-    fn a_plan_ends_when_the_last_pause_does() {
+    fn plan_duration_includes_timed_faults() {
         let plan = Plan::new().at(secs(5), Fault::pause(N1, secs(10))).at(secs(9), Fault::Heal);
         assert_eq!(plan.ends(), secs(15));
         assert_eq!(Plan::new().ends(), Duration::ZERO);
     }
 
     #[test]
-    fn a_wrong_step_is_reported_with_its_index() {
+    fn invalid_step_is_reported_with_its_index() {
         let plan = Plan::new().at(secs(1), Fault::Heal).at(secs(2), Fault::kill(MachineId(3)));
         let error = plan.check(3).unwrap_err();
         assert_eq!(

@@ -7,7 +7,7 @@ use crate::disk::Disk;
 use crate::net::Net;
 use crate::rng::Rng;
 use crate::task::{Ready, TaskId, Tasks};
-use crate::time::{Agenda, Due, NEVER, Nanos};
+use crate::time::{Due, EventQueue, NEVER, Nanos};
 use crate::trace::{Mode, Trace, What};
 use crate::world::Settings;
 use std::cell::Cell;
@@ -75,7 +75,7 @@ impl Shared {
     pub(crate) fn with<R>(&self, act: impl FnOnce(&mut State) -> R) -> R {
         let mut state = lock(&self.state);
         let result = act(&mut state);
-        if !state.woken.is_empty() || !state.waste.is_empty() {
+        if !state.woken.is_empty() || !state.wakers_to_drop.is_empty() {
             self.release(state);
         }
         result
@@ -84,17 +84,18 @@ impl Shared {
     /// Releases the lock before waking and dropping wakers, since either can re-enter the world.
     #[inline(never)]
     fn release(&self, mut state: MutexGuard<'_, State>) {
-        let (mut woken, waste) = (std::mem::take(&mut state.woken), std::mem::take(&mut state.waste));
+        let mut woken = std::mem::take(&mut state.woken);
+        let wakers_to_drop = std::mem::take(&mut state.wakers_to_drop);
         drop(state);
         woken.drain(..).for_each(Waker::wake);
-        drop(waste);
+        drop(wakers_to_drop);
         lock(&self.state).woken = woken; // reuse the allocation
     }
 
     /// Records a call from any thread other than the world's, which makes the run fail with
     /// [`Stuck::Foreign`](crate::Stuck::Foreign).
     #[inline]
-    pub(crate) fn must_be_here(&self, what: &str, machine: Option<usize>) {
+    pub(crate) fn check_thread(&self, what: &str, machine: Option<usize>) {
         if self.thread != this_thread() {
             self.note_foreign(what, machine);
         }
@@ -208,11 +209,12 @@ impl MachineState {
     }
 }
 
-fn scaled(time: Nanos, by: i64, of: u64) -> Nanos {
-    if by.unsigned_abs() == of {
+fn scaled(time: Nanos, numerator: i64, denominator: u64) -> Nanos {
+    if numerator.unsigned_abs() == denominator {
         return time;
     }
-    Nanos::try_from(u128::from(time) * u128::from(by.unsigned_abs()) / u128::from(of)).unwrap_or(NEVER)
+    Nanos::try_from(u128::from(time) * u128::from(numerator.unsigned_abs()) / u128::from(denominator))
+        .unwrap_or(NEVER)
 }
 
 /// The complete state of a world.
@@ -220,7 +222,7 @@ pub(crate) struct State {
     pub(crate) settings: Settings,
     pub(crate) now: Nanos,
     pub(crate) rng: Rng,
-    pub(crate) agenda: Agenda,
+    pub(crate) events: EventQueue,
     pub(crate) tasks: Tasks,
     pub(crate) machines: Vec<MachineState>,
     pub(crate) net: Net,
@@ -230,7 +232,7 @@ pub(crate) struct State {
     /// Wakers to wake once the lock is released.
     pub(crate) woken: Vec<Waker>,
     /// Wakers to drop once the lock is released, because their destructors can run arbitrary code.
-    pub(crate) waste: Vec<Waker>,
+    pub(crate) wakers_to_drop: Vec<Waker>,
 }
 
 impl State {
@@ -239,14 +241,14 @@ impl State {
             settings,
             now: 0,
             rng: Rng::new(seed),
-            agenda: Agenda::default(),
+            events: EventQueue::default(),
             tasks: Tasks::default(),
             machines: Vec::new(),
             net: Net::default(),
             trace: Trace::new(mode),
             panics: Vec::new(),
             woken: Vec::new(),
-            waste: Vec::new(),
+            wakers_to_drop: Vec::new(),
         }
     }
 
@@ -262,9 +264,10 @@ impl State {
 
     /// Schedules an entry for `at`, rounded up to a tick.
     pub(crate) fn put(&mut self, at: Nanos, due: Due) {
-        let (at, tie) = (self.tick(at), self.tie());
+        let at = self.tick(at);
+        let tie = self.tie();
         if at < NEVER {
-            self.agenda.put(at, tie, due);
+            self.events.put(at, tie, due);
         }
     }
 
@@ -294,7 +297,8 @@ impl State {
 /// Returns a machine's IP address. All machines use loopback addresses, which nodes accept without extra
 /// configuration.
 pub(crate) fn ip_of(machine: usize) -> IpAddr {
-    let (high, low) = ((machine / 250) as u8, (machine % 250) as u8);
+    let high = (machine / 250) as u8;
+    let low = (machine % 250) as u8;
     IpAddr::V4(Ipv4Addr::new(127, 0, high, low + 1))
 }
 
@@ -312,7 +316,7 @@ mod tests {
     use crate::rng::Rng;
 
     #[test]
-    fn addresses_are_the_machines() {
+    fn ip_addresses_map_back_to_machines() {
         for machine in [0, 1, 249, 250, 999] {
             assert_eq!(machine_of(ip_of(machine), 1000), Some(machine));
         }
@@ -321,7 +325,7 @@ mod tests {
     }
 
     #[test]
-    fn clocks_run_at_their_rate_and_never_back() {
+    fn drifting_clock_stays_monotonic_across_rate_changes() {
         let mut machine = MachineState::new("n1", Rng::new(1));
         assert_eq!(machine.local(1_000), 1_000);
         machine.set_rate(1_000, 10);

@@ -87,14 +87,14 @@ impl<F: FnMut(&Plan) -> bool> Search<F> {
     /// Tries to remove `size` units at a time. Returns whether any could be removed.
     fn sweep(&mut self, units: &mut Vec<Unit>, fixed: &[(usize, Step)], size: usize) -> bool {
         let before = units.len();
-        let mut place = 0;
-        while place < units.len() {
-            let end = (place + size).min(units.len());
-            let rest = [&units[..place], &units[end..]].concat();
+        let mut index = 0;
+        while index < units.len() {
+            let end = (index + size).min(units.len());
+            let rest = [&units[..index], &units[end..]].concat();
             if self.accepts(assemble(&rest, fixed)) {
                 *units = rest;
             } else {
-                place = end;
+                index = end;
             }
         }
         units.len() < before
@@ -102,19 +102,19 @@ impl<F: FnMut(&Plan) -> bool> Search<F> {
 
     /// Simplifies individual steps until no further simplification still fails.
     fn make_milder(&mut self) {
-        let mut place = 0;
+        let mut index = 0;
         let mut changed = false;
         while self.budget > 0 && !self.best.steps.is_empty() {
-            if place == self.best.steps.len() {
+            if index == self.best.steps.len() {
                 if !changed {
                     break;
                 }
-                (place, changed) = (0, false);
+                (index, changed) = (0, false);
             }
             let found =
-                simpler::plans(&self.best, place).into_iter().any(|candidate| self.accepts(candidate));
+                simpler::plans(&self.best, index).into_iter().any(|candidate| self.accepts(candidate));
             changed |= found;
-            place += usize::from(!found);
+            index += usize::from(!found);
         }
         self.accepts(simpler::rounded(&self.best));
     }

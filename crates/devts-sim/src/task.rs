@@ -9,30 +9,30 @@ use std::task::{Wake, Waker};
 /// Identifies a task by its slot index and the slot's generation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct TaskId {
-    pub(crate) place: u32,
-    round: u32,
+    pub(crate) slot: u32,
+    generation: u32,
 }
 
 /// The id of the future passed to `block_on`, which is polled directly instead of being stored in a slot.
-pub(crate) const MAIN: TaskId = TaskId { place: u32::MAX, round: 0 };
+pub(crate) const MAIN: TaskId = TaskId { slot: u32::MAX, generation: 0 };
 
 /// A waker that pushes its task onto the run queue, at most once between two polls.
 #[derive(Debug)]
 pub(crate) struct TaskWaker {
     id: TaskId,
     machine: Option<usize>,
-    listed: AtomicBool,
+    scheduled: AtomicBool,
     shared: Weak<Shared>,
 }
 
 impl TaskWaker {
     pub(crate) fn new(shared: &Arc<Shared>, id: TaskId, machine: Option<usize>) -> Arc<TaskWaker> {
-        Arc::new(TaskWaker { id, machine, listed: AtomicBool::new(false), shared: Arc::downgrade(shared) })
+        Arc::new(TaskWaker { id, machine, scheduled: AtomicBool::new(false), shared: Arc::downgrade(shared) })
     }
 
     /// Clears the scheduled flag before a poll, so that the next wake-up queues the task again.
-    pub(crate) fn looked_at(&self) {
-        self.listed.store(false, Relaxed);
+    pub(crate) fn clear_scheduled(&self) {
+        self.scheduled.store(false, Relaxed);
     }
 }
 
@@ -42,10 +42,10 @@ impl Wake for TaskWaker {
     }
 
     fn wake_by_ref(self: &Arc<Self>) {
-        if !self.listed.swap(true, Relaxed)
+        if !self.scheduled.swap(true, Relaxed)
             && let Some(shared) = self.shared.upgrade()
         {
-            shared.must_be_here("a task was woken", self.machine);
+            shared.check_thread("a task was woken", self.machine);
             shared.ready.push(self.id);
         }
     }
@@ -79,43 +79,43 @@ pub(crate) struct Task {
 }
 
 #[derive(Default)]
-struct Place {
-    round: u32,
+struct Slot {
+    generation: u32,
     task: Option<Task>,
 }
 
 /// A slab of all tasks.
 #[derive(Default)]
 pub(crate) struct Tasks {
-    places: Vec<Place>,
+    slots: Vec<Slot>,
     free: Vec<u32>,
 }
 
 impl Tasks {
     /// Reserves a slot for a new task.
     pub(crate) fn next_id(&mut self) -> TaskId {
-        let place = self.free.pop().unwrap_or_else(|| {
-            self.places.push(Place::default());
-            u32::try_from(self.places.len() - 1).expect("fewer than 2^32 tasks live at once")
+        let slot = self.free.pop().unwrap_or_else(|| {
+            self.slots.push(Slot::default());
+            u32::try_from(self.slots.len() - 1).expect("the task count fits in a u32")
         });
-        TaskId { place, round: self.places[place as usize].round }
+        TaskId { slot, generation: self.slots[slot as usize].generation }
     }
 
     pub(crate) fn put(&mut self, id: TaskId, task: Task) {
-        self.places[id.place as usize].task = Some(task);
+        self.slots[id.slot as usize].task = Some(task);
     }
 
     pub(crate) fn get(&mut self, id: TaskId) -> Option<&mut Task> {
-        let place = self.places.get_mut(id.place as usize)?;
-        place.task.as_mut().filter(|_| place.round == id.round)
+        let slot = self.slots.get_mut(id.slot as usize)?;
+        slot.task.as_mut().filter(|_| slot.generation == id.generation)
     }
 
     /// Removes a task.
     pub(crate) fn remove(&mut self, id: TaskId) -> Option<Task> {
-        let place = self.places.get_mut(id.place as usize).filter(|place| place.round == id.round)?;
-        let task = place.task.take()?;
-        place.round += 1;
-        self.free.push(id.place);
+        let slot = self.slots.get_mut(id.slot as usize).filter(|slot| slot.generation == id.generation)?;
+        let task = slot.task.take()?;
+        slot.generation += 1;
+        self.free.push(id.slot);
         Some(task)
     }
 
@@ -131,9 +131,9 @@ impl Tasks {
     }
 
     fn ids(&self) -> impl Iterator<Item = (TaskId, Option<(usize, u32)>)> {
-        self.places.iter().enumerate().filter_map(|(index, place)| {
-            let task = place.task.as_ref()?;
-            Some((TaskId { place: index as u32, round: place.round }, task.machine))
+        self.slots.iter().enumerate().filter_map(|(index, slot)| {
+            let task = slot.task.as_ref()?;
+            Some((TaskId { slot: index as u32, generation: slot.generation }, task.machine))
         })
     }
 }

@@ -16,7 +16,7 @@ pub(crate) const NEVER: Nanos = u64::MAX;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Due {
     /// A timer fires, unless it has been cancelled.
-    Timer { slot: u32, round: u32 },
+    Timer { slot: u32, generation: u32 },
     /// A network event.
     Net(NetDue),
     /// A starved task's delay has elapsed.
@@ -30,13 +30,13 @@ pub(crate) enum Due {
 /// A timer slot, holding the waker of the sleeping task.
 #[derive(Debug, Default)]
 struct Timer {
-    round: u32,
+    generation: u32,
     waker: Option<Waker>,
 }
 
 /// A priority queue of scheduled entries, ordered by virtual time.
 #[derive(Debug, Default)]
-pub(crate) struct Agenda {
+pub(crate) struct EventQueue {
     /// A min-heap. The key packs the time, a random tiebreaker and an insertion counter into one integer, so
     /// that comparisons are cheap.
     heap: BinaryHeap<Reverse<(u128, Due)>>,
@@ -45,7 +45,7 @@ pub(crate) struct Agenda {
     free: Vec<u32>,
 }
 
-impl Agenda {
+impl EventQueue {
     /// Schedules an entry. `tie` orders entries with the same time.
     pub(crate) fn put(&mut self, at: Nanos, tie: u32, due: Due) {
         self.count = self.count.wrapping_add(1);
@@ -68,15 +68,15 @@ impl Agenda {
     pub(crate) fn arm(&mut self, at: Nanos, tie: u32, waker: Waker) -> (u32, u32) {
         let slot = self.free.pop().unwrap_or_else(|| {
             self.timers.push(Timer::default());
-            u32::try_from(self.timers.len() - 1).expect("fewer than 2^32 sleeps wait at once")
+            u32::try_from(self.timers.len() - 1).expect("the timer count fits in a u32")
         });
         let timer = &mut self.timers[slot as usize];
         timer.waker = Some(waker);
-        let round = timer.round;
+        let generation = timer.generation;
         if at < NEVER {
-            self.put(at, tie, Due::Timer { slot, round });
+            self.put(at, tie, Due::Timer { slot, generation });
         }
-        (slot, round)
+        (slot, generation)
     }
 
     /// Replaces a timer's waker and returns the old waker, which the caller must drop after releasing the
@@ -90,51 +90,51 @@ impl Agenda {
     }
 
     /// Cancels a timer and returns its waker, or `None` if the timer has already fired or been cancelled.
-    pub(crate) fn disarm(&mut self, slot: u32, round: u32) -> Option<Waker> {
+    pub(crate) fn disarm(&mut self, slot: u32, generation: u32) -> Option<Waker> {
         let timer = &mut self.timers[slot as usize];
-        if timer.round != round {
+        if timer.generation != generation {
             return None;
         }
-        timer.round = timer.round.wrapping_add(1);
+        timer.generation = timer.generation.wrapping_add(1);
         self.free.push(slot);
         timer.waker.take()
     }
 
     /// Returns whether the timer is still pending.
-    pub(crate) fn is_armed(&self, slot: u32, round: u32) -> bool {
-        self.timers[slot as usize].round == round
+    pub(crate) fn is_armed(&self, slot: u32, generation: u32) -> bool {
+        self.timers[slot as usize].generation == generation
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Agenda, Due};
+    use super::{Due, EventQueue};
     use std::task::Waker;
 
     #[test]
-    fn the_earliest_comes_first_and_ties_follow_the_seed() {
-        let mut agenda = Agenda::default();
+    fn entries_pop_in_order_of_time_then_tiebreaker() {
+        let mut events = EventQueue::default();
         for (at, tie, machine) in [(7, 0, 0), (3, 9, 1), (3, 1, 2), (3, 1, 3)] {
-            agenda.put(at, tie, Due::Resume(machine));
+            events.put(at, tie, Due::Resume(machine));
         }
-        assert_eq!(agenda.next_at(), Some(3));
+        assert_eq!(events.next_at(), Some(3));
         let mut order = Vec::new();
-        while let Some(Due::Resume(machine)) = agenda.pop(5) {
+        while let Some(Due::Resume(machine)) = events.pop(5) {
             order.push(machine);
         }
         assert_eq!(order, [2, 3, 1]);
-        assert_eq!(agenda.next_at(), Some(7));
+        assert_eq!(events.next_at(), Some(7));
     }
 
     #[test]
-    fn a_disarmed_timer_is_over_once() {
-        let mut agenda = Agenda::default();
-        let (slot, round) = agenda.arm(5, 0, Waker::noop().clone());
-        assert!(agenda.is_armed(slot, round));
-        assert!(agenda.disarm(slot, round).is_some());
-        assert!(agenda.disarm(slot, round).is_none());
-        let again = agenda.arm(6, 0, Waker::noop().clone());
+    fn disarming_a_timer_is_idempotent_and_frees_its_slot() {
+        let mut events = EventQueue::default();
+        let (slot, generation) = events.arm(5, 0, Waker::noop().clone());
+        assert!(events.is_armed(slot, generation));
+        assert!(events.disarm(slot, generation).is_some());
+        assert!(events.disarm(slot, generation).is_none());
+        let again = events.arm(6, 0, Waker::noop().clone());
         assert_eq!(again.0, slot);
-        assert!(!agenda.is_armed(slot, round));
+        assert!(!events.is_armed(slot, generation));
     }
 }

@@ -128,7 +128,8 @@ impl Trace {
     /// Consumes the trace and returns its stored lines, for rendering a timeline or for comparison with
     /// another run.
     pub fn into_lines(self) -> Arc<Lines> {
-        let (len, hash) = (self.len, self.hash());
+        let len = self.len;
+        let hash = self.hash();
         let mut lines = match self.keeping {
             Keeping::All(lines) => *lines,
             _ => Lines::new(0),

@@ -113,7 +113,7 @@ impl fmt::Debug for Tracer {
 /// Drops the world's tasks when the last `World` handle is dropped.
 struct Owner {
     shared: Arc<Shared>,
-    turns: Mutex<Turns>,
+    scheduler: Mutex<Scheduler>,
 }
 
 impl Drop for Owner {
@@ -131,7 +131,7 @@ impl Drop for Owner {
 }
 
 /// The runnable tasks, and the RNG that picks which of them to poll next.
-struct Turns {
+struct Scheduler {
     list: Vec<TaskId>,
     rng: Rng,
 }
@@ -154,11 +154,11 @@ impl World {
     ///
     /// Panics if `settings.tick` is zero.
     pub fn with(seed: u64, settings: Settings, mode: Mode) -> World {
-        assert!(!settings.tick.is_zero(), "`tick` is zero: virtual time would stand still");
+        assert!(!settings.tick.is_zero(), "`Settings::tick` must be greater than zero");
         let mut rng = Rng::new(seed);
-        let turns = Mutex::new(Turns { list: Vec::new(), rng: rng.fork() });
+        let scheduler = Mutex::new(Scheduler { list: Vec::new(), rng: rng.fork() });
         let shared = Arc::new(Shared::new(rng.next_u64(), settings, mode));
-        World { owner: Arc::new(Owner { shared: shared.clone(), turns }), shared }
+        World { owner: Arc::new(Owner { shared: shared.clone(), scheduler }), shared }
     }
 
     /// Adds a machine. `name` is its host name, which other machines can resolve, so it must be unique.
@@ -237,7 +237,7 @@ impl World {
         self.shared.with(left)
     }
 
-    // ---- the executor loop ----
+    // ---- the executor loop --------------------------------------------------------------------------------
 
     /// Runs the world until the future completes.
     ///
@@ -250,35 +250,41 @@ impl World {
     ///
     /// Panics if it is called from within another `block_on` call on the same world.
     pub fn block_on<F: Future>(&self, future: F) -> Result<F::Output, Stuck> {
-        let (mut future, mut output) = (pin!(future), None);
+        let mut future = pin!(future);
+        let mut output = None;
         self.run_main(&mut |cx| future.as_mut().poll(cx).map(|value| output = Some(value)))?;
-        Ok(output.expect("the future has ended"))
+        Ok(output.expect("the future has completed"))
     }
 
     /// Runs the world until the main task completes. `poll` polls the main task.
     fn run_main(&self, poll: &mut dyn FnMut(&mut Context<'_>) -> Poll<()>) -> Result<(), Stuck> {
-        let mut turns = self.owner.turns.try_lock().expect("a world runs one `block_on` at a time");
+        let mut scheduler = self
+            .owner
+            .scheduler
+            .try_lock()
+            .expect("`World::block_on` must not be called from within the same world");
         let mark = TaskWaker::new(&self.shared, MAIN, None);
         let waker = Waker::from(mark.clone());
         waker.wake_by_ref();
-        let (mut spun, most) = (0, self.shared.with(|state| state.settings.spin));
+        let mut polls = 0;
+        let max_polls = self.shared.with(|state| state.settings.spin);
         loop {
-            self.shared.ready.take(&mut turns.list);
-            let Some(id) = turns.next() else {
+            self.shared.ready.take(&mut scheduler.list);
+            let Some(id) = scheduler.next() else {
                 // No task is runnable, so virtual time can advance to the next scheduled entry.
                 if self.shared.has_foreign() {
                     return Err(Stuck::Foreign { what: self.foreign() });
                 }
                 match self.advance() {
-                    Err(Stuck::Nothing { at, left }) => return Err(self.nothing(at, left)),
+                    Err(Stuck::Nothing { at, left }) => return Err(self.diagnose_deadlock(at, left)),
                     other => other?,
                 }
-                spun = 0;
+                polls = 0;
                 continue;
             };
-            spun += 1;
+            polls += 1;
             if id == MAIN {
-                mark.looked_at();
+                mark.clear_scheduled();
                 if poll(&mut Context::from_waker(&waker)).is_ready() {
                     let what = self.foreign();
                     return if what.is_empty() { Ok(()) } else { Err(Stuck::Foreign { what }) };
@@ -286,7 +292,7 @@ impl World {
             } else {
                 self.run(id);
             }
-            if spun > most {
+            if polls > max_polls {
                 return Err(self.spins(id));
             }
         }
@@ -296,7 +302,7 @@ impl World {
     ///
     /// The run may be waiting for a real thread, so this waits up to 100 ms of real time for a wake-up from
     /// another thread before reporting a deadlock.
-    fn nothing(&self, at: Duration, left: Running) -> Stuck {
+    fn diagnose_deadlock(&self, at: Duration, left: Running) -> Stuck {
         for _ in 0..20 {
             if !self.foreign().is_empty() {
                 return Stuck::Foreign { what: self.foreign() };
@@ -339,7 +345,7 @@ impl World {
     /// Advances virtual time to the next scheduled entry and processes all entries that are due then.
     fn advance(&self) -> Result<(), Stuck> {
         self.shared.with(|state| {
-            let at = state.agenda.next_at().filter(|at| *at < NEVER);
+            let at = state.events.next_at().filter(|at| *at < NEVER);
             let limit = nanos(state.settings.limit);
             match at {
                 None => Err(Stuck::Nothing { at: Duration::from_nanos(state.now), left: left(state) }),
@@ -348,8 +354,8 @@ impl World {
                 }
                 Some(at) => {
                     state.now = state.now.max(at);
-                    while let Some(due) = state.agenda.pop(at) {
-                        state.happen(due, &self.shared);
+                    while let Some(due) = state.events.pop(at) {
+                        state.process(due, &self.shared);
                     }
                     Ok(())
                 }
@@ -371,7 +377,7 @@ fn text(panic: &(dyn std::any::Any + Send)) -> String {
         .unwrap_or_else(|| "a panic without a message".into())
 }
 
-impl Turns {
+impl Scheduler {
     /// Removes and returns a random runnable task.
     fn next(&mut self) -> Option<TaskId> {
         match self.list.len() {
@@ -405,17 +411,17 @@ impl State {
         }
         let machine = owner.map(|(machine, _)| machine);
         let number = machine.map_or(NOBODY, |machine| machine as u16);
-        self.record(What::Poll { task: id.place, machine: number });
+        self.record(What::Poll { task: id.slot, machine: number });
         let task: &mut Task = self.tasks.get(id)?;
-        task.mark.looked_at();
+        task.mark.clear_scheduled();
         Some((task.future.take()?, task.waker.clone(), machine))
     }
 
     /// Processes an entry from the event queue.
-    fn happen(&mut self, due: Due, shared: &Shared) {
+    fn process(&mut self, due: Due, shared: &Shared) {
         match due {
-            Due::Timer { slot, round } => {
-                let waker = self.agenda.disarm(slot, round);
+            Due::Timer { slot, generation } => {
+                let waker = self.events.disarm(slot, generation);
                 self.wake(waker);
             }
             Due::Net(due) => self.net_due(due),

@@ -96,7 +96,7 @@ async fn p99(readers: &[NodeHandle<Listener>], emitted: usize) -> Result<Duratio
         took.append(&mut reader.with(|node, _| std::mem::take(&mut node.took)).await?);
     }
     took.sort_unstable();
-    assert_eq!(took.len(), readers.len() * emitted, "everybody who reads has heard everything");
+    assert_eq!(took.len(), readers.len() * emitted, "every reader must receive every event");
     Ok(took[took.len() * 99 / 100])
 }
 
@@ -129,10 +129,12 @@ pub(crate) fn narrow() -> Result<(Duration, Duration)> {
     })?;
     let host = world.clone();
     world.block_on(async move {
-        let (start, emitter, bulk) = (host.now(), nodes[0].clone(), Bytes::from(vec![7; BULK.1]));
+        let start = host.now();
+        let emitter = nodes[0].clone();
+        let bulk = Bytes::from(vec![7; BULK.1]);
         host.spawn(async move {
             for _ in 0..BULK.0 {
-                emitter.emit(Bulk(bulk.clone())).await.expect("it runs until the end");
+                emitter.emit(Bulk(bulk.clone())).await.expect("the emitter is not stopped");
             }
         });
         let mut longest = Duration::ZERO;
@@ -144,7 +146,7 @@ pub(crate) fn narrow() -> Result<(Duration, Duration)> {
             }
             host.sleep(Duration::from_millis(700)).await;
         }
-        assert_eq!(nodes[1].with(|node, _| node.gaps).await?, 0, "all of it came");
+        assert_eq!(nodes[1].with(|node, _| node.gaps).await?, 0, "no bulk event may be lost");
         Ok((longest, host.now() - start))
     })?
 }

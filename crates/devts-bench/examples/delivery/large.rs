@@ -81,7 +81,7 @@ impl Cluster {
         let pauses = time / (deaths as u32 + 1);
         let mut timers = Vec::new();
         for node in 0..EMITTERS {
-            let emitter = self.nodes.node(node).expect("emitters live");
+            let emitter = self.nodes.node(node).expect("emitters are never killed");
             timers.push(
                 self.world
                     .block_on(async move { emitter.with(|_, cx| cx.every(EVERY, Listener::say)).await })??,
@@ -163,19 +163,20 @@ pub(crate) struct Large {
 }
 
 pub(crate) fn measure(nodes: usize) -> Result<Large> {
-    eprintln!("{nodes} nodes join");
+    eprintln!("forming a cluster of {nodes} nodes");
     let mut cluster = Cluster::formed(nodes)?;
-    eprintln!("the first events find their ways");
+    eprintln!("warming up the broadcast tree");
     cluster.talk(Duration::from_secs(20), 0)?;
     let before = cluster.heard()?;
-    eprintln!("events");
+    eprintln!("measuring the steady state");
     cluster.talk(Duration::from_secs(60), 0)?;
     let steady = cluster.heard()?;
-    let tree = cluster.nodes.node(0).expect("it lives");
+    let tree = cluster.nodes.node(0).expect("emitters are never killed");
     let tree = cluster.world.block_on(async move { tree.stats().await })??.tree;
-    let (new, known) = (steady.new - before.new, steady.known - before.known);
+    let new = steady.new - before.new;
+    let known = steady.known - before.known;
     let deaths = nodes.div_ceil(100) * 2;
-    eprintln!("events, and {deaths} deaths in two minutes");
+    eprintln!("measuring while {deaths} nodes are killed over two minutes");
     cluster.talk(Duration::from_secs(120), deaths)?;
     let dying = cluster.heard()?;
     Ok(Large {

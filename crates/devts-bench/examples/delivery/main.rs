@@ -7,7 +7,11 @@
 //! cargo run --release -p devts-bench --example delivery -- 32 64 200 svg    also writes delivery.svg
 //! ```
 
-#![allow(clippy::print_stdout, clippy::print_stderr, reason = "its output is its purpose")]
+#![allow(
+    clippy::print_stdout,
+    clippy::print_stderr,
+    reason = "this program reports its results on the terminal"
+)]
 
 mod beside;
 mod large;
@@ -31,7 +35,7 @@ fn main() -> Result {
     if sizes.is_empty() {
         sizes.push(200);
     }
-    println!("| {EMITTERS} nodes emit twice a second, links of 1 ms | asked at 1 000 | measured |");
+    println!("| {EMITTERS} nodes emit twice per second, 1 ms links | target at 1 000 nodes | measured |");
     println!("|---|---|---|");
     let mut measured = Vec::new();
     for size in sizes {
@@ -49,31 +53,31 @@ fn main() -> Result {
 
 fn tell(large: &Large) {
     let nodes = large.nodes;
-    println!("| {nodes} nodes: copies of an event that a node gets | 1.1 | {:.3} |", large.copies);
-    println!("| {nodes} nodes: links from an emitter to the farthest | | {} |", large.depth);
-    println!("| {nodes} nodes: the last has it, p99 of events | 30 ms | {:?} |", large.last);
+    println!("| {nodes} nodes: copies of each event received per node | 1.1 | {:.3} |", large.copies);
+    println!("| {nodes} nodes: hops from an emitter to the farthest node | | {} |", large.depth);
+    println!("| {nodes} nodes: p99 latency to the last node | 30 ms | {:?} |", large.last);
     println!(
-        "| {nodes} nodes: the same while 1 % of them die each minute | 250 ms | {:?} |",
+        "| {nodes} nodes: p99 latency to the last node, with 1 % killed per minute | 250 ms | {:?} |",
         large.last_beside_deaths
     );
     println!(
-        "| {nodes} nodes: events that a survivor lacks, got twice or was told a gap for | 0 | {} |",
+        "| {nodes} nodes: missed events, duplicates and gaps at surviving nodes | 0 | {} |",
         large.wrong
     );
 }
 
 fn trouble() -> Result {
-    eprintln!("{RATE} events a second, and one that does not read");
+    eprintln!("measuring {RATE} events per second with one stalled reader");
     let (before, during) = beside::stuck()?;
     let change = (during.as_secs_f64() / before.as_secs_f64() - 1.0) * 100.0;
     println!(
-        "| one of five stops reading for a minute beside {RATE} events a second: p99 of the others | less than 20 % more | {before:?}, then {during:?}: {change:+.0} % |"
+        "| one of five nodes stalls for a minute at {RATE} events/s: p99 latency of the others | less than 20 % more | {before:?}, then {during:?}: {change:+.0} % |"
     );
     let bulk = (BULK.0 * BULK.1) >> 20;
     eprintln!("{bulk} MiB over 1 Mbit/s");
     let (longest, took) = beside::narrow()?;
     println!(
-        "| {bulk} MiB of events over a link of 1 Mbit/s: the longest of requests both ways meanwhile | 500 ms | {} ms, in {} minutes |",
+        "| {bulk} MiB of events over a 1 Mbit/s link: maximum latency of concurrent requests | 500 ms | {} ms, in {} minutes |",
         longest.as_millis(),
         took.as_secs() / 60
     );

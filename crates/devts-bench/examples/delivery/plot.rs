@@ -65,7 +65,7 @@ pub(crate) struct Panel {
 /// Renders the charts as an SVG document, stacked vertically.
 pub(crate) fn svg(panels: &[Panel]) -> String {
     let mut out = String::new();
-    write_all(&mut out, panels).expect("a string takes all that is written");
+    write_all(&mut out, panels).expect("writing to a string cannot fail");
     out
 }
 
@@ -92,22 +92,26 @@ impl Panel {
     fn write(&self, out: &mut String) -> Result {
         let ticks = self.up.ticks(self.points().map(|(_, up)| up).fold(0.1, f64::max));
         let frame = Frame::new(self, ticks.last().copied().unwrap_or(1.0));
-        let (title, below) = (self.title, self.below);
+        let title = self.title;
+        let below = self.below;
         writeln!(out, r#"<text x="{LEFT}" y="22" font-size="14">{title}</text>"#)?;
         for tick in ticks {
             let y = frame.y(tick);
             writeln!(out, r##"<path d="M{LEFT} {y:.1}H{RIGHT}" stroke="#ddd"/>"##)?;
-            let (x, y) = (LEFT - 8.0, y + 4.0);
+            let x = LEFT - 8.0;
+            let y = y + 4.0;
             writeln!(out, r#"<text x="{x}" y="{y:.1}" text-anchor="end">{}</text>"#, short(tick))?;
         }
         let mut across: Vec<f64> = self.points().map(|(across, _)| across).collect();
         across.sort_by(f64::total_cmp);
         across.dedup();
         for value in across {
-            let (x, y) = (frame.x(value), BASE + 18.0);
+            let x = frame.x(value);
+            let y = BASE + 18.0;
             writeln!(out, r#"<text x="{x:.1}" y="{y}" text-anchor="middle">{value}</text>"#)?;
         }
-        let (x, y) = ((LEFT + RIGHT) / 2.0, BASE + 38.0);
+        let x = (LEFT + RIGHT) / 2.0;
+        let y = BASE + 38.0;
         writeln!(out, r##"<text x="{x}" y="{y}" text-anchor="middle" fill="#555">{below}</text>"##)?;
         self.series.iter().try_for_each(|series| line(out, series, &frame))?;
         self.names(out, &frame)
@@ -127,8 +131,10 @@ impl Panel {
             below = *y;
         }
         for (y, series) in ends {
-            let (x, y) = (RIGHT + 8.0, y + 4.0);
-            let (name, colour) = (&series.name, series.colour);
+            let x = RIGHT + 8.0;
+            let y = y + 4.0;
+            let name = &series.name;
+            let colour = series.colour;
             writeln!(out, r#"<text x="{x}" y="{y:.1}" fill="{colour}">{name}</text>"#)?;
         }
         Ok(())

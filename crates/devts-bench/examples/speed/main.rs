@@ -5,7 +5,7 @@
 //! `-- 200 1000` runs idle clusters of those sizes. As a baseline, the same traffic is also sent over plain
 //! simulated streams.
 
-#![allow(clippy::print_stdout, reason = "its output is its purpose")]
+#![allow(clippy::print_stdout, reason = "this program reports its results on the terminal")]
 
 mod cpu_time;
 
@@ -40,11 +40,12 @@ impl Node for Counter {
 /// Forms a cluster. Nodes join in batches, because a thousand sequential joins would take minutes.
 async fn form(machines: &[Machine]) -> Result<Vec<NodeHandle<Counter>>> {
     let start = |seed: Option<SocketAddr>, machine: &Machine, number: u64| {
-        let joining = devts::join(seed, Counter::default()).node_id(NodeId::new(number).expect("not 0"));
+        let joining =
+            devts::join(seed, Counter::default()).node_id(NodeId::new(number).expect("ids start at 1"));
         joining.runtime(machine.clone()).into_future()
     };
     let mut numbered = machines.iter().zip(1..);
-    let (first, number) = numbered.next().expect("there is a first");
+    let (first, number) = numbered.next().expect("there is at least one machine");
     let mut handles = vec![start(None, first, number).await?];
     let rest: Vec<_> = numbered.collect();
     for group in rest.chunks(AT_ONCE) {
@@ -66,7 +67,8 @@ fn measure(nodes: u64, every: Option<Duration>, virtual_time: Duration) -> Resul
         world.sleep(SETTLED).await;
         if let Some(every) = every {
             for (handle, machine) in handles.iter().zip(&machines) {
-                let (handle, host) = (handle.clone(), machine.clone());
+                let handle = handle.clone();
+                let host = machine.clone();
                 let offset = Duration::from_nanos(world.random() % every.as_nanos() as u64);
                 machine.spawn(Box::pin(async move {
                     host.sleep(offset).await;
@@ -110,7 +112,8 @@ fn measure_bare(nodes: usize, every: Duration, virtual_time: Duration) -> Result
         for machine in &machines {
             let listener = machine.transport().listen(([127, 0, 0, 1], 7000).into()).await?;
             ports.push(listener.address());
-            let (host, arrived) = (machine.clone(), arrived.clone());
+            let host = machine.clone();
+            let arrived = arrived.clone();
             machine.spawn(Box::pin(async move {
                 while let Ok((stream, _)) = listener.accept().await {
                     host.spawn(Box::pin(count(stream, arrived.clone())));
@@ -124,7 +127,8 @@ fn measure_bare(nodes: usize, every: Duration, virtual_time: Duration) -> Result
                     streams.push(machine.transport().connect(*port).await?);
                 }
             }
-            let (host, offset) = (machine.clone(), every * number / nodes as u32);
+            let host = machine.clone();
+            let offset = every * number / nodes as u32;
             machine.spawn(Box::pin(async move {
                 host.sleep(offset).await;
                 loop {
@@ -161,10 +165,10 @@ fn main() -> Result {
     let only = std::env::args().nth(1).is_some_and(|which| which == "busy");
     let (speed, delivered) = measure(20, Some(Duration::from_millis(200)), busy)?;
     println!(
-        "20 nodes, 100 events a second among them: {speed:.0} x real time ({delivered} deliveries in {busy:?})"
+        "20 nodes, 100 events per second in total: {speed:.0} x real time ({delivered} deliveries in {busy:?})"
     );
     let (speed, arrived) = measure_bare(20, Duration::from_millis(200), busy)?;
-    println!("as many bytes over bare streams: {speed:.0} x real time ({arrived} arrivals)");
+    println!("the same traffic over plain streams: {speed:.0} x real time ({arrived} arrivals)");
     if only {
         return Ok(());
     }
@@ -178,12 +182,12 @@ fn idle(nodes: u64) -> Result {
     let begun = CpuTimer::start();
     let (speed, _) = measure(nodes, None, Duration::from_secs(60))?;
     let all = begun.seconds();
-    println!("{nodes} idle nodes: {speed:.1} x real time; {all:.0} s of one core in all; {}", peak());
+    println!("{nodes} idle nodes: {speed:.1} x real time; {all:.0} s of CPU time in total; {}", peak());
     Ok(())
 }
 
 /// Returns the peak memory usage of this process, if the kernel reports it.
 fn peak() -> String {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    status.lines().find(|line| line.starts_with("VmHWM")).unwrap_or("memory is not told here").to_owned()
+    status.lines().find(|line| line.starts_with("VmHWM")).unwrap_or("peak memory unavailable").to_owned()
 }

@@ -65,7 +65,8 @@ async fn storm(kills: u32, seeds: &str, client: Builder<Client>) -> Result {
         nodes.push(Process::start(address, &directory, seeds)?);
     }
     let client = client.await?;
-    let (mut booked, mut number) = (BTreeSet::new(), 0);
+    let mut booked = BTreeSet::new();
+    let mut number = 0;
     for kill in 1..=kills {
         let all = kill % 20 == 0;
         let pause = Duration::from_millis(random() % if all { 3000 } else { 300 });
@@ -111,19 +112,22 @@ async fn compare(client: &NodeHandle<Client>, booked: &BTreeSet<u64>) -> Result 
     for _ in 0..300 {
         missing.clear();
         for node in ledgers(client) {
-            let lacks = match client.request(node, Numbers).await {
+            let lost = match client.request(node, Numbers).await {
                 Ok(numbers) => booked.difference(&numbers).count(),
                 Err(_) => booked.len(),
             };
-            missing.insert(node, lacks);
+            missing.insert(node, lost);
         }
-        if missing.len() == 3 && missing.values().all(|lacks| *lacks == 0) {
+        if missing.len() == 3 && missing.values().all(|lost| *lost == 0) {
             say(format_args!("{} lines acknowledged, 0 lost", booked.len()));
             return Ok(());
         }
         client.sleep(Duration::from_millis(100)).await;
     }
-    Err(devts::Error::msg(format!("of {} acknowledged lines, nodes lack {missing:?}", booked.len())))
+    Err(devts::Error::msg(format!(
+        "acknowledged lines were lost: {} in total, missing per node: {missing:?}",
+        booked.len()
+    )))
 }
 
 /// A ledger node that runs in a child process.
@@ -134,9 +138,9 @@ struct Process {
 
 impl Process {
     fn start(address: &str, directory: &Path, seeds: &str) -> Result<Process> {
-        let own = directory.join(address.replace(['.', ':'], "-"));
+        let data_dir = directory.join(address.replace(['.', ':'], "-"));
         let mut command = Command::new(std::env::current_exe()?);
-        command.arg(address).arg(&own).arg(seeds).stderr(File::create(own.with_extension("log"))?);
+        command.arg(address).arg(&data_dir).arg(seeds).stderr(File::create(data_dir.with_extension("log"))?);
         let child = command.spawn()?;
         Ok(Process { command, child })
     }

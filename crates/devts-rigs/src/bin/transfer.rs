@@ -96,11 +96,11 @@ async fn give(runtime: Arc<dyn Runtime>, size: usize) -> Result {
         node.with(|_, _| ()).await?;
         runtime.sleep(TICK).await;
     }
-    say(format_args!("donor: a state of {size} MiB, {} at most in memory", peak()));
+    say(format_args!("donor: a state of {size} MiB, {} peak memory", peak()));
     if joiner.wait()?.success() {
         Ok(())
     } else {
-        Err(Error::msg("the joiner lacks events or got some twice"))
+        Err(Error::msg("the joiner missed events or handled some twice"))
     }
 }
 
@@ -119,12 +119,8 @@ async fn join(runtime: Arc<dyn Runtime>, seed: &str) -> Result {
         node.with(|store, _| (store.state.value.len(), store.state.last, store.wrong)).await?;
     let took = restored - start;
     let speed = size as f64 / 1e6 / took.as_secs_f64();
-    say(format_args!(
-        "joiner: {} MiB in {took:.2?}, {speed:.0} MB/s, {} at most in memory",
-        size / MIB,
-        peak()
-    ));
-    say(format_args!("{} events since then, {wrong} lost or twice", last - first));
+    say(format_args!("joiner: {} MiB in {took:.2?}, {speed:.0} MB/s, {} peak memory", size / MIB, peak()));
+    say(format_args!("{} events since then, {wrong} lost or duplicated", last - first));
     node.stop().await?;
     if wrong == 0 && last > first { Ok(()) } else { Err(Error::msg("events are missing")) }
 }

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 #[test]
-fn random_kills_lose_and_repeat_no_event() {
+fn random_kills_cause_no_lost_or_duplicated_events() {
     let directory = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("killed-{}", std::process::id()));
     let _ = fs::remove_dir_all(&directory); // a failed run keeps its records, and process ids are reused
     fs::create_dir_all(&directory).unwrap();
@@ -35,5 +35,5 @@ fn survivor(directory: &Path) -> (PathBuf, String) {
     let paths = fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path());
     let diaries = paths.filter(|path| path.extension().is_some_and(|extension| extension == "diary"));
     let mut read = diaries.map(|path| (path.clone(), fs::read_to_string(path).unwrap()));
-    read.find(|(_, diary)| diary.contains("\nrests\n")).expect("the record of a process that runs to the end")
+    read.find(|(_, diary)| diary.contains("\nrests\n")).expect("at least one process survives until the end")
 }

@@ -1,6 +1,6 @@
 //! Runs the rigs briefly, as smoke tests.
 #![cfg(unix)]
-#![allow(clippy::unwrap_used, reason = "a test that panics has failed")]
+#![allow(clippy::unwrap_used, reason = "panicking is how tests fail")]
 
 mod killed;
 #[cfg(target_os = "linux")]

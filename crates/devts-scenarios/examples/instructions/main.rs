@@ -13,7 +13,7 @@
 //! target/debug/examples/instructions --write # update the baseline after an intended change or a new rustc
 //! ```
 
-#![allow(clippy::print_stdout, reason = "its output is its purpose")]
+#![allow(clippy::print_stdout, reason = "this program reports its results on stdout")]
 
 use devts::{Bytes, Error, Event, Node, Result};
 use devts_sim::{Mode, Settings, World};
@@ -42,16 +42,18 @@ fn main() -> Result {
         [] => compare(false),
         [write] if write == "--write" => compare(true),
         [load, count] => play(load.parse()?, count.parse()?),
-        _ => Err(Error::msg("it takes no argument, or --write")),
+        _ => Err(Error::msg("usage: instructions [--write]")),
     }
 }
 
 /// Compares all counts with the baseline, or updates the baseline if `write` is set.
 fn compare(write: bool) -> Result {
-    let (kept, rustc) = (std::fs::read_to_string(KEPT)?, rustc()?);
-    let renew = format!("`{} --write` keeps those of now", std::env::args().next().unwrap_or_default());
+    let kept = std::fs::read_to_string(KEPT)?;
+    let rustc = rustc()?;
+    let renew =
+        format!("Run `{} --write` to update the baseline.", std::env::args().next().unwrap_or_default());
     if !write && !kept.contains(&rustc) {
-        println!("SKIPPED: the kept counts are not those of {rustc}. {renew}");
+        println!("SKIPPED: the baseline was not recorded with {rustc}. {renew}");
         return Ok(());
     }
     let mut table = String::from("| one | last release | kept |\n|---|---:|---:|\n");
@@ -65,16 +67,20 @@ fn compare(write: bool) -> Result {
         let cells = kept.lines().map(|line| line.split('|').map(str::trim).collect::<Vec<_>>());
         let cells = cells.into_iter().find(|cells| cells.get(1) == Some(&name)).unwrap_or_default();
         let [released, before] = [2, 3].map(|at| cells.get(at).copied().unwrap_or("unknown"));
-        println!("{name}: {released} in the last release, {before} kept, {now:.0} now");
+        println!("{name}: {released} in the last release, {before} in the baseline, {now:.0} now");
         table += &format!("| {name} | {released} | {now:.0} |\n");
         if !before.parse().is_ok_and(|before: f64| now <= before * TOLERANCE) {
-            risen += &format!("\n{name}: {now:.0} instructions, and {before} before");
+            risen += &format!("\n{name}: {now:.0} instructions, up from {before}");
         }
     }
     if write {
         return Ok(std::fs::write(KEPT, format!("{table}\n{rustc}\n"))?);
     }
-    if risen.is_empty() { Ok(()) } else { Err(Error::msg(format!("more work for each:{risen}\n{renew}"))) }
+    if risen.is_empty() {
+        Ok(())
+    } else {
+        Err(Error::msg(format!("instruction counts have regressed:{risen}\n{renew}")))
+    }
 }
 
 fn rustc() -> Result<String> {
@@ -97,7 +103,8 @@ fn instructions(process: Child) -> Result<f64> {
     let output = process.wait_with_output()?;
     let text = String::from_utf8_lossy(&output.stderr);
     let counted = text.lines().find_map(|line| line.split_once("refs:")).filter(|_| output.status.success());
-    let (_, counted) = counted.ok_or_else(|| Error::msg(format!("valgrind has counted nothing:\n{text}")))?;
+    let (_, counted) =
+        counted.ok_or_else(|| Error::msg(format!("valgrind reported no instruction count:\n{text}")))?;
     Ok(counted.replace([',', ' '], "").parse()?)
 }
 

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 /// How long a member must have had an event before a gap counts as wrong. A member that received it more
 /// recently may have been queried too early.
-const A_WHILE: Duration = Duration::from_secs(8);
+const GRACE_PERIOD: Duration = Duration::from_secs(8);
 
 /// Tracks the gaps of one run and the notes that each node has received.
 #[derive(Debug, Default)]
@@ -21,10 +21,10 @@ pub(crate) struct Gaps {
     /// events from before the merge.
     apart: BTreeSet<LifeId>,
     /// The time at which each note was received, keyed by receiver, emitter and note number.
-    heard: BTreeMap<(LifeId, LifeId, u64), Duration>,
+    received: BTreeMap<(LifeId, LifeId, u64), Duration>,
     now: Duration,
     /// The gaps that have not been checked yet, each with its receiver and the receiver's view.
-    told: Vec<(LifeId, Gap, View)>,
+    reported: Vec<(LifeId, Gap, View)>,
 }
 
 impl Gaps {
@@ -40,26 +40,28 @@ impl Gaps {
     }
 
     /// Records a received or emitted note. A note's number equals the sequence number of its event.
-    pub(crate) fn heard(&mut self, me: LifeId, note: &Note) {
+    pub(crate) fn received(&mut self, me: LifeId, note: &Note) {
         let by = LifeId::new(note.by.0, note.by.1);
-        self.heard.insert((me, by, note.number), self.now);
+        self.received.insert((me, by, note.number), self.now);
     }
 
     /// Records a gap.
-    pub(crate) fn told(&mut self, me: LifeId, gap: Gap, view: View) {
-        self.told.push((me, gap, view));
+    pub(crate) fn reported(&mut self, me: LifeId, gap: Gap, view: View) {
+        self.reported.push((me, gap, view));
     }
 
     /// Returns an error for the first new gap that a member could have repaired. Called after each turn.
-    pub(crate) fn wrong(&mut self, now: Duration, lives: impl Fn(Life) -> bool) -> Result<(), String> {
+    pub(crate) fn check(&mut self, now: Duration, lives: impl Fn(Life) -> bool) -> Result<(), String> {
         self.now = now;
-        for (me, gap, view) in std::mem::take(&mut self.told) {
+        for (me, gap, view) in std::mem::take(&mut self.reported) {
             let Some(origin) = self.lives.get(&gap.origin) else { continue };
             let has = |life: &Life| lives(*life) && self.has(*life, *origin, (gap.first, gap.last));
             let holder = view.iter().map(devts::Member::life).find(has);
             let apart = self.apart.contains(&me) || self.apart.contains(origin);
             if let Some(holder) = holder.filter(|_| !apart) {
-                let (first, last, holder) = (gap.first, gap.last, &self.lives[&holder]);
+                let first = gap.first;
+                let last = gap.last;
+                let holder = &self.lives[&holder];
                 return Err(format!(
                     "{me} got a gap for {first} to {last} of {origin}, of which {holder} has some"
                 ));
@@ -71,7 +73,7 @@ impl Gaps {
     /// Returns whether the incarnation has had any of these events for at least `GRACE_PERIOD`.
     fn has(&self, life: Life, origin: LifeId, (first, last): (u64, u64)) -> bool {
         let Some(life) = self.lives.get(&life) else { return false };
-        let mut heard = self.heard.range((*life, origin, first)..=(*life, origin, last));
-        heard.any(|(_, at)| *at + A_WHILE <= self.now)
+        let mut received = self.received.range((*life, origin, first)..=(*life, origin, last));
+        received.any(|(_, at)| *at + GRACE_PERIOD <= self.now)
     }
 }

@@ -9,7 +9,7 @@ mod nodes;
 mod silence;
 mod traffic;
 
-use bound::{Bound, Bounded};
+use bound::{Watchdog, WatchedRun};
 use devts::sim::{Fault, Faults, Gaps, MachineId, Observed, Plan, Run, Seeds, Sim, Summary};
 use devts::{Config, Life, Node, NodeHandle};
 use devts_sim::check::LifeId;
@@ -27,10 +27,10 @@ const SLACK: Duration = Duration::from_secs(30);
 
 /// The checkers and counters of one run, shared by its nodes and its workload.
 #[derive(Clone, Debug)]
-pub(crate) struct Record(Arc<Kept>);
+pub(crate) struct Record(Arc<RecordInner>);
 
 #[derive(Debug)]
-struct Kept {
+struct RecordInner {
     calls: Mutex<Calls>,
     numbers: AtomicU64,
     gaps: Mutex<gaps::Gaps>,
@@ -39,7 +39,7 @@ struct Kept {
 impl Record {
     fn new() -> Record {
         let calls = Mutex::new(Calls::new(SLACK));
-        Record(Arc::new(Kept { calls, numbers: AtomicU64::new(1), gaps: Mutex::default() }))
+        Record(Arc::new(RecordInner { calls, numbers: AtomicU64::new(1), gaps: Mutex::default() }))
     }
 
     /// Allocates a unique number for a send or request.
@@ -105,7 +105,7 @@ pub fn name(with_state: bool) -> &'static str {
 
 /// Runs the test with stateful or stateless nodes.
 pub fn run(seeds: Seeds, size: Size, with_state: bool) -> Result<Summary, Box<devts::sim::Failure>> {
-    let bound = &Bound::new(name(with_state), size.bound());
+    let bound = &Watchdog::new(name(with_state), size.bound());
     if with_state {
         seeds.run(|sim: &mut Sim<Stateful>| scenario(sim, bound, size, Stateful))
     } else {
@@ -159,18 +159,18 @@ impl Variation {
 
 fn apart(rest: Plan, lost: Vec<MachineId>, until: Duration) -> Plan {
     let cut = Fault::partition([MachineId(0)], lost.clone());
-    let mend = Fault::Mend { from: [MachineId(0)].into(), to: lost.into(), both: true };
-    let start = Plan::new().at(Duration::ZERO, cut).at(until, mend);
+    let repair = Fault::Mend { from: [MachineId(0)].into(), to: lost.into(), both: true };
+    let start = Plan::new().at(Duration::ZERO, cut).at(until, repair);
     rest.steps.into_iter().fold(start, |plan, step| plan.at(step.at, step.fault))
 }
 
 fn scenario<N: Node + AsMut<EventLog> + AsRef<EventLog>>(
     sim: &mut Sim<N>,
-    bound: &Bound,
+    bound: &Watchdog,
     size: Size,
     wrap: fn(EventLog) -> N,
 ) {
-    let bounded = bound.begins(sim.seed());
+    let watched_run = bound.register(sim.seed());
     let (least, most) = size.nodes;
     let count = least + (sim.random() % (most - least + 1) as u64) as usize;
     let full_mesh = match sim.seed() % 6 {
@@ -178,20 +178,21 @@ fn scenario<N: Node + AsMut<EventLog> + AsRef<EventLog>>(
         3 => 9,
         _ => 64,
     };
-    let (narrow, cold) = (sim.random().is_multiple_of(4), sim.random().is_multiple_of(4));
+    let narrow = sim.random().is_multiple_of(4);
+    let cold = sim.random().is_multiple_of(4);
     let variation = Variation { narrow, cold, full_mesh };
     let record = Record::new();
-    let own = record.clone();
+    let node_record = record.clone();
     let run = sim.joining(count, move |place| {
         let me = LifeId::new(place.node() as u16, place.start() as u16 - 1);
-        devts::join(place.seeds(), wrap(EventLog::new(me, own.clone()))).config(variation.config())
+        devts::join(place.seeds(), wrap(EventLog::new(me, node_record.clone()))).config(variation.config())
     });
     variation.start(sim, count, size);
     sim.gaps(Gaps::Allowed);
     let summaries = sim.observe(|node: &N| node.as_ref().summary());
     calls_hold(sim, &run, &record, summaries.clone());
     events_hold(sim, summaries);
-    protocol_holds(sim, &run, bounded);
+    protocol_holds(sim, &run, watched_run);
     if !variation.narrow {
         gaps_hold(sim, &run, &record);
     }
@@ -202,7 +203,8 @@ fn scenario<N: Node + AsMut<EventLog> + AsRef<EventLog>>(
 }
 
 fn calls_hold<N: Node>(sim: &mut Sim<N>, run: &Run<N>, record: &Record, summaries: Observed<NodeSummary>) {
-    let (calls, now) = (record.clone(), run.clone());
+    let calls = record.clone();
+    let now = run.clone();
     sim.always("calls arrive at most once and in order, and end in time", {
         let calls = calls.clone();
         move || match calls.calls().violations().first() {
@@ -237,17 +239,17 @@ fn events_hold<N: Node>(sim: &mut Sim<N>, summaries: Observed<NodeSummary>) {
 }
 
 /// Checks that no node reports a protocol violation, and that dead members are removed.
-fn protocol_holds<N: Node>(sim: &mut Sim<N>, run: &Run<N>, bounded: Bounded) {
+fn protocol_holds<N: Node>(sim: &mut Sim<N>, run: &Run<N>, watched_run: WatchedRun) {
     let mut silence = silence::Silence::default();
     sim.always(
         "a dead node is removed from some view within 30 s",
-        once_a_second(run.clone(), move |run| silence.wrong(run)),
+        once_a_second(run.clone(), move |run| silence.check(run)),
     );
     let broken = |node: &NodeHandle<N>| node.counted().engine.misbehaved > 0;
     sim.always(
         "no node breaks the protocol",
         once_a_second(run.clone(), move |run| {
-            bounded.is_at(run.now());
+            watched_run.record_progress(run.now());
             match run.running().iter().find(|node| broken(node)) {
                 None => Ok(()),
                 Some(node) => Err(format!("n{} has closed a link because of a violation", node.id().get())),
@@ -272,12 +274,13 @@ fn once_a_second<N: Node>(
 }
 
 fn gaps_hold<N: Node>(sim: &mut Sim<N>, run: &Run<N>, record: &Record) {
-    let (run, record) = (run.clone(), record.clone());
+    let run = run.clone();
+    let record = record.clone();
     sim.always("gaps name only events that no member of the view has", move || {
         let lives = |life: Life| {
             let node = run.running().into_iter().find(|node| node.id() == life.node);
             node.is_some_and(|node| node.view().iter().any(|member| member.life() == life))
         };
-        record.gaps().wrong(run.now(), lives)
+        record.gaps().check(run.now(), lives)
     });
 }

@@ -97,7 +97,7 @@ impl EventLog {
     }
 
     fn log(&mut self, note: &Note) {
-        self.record.gaps().heard(self.me, note);
+        self.record.gaps().received(self.me, note);
         let (count, hash) = self.received.entry(note.by).or_default();
         *count += 1;
         *hash = hash
@@ -238,7 +238,7 @@ impl Node for Stateless {
     }
 
     async fn gap(&mut self, gap: Gap, cx: &mut Context<Self>) {
-        self.0.record.gaps().told(self.0.me, gap, cx.view());
+        self.0.record.gaps().reported(self.0.me, gap, cx.view());
     }
 }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 /// The deadline for detecting a failure, which is far longer than the failure detector's timeout. One node
 /// can be paused or starved for this long, but not all nodes.
-const MISSED: Duration = Duration::from_secs(30);
+const DETECTION_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Tracks each node's latest incarnation and when it was last seen running.
 #[derive(Debug, Default)]
@@ -18,10 +18,10 @@ pub(crate) struct Silence {
 
 impl Silence {
     /// Returns an error if a node has been dead for [`DETECTION_TIMEOUT`] and is still in every view.
-    pub(crate) fn wrong<N: Node>(&mut self, run: &Run<N>) -> Result<(), String> {
+    pub(crate) fn check<N: Node>(&mut self, run: &Run<N>) -> Result<(), String> {
         let now = run.now();
         let views: Vec<View> = run.running().iter().map(|node| self.seen(node, now)).collect();
-        let long = |since: Duration| now.saturating_sub(since) >= MISSED;
+        let long = |since: Duration| now.saturating_sub(since) >= DETECTION_TIMEOUT;
         let everywhere = |life: Life| views.iter().all(|view| has(view, life));
         let mut dead = self.lives.values().filter(|(_, since)| long(*since));
         match dead.find(|(life, _)| !views.is_empty() && everywhere(*life)) {

@@ -35,14 +35,15 @@ pub(crate) async fn traffic<N: Node + AsMut<EventLog> + AsRef<EventLog>>(traffic
         // Mix short and occasional long delays, to get both bursts and idle periods.
         let pause = if run.below(4) == 0 { run.below(pause * 6) } else { run.below(pause) };
         run.sleep(Duration::from_millis(pause)).await;
-        let (kind, other, length) =
-            (run.below(100), run.below(run.len() as u64) as usize, length(&run, long));
+        let kind = run.below(100);
+        let other = run.below(run.len() as u64) as usize;
+        let length = length(&run, long);
         let Some(node) = run.pick() else { continue };
         match kind {
             0..60 if run.now() >= quiet[node.id().get() as usize - 1] => {}
             0..60 => emit_notes(&run, node, length),
             60..80 => send_messages(&run, &record, node, other, length),
-            _ => ask(&run, &record, node, other),
+            _ => request_once(&run, &record, node, other),
         }
     }
     Ok(())
@@ -65,11 +66,12 @@ fn length<N: Node>(run: &Run<N>, long: u64) -> usize {
 /// taken mid-burst.
 fn emit_notes<N: Node + AsMut<EventLog>>(run: &Run<N>, node: NodeHandle<N>, length: usize) {
     let count = if run.below(25) == 0 { 2 + run.below(10) } else { 1 };
-    let (own, pause) = (run.clone(), Duration::from_millis(run.below(60)));
+    let handle = run.clone();
+    let pause = Duration::from_millis(run.below(60));
     run.spawn(async move {
         for _ in 0..count {
             emit_note(&node, length).await;
-            own.sleep(pause).await;
+            handle.sleep(pause).await;
         }
         Ok(())
     });
@@ -77,7 +79,7 @@ fn emit_notes<N: Node + AsMut<EventLog>>(run: &Run<N>, node: NodeHandle<N>, leng
 
 async fn emit_note<N: Node + AsMut<EventLog>>(node: &NodeHandle<N>, length: usize) {
     // If the node dies before the closure runs, no note is emitted, so the error can be ignored.
-    let _spoken = node
+    let _emitted = node
         .with(move |node, cx| {
             let note = node.as_mut().emit_note(vec![7; length]);
             cx.emit(note).is_ok()
@@ -112,15 +114,16 @@ fn send_messages<N: Node + AsRef<EventLog>>(
     let many = run.below(30) == 0 && length <= USUAL as usize;
     let count = if many { 2 + run.below(MANY) } else { 1 };
     let pause = if run.below(2) == 0 { 0 } else { 1 + run.below(50) };
-    let (own, record) = (run.clone(), record.clone());
+    let handle = run.clone();
+    let record = record.clone();
     run.spawn(async move {
-        let mut between = lives(&own, &node, to).await;
+        let mut between = lives(&handle, &node, to).await;
         for _ in 0..count {
             let Some(pair_of_lives) = between else { return Ok(()) };
-            own.spawn(deliver(record.clone(), node.clone(), pair_of_lives, length));
+            handle.spawn(deliver(record.clone(), node.clone(), pair_of_lives, length));
             if pause > 0 {
-                own.sleep(Duration::from_millis(pause)).await;
-                between = lives(&own, &node, to).await;
+                handle.sleep(Duration::from_millis(pause)).await;
+                between = lives(&handle, &node, to).await;
             }
         }
         Ok(())
@@ -145,13 +148,14 @@ async fn deliver<N: Node>(
     Ok(())
 }
 
-fn ask<N: Node + AsRef<EventLog>>(run: &Run<N>, record: &Record, node: NodeHandle<N>, to: usize) {
-    let (own, record) = (run.clone(), record.clone());
+fn request_once<N: Node + AsRef<EventLog>>(run: &Run<N>, record: &Record, node: NodeHandle<N>, to: usize) {
+    let handle = run.clone();
+    let record = record.clone();
     run.spawn(async move {
-        let Some((from, _, id)) = lives(&own, &node, to).await else { return Ok(()) };
+        let Some((from, _, id)) = lives(&handle, &node, to).await else { return Ok(()) };
         let number = record.number();
-        record.calls().asked(number, from, own.now() + DEADLINE);
-        let unanswered = own.below(4) == 0;
+        record.calls().asked(number, from, handle.now() + DEADLINE);
+        let unanswered = handle.below(4) == 0;
         let result = match unanswered {
             true => node.request(id, UnansweredRequest { number }).timeout(DEADLINE).await,
             false => node.request(id, Request { number }).timeout(DEADLINE).await,
@@ -161,7 +165,7 @@ fn ask<N: Node + AsRef<EventLog>>(run: &Run<N>, record: &Record, node: NodeHandl
             Ok(_) => return Err(devts::Error::msg("the reply belongs to another request")),
             Err(_) => Answer::Failed,
         };
-        record.calls().answered(number, answer, own.now());
+        record.calls().answered(number, answer, handle.now());
         Ok(())
     });
 }

@@ -19,7 +19,8 @@ const MS: Duration = Duration::from_millis(1);
 const S: Duration = Duration::from_secs(1);
 const PORT: u16 = 4000;
 
-// ---- the nodes ---------------------------------------------------------------------------------------------------------
+// ---- the nodes
+// ---------------------------------------------------------------------------------------------------------
 
 #[derive(Serialize, Deserialize, Event)]
 #[event("test.note")]
@@ -80,7 +81,7 @@ async fn until<F: Future<Output = bool>>(
 ) {
     let late = world.now() + bound;
     while !holds().await {
-        assert!(world.now() < late, "not within {bound:?}: {what}");
+        assert!(world.now() < late, "timed out after {bound:?} waiting until {what}");
         world.sleep(20 * MS).await;
     }
 }
@@ -98,14 +99,14 @@ async fn all_received(world: &World, nodes: &[NodeHandle<Receiver>], numbers: u6
             .await;
             assert!(
                 received().await.unwrap().into_iter().eq(0..numbers),
-                "node {} got the notes of node {from} not once and in order",
+                "node {} did not receive the notes of node {from} exactly once and in order",
                 node.id()
             );
         }
     }
 }
 
-async fn nobody_failed(nodes: &[NodeHandle<Receiver>]) {
+async fn assert_no_member_failed(nodes: &[NodeHandle<Receiver>]) {
     for node in nodes {
         assert_eq!(node.with(|node, _| node.failed.clone()).await.unwrap(), []);
     }
@@ -120,7 +121,7 @@ fn in_worlds<F: Future<Output = ()>>(test: impl Fn(World) -> F) {
     }
 }
 
-// ---- corrupted bytes ----
+// ---- corrupted bytes --------------------------------------------------------------------------------------
 
 /// A transport that occasionally flips a bit in the received data.
 #[derive(Clone, Debug)]
@@ -162,7 +163,8 @@ impl Damaging {
 
 impl Transport for Damaging {
     fn listen(&self, address: SocketAddr) -> BoxFuture<io::Result<Box<dyn Listener>>> {
-        let (this, listening) = (self.clone(), self.inner.listen(address));
+        let this = self.clone();
+        let listening = self.inner.listen(address);
         Box::pin(async move {
             let inner = listening.await?;
             Ok(Box::new(DamagingListener { inner, damaging: this }) as Box<dyn Listener>)
@@ -170,7 +172,8 @@ impl Transport for Damaging {
     }
 
     fn connect(&self, address: SocketAddr) -> BoxFuture<io::Result<Box<dyn Stream>>> {
-        let (this, connecting) = (self.clone(), self.inner.connect(address));
+        let this = self.clone();
+        let connecting = self.inner.connect(address);
         Box::pin(async move { Ok(this.wrap(connecting.await?)) })
     }
 
@@ -231,7 +234,7 @@ impl futures_io::AsyncWrite for Damaged {
 /// n2 receives a flipped bit every few kilobytes. Each flip closes a link, but no event is corrupted or lost,
 /// and no member is declared failed.
 #[test]
-fn flipped_bits_damage_no_event_and_fail_no_member() {
+fn bit_flips_corrupt_no_event_and_cause_no_member_failure() {
     in_worlds(async |world| {
         let mut nodes = receivers(&world, 1).await;
         let machine = world.machine("n2");
@@ -252,13 +255,14 @@ fn flipped_bits_damage_no_event_and_fail_no_member() {
             world.sleep(20 * MS).await;
         }
         all_received(&world, &nodes, 3000).await;
-        nobody_failed(&nodes).await;
+        assert_no_member_failed(&nodes).await;
         let flipped = damaging.damage.lock().unwrap().flipped;
         assert!(flipped > 20, "{flipped} bits were flipped");
     });
 }
 
-// ---- silent connections ------------------------------------------------------------------------------------------------
+// ---- silent connections
+// ------------------------------------------------------------------------------------------------
 
 /// Repeatedly opens a connection that sends nothing, or one byte per second, and records how long the node
 /// keeps it open.
@@ -327,18 +331,19 @@ async fn connect_silently(world: World, clients: usize) {
         world.sleep(50 * MS).await;
     }
     all_received(&world, &nodes, 200).await;
-    nobody_failed(&nodes).await;
+    assert_no_member_failed(&nodes).await;
     let held = held.lock().unwrap();
     let longest = held.iter().max().unwrap();
     assert!(held.len() > 16 * clients, "{} connections were closed", held.len());
-    assert!(*longest <= 5 * S + 100 * MS, "one was held for {longest:?}");
+    assert!(*longest <= 5 * S + 100 * MS, "a connection stayed open for {longest:?}");
 }
 
-// ---- clocks ------------------------------------------------------------------------------------------------------------
+// ---- clocks
+// ------------------------------------------------------------------------------------------------------------
 
 /// One clock runs 1 % fast and another 1 % slow for an hour, and no member is suspected.
 #[test]
-fn clocks_of_different_speed_cause_no_suspicion() {
+fn clock_drift_causes_no_suspicion() {
     in_worlds(async |world| {
         let nodes = receivers(&world, 3).await;
         for (node, per_mille) in [(MachineId(1), 10), (MachineId(2), -10)] {
@@ -349,11 +354,12 @@ fn clocks_of_different_speed_cause_no_suspicion() {
             let why = node.why(other.id()).await.unwrap().to_string();
             assert!(!why.contains("suspected") && !why.contains("down"), "{why}");
         }
-        nobody_failed(&nodes).await;
+        assert_no_member_failed(&nodes).await;
     });
 }
 
-// ---- unknown events ----------------------------------------------------------------------------------------------------
+// ---- unknown events
+// ----------------------------------------------------------------------------------------------------
 
 /// A node that emits events for which its peers have no handler.
 struct UnknownEmitter;
@@ -391,6 +397,6 @@ fn events_without_a_handler_are_reported_once_and_keep_the_link_open() {
             assert!(node.counted().unknown >= 100);
         }
         assert_eq!(nodes[0].counted().engine.links_up, links);
-        nobody_failed(&nodes).await;
+        assert_no_member_failed(&nodes).await;
     });
 }

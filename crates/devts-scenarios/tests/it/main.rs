@@ -1,6 +1,6 @@
 //! Tests of whole nodes in the simulator: scenarios with one fault each, hostile peers, and randomized runs.
 
-#![allow(clippy::unwrap_used, reason = "a test that panics has failed")]
+#![allow(clippy::unwrap_used, reason = "panicking is how tests fail")]
 
 mod hostile;
 mod scenarios;

@@ -1,6 +1,6 @@
 //! Runs a few seeds of the randomized cluster test. The `soak` example runs any number of them.
 
-#![allow(clippy::print_stdout, reason = "how fast the runs were")]
+#![allow(clippy::print_stdout, reason = "the test prints the speed of its runs")]
 
 use devts_scenarios::soak::{self, Size};
 
@@ -13,11 +13,11 @@ fn smoke(with_state: bool) {
 }
 
 #[test]
-fn random_runs_with_a_state_keep_all_promises() {
+fn random_runs_with_stateful_nodes_uphold_all_guarantees() {
     smoke(true);
 }
 
 #[test]
-fn random_runs_without_a_state_keep_all_promises() {
+fn random_runs_with_stateless_nodes_uphold_all_guarantees() {
     smoke(false);
 }

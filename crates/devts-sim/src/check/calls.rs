@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// The maximum number of violations to store. Further violations are only counted.
-const KEPT: usize = 100;
+const MAX_VIOLATIONS: usize = 100;
 
 /// The outcome of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -65,7 +65,7 @@ pub struct Calls {
 struct Sent {
     number: u64,
     received: bool,
-    told: bool,
+    reported_undeliverable: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -88,7 +88,7 @@ impl Calls {
         let sends = self.pairs.entry((from, to)).or_default();
         let after = sends.last().map_or(0, |send| send.number);
         if number > after {
-            sends.push(Sent { number, received: false, told: false });
+            sends.push(Sent { number, received: false, reported_undeliverable: false });
         } else {
             self.report(Violation::Numbered { from, to, number, after });
         }
@@ -116,7 +116,7 @@ impl Calls {
         let Some(send) = self.find(from, to, number) else {
             return self.report(Violation::ToldFromNowhere { from, to, number });
         };
-        if std::mem::replace(&mut send.told, true) {
+        if std::mem::replace(&mut send.reported_undeliverable, true) {
             self.report(Violation::ToldTwice { from, to, number });
         }
     }
@@ -147,7 +147,9 @@ impl Calls {
         let Some(request) = self.requests.get_mut(&id) else {
             return self.report(Violation::AnswerFromNowhere { id });
         };
-        let (by, ran, late) = (request.by, request.ran, at.saturating_sub(request.deadline));
+        let by = request.by;
+        let ran = request.ran;
+        let late = at.saturating_sub(request.deadline);
         if request.answer.replace(answer).is_some() {
             return self.report(Violation::AnsweredTwice { id, by });
         }
@@ -174,7 +176,7 @@ impl Calls {
         let mut found = self.violations.clone();
         for ((from, to), sends) in &self.pairs {
             if alive.contains(from) && alive.contains(to) {
-                let silent = sends.iter().filter(|send| !send.received && !send.told);
+                let silent = sends.iter().filter(|send| !send.received && !send.reported_undeliverable);
                 found.extend(silent.map(|send| Violation::Silence {
                     from: *from,
                     to: *to,
@@ -200,13 +202,13 @@ impl Calls {
         let first = LifeId { boot: 0, ..to };
         let pairs = self.pairs.range_mut((from, first)..=(from, to)).rev();
         pairs.map(|(_, sends)| sends).find_map(|sends| {
-            let place = sends.binary_search_by_key(&number, |send| send.number).ok()?;
-            Some(&mut sends[place])
+            let index = sends.binary_search_by_key(&number, |send| send.number).ok()?;
+            Some(&mut sends[index])
         })
     }
 
     fn report(&mut self, violation: Violation) {
-        if self.violations.len() < KEPT {
+        if self.violations.len() < MAX_VIOLATIONS {
             self.violations.push(violation);
         } else {
             self.more += 1;

@@ -10,7 +10,7 @@ use super::LifeId;
 
 /// The maximum number of violations to store. Further violations are only counted, because a single bug can
 /// trigger millions of them.
-const KEPT: usize = 100;
+const MAX_VIOLATIONS: usize = 100;
 
 /// Whether a run may have gaps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,7 +47,7 @@ pub enum Gaps {
 #[derive(Clone, Debug, Default)]
 pub struct Delivery {
     /// Maps a machine and boot number to an index into `lives` plus one. 0 means unknown.
-    places: Vec<Vec<u32>>,
+    indexes: Vec<Vec<u32>>,
     lives: Vec<Life>,
     /// A logical clock that orders emits and joins.
     step: u64,
@@ -62,7 +62,7 @@ struct Life {
     id: LifeId,
     emitted: u64,
     /// The logical time of the incarnation's latest emit.
-    spoke: u64,
+    last_emit: u64,
     /// The logical time at which the incarnation joined.
     joined: Option<u64>,
     stopped: bool,
@@ -79,12 +79,13 @@ impl Delivery {
 
     /// Records that `origin` emitted the event with this sequence number.
     pub fn emitted(&mut self, origin: LifeId, number: u64) {
-        let place = self.place(origin);
+        let index = self.index(origin);
         self.step += 1;
-        let life = &mut self.lives[place];
-        let (before, stopped) = (life.emitted, life.stopped);
+        let life = &mut self.lives[index];
+        let before = life.emitted;
+        let stopped = life.stopped;
         life.emitted = number.max(before);
-        life.spoke = self.step;
+        life.last_emit = self.step;
         if number != before + 1 {
             self.report(Violation::Numbered { origin, number, after: before });
         }
@@ -96,12 +97,12 @@ impl Delivery {
     /// Records that `receiver` joined. It is not expected to handle events up to the sequence numbers in
     /// `baseline`.
     pub fn joined(&mut self, receiver: LifeId, baseline: impl IntoIterator<Item = (LifeId, u64)>) {
-        let place = self.place(receiver);
+        let index = self.index(receiver);
         self.step += 1;
-        if self.lives[place].joined.replace(self.step).is_some() {
+        if self.lives[index].joined.replace(self.step).is_some() {
             self.report(Violation::JoinedTwice { receiver });
         }
-        self.raise(receiver, baseline);
+        self.advance_to(receiver, baseline);
     }
 
     /// Records that `receiver` consumed `count` events from `origin`, starting at `first`. Include events for
@@ -125,16 +126,16 @@ impl Delivery {
     ///
     /// Events beyond the vector that the receiver has already handled still count as handled.
     pub fn restored(&mut self, receiver: LifeId, vector: impl IntoIterator<Item = (LifeId, u64)>) {
-        let place = self.place(receiver);
-        if self.may(place, || "restored a state".to_owned()) {
-            self.raise(receiver, vector);
+        let index = self.index(receiver);
+        if self.check_active(index, || "restored a state".to_owned()) {
+            self.advance_to(receiver, vector);
         }
     }
 
     /// Records that the process `life` left the cluster or crashed.
     pub fn stopped(&mut self, life: LifeId) {
-        let place = self.place(life);
-        self.lives[place].stopped = true;
+        let index = self.index(life);
+        self.lives[index].stopped = true;
     }
 
     /// Returns the first 100 violations found so far, oldest first. [`finish`](Delivery::finish) also reports
@@ -158,11 +159,11 @@ impl Delivery {
             alive.iter().filter_map(|id| self.life(*id)).filter(|l| !l.stopped).collect();
         let absent = alive.iter().filter(|id| self.life(**id).is_none_or(|life| life.joined.is_none()));
         found.extend(absent.map(|receiver| Violation::NeverJoined { receiver: *receiver }));
-        for (place, origin) in self.lives.iter().enumerate() {
+        for (index, origin) in self.lives.iter().enumerate() {
             if alive.contains(&origin.id) {
-                found.extend(receivers.iter().filter_map(|receiver| lost(receiver, origin, place)));
+                found.extend(receivers.iter().filter_map(|receiver| lost(receiver, origin, index)));
             } else {
-                found.extend(disagreements(&receivers, origin, place));
+                found.extend(disagreements(&receivers, origin, index));
             }
         }
         if self.more > 0 {
@@ -174,26 +175,27 @@ impl Delivery {
     /// Records a range of events that was handled or reported as a gap. The range must directly follow the
     /// receiver's position.
     fn account(&mut self, receiver: LifeId, origin: LifeId, first: u64, last: u64, came: bool) {
-        let (to, of) = (self.place(receiver), self.place(origin));
-        let emitted = self.lives[of].emitted;
-        let slot = self.lives[to].knows_mut(of);
+        let receiver_index = self.index(receiver);
+        let origin_index = self.index(origin);
+        let emitted = self.lives[origin_index].emitted;
+        let slot = self.lives[receiver_index].knows_mut(origin_index);
         let known = *slot;
         *slot = known.max(last.min(emitted));
         let usual = first == known + 1 && last <= emitted;
-        let life = &self.lives[to];
+        let life = &self.lives[receiver_index];
         if usual && life.joined.is_some() && !life.stopped {
             return;
         }
-        let deed = || format!("{} {first} of {origin}", if came { "handled" } else { "got a gap for" });
-        if !self.may(to, deed) {
+        let describe = || format!("{} {first} of {origin}", if came { "handled" } else { "got a gap for" });
+        if !self.check_active(receiver_index, describe) {
             return;
         }
         if last > emitted || first == 0 {
             self.report(Violation::FromNowhere { receiver, origin, first, last, emitted, came });
         } else if first <= known {
             let twice = Violation::Twice { receiver, origin, number: first, known };
-            let told = Violation::GapOfKnown { receiver, origin, first, last, known };
-            self.report(if came { twice } else { told });
+            let gap_of_known = Violation::GapOfKnown { receiver, origin, first, last, known };
+            self.report(if came { twice } else { gap_of_known });
         } else if first > known + 1 && receiver != origin {
             // A node handles only those of its own events that it also delivers to itself, so skipping its
             // own events is not a violation.
@@ -201,12 +203,12 @@ impl Delivery {
         }
     }
 
-    fn raise(&mut self, receiver: LifeId, vector: impl IntoIterator<Item = (LifeId, u64)>) {
-        let to = self.place(receiver);
+    fn advance_to(&mut self, receiver: LifeId, vector: impl IntoIterator<Item = (LifeId, u64)>) {
+        let receiver_index = self.index(receiver);
         for (origin, last) in vector {
-            let of = self.place(origin);
-            let emitted = self.lives[of].emitted;
-            let known = self.lives[to].knows_mut(of);
+            let origin_index = self.index(origin);
+            let emitted = self.lives[origin_index].emitted;
+            let known = self.lives[receiver_index].knows_mut(origin_index);
             *known = (*known).max(last.min(emitted));
             if last > emitted {
                 self.report(Violation::VectorFromNowhere { receiver, origin, last, emitted });
@@ -215,19 +217,21 @@ impl Delivery {
     }
 
     /// Returns whether the incarnation has joined and not yet stopped, and reports a violation otherwise.
-    fn may(&mut self, place: usize, deed: impl Fn() -> String) -> bool {
-        let life = &self.lives[place];
-        let (life, joined, stopped) = (life.id, life.joined.is_some(), life.stopped);
+    fn check_active(&mut self, index: usize, describe: impl Fn() -> String) -> bool {
+        let life = &self.lives[index];
+        let joined = life.joined.is_some();
+        let stopped = life.stopped;
+        let life = life.id;
         if stopped {
-            self.report(Violation::AfterStop { life, what: deed() });
+            self.report(Violation::AfterStop { life, what: describe() });
         } else if !joined {
-            self.report(Violation::BeforeJoining { life, what: deed() });
+            self.report(Violation::BeforeJoining { life, what: describe() });
         }
         joined && !stopped
     }
 
     fn report(&mut self, violation: Violation) {
-        if self.violations.len() < KEPT {
+        if self.violations.len() < MAX_VIOLATIONS {
             self.violations.push(violation);
         } else {
             self.more += 1;
@@ -235,27 +239,35 @@ impl Delivery {
     }
 
     fn life(&self, id: LifeId) -> Option<&Life> {
-        let place = *self.places.get(usize::from(id.machine))?.get(usize::from(id.boot))?;
-        self.lives.get((place as usize).checked_sub(1)?)
+        let index = *self.indexes.get(usize::from(id.machine))?.get(usize::from(id.boot))?;
+        self.lives.get((index as usize).checked_sub(1)?)
     }
 
-    fn place(&mut self, id: LifeId) -> usize {
-        let (machine, boot) = (usize::from(id.machine), usize::from(id.boot));
-        match self.places.get(machine).and_then(|boots| boots.get(boot)) {
-            Some(place) if *place > 0 => *place as usize - 1,
+    fn index(&mut self, id: LifeId) -> usize {
+        let machine = usize::from(id.machine);
+        let boot = usize::from(id.boot);
+        match self.indexes.get(machine).and_then(|boots| boots.get(boot)) {
+            Some(index) if *index > 0 => *index as usize - 1,
             _ => self.add(id, machine, boot),
         }
     }
 
     fn add(&mut self, id: LifeId, machine: usize, boot: usize) -> usize {
-        if self.places.len() <= machine {
-            self.places.resize(machine + 1, Vec::new());
+        if self.indexes.len() <= machine {
+            self.indexes.resize(machine + 1, Vec::new());
         }
-        let boots = &mut self.places[machine];
+        let boots = &mut self.indexes[machine];
         if boots.len() <= boot {
             boots.resize(boot + 1, 0);
         }
-        self.lives.push(Life { id, emitted: 0, spoke: 0, joined: None, stopped: false, known: Vec::new() });
+        self.lives.push(Life {
+            id,
+            emitted: 0,
+            last_emit: 0,
+            joined: None,
+            stopped: false,
+            known: Vec::new(),
+        });
         boots[boot] = self.lives.len() as u32;
         self.lives.len() - 1
     }
@@ -274,29 +286,33 @@ impl Life {
     }
 }
 
-fn lost(receiver: &Life, origin: &Life, place: usize) -> Option<Violation> {
-    let known = receiver.knows(place);
+fn lost(receiver: &Life, origin: &Life, index: usize) -> Option<Violation> {
+    let known = receiver.knows(index);
     let owed = receiver.joined.is_some() && receiver.id != origin.id && known < origin.emitted;
-    let (receiver, origin, last) = (receiver.id, origin.id, origin.emitted);
-    owed.then_some(Violation::Lost { receiver, origin, first: known + 1, last })
+    owed.then_some(Violation::Lost {
+        receiver: receiver.id,
+        origin: origin.id,
+        first: known + 1,
+        last: origin.emitted,
+    })
 }
 
 /// Finds receivers that joined before a stopped origin's last emit but have seen fewer of its events than
 /// another receiver has.
-fn disagreements(receivers: &[&Life], origin: &Life, place: usize) -> Vec<Violation> {
-    let there = |life: &&&Life| life.joined.is_some_and(|joined| joined < origin.spoke);
-    let witnesses: Vec<&&Life> = receivers.iter().filter(there).collect();
-    let Some(most) = witnesses.iter().max_by_key(|life| (life.knows(place), std::cmp::Reverse(life.id)))
+fn disagreements(receivers: &[&Life], origin: &Life, index: usize) -> Vec<Violation> {
+    let joined_in_time = |life: &&&Life| life.joined.is_some_and(|joined| joined < origin.last_emit);
+    let witnesses: Vec<&&Life> = receivers.iter().filter(joined_in_time).collect();
+    let Some(most) = witnesses.iter().max_by_key(|life| (life.knows(index), std::cmp::Reverse(life.id)))
     else {
         return Vec::new();
     };
-    let less = witnesses.iter().filter(|life| life.knows(place) < most.knows(place));
+    let less = witnesses.iter().filter(|life| life.knows(index) < most.knows(index));
     let disagree = |life: &&&Life| Violation::Disagree {
         origin: origin.id,
         receiver: life.id,
-        last: life.knows(place),
+        last: life.knows(index),
         other: most.id,
-        most: most.knows(place),
+        most: most.knows(index),
     };
     less.map(disagree).collect()
 }

@@ -94,14 +94,14 @@ impl Content {
                 self.replay(|clean, _| if clean { Fate::LengthOnly } else { Fate::Kept }, |_| true).0;
             self.base = Some(self.cache.clone());
         } else {
-            self.take_over();
+            self.apply_changes();
         }
         self.changes.clear();
         self.unsynced = 0;
     }
 
     /// Applies all changes to `durable` in place, which avoids copying the whole file.
-    fn take_over(&mut self) {
+    fn apply_changes(&mut self) {
         for change in &self.changes {
             match change {
                 Change::Write { offset, bytes, .. } => put(&mut self.durable, *offset, bytes),
@@ -134,15 +134,15 @@ impl Content {
         mut keeps_len: impl FnMut(usize) -> bool,
     ) -> (Vec<u8>, u64) {
         let cache = self.base.as_ref().unwrap_or(&self.durable).clone();
-        let mut replay = Replay { cache, found: self.durable.clone(), lost: 0, cut: false };
+        let mut replay = Replay { cache, found: self.durable.clone(), lost: 0, truncation_lost: false };
         for change in &self.changes {
             match change {
-                Change::Write { bytes, .. } if replay.cut => replay.lost += bytes.len() as u64,
+                Change::Write { bytes, .. } if replay.truncation_lost => replay.lost += bytes.len() as u64,
                 Change::Write { offset, bytes, clean } => {
                     let sectors = (offset + bytes.len()).div_ceil(SECTOR) - offset / SECTOR;
                     replay.write(*offset, bytes, fate(*clean, sectors));
                 }
-                Change::SetLen(_) if replay.cut => {}
+                Change::SetLen(_) if replay.truncation_lost => {}
                 Change::SetLen(len) => replay.set_len(*len, keeps_len(*len)),
             }
         }
@@ -157,18 +157,20 @@ struct Replay {
     found: Vec<u8>,
     lost: u64,
     /// Whether a truncation was lost, in which case all later changes are lost too.
-    cut: bool,
+    truncation_lost: bool,
 }
 
 impl Replay {
     fn write(&mut self, offset: usize, bytes: &[u8], mut fate: Fate) {
         put(&mut self.cache, offset, bytes);
-        let (first, end) = (offset / SECTOR, offset + bytes.len());
+        let first = offset / SECTOR;
+        let end = offset + bytes.len();
         if fate.keeps_len() && end > self.found.len() {
             self.found.resize(self.cache.len(), 0);
         }
         for sector in first..end.div_ceil(SECTOR) {
-            let (start, stop) = (sector * SECTOR, (sector + 1) * SECTOR);
+            let start = sector * SECTOR;
+            let stop = (sector + 1) * SECTOR;
             if fate.keeps(sector - first) {
                 self.keep(start, stop.min(self.cache.len()));
             } else {
@@ -189,7 +191,7 @@ impl Replay {
         match (kept, shortens) {
             (true, true) => self.found.truncate(len),
             (true, false) => self.found.resize(len, 0),
-            (false, shortens) => self.cut = shortens,
+            (false, shortens) => self.truncation_lost = shortens,
         }
     }
 }

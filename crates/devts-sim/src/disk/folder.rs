@@ -50,7 +50,8 @@ impl devts_rt::Disk for Folder {
     }
 
     fn lock(&self, name: &str) -> io::Result<devts_rt::Lock> {
-        let (disk, path) = (self.disk.clone(), self.path(name));
+        let disk = self.disk.clone();
+        let path = self.path(name);
         let mut state = disk.lock();
         if !state.locked.insert(path.clone()) {
             return Err(io::ErrorKind::WouldBlock.into());
@@ -79,7 +80,7 @@ impl Drop for Locked {
 
 impl devts_rt::File for File {
     fn read(&self) -> io::Result<Vec<u8>> {
-        let mut content = vec![0; usize::try_from(self.len()?).expect("a simulated file is short")];
+        let mut content = vec![0; usize::try_from(self.len()?).expect("a simulated file is at most 1 GiB")];
         self.read_exact_at(0, &mut content)?;
         Ok(content)
     }

@@ -11,7 +11,7 @@ const WRITE_BACK: usize = 64;
 #[derive(Clone, Default)]
 pub(super) struct Names {
     /// The current names.
-    shown: BTreeMap<String, u64>,
+    current: BTreeMap<String, u64>,
     /// The names that survive a power loss.
     durable: BTreeMap<String, u64>,
     /// The unsynced changes, oldest first.
@@ -58,11 +58,11 @@ impl Change {
 
 impl Names {
     pub(super) fn get(&self, name: &str) -> Option<u64> {
-        self.shown.get(name).copied()
+        self.current.get(name).copied()
     }
 
     pub(super) fn list(&self) -> Vec<String> {
-        self.shown.keys().cloned().collect()
+        self.current.keys().cloned().collect()
     }
 
     pub(super) fn create(&mut self, name: &str, file: u64) {
@@ -86,7 +86,7 @@ impl Names {
     }
 
     fn change(&mut self, change: Change) {
-        change.apply(&mut self.shown);
+        change.apply(&mut self.current);
         self.changes.push(change);
         if self.changes.len() > WRITE_BACK {
             self.changes.remove(0).apply(&mut self.durable);
@@ -95,7 +95,7 @@ impl Names {
 
     /// Returns whether a directory entry refers to `file`.
     pub(super) fn has(&self, file: u64) -> bool {
-        self.shown.values().any(|shown| *shown == file)
+        self.current.values().any(|current| *current == file)
     }
 
     /// Returns whether a directory entry refers to `file`, or could do so after a power loss.
@@ -106,7 +106,7 @@ impl Names {
 
     pub(super) fn sync_all(&mut self) {
         self.changes.clear();
-        self.durable.clone_from(&self.shown);
+        self.durable.clone_from(&self.current);
     }
 
     /// Makes the directory changes for `file` durable, together with all earlier changes to the same names.
@@ -143,6 +143,6 @@ impl Names {
                 change.apply(&mut self.durable);
             }
         }
-        self.shown.clone_from(&self.durable);
+        self.current.clone_from(&self.durable);
     }
 }

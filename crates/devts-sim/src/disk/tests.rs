@@ -42,7 +42,7 @@ fn reads_and_writes_like_a_file() {
 }
 
 #[test]
-fn names_are_kept_moved_and_removed() {
+fn files_can_be_renamed_and_removed() {
     let disk = Disk::new();
     disk.open("b").unwrap().append(b"b").unwrap();
     let open = disk.open("a").unwrap();
@@ -50,7 +50,7 @@ fn names_are_kept_moved_and_removed() {
     disk.rename("b", "a").unwrap();
     assert_eq!(disk.list(), ["a"]);
     assert_eq!(read(&disk, "a"), b"b");
-    assert_eq!(open.len().unwrap(), 1, "who has it open goes on");
+    assert_eq!(open.len().unwrap(), 1, "an open handle still refers to the replaced file");
     disk.remove("a").unwrap();
     assert!(!disk.exists("a"));
     assert_eq!(disk.remove("a").unwrap_err().kind(), ErrorKind::NotFound);
@@ -59,7 +59,7 @@ fn names_are_kept_moved_and_removed() {
 }
 
 #[test]
-fn a_full_disk_allows_no_growth() {
+fn full_disk_allows_overwrites_but_not_growth() {
     let disk = Disk::new();
     let file = disk.open("a").unwrap();
     file.append(&[1; 100]).unwrap();
@@ -69,14 +69,14 @@ fn a_full_disk_allows_no_growth() {
     file.write_at(50, &[3; 50]).unwrap();
     assert_eq!(file.write_at(90, &[4; 20]).unwrap_err().kind(), ErrorKind::StorageFull);
     assert_eq!(file.len().unwrap(), 100);
-    assert_eq!(read(&disk, "a")[89..92], [3, 4, 4], "what fitted has been written");
+    assert_eq!(read(&disk, "a")[89..92], [3, 4, 4], "the part that fit was written");
     file.sync().unwrap();
     disk.set_full(false);
     file.append(&[2; 10]).unwrap();
 }
 
 #[test]
-fn capacity_is_in_bytes_and_removing_makes_room() {
+fn removing_a_file_frees_capacity() {
     let disk = Disk::new();
     disk.set_capacity(Some(100));
     disk.open("a").unwrap().append(&[1; 80]).unwrap();
@@ -89,7 +89,7 @@ fn capacity_is_in_bytes_and_removing_makes_room() {
 }
 
 #[test]
-fn a_late_disk_is_full_at_the_sync() {
+fn deferred_storage_full_error_is_reported_by_sync() {
     let disk = Disk::new();
     disk.set_capacity(Some(100));
     disk.set_late(true);
@@ -106,7 +106,7 @@ fn a_late_disk_is_full_at_the_sync() {
 }
 
 #[test]
-fn an_exhausted_process_goes_on_with_its_open_files() {
+fn open_files_stay_usable_when_descriptors_are_exhausted() {
     let disk = Disk::new();
     let file = disk.open("a").unwrap();
     disk.set_exhausted(true);
@@ -117,14 +117,14 @@ fn an_exhausted_process_goes_on_with_its_open_files() {
 }
 
 #[test]
-fn a_stray_offset_is_refused() {
+fn write_beyond_the_maximum_file_size_is_rejected() {
     let file = Disk::new().open("a").unwrap();
     assert_eq!(file.write_at(u64::MAX, b"x").unwrap_err().kind(), ErrorKind::FileTooLarge);
     assert_eq!(file.set_len(1 << 40).unwrap_err().kind(), ErrorKind::FileTooLarge);
 }
 
 #[test]
-fn a_killed_process_loses_nothing_but_its_handles() {
+fn kill_invalidates_handles_but_keeps_unsynced_data() {
     let disk = Disk::new();
     let file = disk.open("a").unwrap();
     file.append(b"unsynced").unwrap();
@@ -136,7 +136,7 @@ fn a_killed_process_loses_nothing_but_its_handles() {
 }
 
 #[test]
-fn an_unsynced_append_is_lost_kept_or_zeros() {
+fn unsynced_append_is_lost_kept_or_zeroed_by_a_crash() {
     let left = outcomes(
         |disk| {
             let file = disk.open("a").unwrap();
@@ -172,7 +172,7 @@ fn an_unsynced_large_write_is_torn_between_sectors_only() {
 }
 
 #[test]
-fn a_sector_has_no_later_bytes_without_its_earlier_ones() {
+fn writes_within_a_sector_persist_in_order() {
     let left = outcomes(
         |disk| {
             let file = disk.open("a").unwrap();
@@ -206,7 +206,7 @@ fn a_rename_before_a_sync_may_leave_an_empty_file() {
 }
 
 #[test]
-fn names_are_durable_after_a_sync_of_the_file_or_of_the_names() {
+fn directory_entries_are_durable_after_a_file_or_directory_sync() {
     let both = BTreeSet::from([vec![], vec!["a".to_owned()]]);
     let create = |disk: &Disk| drop(disk.open("a").unwrap());
     assert_eq!(outcomes(create, Disk::list), both);
@@ -225,7 +225,7 @@ fn names_are_durable_after_a_sync_of_the_file_or_of_the_names() {
 }
 
 #[test]
-fn a_failed_sync_is_not_mended_by_a_later_one() {
+fn retrying_a_failed_sync_does_not_persist_the_data() {
     let left = outcomes(
         |disk| {
             let file = disk.open("a").unwrap();
@@ -235,7 +235,7 @@ fn a_failed_sync_is_not_mended_by_a_later_one() {
             disk.fail_next_sync();
             assert_eq!(file.sync().unwrap_err().raw_os_error(), Some(5));
             file.sync().unwrap();
-            assert_eq!(read(disk, "a"), b"oldnew", "the cache still has it");
+            assert_eq!(read(disk, "a"), b"oldnew", "the data is still in the page cache");
             file.write_at(600, b"later").unwrap();
             file.sync().unwrap();
         },
@@ -245,7 +245,7 @@ fn a_failed_sync_is_not_mended_by_a_later_one() {
 }
 
 #[test]
-fn counts_what_it_did() {
+fn statistics_count_writes_syncs_and_crashes() {
     let disk = Disk::new();
     let file = disk.open("a").unwrap();
     file.append(b"old").unwrap();
@@ -272,7 +272,7 @@ fn unreachable_files_are_removed() {
     assert!(disk.lock().files.len() < 100);
 }
 
-// ---- random sequences of changes ----
+// ---- random sequences of changes --------------------------------------------------------------------------
 
 #[derive(Clone, Debug)]
 enum Step {
@@ -349,7 +349,10 @@ impl Expected {
         for (sector, bytes) in found.chunks(512).enumerate() {
             let mut bytes = bytes.to_vec();
             bytes.resize(512, 0);
-            assert!(self.versions[sector].contains(&bytes), "sector {sector} is none of what it ever was");
+            assert!(
+                self.versions[sector].contains(&bytes),
+                "sector {sector} matches none of its previous versions"
+            );
         }
     }
 }
@@ -396,7 +399,7 @@ proptest! {
     ) {
         let (expected, found) = run(&steps, seed);
         let again = run(&steps, seed).1;
-        prop_assert_eq!(&found, &again, "one seed, one outcome");
+        prop_assert_eq!(&found, &again, "the same seed must give the same outcome");
         expected.iter().zip(found).for_each(|(expected, found)| expected.judge(found));
     }
 }

@@ -12,7 +12,7 @@ pub(crate) const MAX_PER_MILLE: i32 = 500;
 
 /// The reason why a fault is invalid.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(missing_docs, reason = "the text of a variant names its fields")]
+#[expect(missing_docs, reason = "the fields are described in the docs of their variants")]
 pub enum FaultError {
     /// There is no such machine.
     UnknownNode { node: MachineId, machines: usize },

@@ -133,7 +133,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_set_is_ordered_and_holds_each_once() {
+    fn set_is_sorted_and_deduplicated() {
         let ids = [3, 0, 3, 1].map(MachineId);
         assert_eq!(Nodes::from(ids), Nodes::from(&ids[..]));
         assert_eq!(Nodes::from(ids).to_string(), "n1,n2,n4");

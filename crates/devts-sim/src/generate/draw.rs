@@ -11,7 +11,7 @@ use crate::rng::Rng;
 type Ms = u64;
 
 /// The maximum number of groups in a ring or chain. Real networks do not have longer ones.
-const PARTS: usize = 20;
+const MAX_GROUPS: usize = 20;
 
 pub(super) struct Draft {
     rng: Rng,
@@ -21,7 +21,7 @@ pub(super) struct Draft {
     every: Ms,
     during: Ms,
     /// For each machine, the time at which it recovers from its latest crash or pause.
-    away: Vec<Option<Ms>>,
+    down_until: Vec<Option<Ms>>,
     plan: Plan,
 }
 
@@ -38,7 +38,7 @@ impl Draft {
             most_down: faults.most_down_of(machines),
             every: whole_ms(faults.every).max(100),
             during: whole_ms(during),
-            away: vec![None; machines],
+            down_until: vec![None; machines],
             plan: Plan::new(),
         }
     }
@@ -47,8 +47,8 @@ impl Draft {
     pub(super) fn plan(mut self) -> Plan {
         let mut at = self.gap();
         while at < self.during && !self.kinds.is_empty() {
-            let one = self.below(self.kinds.len());
-            self.add(self.kinds[one], at);
+            let index = self.below(self.kinds.len());
+            self.add(self.kinds[index], at);
             at = at.saturating_add(self.gap());
         }
         self.plan
@@ -57,8 +57,8 @@ impl Draft {
     fn add(&mut self, kind: FaultKind, at: Ms) {
         match kind {
             FaultKind::Split | FaultKind::Isolate | FaultKind::Bridge | FaultKind::Pair => self.cut(kind, at),
-            FaultKind::Ring => self.cut_many(at, &Fault::ring(self.machines.min(PARTS))),
-            FaultKind::Chain => self.cut_many(at, &Fault::chain(self.machines.min(PARTS))),
+            FaultKind::Ring => self.cut_many(at, &Fault::ring(self.machines.min(MAX_GROUPS))),
+            FaultKind::Chain => self.cut_many(at, &Fault::chain(self.machines.min(MAX_GROUPS))),
             FaultKind::OneWay => self.cut_one_way(at),
             FaultKind::Flap => self.flap(at),
             FaultKind::Loss => self.lose(at),
@@ -75,7 +75,7 @@ impl Draft {
         }
     }
 
-    // ---- network faults ----
+    // ---- network faults -----------------------------------------------------------------------------------
 
     fn cut(&mut self, kind: FaultKind, at: Ms) {
         let (from, to) = self.sides(kind);
@@ -91,7 +91,7 @@ impl Draft {
 
     fn cut_between(&mut self, at: Ms, end: Ms, from: Nodes, to: Nodes, both: bool) {
         self.step(at, Fault::Cut { from: from.clone(), to: to.clone(), both });
-        self.mend(end, from, to, both);
+        self.repair(end, from, to, both);
     }
 
     /// Partitions the network into a ring or chain, and schedules a `heal` to repair it.
@@ -99,10 +99,12 @@ impl Draft {
         let end = self.end(at, 1_000, 60_000);
         let all = Nodes::all(self.machines);
         let whole = |parts: &Nodes| -> Nodes {
-            all.iter().filter(|machine| parts.contains(MachineId(machine.0 % PARTS))).collect()
+            all.iter().filter(|machine| parts.contains(MachineId(machine.0 % MAX_GROUPS))).collect()
         };
         for cut in cuts {
-            let Fault::Cut { from, to, both } = cut else { unreachable!("rings and chains are cuts") };
+            let Fault::Cut { from, to, both } = cut else {
+                unreachable!("`ring` and `chain` only return partitions")
+            };
             self.step(at, Fault::Cut { from: whole(from), to: whole(to), both: *both });
         }
         self.step(end, Fault::Heal);
@@ -110,7 +112,8 @@ impl Draft {
 
     fn flap(&mut self, at: Ms) {
         let (from, to) = self.any_sides();
-        let (up, down) = (self.span(500, 20_000), self.span(500, 20_000));
+        let up = self.span(500, 20_000);
+        let down = self.span(500, 20_000);
         let time = self.end(at, 5_000, 120_000) - at;
         self.step(at, Fault::Flap { from, to, up: ms(up), down: ms(down), time: ms(time) });
     }
@@ -121,7 +124,7 @@ impl Draft {
         let percent = 5 + u8::try_from(self.rng.below(36)).expect("below 36");
         let end = self.end(at, 1_000, 60_000);
         self.step(at, Fault::Lose { from: from.clone(), to: to.clone(), both, percent });
-        self.mend(end, from, to, both);
+        self.repair(end, from, to, both);
     }
 
     fn slow(&mut self, at: Ms) {
@@ -131,9 +134,10 @@ impl Draft {
         let jitter = if self.rng.percent(50) { latency / 4 } else { 0 };
         let rate = if self.rng.percent(25) { Some(self.span(12, 1_250) * 1_000) } else { None };
         let end = self.end(at, 1_000, 60_000);
-        let (latency, jitter) = (ms(latency), ms(jitter));
+        let latency = ms(latency);
+        let jitter = ms(jitter);
         self.step(at, Fault::Slow { from: from.clone(), to: to.clone(), both, latency, jitter, rate });
-        self.mend(end, from, to, both);
+        self.repair(end, from, to, both);
     }
 
     fn reset(&mut self, at: Ms) {
@@ -143,7 +147,7 @@ impl Draft {
 
     /// Schedules the repair of the link between two sides. One time in four, the whole network is healed
     /// instead.
-    fn mend(&mut self, at: Ms, from: Nodes, to: Nodes, both: bool) {
+    fn repair(&mut self, at: Ms, from: Nodes, to: Nodes, both: bool) {
         let fault = if self.rng.percent(25) { Fault::Heal } else { Fault::Mend { from, to, both } };
         self.step(at, fault);
     }
@@ -178,7 +182,7 @@ impl Draft {
         !(self.kinds.contains(&FaultKind::OneWay) && self.rng.percent(40))
     }
 
-    // ---- machine faults ----
+    // ---- machine faults -----------------------------------------------------------------------------------
 
     fn crash(&mut self, at: Ms, power: bool) {
         let Some(node) = self.present(at, 1).pop() else { return };
@@ -213,14 +217,14 @@ impl Draft {
     fn die(&mut self, node: MachineId, at: Ms, end: Ms, power: bool) {
         self.step(at, if power { Fault::PowerOff { node } } else { Fault::Kill { node } });
         self.step(end, Fault::Start { node });
-        self.away[node.0] = Some(end);
+        self.down_until[node.0] = Some(end);
     }
 
     fn pause(&mut self, at: Ms) {
         let Some(node) = self.present(at, 1).pop() else { return };
         let end = self.end(at, 100, 20_000);
         self.step(at, Fault::Pause { node, time: ms(end - at) });
-        self.away[node.0] = Some(end);
+        self.down_until[node.0] = Some(end);
     }
 
     fn starve(&mut self, at: Ms) {
@@ -242,7 +246,7 @@ impl Draft {
     /// Steps a wall clock forwards or backwards, and corrects it later half of the time.
     fn wall_jump(&mut self, at: Ms) {
         let node = self.node();
-        let size = i64::try_from(self.span(1_000, 86_400_000)).expect("a day fits");
+        let size = i64::try_from(self.span(1_000, 86_400_000)).expect("a day in milliseconds fits in an i64");
         let by_ms = if self.rng.percent(50) { size } else { -size };
         self.step(at, Fault::WallJump { node, by_ms });
         if self.rng.percent(50) {
@@ -264,15 +268,16 @@ impl Draft {
 
     /// Picks up to `wanted` random running machines that can go down at `at` without exceeding `most_down`.
     fn present(&mut self, at: Ms, wanted: usize) -> Vec<MachineId> {
-        let away = |until: &Option<Ms>| until.is_some_and(|until| until >= at);
-        let free = self.most_down.saturating_sub(self.away.iter().filter(|until| away(until)).count());
+        let is_down = |until: &Option<Ms>| until.is_some_and(|until| until >= at);
+        let free =
+            self.most_down.saturating_sub(self.down_until.iter().filter(|until| is_down(until)).count());
         let mut ids = self.shuffled();
-        ids.retain(|id| !away(&self.away[id.0]));
+        ids.retain(|id| !is_down(&self.down_until[id.0]));
         ids.truncate(free.min(wanted));
         ids
     }
 
-    // ---- random values ----
+    // ---- random values ------------------------------------------------------------------------------------
 
     fn step(&mut self, at: Ms, fault: Fault) {
         self.plan.insert(ms(at), fault);
@@ -299,7 +304,7 @@ impl Draft {
     }
 
     fn below(&mut self, bound: usize) -> usize {
-        usize::try_from(self.rng.below(bound as u64)).expect("below a usize")
+        usize::try_from(self.rng.below(bound as u64)).expect("the bound fits in a usize")
     }
 
     /// Returns all machines in random order.
@@ -316,8 +321,8 @@ impl Draft {
 fn swarm(rng: &mut Rng, all: Vec<FaultKind>) -> Vec<FaultKind> {
     let some: Vec<FaultKind> = all.iter().copied().filter(|_| rng.percent(50)).collect();
     if some.is_empty() && !all.is_empty() {
-        let one = usize::try_from(rng.below(all.len() as u64)).expect("below a usize");
-        return vec![all[one]];
+        let index = usize::try_from(rng.below(all.len() as u64)).expect("the bound fits in a usize");
+        return vec![all[index]];
     }
     some
 }
@@ -339,5 +344,5 @@ fn ms(ms: Ms) -> Duration {
 
 /// Converts a duration to milliseconds, capped at one year.
 fn whole_ms(time: Duration) -> Ms {
-    u64::try_from(time.min(crate::fault::LONGEST).as_millis()).expect("a year fits")
+    u64::try_from(time.min(crate::fault::LONGEST).as_millis()).expect("a year in milliseconds fits in a u64")
 }

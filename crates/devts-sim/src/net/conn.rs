@@ -2,7 +2,7 @@
 //! endpoints and one `Half` for each direction.
 
 use super::half::{Half, Segment};
-use super::{NetDue, RETRIES, back_off};
+use super::{NetDue, RETRIES, backoff};
 use crate::shared::State;
 use crate::time::{Due, NEVER, Nanos};
 use crate::trace::{What, hash_bytes};
@@ -66,7 +66,7 @@ impl Conn {
     }
 }
 
-// ---- socket operations ----
+// ---- socket operations ------------------------------------------------------------------------------------
 
 impl State {
     pub(super) fn new_conn(&mut self, ends: [End; 2]) -> u32 {
@@ -91,7 +91,7 @@ impl State {
         let len = half.read(out, &mut net.spare);
         if len > 0 {
             half.unacknowledged += len;
-            if half.unheard.is_none() {
+            if half.ack_retries.is_none() {
                 self.acknowledge(id, incoming);
             }
             return Poll::Ready(Ok(len));
@@ -100,8 +100,8 @@ impl State {
             Some(kind) => Poll::Ready(Err(kind.into())),
             None if half.ended || out.is_empty() => Poll::Ready(Ok(0)),
             None => {
-                let old = keep(&mut half.reader, waker);
-                self.waste.extend(old);
+                let old = store_waker(&mut half.reader, waker);
+                self.wakers_to_drop.extend(old);
                 Poll::Pending
             }
         }
@@ -115,7 +115,8 @@ impl State {
         parts: &[io::IoSlice<'_>],
         waker: &Waker,
     ) -> Poll<io::Result<usize>> {
-        let (most, unsent) = (self.at_once(id, end), self.unsent(id, end));
+        let most = self.max_segment(id, end);
+        let unsent = self.unsent(id, end);
         let Some(conn) = self.net.conn(id) else {
             return Poll::Ready(Err(io::ErrorKind::BrokenPipe.into()));
         };
@@ -127,19 +128,19 @@ impl State {
         if half.closed {
             return Poll::Ready(Err(io::ErrorKind::BrokenPipe.into()));
         }
-        let room = half.room().min(most).min((UNSENT as usize).saturating_sub(unsent));
+        let capacity = half.capacity().min(most).min((UNSENT as usize).saturating_sub(unsent));
         if parts.iter().all(|part| part.is_empty()) {
             return Poll::Ready(Ok(0));
         }
-        if room == 0 {
-            let old = keep(&mut half.writer, waker);
-            self.waste.extend(old);
+        if capacity == 0 {
+            let old = store_waker(&mut half.writer, waker);
+            self.wakers_to_drop.extend(old);
             return Poll::Pending;
         }
         let mut bytes = self.net.spare.pop().unwrap_or_default();
         bytes.clear();
         for part in parts {
-            let left = room - bytes.len();
+            let left = capacity - bytes.len();
             bytes.extend_from_slice(&part[..part.len().min(left)]);
         }
         let len = bytes.len();
@@ -150,7 +151,7 @@ impl State {
 
     /// Returns the maximum segment size. On a path with limited bandwidth, data arrives in small segments, as
     /// with TCP.
-    fn at_once(&mut self, id: u32, end: u8) -> usize {
+    fn max_segment(&mut self, id: u32, end: u8) -> usize {
         const SEGMENT: u64 = 1460;
         let Some((from, to)) = self.net.conn(id).map(|conn| conn.way(end)) else { return 0 };
         let rate = self.net.path(from, to).rate;
@@ -162,7 +163,7 @@ impl State {
         let now = self.now;
         let Some((from, to)) = self.net.conn(id).map(|conn| conn.way(end)) else { return 0 };
         let path = *self.net.path(from, to);
-        let half = &self.net.conn(id).expect("it is there").halves[usize::from(end)];
+        let half = &self.net.conn(id).expect("the connection exists").halves[usize::from(end)];
         if path.is_cut() {
             return half.stalled_lens().sum();
         }
@@ -171,7 +172,7 @@ impl State {
     }
 
     fn record_write(&mut self, id: u32, end: u8, bytes: &[u8]) {
-        let conn = self.net.conn(id).expect("it is written to");
+        let conn = self.net.conn(id).expect("the connection exists");
         let (from, to) = conn.way(end);
         let encrypted = *conn.encrypted.get_or_insert(bytes.starts_with(&[0x16, 0x03]));
         let hash = if encrypted { 0 } else { hash_bytes(bytes) };
@@ -189,7 +190,7 @@ impl State {
     }
 
     /// Closes an endpoint. As with TCP, closing it with unread data resets the connection.
-    pub(super) fn let_go(&mut self, id: u32, end: u8) {
+    pub(super) fn close_socket(&mut self, id: u32, end: u8) {
         let Some(conn) = self.net.conn(id) else { return };
         let side = usize::from(end);
         if conn.ends[side].held != Held::Open {
@@ -201,7 +202,7 @@ impl State {
         incoming.discard();
         let broken = conn.ends[side].broken.is_some();
         let old = [incoming.reader.take(), conn.halves[side].writer.take()];
-        self.waste.extend(old.into_iter().flatten());
+        self.wakers_to_drop.extend(old.into_iter().flatten());
         match (broken, unread) {
             (true, _) => {}
             (false, true) => self.transmit(id, end, Segment::Reset),
@@ -215,10 +216,10 @@ impl State {
         let Some(conn) = self.net.conn(id) else { return };
         let side = usize::from(end);
         conn.ends[side].held = Held::Silent;
-        conn.halves[side].break_off();
+        conn.halves[side].abort();
         conn.halves[1 - side].discard();
         let old = [conn.halves[1 - side].reader.take(), conn.halves[side].writer.take()];
-        self.waste.extend(old.into_iter().flatten());
+        self.wakers_to_drop.extend(old.into_iter().flatten());
         self.forget(id);
     }
 
@@ -236,7 +237,7 @@ impl State {
     }
 }
 
-// ---- packet delivery ----
+// ---- packet delivery --------------------------------------------------------------------------------------
 
 impl State {
     /// Sends a segment, or queues it if the half is stalled.
@@ -247,25 +248,25 @@ impl State {
             return conn.halves[side].push(NEVER, segment);
         }
         if !self.passes(from, to) {
-            let half = &mut self.net.conn(id).expect("it is there").halves[side];
+            let half = &mut self.net.conn(id).expect("the connection exists").halves[side];
             half.stalled = Some(0);
             half.push(NEVER, segment);
-            self.put(self.now + back_off(0), Due::Net(NetDue::Retry { conn: id, half: end }));
+            self.put(self.now + backoff(0), Due::Net(NetDue::Retry { conn: id, half: end }));
             return;
         }
         let len = if let Segment::Bytes(bytes) = &segment { bytes.len() } else { 0 };
         let at = self.arrival(id, end, len);
-        self.net.conn(id).expect("it is there").halves[side].push(at, segment);
+        self.net.conn(id).expect("the connection exists").halves[side].push(at, segment);
         self.expect(id, end);
     }
 
     /// Returns the arrival time of a segment that is sent now.
     fn arrival(&mut self, id: u32, end: u8, len: usize) -> Nanos {
-        let (from, to) = self.net.conn(id).expect("it is there").way(end);
+        let (from, to) = self.net.conn(id).expect("the connection exists").way(end);
         let travel = self.travel(from, to);
         let Some(rate) = self.net.path(from, to).rate else { return self.now + travel };
         let now = self.now;
-        let half = &mut self.net.conn(id).expect("it is there").halves[usize::from(end)];
+        let half = &mut self.net.conn(id).expect("the connection exists").halves[usize::from(end)];
         half.busy_until = half.busy_until.max(now) + len as u64 * 1_000_000_000 / rate.max(1);
         half.busy_until + travel
     }
@@ -284,7 +285,8 @@ impl State {
     pub(super) fn arrive(&mut self, id: u32, end: u8) {
         let now = self.now;
         let Some(conn) = self.net.conn(id) else { return };
-        let (side, other) = (usize::from(end), 1 - usize::from(end));
+        let side = usize::from(end);
+        let other = 1 - usize::from(end);
         conn.halves[side].expected = None;
         let to = conn.ends[other].machine;
         if conn.ends[other].held == Held::Silent {
@@ -315,14 +317,14 @@ impl State {
         }
         let Some(conn) = self.net.conn(id) else { return };
         conn.halves[usize::from(end)].hold();
-        self.put(self.now + back_off(0), Due::Net(NetDue::Retry { conn: id, half: end }));
+        self.put(self.now + backoff(0), Due::Net(NetDue::Retry { conn: id, half: end }));
     }
 
     /// Sends a reset in response to data for a closed endpoint, unless the sender has already been reset or
     /// closed.
     fn answer_with_reset(&mut self, id: u32, end: u8) {
         let Some(conn) = self.net.conn(id) else { return };
-        conn.halves[usize::from(end)].break_off();
+        conn.halves[usize::from(end)].abort();
         let ended =
             conn.halves[usize::from(1 - end)].closed && conn.ends[usize::from(end)].held != Held::Open;
         if conn.ends[usize::from(end)].broken.is_none() && !ended {
@@ -335,7 +337,7 @@ impl State {
         let Some(conn) = self.net.conn(id) else { return };
         let side = usize::from(end);
         conn.ends[side].broken.get_or_insert(kind);
-        conn.halves[side].break_off();
+        conn.halves[side].abort();
         let woken = [conn.halves[1 - side].reader.take(), conn.halves[side].writer.take()];
         self.woken.extend(woken.into_iter().flatten());
     }
@@ -350,19 +352,19 @@ impl State {
         };
         if self.passes(way.0, way.1) {
             let lens: Vec<usize> =
-                self.net.conn(id).expect("it is there").halves[side].stalled_lens().collect();
+                self.net.conn(id).expect("the connection exists").halves[side].stalled_lens().collect();
             let times = lens.into_iter().map(|len| self.arrival(id, end, len));
             let mut times: Vec<Nanos> = times.collect();
             (1..times.len()).for_each(|index| times[index] = times[index].max(times[index - 1]));
-            self.net.conn(id).expect("it is there").halves[side].unstall(times);
+            self.net.conn(id).expect("the connection exists").halves[side].unstall(times);
             return self.expect(id, end);
         }
         if attempt >= RETRIES {
             self.break_end(id, end, io::ErrorKind::TimedOut);
             return self.forget(id);
         }
-        self.net.conn(id).expect("it is there").halves[side].stalled = Some(attempt + 1);
-        self.put(self.now + back_off(attempt + 1), Due::Net(NetDue::Retry { conn: id, half: end }));
+        self.net.conn(id).expect("the connection exists").halves[side].stalled = Some(attempt + 1);
+        self.put(self.now + backoff(attempt + 1), Due::Net(NetDue::Retry { conn: id, half: end }));
     }
 
     /// Acknowledges the bytes read from a half, which frees the writer's window. Retries with backoff while
@@ -375,19 +377,19 @@ impl State {
         let half = &mut conn.halves[side];
         if reaches {
             half.outstanding -= std::mem::take(&mut half.unacknowledged);
-            half.unheard = None;
+            half.ack_retries = None;
             let writer = half.writer.take();
             return self.wake(writer);
         }
-        let attempt = half.unheard.map_or(0, |attempt| attempt + 1);
-        half.unheard = Some(attempt);
+        let attempt = half.ack_retries.map_or(0, |attempt| attempt + 1);
+        half.ack_retries = Some(attempt);
         if attempt > RETRIES {
             return self.break_end(id, end, io::ErrorKind::TimedOut);
         }
-        self.put(self.now + back_off(attempt), Due::Net(NetDue::Acknowledge { conn: id, half: end }));
+        self.put(self.now + backoff(attempt), Due::Net(NetDue::Acknowledge { conn: id, half: end }));
     }
 
-    // ---- operations on many connections ----
+    // ---- operations on many connections -------------------------------------------------------------------
 
     /// Returns the connections whose endpoints, given as machine and incarnation, satisfy `wanted`.
     pub(crate) fn conns_of(&self, wanted: impl Fn(&[(usize, u32); 2]) -> bool) -> Vec<u32> {
@@ -408,7 +410,7 @@ impl State {
                 match (holds, silent) {
                     (false, _) => {}
                     (true, true) => self.silence(id, end),
-                    (true, false) => self.let_go(id, end),
+                    (true, false) => self.close_socket(id, end),
                 }
             }
         }
@@ -427,7 +429,7 @@ impl State {
 }
 
 /// Stores a waker and returns the previous one, which the caller must drop after releasing the lock.
-pub(super) fn keep(place: &mut Option<Waker>, waker: &Waker) -> Option<Waker> {
+pub(super) fn store_waker(place: &mut Option<Waker>, waker: &Waker) -> Option<Waker> {
     if place.as_ref().is_some_and(|known| known.will_wake(waker)) {
         return None;
     }

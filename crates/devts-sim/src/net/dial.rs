@@ -1,7 +1,7 @@
 //! Simulates connection establishment: listening, connecting and accepting.
 
 use super::NetDue;
-use super::conn::{End, keep};
+use super::conn::{End, store_waker};
 use crate::shared::{State, ip_of, machine_of};
 use crate::time::{Due, Nanos};
 use std::collections::VecDeque;
@@ -10,10 +10,10 @@ use std::net::SocketAddr;
 use std::task::{Poll, Waker};
 
 /// The initial SYN retransmission timeout, which doubles after each attempt (RFC 6298).
-const AGAIN: Nanos = 1_000_000_000;
+const SYN_TIMEOUT: Nanos = 1_000_000_000;
 /// The number of SYN retransmissions, as in Linux's `tcp_syn_retries`. An unanswered connection attempt fails
 /// after about two minutes.
-const AGAINS: u32 = 6;
+const SYN_RETRIES: u32 = 6;
 /// The length of the accept queue, as in tokio and async-io.
 const BACKLOG: usize = 1024;
 
@@ -48,19 +48,20 @@ enum Stage {
     Done(Result<u32, io::ErrorKind>),
 }
 
-// ---- listening -------------------------------------------------------------------------------------------------
+// ---- listening
+// -------------------------------------------------------------------------------------------------
 
 impl State {
     /// Binds a port on a machine. Port 0 selects a free port. 127.0.0.1 and the unspecified address stand for
     /// the machine's own address.
     pub(super) fn listen(&mut self, machine: usize, life: u32, at: SocketAddr) -> io::Result<SocketAddr> {
-        let own = ip_of(machine);
-        let means_own = at.ip() == own || at.ip().is_unspecified() || at.ip() == ip_of(0);
+        let machine_ip = ip_of(machine);
+        let means_own = at.ip() == machine_ip || at.ip().is_unspecified() || at.ip() == ip_of(0);
         if !means_own {
             return Err(io::ErrorKind::AddrNotAvailable.into());
         }
         let port = if at.port() == 0 { self.free_port(machine) } else { at.port() };
-        let address = SocketAddr::new(own, port);
+        let address = SocketAddr::new(machine_ip, port);
         if self.net.listening.contains_key(&address) {
             return Err(io::ErrorKind::AddrInUse.into());
         }
@@ -97,8 +98,8 @@ impl State {
                 Poll::Ready(Ok((conn, from.unwrap_or(at))))
             }
             None => {
-                let old = keep(&mut listening.waker, waker);
-                self.waste.extend(old);
+                let old = store_waker(&mut listening.waker, waker);
+                self.wakers_to_drop.extend(old);
                 Poll::Pending
             }
         }
@@ -109,10 +110,10 @@ impl State {
         if self.net.listening.get(&at).is_none_or(|listening| listening.life != life) {
             return;
         }
-        let listening = self.net.listening.remove(&at).expect("it is there");
-        self.waste.extend(listening.waker);
+        let listening = self.net.listening.remove(&at).expect("the listener exists");
+        self.wakers_to_drop.extend(listening.waker);
         for conn in listening.backlog {
-            self.let_go(conn, 1);
+            self.close_socket(conn, 1);
         }
     }
 
@@ -125,7 +126,7 @@ impl State {
     }
 }
 
-// ---- connecting ----
+// ---- connecting -------------------------------------------------------------------------------------------
 
 impl State {
     /// Starts a connection attempt and returns its id.
@@ -145,7 +146,8 @@ impl State {
     /// Advances a connection attempt by sending its SYN, or by delivering the SYN that is in flight.
     pub(super) fn dial_arrives(&mut self, id: u32) {
         let Some(dial) = self.dialled(id) else { return };
-        let (from, to) = (dial.from.0, dial.to);
+        let from = dial.from.0;
+        let to = dial.to;
         match dial.stage {
             Stage::Sending => {
                 dial.stage = Stage::Travelling;
@@ -155,50 +157,51 @@ impl State {
                         let at = self.now + self.travel(from, target);
                         self.put(at, Due::Net(NetDue::Dial { dial: id }));
                     }
-                    _ => self.dial_again(id),
+                    _ => self.retry_dial(id),
                 }
             }
-            Stage::Travelling => self.dial_meets(id),
+            Stage::Travelling => self.receive_syn(id),
             Stage::Answered(_) | Stage::Done(_) => {}
         }
     }
 
     /// Schedules a SYN retransmission, or a timeout error after the last attempt.
-    fn dial_again(&mut self, id: u32) {
+    fn retry_dial(&mut self, id: u32) {
         let Some(dial) = self.dialled(id) else { return };
-        let pause = AGAIN << dial.attempt;
+        let timeout = SYN_TIMEOUT << dial.attempt;
         dial.attempt += 1;
-        if dial.attempt > AGAINS {
+        if dial.attempt > SYN_RETRIES {
             dial.stage = Stage::Answered(Err(io::ErrorKind::TimedOut));
-            return self.put(self.now + pause, Due::Net(NetDue::Answer { dial: id }));
+            return self.put(self.now + timeout, Due::Net(NetDue::Answer { dial: id }));
         }
         dial.stage = Stage::Sending;
-        self.put(self.now + pause, Due::Net(NetDue::Dial { dial: id }));
+        self.put(self.now + timeout, Due::Net(NetDue::Dial { dial: id }));
     }
 
     /// Handles a SYN arriving at the target machine.
-    fn dial_meets(&mut self, id: u32) {
+    fn receive_syn(&mut self, id: u32) {
         let Some(dial) = self.dialled(id) else { return };
         let ((from, from_life), source, to) = (dial.from, dial.source, dial.to);
-        let target = machine_of(to.ip(), self.machines.len()).expect("it was sent there");
+        let target =
+            machine_of(to.ip(), self.machines.len()).expect("the SYN was sent to an existing machine");
         let at = SocketAddr::new(ip_of(target), to.port());
         let dead = self.machines[target].silent;
         let full = self.net.listening.get(&at).is_some_and(|listening| listening.backlog.len() >= BACKLOG);
         if dead || full || !self.passes(target, from) {
-            return self.dial_again(id);
+            return self.retry_dial(id);
         }
         let result = match self.net.listening.get(&at).map(|listening| listening.life) {
             None => Err(io::ErrorKind::ConnectionRefused),
             Some(life) => {
                 let conn = self.new_conn([End::new(from, from_life, source), End::new(target, life, at)]);
-                let listening = self.net.listening.get_mut(&at).expect("it is there");
+                let listening = self.net.listening.get_mut(&at).expect("the listener exists");
                 listening.backlog.push_back(conn);
                 let waker = listening.waker.take();
                 self.wake(waker);
                 Ok(conn)
             }
         };
-        self.dialled(id).expect("it is there").stage = Stage::Answered(result);
+        self.dialled(id).expect("the dial exists").stage = Stage::Answered(result);
         let at = self.now + self.travel(target, from);
         self.put(at, Due::Net(NetDue::Answer { dial: id }));
     }
@@ -222,17 +225,17 @@ impl State {
             self.net.dials[id as usize] = None;
             return Poll::Ready(result.map_err(io::Error::from));
         }
-        let old = keep(&mut dial.waker, waker);
-        self.waste.extend(old);
+        let old = store_waker(&mut dial.waker, waker);
+        self.wakers_to_drop.extend(old);
         Poll::Pending
     }
 
     /// Cancels a connection attempt, closing the connection if it was already established.
     pub(super) fn drop_dial(&mut self, id: u32) {
         let Some(dial) = self.net.dials.get_mut(id as usize).and_then(Option::take) else { return };
-        self.waste.extend(dial.waker);
+        self.wakers_to_drop.extend(dial.waker);
         if let Stage::Answered(Ok(conn)) | Stage::Done(Ok(conn)) = dial.stage {
-            self.let_go(conn, 0);
+            self.close_socket(conn, 0);
         }
     }
 }

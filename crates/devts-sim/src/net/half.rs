@@ -43,7 +43,7 @@ pub(crate) struct Half {
     /// The number of retransmissions of the first segment. `None` if the half is not stalled.
     pub(super) stalled: Option<u32>,
     /// The number of retransmissions of the pending acknowledgement, or `None` if none is pending.
-    pub(super) unheard: Option<u32>,
+    pub(super) ack_retries: Option<u32>,
     /// The time at which a bandwidth-limited path finishes sending the queued data.
     pub(super) busy_until: Nanos,
     /// The time of the scheduled arrival.
@@ -54,7 +54,7 @@ pub(crate) struct Half {
 
 impl Half {
     /// Returns the free space in the send window.
-    pub(super) fn room(&self) -> usize {
+    pub(super) fn capacity(&self) -> usize {
         WINDOW.saturating_sub(self.outstanding)
     }
 
@@ -96,7 +96,7 @@ impl Half {
     pub(super) fn arrive(&mut self, now: Nanos) -> Arrival {
         let mut arrival = Arrival::default();
         while self.flight.front().is_some_and(|(at, _)| *at <= now) {
-            match self.flight.pop_front().expect("it is there").1 {
+            match self.flight.pop_front().expect("the queue is not empty").1 {
                 Segment::Bytes(bytes) => {
                     self.unread += bytes.len();
                     self.arrived.push_back(bytes);
@@ -144,7 +144,7 @@ impl Half {
     }
 
     /// Discards all segments in flight after the connection has failed.
-    pub(super) fn break_off(&mut self) {
+    pub(super) fn abort(&mut self) {
         self.flight.clear();
         self.stalled = None;
     }
@@ -172,20 +172,21 @@ mod tests {
     use crate::time::NEVER;
 
     #[test]
-    fn nothing_overtakes() {
+    fn segments_arrive_in_order() {
         let mut half = Half::default();
         half.push(9, Segment::Bytes(vec![1, 2]));
         half.push(3, Segment::Bytes(vec![3]));
         half.push(4, Segment::End);
         assert!(!half.arrive(8).bytes);
         assert!(half.arrive(9).bytes && half.ended);
-        let (mut out, mut spare) = ([0; 2], Vec::new());
+        let mut out = [0; 2];
+        let mut spare = Vec::new();
         assert_eq!((half.read(&mut out, &mut spare), out), (2, [1, 2]));
         assert_eq!((half.read(&mut out, &mut spare), half.unread()), (1, 0));
     }
 
     #[test]
-    fn a_stall_holds_back_all_that_follows() {
+    fn stalled_segment_blocks_later_segments() {
         let mut half = Half::default();
         half.push(NEVER, Segment::Bytes(vec![1]));
         half.push(5, Segment::Bytes(vec![2]));

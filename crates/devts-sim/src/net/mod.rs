@@ -150,7 +150,8 @@ impl State {
         let Some(flap) = self.net.flaps.get_mut(index) else { return };
         let over = self.now >= flap.until;
         flap.is_down = !over && !flap.is_down;
-        let (down, pause) = (flap.is_down, if flap.is_down { flap.down } else { flap.up });
+        let down = flap.is_down;
+        let pause = if flap.is_down { flap.down } else { flap.up };
         for (from, to) in flap.pairs.clone() {
             self.net.path_mut(from, to).flapped = down;
         }
@@ -162,19 +163,19 @@ impl State {
 }
 
 /// Returns the retransmission timeout for an attempt, using exponential backoff.
-fn back_off(attempt: u32) -> Nanos {
+fn backoff(attempt: u32) -> Nanos {
     RETRANSMIT.checked_shl(attempt).unwrap_or(RETRANSMIT_MAX).min(RETRANSMIT_MAX)
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{RETRANSMIT_MAX, RETRIES, back_off};
+    use super::{RETRANSMIT_MAX, RETRIES, backoff};
 
     #[test]
-    fn retransmissions_are_tcps() {
-        assert_eq!([0, 1, 2].map(back_off), [200_000_000, 400_000_000, 800_000_000]);
-        assert_eq!(back_off(40), RETRANSMIT_MAX);
-        let minutes = (0..RETRIES).map(back_off).sum::<u64>() / 60_000_000_000;
+    fn retransmission_backoff_matches_tcp() {
+        assert_eq!([0, 1, 2].map(backoff), [200_000_000, 400_000_000, 800_000_000]);
+        assert_eq!(backoff(40), RETRANSMIT_MAX);
+        let minutes = (0..RETRIES).map(backoff).sum::<u64>() / 60_000_000_000;
         assert!((13..=17).contains(&minutes), "{minutes}");
     }
 }

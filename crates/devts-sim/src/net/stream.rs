@@ -23,7 +23,7 @@ impl SimTransport {
     /// Calls `act` with the world's state, or returns an error if the machine has crashed.
     fn act<R>(&self, act: impl FnOnce(&mut State) -> io::Result<R>) -> io::Result<R> {
         let Machine { id, life, shared, .. } = &self.machine;
-        shared.must_be_here("the network was used", Some(*id));
+        shared.check_thread("the network was used", Some(*id));
         shared.with(|state| {
             if !state.lives(*id, *life) {
                 return Err(io::Error::new(io::ErrorKind::NetworkDown, "the simulated machine is down"));
@@ -37,7 +37,8 @@ impl Transport for SimTransport {
     fn listen(&self, address: SocketAddr) -> BoxFuture<io::Result<Box<dyn Listener>>> {
         let this = self.clone();
         Box::pin(async move {
-            let (id, life) = (this.machine.id, this.machine.life);
+            let id = this.machine.id;
+            let life = this.machine.life;
             let address = this.act(|state| state.listen(id, life, address))?;
             Ok(Box::new(SimListener { shared: this.machine.shared, life, address }) as Box<dyn Listener>)
         })
@@ -46,7 +47,8 @@ impl Transport for SimTransport {
     fn connect(&self, address: SocketAddr) -> BoxFuture<io::Result<Box<dyn Stream>>> {
         let this = self.clone();
         Box::pin(async move {
-            let (id, life) = (this.machine.id, this.machine.life);
+            let id = this.machine.id;
+            let life = this.machine.life;
             let dial = this.act(|state| Ok(state.dial(id, life, address)))?;
             let dialling = Dialling { shared: this.machine.shared.clone(), dial };
             let shared = &this.machine.shared;
@@ -150,7 +152,7 @@ impl fmt::Debug for SimStream {
 
 impl AsyncRead for SimStream {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, out: &mut [u8]) -> Poll<io::Result<usize>> {
-        self.shared.must_be_here("a stream was read", None);
+        self.shared.check_thread("a stream was read", None);
         self.shared.with(|state| state.read(self.conn, self.end, out, cx.waker()))
     }
 }
@@ -165,7 +167,7 @@ impl AsyncWrite for SimStream {
         cx: &mut Context<'_>,
         parts: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        self.shared.must_be_here("a stream was written", None);
+        self.shared.check_thread("a stream was written", None);
         self.shared.with(|state| state.write(self.conn, self.end, parts, cx.waker()))
     }
 
@@ -181,6 +183,6 @@ impl AsyncWrite for SimStream {
 
 impl Drop for SimStream {
     fn drop(&mut self) {
-        self.shared.with(|state| state.let_go(self.conn, self.end));
+        self.shared.with(|state| state.close_socket(self.conn, self.end));
     }
 }

@@ -110,7 +110,7 @@ impl fmt::Display for Left {
             links("cut", &self.cut),
             links("slow", &self.slow),
             links("lossy", &self.lossy),
-            nodes("out of time", &self.clocks),
+            nodes("with clock drift", &self.clocks),
             nodes("with a full disk", &self.full),
         ]
         .concat();
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn ended_faults_do_not_remain() {
+    fn only_unrepaired_faults_remain() {
         assert_eq!(left("at 1s cut n1,n2 from n3\nat 2s mend n1 from n3"), "n2 to n3 cut, n3 to n2 cut");
         assert_eq!(
             left("at 1s lose 5% n1 to n2\nat 1s slow n1 to n2 latency 1s\nat 2s mend n1 to n2"),
@@ -137,14 +137,14 @@ mod tests {
         assert_eq!(left("at 1s cut n1 from n2\nat 2s mend n1 to n2"), "n2 to n1 cut");
         assert_eq!(
             left("at 1s clock n1 fast 5 per mille\nat 1s disk full n2"),
-            "n1 out of time, n2 with a full disk"
+            "n1 with clock drift, n2 with a full disk"
         );
         assert_eq!(left("at 1s clock n1 fast 5 per mille\nat 2s clock n1 true"), "nothing");
         assert_eq!(left("at 1s pause n1 for 5s\nat 1s wall n1 +1h\nat 1s reset n1 from n2"), "nothing");
     }
 
     #[test]
-    fn fewer_remaining_faults_are_contained_in_more() {
+    fn is_within_checks_for_a_subset_of_faults() {
         let more = Plan::parse("at 1s kill n1\nat 2s cut n1 from n2", 2).unwrap().left();
         let less = Plan::parse("at 1s kill n1", 2).unwrap().left();
         assert!(less.is_within(&more) && !more.is_within(&less));

@@ -51,7 +51,9 @@ impl fmt::Display for Fault {
             Fault::DiskFull { node, full: true } => write!(f, "disk full {node}"),
             Fault::DiskFull { node, full: false } => write!(f, "disk free {node}"),
             Fault::Flap { from, to, up, down, time } => {
-                let (up, down, time) = (Plain(*up), Plain(*down), Plain(*time));
+                let up = Plain(*up);
+                let down = Plain(*down);
+                let time = Plain(*time);
                 write!(f, "flap {from} from {to} up {up} down {down} for {time}")
             }
         }
@@ -81,7 +83,8 @@ pub(crate) struct Plain(pub(crate) Duration);
 
 impl fmt::Display for Plain {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (seconds, nanos) = (self.0.as_secs(), self.0.subsec_nanos());
+        let seconds = self.0.as_secs();
+        let nanos = self.0.subsec_nanos();
         match (seconds, nanos) {
             (0, 0) => write!(f, "0s"),
             (0, n) if n % 1_000_000 == 0 => write!(f, "{}ms", n / 1_000_000),
@@ -101,7 +104,7 @@ mod tests {
     use crate::plan::words::time;
 
     #[test]
-    fn times_are_printed_plainly() {
+    fn durations_round_trip_through_text() {
         let table = [
             (0, "0s"),
             (1, "1ns"),

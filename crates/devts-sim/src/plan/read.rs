@@ -59,7 +59,7 @@ pub(crate) fn lines(text: &str) -> std::str::Lines<'_> {
 /// Parses `at TIME FAULT`. `cut ring` and `cut chain` expand to several steps.
 pub(crate) fn parse_step(words: &mut Words<'_>, machines: usize) -> Result<Vec<Step>, Reason> {
     words.one_of(&["at"])?;
-    let at = words.time("when it happens, as 10s")?;
+    let at = words.time("a time, such as 10s")?;
     let faults = parse_fault(words, machines)?;
     Ok(faults.into_iter().map(|fault| Step { at, fault }).collect())
 }
@@ -73,7 +73,7 @@ pub(crate) fn parse_fault(words: &mut Words<'_>, machines: usize) -> Result<Vec<
 }
 
 fn fault(words: &mut Words<'_>, machines: usize) -> Result<Vec<Fault>, Reason> {
-    let verb = words.take("what happens, as `cut` or `kill`")?;
+    let verb = words.take("a fault, such as `cut` or `kill`")?;
     let fault = match verb {
         "cut" if words.has("ring") => return several(Fault::ring(machines), machines, 4),
         "cut" if words.has("chain") => return several(Fault::chain(machines), machines, 3),
@@ -124,9 +124,14 @@ fn far_side(words: &mut Words<'_>, a: &Nodes, machines: usize) -> Result<Nodes, 
 fn slow(words: &mut Words<'_>, machines: usize) -> Result<Fault, Reason> {
     let (from, to, both) = sides(words, machines)?;
     words.one_of(&["latency"])?;
-    let latency = words.time("the latency, as 50ms")?;
-    let jitter = if words.has("jitter") { words.time("the jitter, as 10ms")? } else { Default::default() };
-    let rate = if words.has("rate") { Some(words.number("bytes a second", (1, u64::MAX))?) } else { None };
+    let latency = words.time("the latency, such as 50ms")?;
+    let jitter =
+        if words.has("jitter") { words.time("the jitter, such as 10ms")? } else { Default::default() };
+    let rate = if words.has("rate") {
+        Some(words.number("the rate in bytes per second", (1, u64::MAX))?)
+    } else {
+        None
+    };
     if let Some(word) = words.peek() {
         return Err(unknown(word, &["jitter", "rate"]));
     }
@@ -134,7 +139,7 @@ fn slow(words: &mut Words<'_>, machines: usize) -> Result<Fault, Reason> {
 }
 
 fn lose(words: &mut Words<'_>, machines: usize) -> Result<Fault, Reason> {
-    let percent = u8::try_from(words.percent((1, 100))?).expect("the range fits");
+    let percent = u8::try_from(words.percent((1, 100))?).expect("the value was range-checked");
     let (from, to, both) = sides(words, machines)?;
     Ok(Fault::Lose { from, to, both, percent })
 }
@@ -142,15 +147,15 @@ fn lose(words: &mut Words<'_>, machines: usize) -> Result<Fault, Reason> {
 fn pause(words: &mut Words<'_>, machines: usize) -> Result<Fault, Reason> {
     let node = words.node(machines)?;
     words.one_of(&["for"])?;
-    Ok(Fault::pause(node, words.time("how long, as 20s")?))
+    Ok(Fault::pause(node, words.time("a duration, such as 20s")?))
 }
 
 fn starve(words: &mut Words<'_>, machines: usize) -> Result<Fault, Reason> {
     let node = words.node(machines)?;
     words.one_of(&["by"])?;
-    let delay = words.time("the longest delay, as 3s")?;
+    let delay = words.time("the maximum delay, such as 3s")?;
     words.one_of(&["for"])?;
-    Ok(Fault::Starve { node, delay, time: words.time("how long, as 10s")? })
+    Ok(Fault::Starve { node, delay, time: words.time("a duration, such as 10s")? })
 }
 
 fn clock(words: &mut Words<'_>, machines: usize) -> Result<Fault, Reason> {
@@ -160,7 +165,8 @@ fn clock(words: &mut Words<'_>, machines: usize) -> Result<Fault, Reason> {
         return Ok(Fault::ClockRate { node, per_mille: 0 });
     }
     let most = u64::from(MAX_PER_MILLE.unsigned_abs());
-    let by = i32::try_from(words.number("how many per mille", (1, most))?).expect("the range fits");
+    let by = i32::try_from(words.number("the drift in parts per thousand", (1, most))?)
+        .expect("the value was range-checked");
     words.one_of(&["per"])?;
     words.one_of(&["mille"])?;
     Ok(Fault::ClockRate { node, per_mille: if way == "fast" { by } else { -by } })
@@ -168,7 +174,7 @@ fn clock(words: &mut Words<'_>, machines: usize) -> Result<Fault, Reason> {
 
 fn wall(words: &mut Words<'_>, machines: usize) -> Result<Fault, Reason> {
     let node = words.node(machines)?;
-    let word = words.take("how far, as +24h or -24h")?;
+    let word = words.take("an offset, such as +24h or -24h")?;
     let by_ms = jump(word).ok_or_else(|| Reason::NotATime { word: word.to_owned() })?;
     Ok(Fault::WallJump { node, by_ms })
 }
@@ -191,11 +197,11 @@ fn disk(words: &mut Words<'_>, machines: usize) -> Result<Fault, Reason> {
 fn flap(words: &mut Words<'_>, machines: usize) -> Result<Fault, Reason> {
     let (from, to) = two_sides(words, machines)?;
     words.one_of(&["up"])?;
-    let up = words.time("how long it is up, as 20s")?;
+    let up = words.time("the time up, such as 20s")?;
     words.one_of(&["down"])?;
-    let down = words.time("how long it is down, as 20s")?;
+    let down = words.time("the time down, such as 20s")?;
     words.one_of(&["for"])?;
-    Ok(Fault::Flap { from, to, up, down, time: words.time("how long in all, as 10m")? })
+    Ok(Fault::Flap { from, to, up, down, time: words.time("the total duration, such as 10m")? })
 }
 
 #[cfg(test)]
@@ -207,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn each_sentence_is_read_and_printed_the_same() {
+    fn every_kind_of_step_round_trips_through_text() {
         let text = "\
 at 0s cut n1,n2 from n3,n4,n5
 at 250ms cut n1 to n2
@@ -247,7 +253,7 @@ at 1h heal
     }
 
     #[test]
-    fn a_plan_is_read_as_editors_save_it() {
+    fn plan_parser_accepts_bom_crlf_and_upper_case() {
         let plan = Plan::parse("at 1s cut n1 from others\nat 2m heal", 3).unwrap();
         let saved = "\u{feff}At 1S  CUT N1 from OTHERS  # a comment\r\n\r\n\tAT 2M HEAL\r\n";
         assert_eq!(Plan::parse(saved, 3), Ok(plan));
@@ -276,7 +282,7 @@ at 1h heal
                 "line 1: `at 1s cut n1 off n2`: `off` is not known here: it should be one of from, to",
             ),
             ("on 1s heal", "line 1: `on 1s heal`: `on` is not known here: it should be `at`"),
-            ("at 1s", "line 1: `at 1s`: the line ends too early: add what happens, as `cut` or `kill`"),
+            ("at 1s", "line 1: `at 1s`: the line ends too early: add a fault, such as `cut` or `kill`"),
             ("at 1s heal n1", "line 1: `at 1s heal n1`: the line should end before `n1`: remove the rest"),
             (
                 "at 10 heal",

@@ -9,7 +9,7 @@ use crate::fault::{FaultError, LONGEST, MachineId, Nodes};
 
 /// The reason why a line is invalid. Its `Display` output includes a suggested fix.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(missing_docs, reason = "the text of a variant names its fields")]
+#[expect(missing_docs, reason = "the fields are described in the docs of their variants")]
 pub enum Reason {
     /// The line ends too early.
     Missing { what: String },
@@ -53,7 +53,8 @@ impl fmt::Display for Reason {
                 write!(f, "`{word}` is out of range: write a number from {least} to {most}")
             }
             Reason::Backwards { at, before } => {
-                let (at, before) = (Plain(*at), Plain(*before));
+                let at = Plain(*at);
+                let before = Plain(*before);
                 write!(f, "{at} is before {before} in the line above: sort the lines by time")
             }
             Reason::Fault(error) => write!(f, "{error}"),
@@ -139,13 +140,13 @@ impl<'a> Words<'a> {
 
     /// Parses a percentage such as `20%` in the inclusive `range`.
     pub(crate) fn percent(&mut self, range: (u64, u64)) -> Result<u64, Reason> {
-        let word = self.take("how many per cent, as 20%")?;
+        let word = self.take("a percentage, such as 20%")?;
         number(word.strip_suffix('%').unwrap_or("without its sign"), word, range)
     }
 
     /// Parses one machine name.
     pub(crate) fn node(&mut self, machines: usize) -> Result<MachineId, Reason> {
-        node(self.take("a machine, as n1")?, machines)
+        node(self.take("a machine, such as n1")?, machines)
     }
 
     /// Parses a set of machines: `n1`, `n1,n3`, `n2..n5` or `all`.
@@ -155,17 +156,17 @@ impl<'a> Words<'a> {
         }
         let mut ids = Vec::new();
         loop {
-            let word = self.take("machines, as n1,n2")?;
+            let word = self.take("machines, such as n1,n2")?;
             for part in word.split(',').filter(|part| !part.is_empty()) {
                 ids.extend(span(part, machines)?.map(MachineId));
             }
-            let goes_on = word.ends_with(',') || self.peek().is_some_and(|next| next.starts_with(','));
-            if !goes_on {
+            let continues = word.ends_with(',') || self.peek().is_some_and(|next| next.starts_with(','));
+            if !continues {
                 break;
             }
         }
         match ids.is_empty() {
-            true => Err(Reason::Missing { what: "machines, as n1,n2".to_owned() }),
+            true => Err(Reason::Missing { what: "machines, such as n1,n2".to_owned() }),
             false => Ok(ids.into()),
         }
     }
@@ -192,7 +193,8 @@ fn node(word: &str, machines: usize) -> Result<MachineId, Reason> {
 /// Parses `n3` or `n3..n6` into a range of machine indexes.
 fn span(word: &str, machines: usize) -> Result<std::ops::RangeInclusive<usize>, Reason> {
     let (first, last) = word.split_once("..").unwrap_or((word, word));
-    let (first, last) = (node(first, machines)?.0, node(last, machines)?.0);
+    let first = node(first, machines)?.0;
+    let last = node(last, machines)?.0;
     if first <= last { Ok(first..=last) } else { Err(Reason::NotANode { word: word.to_owned() }) }
 }
 
@@ -270,7 +272,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_are_read_exactly() {
+    fn durations_are_parsed_exactly() {
         let ms = Duration::from_millis;
         let good = [
             ("250ms", ms(250)),
@@ -305,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn machines_are_read_in_all_their_forms() {
+    fn machine_lists_and_ranges_are_parsed() {
         let nodes = |text| Words::of(text).nodes(5).map(|nodes| nodes.to_string());
         assert_eq!(nodes("n3,n1"), Ok("n1,n3".to_owned()));
         assert_eq!(nodes("n1, n2 ,n4"), Ok("n1,n2,n4".to_owned()));
@@ -327,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_stay_within_their_range() {
+    fn out_of_range_numbers_are_rejected() {
         assert_eq!(Words::of("20%").percent((1, 100)), Ok(20));
         for bad in ["20", "0%", "101%", "%", "x%"] {
             assert!(Words::of(bad).percent((1, 100)).is_err(), "{bad}");
@@ -337,7 +339,7 @@ mod tests {
     }
 
     #[test]
-    fn each_error_has_advice() {
+    fn parse_errors_suggest_a_fix() {
         let mut words = Words::of("at # now");
         assert!(words.has("at"));
         assert_eq!(words.time("a time").unwrap_err().to_string(), "the line ends too early: add a time");

@@ -12,24 +12,24 @@ pub(super) fn units(plan: &Plan) -> (Vec<Unit>, Unit) {
     let mut taken = vec![false; plan.steps.len()];
     let mut units = Vec::new();
     let mut fixed = Vec::new();
-    for (place, step) in plan.steps.iter().enumerate().filter(|(_, step)| !is_end(&step.fault)) {
-        let end = end_of(plan, place).filter(|&end| !std::mem::replace(&mut taken[end], true));
+    for (index, step) in plan.steps.iter().enumerate().filter(|(_, step)| !is_end(&step.fault)) {
+        let end = end_of(plan, index).filter(|&end| !std::mem::replace(&mut taken[end], true));
         let end = end.map(|end| (end, plan.steps[end].clone()));
-        units.push([Some((place, step.clone())), end].into_iter().flatten().collect());
+        units.push([Some((index, step.clone())), end].into_iter().flatten().collect());
     }
-    for (place, step) in plan.steps.iter().enumerate() {
-        if is_end(&step.fault) && !taken[place] {
-            fixed.push((place, step.clone()));
+    for (index, step) in plan.steps.iter().enumerate() {
+        if is_end(&step.fault) && !taken[index] {
+            fixed.push((index, step.clone()));
         }
     }
     (units, fixed)
 }
 
-/// Returns the index of the step that repairs exactly the fault at `place`, if there is one.
-pub(super) fn end_of(plan: &Plan, place: usize) -> Option<usize> {
-    let begins = &plan.steps[place].fault;
-    let later = plan.steps.iter().enumerate().skip(place + 1);
-    later.filter(|(_, step)| ends(&step.fault, begins)).map(|(place, _)| place).next()
+/// Returns the index of the step that repairs exactly the fault at `index`, if there is one.
+pub(super) fn end_of(plan: &Plan, index: usize) -> Option<usize> {
+    let begins = &plan.steps[index].fault;
+    let later = plan.steps.iter().enumerate().skip(index + 1);
+    later.filter(|(_, step)| ends(&step.fault, begins)).map(|(index, _)| index).next()
 }
 
 fn is_end(fault: &Fault) -> bool {
@@ -67,7 +67,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fault_and_its_end_are_one_unit() {
+    fn fault_and_its_repair_form_one_unit() {
         let plan = "at 1s kill n1\nat 2s cut n1 from n2\nat 3s start n2\nat 4s start n1\nat 5s mend n1 from n2\nat 6s heal";
         let (units, fixed) = units(&Plan::parse(plan, 3).unwrap());
         assert_eq!(text(&units[0]), ["at 1s kill n1", "at 4s start n1"]);
@@ -76,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn one_end_belongs_to_one_beginning() {
+    fn repair_step_is_paired_with_only_one_fault() {
         let (units, fixed) =
             units(&Plan::parse("at 1s kill n1\nat 2s power off n1\nat 3s start n1", 1).unwrap());
         assert_eq!(units.iter().map(Vec::len).collect::<Vec<_>>(), [2, 1]);

@@ -9,14 +9,14 @@ use crate::plan::{Plan, Step};
 /// Durations up to this length are not halved, because that would not make the plan easier to understand.
 const SHORT: Duration = Duration::from_millis(100);
 
-/// Returns variants of the plan in which the step at `place` is simpler, simplest first. The matching repair
+/// Returns variants of the plan in which the step at `index` is simpler, simplest first. The matching repair
 /// step is adjusted too.
-pub(super) fn plans(plan: &Plan, place: usize) -> Vec<Plan> {
-    let step = &plan.steps[place];
-    let end = end_of(plan, place);
+pub(super) fn plans(plan: &Plan, index: usize) -> Vec<Plan> {
+    let step = &plan.steps[index];
+    let end = end_of(plan, index);
     let milder = sides(&step.fault).into_iter().chain(less(&step.fault));
-    let replaced = milder.map(|fault| replace(plan, place, end, fault));
-    sooner(plan, place, end).into_iter().chain(replaced).collect()
+    let replaced = milder.map(|fault| replace(plan, index, end, fault));
+    sooner(plan, index, end).into_iter().chain(replaced).collect()
 }
 
 /// Returns the plan with all step times rounded down to whole seconds.
@@ -26,9 +26,10 @@ pub(super) fn rounded(plan: &Plan) -> Plan {
 }
 
 /// Returns variants in which the fault is repaired immediately, or after half the time.
-fn sooner(plan: &Plan, place: usize, end: Option<usize>) -> Vec<Plan> {
+fn sooner(plan: &Plan, index: usize, end: Option<usize>) -> Vec<Plan> {
     let Some(end) = end else { return Vec::new() };
-    let (begin, over) = (plan.steps[place].at, plan.steps[end].at);
+    let begin = plan.steps[index].at;
+    let over = plan.steps[end].at;
     let moved = |at: Duration| {
         let mut steps = plan.steps.clone();
         let fault = steps.remove(end).fault;
@@ -42,12 +43,12 @@ fn sooner(plan: &Plan, place: usize, end: Option<usize>) -> Vec<Plan> {
     gaps.into_iter().map(|gap| moved(begin + gap)).collect()
 }
 
-fn replace(plan: &Plan, place: usize, end: Option<usize>, fault: Fault) -> Plan {
+fn replace(plan: &Plan, index: usize, end: Option<usize>, fault: Fault) -> Plan {
     let mut plan = plan.clone();
     if let (Some(end), Some((from, to, _))) = (end, fault.link()) {
         plan.steps[end].fault = with_sides(&plan.steps[end].fault, from, to);
     }
-    plan.steps[place].fault = fault;
+    plan.steps[index].fault = fault;
     plan
 }
 
@@ -75,7 +76,8 @@ fn fewer(nodes: &Nodes) -> Vec<Nodes> {
 }
 
 fn with_sides(fault: &Fault, from: &Nodes, to: &Nodes) -> Fault {
-    let (a, b) = (from.clone(), to.clone());
+    let a = from.clone();
+    let b = to.clone();
     let mut fault = fault.clone();
     match &mut fault {
         Fault::Cut { from, to, .. }
@@ -110,7 +112,8 @@ fn less(fault: &Fault) -> Vec<Fault> {
             vec![Fault::WallJump { node: *node, by_ms: by_ms / 2 / grain * grain }]
         }
         Fault::Flap { from, to, up, down, time } if *time > SHORT => {
-            let (from, to) = (from.clone(), to.clone());
+            let from = from.clone();
+            let to = to.clone();
             vec![Fault::Flap { from, to, up: *up, down: *down, time: half(*time) }]
         }
         _ => Vec::new(),
@@ -120,7 +123,8 @@ fn less(fault: &Fault) -> Vec<Fault> {
 fn less_slow(fault: &Fault) -> Vec<Fault> {
     let Fault::Slow { from, to, both, latency, jitter, rate } = fault else { return Vec::new() };
     let slow = |latency, jitter, rate| {
-        let (from, to) = (from.clone(), to.clone());
+        let from = from.clone();
+        let to = to.clone();
         Fault::Slow { from, to, both: *both, latency, jitter, rate }
     };
     let mut milder = Vec::new();
@@ -160,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn each_step_has_milder_forms_that_are_plans() {
+    fn each_kind_of_fault_shrinks_to_weaker_variants() {
         assert_eq!(milder("at 1s pause n1 for 20s"), ["at 1s pause n1 for 10s"]);
         assert_eq!(milder("at 1s lose 40% n1 from n2"), ["at 1s lose 20% n1 from n2"]);
         assert_eq!(milder("at 1s wall n1 -24h"), ["at 1s wall n1 -12h"]);
@@ -185,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn the_end_of_a_fault_changes_with_it() {
+    fn repair_step_is_shrunk_together_with_its_fault() {
         let forms = milder("at 1s cut n1 from n2,n3\nat 5s mend n1 from n2,n3");
         assert_eq!(
             forms,

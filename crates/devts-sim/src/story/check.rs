@@ -135,7 +135,8 @@ pub(super) fn fault_at<T>(line: &Line<T>, reason: Reason) -> StoryError {
     StoryError { line: line.number, text: line.text.clone(), reason }
 }
 
-// ---- times -----------------------------------------------------------------------------------------------------
+// ---- times
+// -----------------------------------------------------------------------------------------------------
 
 /// Checks that all times fall within the scenario, that no time range is empty, and that lines are sorted by
 /// time.
@@ -195,7 +196,7 @@ impl Story {
     }
 
     /// Returns whether any action in the scenario satisfies the predicate.
-    pub(super) fn somebody(&self, does: impl Fn(&Action) -> bool) -> bool {
+    pub(super) fn has_action(&self, does: impl Fn(&Action) -> bool) -> bool {
         self.steps.iter().any(|line| does(&line.is.action))
     }
 }

@@ -71,6 +71,7 @@ fn pair(story: &Story, (a, b): (&Who, &Who), (c, d): (&Who, &Who)) -> bool {
     let both = |one: &Who, other: &Who| -> Vec<usize> {
         (0..story.machines).filter(|id| one.holds(MachineId(*id)) && other.holds(MachineId(*id))).collect()
     };
-    let (first, second) = (both(a, c), both(b, d));
+    let first = both(a, c);
+    let second = both(b, d);
     first.iter().any(|one| second.iter().any(|other| one != other))
 }

@@ -82,28 +82,28 @@ impl fmt::Display for Reason {
             Reason::NoNodes => f.write_str("the number of nodes is missing: add a line such as `nodes 3`"),
             Reason::NoEnd => f.write_str("the duration is missing: add a line such as `lasts 2m`"),
             Reason::NoExpectations => f.write_str(
-                "the story expects nothing: add a line with `by`, `never`, `at most` or `at the end`",
+                "the scenario has no expectations: add a line with `by`, `never`, `at most` or `at the end`",
             ),
             Reason::AfterTheEnd { at, lasts } => {
                 write!(
                     f,
-                    "{at:?} is after the end of the story: use an earlier time, or let it last longer than {lasts:?}"
+                    "{at:?} is after the end of the scenario: use an earlier time, or set `lasts` to more than {lasts:?}"
                 )
             }
             Reason::NoMoment => f.write_str("this time range is empty: its end must be after its start"),
             Reason::NotThere { node: Some(node), at } => {
                 write!(
                     f,
-                    "this cannot be checked, since {node} does not run at {at:?}: start it before, or change the time"
+                    "this cannot be checked, since {node} is not running at {at:?}: start it earlier, or change the time"
                 )
             }
             Reason::NotThere { node: None, at } => write!(
                 f,
-                "this cannot be checked, since no node runs at {at:?}: start one before, or change the time"
+                "this cannot be checked, since no node is running at {at:?}: start one earlier, or change the time"
             ),
             Reason::NothingSaid { verb } => write!(
                 f,
-                "this cannot be checked, since no such node {verb} in this story: add a line for it"
+                "this cannot be checked, since no such node {verb} in this scenario: add a line for it"
             ),
             Reason::Contradiction { with } => {
                 write!(f, "line {with} expects the opposite: remove one of them")

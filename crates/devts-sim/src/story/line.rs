@@ -32,13 +32,13 @@ pub(super) const MAX_NODES: usize = 1000;
 pub(super) fn read(words: &mut Words<'_>, frame: Frame) -> Found<ParsedLine> {
     const HEADS: [&str; 8] = ["nodes", "lasts", "seeds", "set", "at", "every", "by", "never"];
     let parsed = match words.one_of(&HEADS)? {
-        "nodes" => ParsedLine::Nodes(words.number("how many nodes", (1, MAX_NODES as u64))? as usize),
-        "lasts" => ParsedLine::Lasts(above_zero(words, "how long the story lasts, as 2m")?),
-        "seeds" => ParsedLine::Seeds(words.number("how many seeds", (1, 1000))?),
+        "nodes" => ParsedLine::Nodes(words.number("the number of nodes", (1, MAX_NODES as u64))? as usize),
+        "lasts" => ParsedLine::Lasts(above_zero(words, "the duration of the scenario, such as 2m")?),
+        "seeds" => ParsedLine::Seeds(words.number("the number of seeds", (1, 1000))?),
         "set" => ParsedLine::Set(setting(words)?),
         "every" => ParsedLine::Step(every(words, frame)?),
         "by" => {
-            let at = words.time("a time, as 10s")?;
+            let at = words.time("a time, such as 10s")?;
             ParsedLine::Expects(Expectation::By { at, what: condition(words, frame)? })
         }
         "never" => {
@@ -59,7 +59,7 @@ fn at(words: &mut Words<'_>, frame: Frame) -> Found<ParsedLine> {
     if words.has("most") {
         return Ok(ParsedLine::Expects(at_most(words, frame)?));
     }
-    let from = words.time("a time as 10s, `the end` or `most`")?;
+    let from = words.time("a time such as 10s, `the end` or `most`")?;
     Ok(ParsedLine::Step(Step { from, again: None, action: action(words, frame, &[])? }))
 }
 
@@ -69,20 +69,20 @@ fn setting(words: &mut Words<'_>) -> Found<Setting> {
         "history" => Setting::History(bytes(words)?),
         "window" => Setting::Window(bytes(words)?),
         "state" => Setting::State(bytes(words)?),
-        "latency" => Setting::Latency(words.time("a latency, as 20ms")?),
-        "tick" => Setting::Tick(above_zero(words, "a time, as 15ms")?),
-        "members" => Setting::Members(words.number("how many members", (2, MAX_NODES as u64))?),
-        "redial" => Setting::Redial(above_zero(words, "a pause, as 5s")?),
-        _ => Setting::Forget(above_zero(words, "a time, as 1m")?),
+        "latency" => Setting::Latency(words.time("a latency, such as 20ms")?),
+        "tick" => Setting::Tick(above_zero(words, "a time, such as 15ms")?),
+        "members" => Setting::Members(words.number("the number of members", (2, MAX_NODES as u64))?),
+        "redial" => Setting::Redial(above_zero(words, "an interval, such as 5s")?),
+        _ => Setting::Forget(above_zero(words, "a time, such as 1m")?),
     })
 }
 
-// ---- actions ----
+// ---- actions ----------------------------------------------------------------------------------------------
 
 fn every(words: &mut Words<'_>, frame: Frame) -> Found<Step> {
-    let pause = above_zero(words, "a pause, as 100ms")?;
-    let from = if words.has("from") { words.time("a time, as 10s")? } else { Duration::ZERO };
-    let until = if words.has("until") { words.time("a time, as 1m")? } else { frame.lasts };
+    let pause = above_zero(words, "an interval, such as 100ms")?;
+    let from = if words.has("from") { words.time("a time, such as 10s")? } else { Duration::ZERO };
+    let until = if words.has("until") { words.time("a time, such as 1m")? } else { frame.lasts };
     Ok(Step { from, again: Some((pause, until)), action: action(words, frame, &["from", "until"])? })
 }
 
@@ -93,7 +93,7 @@ const VERBS: [&str; 14] = [
 ];
 
 fn action(words: &mut Words<'_>, frame: Frame, before: &[&str]) -> Found<Action> {
-    let what = || Reason::Missing { what: "what happens, as `n1 emits` or `kill n1`".into() };
+    let what = || Reason::Missing { what: "an action, such as `n1 emits` or `kill n1`".into() };
     let word = words.peek().ok_or_else(what)?;
     if FAULTS.contains(&word) {
         return faults(words, frame).map(Action::Faults);
@@ -106,9 +106,10 @@ fn action(words: &mut Words<'_>, frame: Frame, before: &[&str]) -> Found<Action>
         "emit" => Action::Emit { who, much: much(words, &[])? },
         "send" => Action::Send { who, whom: self::who(words, frame)?, much: much(words, &[])? },
         "ask" => {
-            let (whom, much) = (self::who(words, frame)?, much(words, &["within"])?);
+            let whom = self::who(words, frame)?;
+            let much = much(words, &["within"])?;
             words.one_of(&["within"])?;
-            Action::Ask { who, whom, much, within: above_zero(words, "a deadline, as 2s")? }
+            Action::Ask { who, whom, much, within: above_zero(words, "a timeout, such as 2s")? }
         }
         "stop" => words.one_of(&["reading"]).map(|_| Action::StopReading(who))?,
         "read" => words.one_of(&["on"]).map(|_| Action::ReadOn(who))?,
@@ -132,7 +133,8 @@ fn faults(words: &mut Words<'_>, frame: Frame) -> Found<Vec<Fault>> {
 
 /// Parses `[1000 times] [64 KiB]`, stopping at any of the words in `then`.
 fn much(words: &mut Words<'_>, then: &[&str]) -> Found<Much> {
-    let (mut times, mut bytes) = (None, None);
+    let mut times = None;
+    let mut bytes = None;
     while let Some(word) = words.peek().filter(|word| !then.contains(word)) {
         let number = words.number("a number", (0, 1 << 30)).map_err(|_| unknown(word, then))?;
         match words.one_of(&["times", "B", "KiB", "MiB"])? {
@@ -153,7 +155,7 @@ fn join(words: &mut Words<'_>, who: Who, frame: Frame) -> Found<Action> {
 }
 
 fn seeds(words: &mut Words<'_>, frame: Frame) -> Found<Vec<Seed>> {
-    let list = words.take("seeds, as `n1,n2` or `nobody`")?;
+    let list = words.take("seeds, such as `n1,n2` or `nobody`")?;
     let seed = |name| match name {
         "nobody" => Ok(Seed::Nobody),
         name => Words::of(name).node(frame.machines).map(Seed::Node),
@@ -161,12 +163,12 @@ fn seeds(words: &mut Words<'_>, frame: Frame) -> Found<Vec<Seed>> {
     list.split(',').map(seed).collect()
 }
 
-// ---- expectations ----
+// ---- expectations -----------------------------------------------------------------------------------------
 
 /// Parses `[after T] [before T]`.
 fn span(words: &mut Words<'_>, frame: Frame) -> Found<(Duration, Duration)> {
-    let after = if words.has("after") { words.time("a time, as 10s")? } else { Duration::ZERO };
-    let before = if words.has("before") { words.time("a time, as 1m")? } else { frame.lasts };
+    let after = if words.has("after") { words.time("a time, such as 10s")? } else { Duration::ZERO };
+    let before = if words.has("before") { words.time("a time, such as 1m")? } else { frame.lasts };
     Ok((after, before))
 }
 
@@ -212,7 +214,7 @@ fn told(words: &mut Words<'_>, who: Who, frame: Frame) -> Found<Condition> {
 }
 
 fn at_most(words: &mut Words<'_>, frame: Frame) -> Found<Expectation> {
-    let count = words.number("how many view changes", (0, 1_000_000))?;
+    let count = words.number("the number of view changes", (0, 1_000_000))?;
     all_of(words, &["view", "changes", "at"])?;
     let who = who(words, frame)?;
     let (after, before) = span(words, frame)?;
@@ -269,14 +271,15 @@ fn requests(words: &mut Words<'_>, of: Who) -> Found<Expectation> {
     let within = match words.peek() {
         Some(_) => {
             words.one_of(&["within"])?;
-            Some(above_zero(words, "a time, as 500ms")?)
+            Some(above_zero(words, "a time, such as 500ms")?)
         }
         None => None,
     };
     Ok(Expectation::Requests { of, or_told, within })
 }
 
-// ---- values ----------------------------------------------------------------------------------------------------
+// ---- values
+// ----------------------------------------------------------------------------------------------------
 
 /// Returns whether a word looks like the start of a set of nodes.
 fn is_who(word: &str) -> bool {
@@ -314,7 +317,7 @@ fn above_zero(words: &mut Words<'_>, what: &str) -> Found<Duration> {
 }
 
 fn bytes(words: &mut Words<'_>) -> Found<u64> {
-    let number = words.number("a length, as 64 KiB", (0, 1 << 30))?;
+    let number = words.number("a size, such as 64 KiB", (0, 1 << 30))?;
     Ok(number.saturating_mul(factor(words.one_of(&["B", "KiB", "MiB"])?)))
 }
 

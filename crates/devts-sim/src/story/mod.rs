@@ -11,7 +11,8 @@
 //! at the end every event was handled once by everybody
 //! ```
 //!
-//! Each line is a [`Setting`], a [`Step`] or an [`Expectation`]. Faults, times and machines are written as in a [`Plan`](crate::Plan).
+//! Each line is a [`Setting`], a [`Step`] or an [`Expectation`]. Faults, times and machines are written as in
+//! a [`Plan`](crate::Plan).
 
 mod check;
 mod contradict;

@@ -93,7 +93,7 @@ pub struct Step {
 /// An action in a scenario.
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
-#[expect(missing_docs, reason = "the text of a variant names its fields")]
+#[expect(missing_docs, reason = "the fields are described in the docs of their variants")]
 pub enum Action {
     /// Injects or repairs faults.
     Faults(Vec<Fault>),
@@ -140,7 +140,7 @@ pub struct Much {
 /// An expectation of a scenario.
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
-#[expect(missing_docs, reason = "the text of a variant names its fields")]
+#[expect(missing_docs, reason = "the fields are described in the docs of their variants")]
 pub enum Expectation {
     /// A condition holds at the given time. An expected error or gap must have occurred by then.
     By { at: Duration, what: Condition },
@@ -182,7 +182,7 @@ pub enum Expectation {
 /// A condition that can be checked at any time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-#[expect(missing_docs, reason = "the text of a variant names its fields")]
+#[expect(missing_docs, reason = "the fields are described in the docs of their variants")]
 pub enum Condition {
     /// The nodes `who` see the members `whom` in the state `how`.
     Sees { who: Who, whom: Who, how: Seen },

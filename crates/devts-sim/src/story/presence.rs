@@ -58,7 +58,7 @@ impl Presence {
 
     /// Checks that an expectation refers only to nodes and traffic that exist.
     pub(super) fn check(&self, story: &Story, expectation: &Expectation) -> Result<(), Reason> {
-        let has_traffic = |verb, does: &dyn Fn(&Action) -> bool| match story.somebody(does) {
+        let has_traffic = |verb, does: &dyn Fn(&Action) -> bool| match story.has_action(does) {
             true => Ok(()),
             false => Err(Reason::NothingSaid { verb }),
         };

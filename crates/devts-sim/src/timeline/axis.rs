@@ -41,7 +41,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ticks_are_neither_few_nor_many() {
+    fn axis_has_between_3_and_14_ticks() {
         let mut until = 4_000_000;
         while until < 40_000 * SECOND {
             let ticks = ticks(until);
@@ -52,7 +52,7 @@ mod tests {
     }
 
     #[test]
-    fn long_runs_count_minutes() {
+    fn long_runs_are_labelled_in_minutes() {
         assert_eq!(ticks(60 * SECOND).last().unwrap().1, "60");
         assert_eq!(ticks(300 * SECOND).last().unwrap().1, "5:00");
         assert_eq!(seconds(61_500_400_000), "61.5 s");

@@ -90,15 +90,16 @@ pub(super) fn picture(facts: &Facts, faults: &Faults, title: &str, subtitle: &st
 }
 
 fn heading(svg: &mut Svg, title: &str, subtitle: &str) {
-    let room = WIDTH - 2.0 * MARGIN;
-    svg.text("bold", [MARGIN, 25.0], 17.0, &shortened(title, 17.0 * BOLD, room));
+    let available = WIDTH - 2.0 * MARGIN;
+    svg.text("bold", [MARGIN, 25.0], 17.0, &shortened(title, 17.0 * BOLD, available));
     if !subtitle.is_empty() {
-        svg.text("muted", [MARGIN, 44.0], 12.0, &shortened(subtitle, 12.0, room));
+        svg.text("muted", [MARGIN, 44.0], 12.0, &shortened(subtitle, 12.0, available));
     }
 }
 
 fn grid(svg: &mut Svg, layout: &Layout, until: u64) {
-    let (top, bottom) = (layout.top, layout.bottom());
+    let top = layout.top;
+    let bottom = layout.bottom();
     for (at, text) in axis::ticks(until) {
         let x = layout.x(at);
         svg.path("grid", &glyph::stroke(x, top, bottom - top), "");
@@ -135,7 +136,7 @@ fn failure(svg: &mut Svg, picture: &Picture<'_>, why: &[String], top: f64) {
 fn wrapped(text: &str) -> Vec<String> {
     let mut lines: Vec<String> = vec![String::new()];
     for word in text.split_whitespace() {
-        let line = lines.last_mut().expect("there is a line from the start on");
+        let line = lines.last_mut().expect("`lines` starts with one element");
         if !line.is_empty() && line.chars().count() + word.chars().count() >= FAILURE_WIDTH {
             lines.push(word.to_string());
         } else {
@@ -146,7 +147,7 @@ fn wrapped(text: &str) -> Vec<String> {
     }
     if lines.len() > FAILURE_LINES {
         lines.truncate(FAILURE_LINES);
-        lines.last_mut().expect("some are left").push_str(" …");
+        lines.last_mut().expect("`FAILURE_LINES` is nonzero").push_str(" …");
     }
     lines.iter().map(|line| shortened(line, 1.0, FAILURE_WIDTH as f64 * 0.6 + 0.1)).collect()
 }

@@ -31,7 +31,7 @@ pub(super) struct Lane {
     /// The time of the machine's first trace line.
     pub(super) first: Option<u64>,
     /// The times at which the machine's node joined (`true`) or stopped (`false`).
-    pub(super) turns: Vec<(u64, bool)>,
+    pub(super) transitions: Vec<(u64, bool)>,
     pub(super) emitted: Density,
     pub(super) handled: Density,
     pub(super) traffic: Density,
@@ -174,8 +174,8 @@ impl Facts {
             What::Gap { origin, first, last, .. } => {
                 self.gaps.push(Gap { at, lane, origin: origin.into(), first, last });
             }
-            What::Joined { .. } => here.turns.push((at, true)),
-            What::Stopped { .. } => here.turns.push((at, false)),
+            What::Joined { .. } => here.transitions.push((at, true)),
+            What::Stopped { .. } => here.transitions.push((at, false)),
             What::Member { about, change, .. } => {
                 self.views.push(View { at, lane, about: about.into(), change });
             }
@@ -186,7 +186,7 @@ impl Facts {
 
     /// Returns the name of a machine.
     pub(super) fn name(&self, lane: usize) -> &str {
-        self.lanes.get(lane).map_or("somebody", |lane| &lane.name)
+        self.lanes.get(lane).map_or("an unknown node", |lane| &lane.name)
     }
 
     /// Formats a list of machine names, truncated after twelve.

@@ -35,7 +35,8 @@ pub(super) fn diamond(x: f64, y: f64, r: f64) -> String {
 
 /// Returns a circle.
 pub(super) fn dot(x: f64, y: f64, r: f64) -> String {
-    let (r1, d) = (N(r), N(2.0 * r));
+    let r1 = N(r);
+    let d = N(2.0 * r);
     format!("M{} {}a{r1} {r1} 0 1 0 {d} 0a{r1} {r1} 0 1 0-{d} 0z", N(x - r), N(y))
 }
 

@@ -40,8 +40,8 @@ impl Layout {
     }
 
     /// Returns the left edge of a column, given the total number of columns.
-    pub(super) fn column(&self, column: usize, of: usize) -> f64 {
-        self.left + (self.right - self.left) * column as f64 / of as f64
+    pub(super) fn column(&self, column: usize, columns: usize) -> f64 {
+        self.left + (self.right - self.left) * column as f64 / columns as f64
     }
 
     pub(super) fn bottom(&self) -> f64 {

@@ -31,11 +31,11 @@ fn shade(x: f64, y: f64) -> String {
 pub(super) fn entries(picture: &Picture<'_>) -> Vec<Entry> {
     let mut entries = vec![entry("bar", "alive", shade)];
     if picture.facts.lanes.iter().any(|lane| lane.traffic.peak() > 0) {
-        entries.push(entry("load", "tasks run and writes", profile));
+        entries.push(entry("load", "polls and writes", profile));
     }
     events(&mut entries, picture);
     views(&mut entries, picture);
-    turns(&mut entries, picture);
+    transitions(&mut entries, picture);
     for (kind, class, text) in shades::KINDS {
         if picture.faults.spans.iter().any(|span| span.kind == kind) {
             entries.push(entry(class, text, shade));
@@ -44,7 +44,7 @@ pub(super) fn entries(picture: &Picture<'_>) -> Vec<Entry> {
     if picture.faults.spans.iter().any(|span| !span.others.is_empty()) {
         entries.push(entry(
             "link",
-            "the two sides of a faulty link (cross: cut; arrow: this direction only)",
+            "sides of a network fault (cross: partition; arrow: one direction only)",
             link,
         ));
     }
@@ -66,10 +66,10 @@ fn profile(x: f64, y: f64) -> String {
 
 fn events(entries: &mut Vec<Entry>, picture: &Picture<'_>) {
     let facts = picture.facts;
-    let any = |of: fn(&Lane) -> &Density| facts.lanes.iter().any(|lane| of(lane).peak() > 0);
+    let any = |select: fn(&Lane) -> &Density| facts.lanes.iter().any(|lane| select(lane).peak() > 0);
     let column = axis::seconds(facts.column_time());
-    let many = |of: fn(&Lane) -> &Density, verb: &str| {
-        format!("events {verb} (full height: {} or more in {column})", rows::full(facts, of))
+    let many = |select: fn(&Lane) -> &Density, verb: &str| {
+        format!("events {verb} (full height: {} or more in {column})", rows::full(facts, select))
     };
     if any(|lane| &lane.handled) {
         entries.push(match facts.handled.get() {
@@ -100,17 +100,19 @@ fn views(entries: &mut Vec<Entry>, picture: &Picture<'_>) {
     }
 }
 
-fn turns(entries: &mut Vec<Entry>, picture: &Picture<'_>) {
-    for (turn, class, verb) in marks::KINDS_OF_TURNS {
-        if picture.lives.iter().any(|lives| lives.turns.iter().any(|happened| happened.1 == turn)) {
-            entries.push(entry(class, verb, move |x, y| marks::turn_shape(turn, x, y, 5.0)));
+fn transitions(entries: &mut Vec<Entry>, picture: &Picture<'_>) {
+    for (transition, class, verb) in marks::TRANSITION_STYLES {
+        if picture.lives.iter().any(|lives| lives.transitions.iter().any(|happened| happened.1 == transition))
+        {
+            entries.push(entry(class, verb, move |x, y| marks::transition_shape(transition, x, y, 5.0)));
         }
     }
 }
 
 /// Returns the position of each entry, relative to the top-left corner of the legend.
 fn places(entries: &[Entry]) -> Vec<[f64; 2]> {
-    let (mut x, mut y) = (MARGIN, 0.0);
+    let mut x = MARGIN;
+    let mut y = 0.0;
     let place = |entry: &Entry| {
         let width = SYMBOL + 6.0 + text_width(&entry.text, SMALL);
         if x + width > WIDTH - MARGIN && x > MARGIN {

@@ -1,27 +1,27 @@
 //! Computes when each machine was up, from its trace lines and its faults.
 
 use super::facts::Lane;
-use super::spans::{Faults, Turn};
+use super::spans::{Faults, Transition};
 
 /// The uptime of one machine.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Lives {
     /// The start and end time of each incarnation.
     pub(super) alive: Vec<(u64, u64)>,
-    pub(super) turns: Vec<(u64, Turn)>,
+    pub(super) transitions: Vec<(u64, Transition)>,
 }
 
 /// Computes the uptime of the machine with index `number`.
 pub(super) fn of(number: usize, lane: &Lane, faults: &Faults, until: u64) -> Lives {
-    let turns = turns(number, lane, faults);
+    let transitions = transitions(number, lane, faults);
     let mut lives = Lives::default();
     // The first incarnation starts at the machine's first trace line, even if that line records a stop.
-    let mut since = lane.first.or(turns.first().map(|turn| turn.0));
-    for (at, turn) in turns {
+    let mut since = lane.first.or(transitions.first().map(|transition| transition.0));
+    for (at, transition) in transitions {
         let before = since;
-        match turn {
-            Turn::Started if since.is_none() => since = Some(at),
-            Turn::Started => {}
+        match transition {
+            Transition::Started if since.is_none() => since = Some(at),
+            Transition::Started => {}
             _ => {
                 if let Some(from) = since.take() {
                     lives.alive.push((from.min(at), at));
@@ -29,21 +29,26 @@ pub(super) fn of(number: usize, lane: &Lane, faults: &Faults, until: u64) -> Liv
             }
         }
         if before.is_some() != since.is_some() {
-            lives.turns.push((at, turn));
+            lives.transitions.push((at, transition));
         }
     }
     lives.alive.extend(since.map(|from| (from, until.max(from))));
     lives
 }
 
-fn turns(number: usize, lane: &Lane, faults: &Faults) -> Vec<(u64, Turn)> {
+fn transitions(number: usize, lane: &Lane, faults: &Faults) -> Vec<(u64, Transition)> {
     let here = faults.moments.iter().filter(|moment| moment.lanes.contains(&number));
-    let done_to_it = here.filter_map(|moment| Some((moment.at, moment.turn?)));
-    let own = lane.turns.iter().map(|&(at, up)| (at, if up { Turn::Started } else { Turn::Stopped }));
-    let mut turns: Vec<_> = done_to_it.chain(own).collect();
+    let from_faults = here.filter_map(|moment| Some((moment.at, moment.transition?)));
+    let from_trace = lane
+        .transitions
+        .iter()
+        .map(|&(at, up)| (at, if up { Transition::Started } else { Transition::Stopped }));
+    let mut transitions: Vec<_> = from_faults.chain(from_trace).collect();
     // At equal times, order a kill before the stop that it causes, and a start after both.
-    turns.sort_by_key(|&(at, turn)| (at, turn == Turn::Started, turn == Turn::Stopped));
-    turns
+    transitions.sort_by_key(|&(at, transition)| {
+        (at, transition == Transition::Started, transition == Transition::Stopped)
+    });
+    transitions
 }
 
 #[cfg(test)]
@@ -51,37 +56,41 @@ mod tests {
     use super::super::spans::Moment;
     use super::*;
 
-    fn of_lane(first: Option<u64>, turns: &[(u64, bool)], done: &[(u64, Turn)]) -> Lives {
-        let lane = Lane { first, turns: turns.to_vec(), ..Lane::default() };
-        let moment =
-            |&(at, turn): &(u64, Turn)| Moment { at, turn: Some(turn), lanes: vec![3], text: String::new() };
+    fn of_lane(first: Option<u64>, transitions: &[(u64, bool)], done: &[(u64, Transition)]) -> Lives {
+        let lane = Lane { first, transitions: transitions.to_vec(), ..Lane::default() };
+        let moment = |&(at, transition): &(u64, Transition)| Moment {
+            at,
+            transition: Some(transition),
+            lanes: vec![3],
+            text: String::new(),
+        };
         let faults = Faults { moments: done.iter().map(moment).collect(), ..Faults::default() };
-        assert_eq!(of(4, &Lane::default(), &faults, 100), Lives::default(), "another lane has no part in it");
+        assert_eq!(of(4, &Lane::default(), &faults, 100), Lives::default(), "other machines are unaffected");
         of(3, &lane, &faults, 100)
     }
 
     #[test]
-    fn it_lives_from_the_first_sign_to_the_end() {
+    fn machine_is_up_from_its_first_trace_line() {
         assert_eq!(of_lane(None, &[], &[]), Lives::default());
         let lives = of_lane(Some(2), &[(5, true)], &[]);
-        assert_eq!(lives, Lives { alive: vec![(2, 100)], turns: vec![] });
+        assert_eq!(lives, Lives { alive: vec![(2, 100)], transitions: vec![] });
     }
 
     #[test]
-    fn a_repeated_kill_ends_a_life_once() {
+    fn kill_and_the_resulting_stop_are_shown_once() {
         let lives = of_lane(
             Some(0),
             &[(1, true), (10, false), (21, true)],
-            &[(10, Turn::Killed), (20, Turn::Started)],
+            &[(10, Transition::Killed), (20, Transition::Started)],
         );
         assert_eq!(lives.alive, [(0, 10), (20, 100)]);
-        assert_eq!(lives.turns, [(10, Turn::Killed), (20, Turn::Started)]);
+        assert_eq!(lives.transitions, [(10, Transition::Killed), (20, Transition::Started)]);
     }
 
     #[test]
-    fn a_node_that_ends_by_itself_stopped() {
-        let lives = of_lane(Some(0), &[(10, false), (30, true)], &[(20, Turn::PowerOff)]);
+    fn node_that_exits_on_its_own_is_shown_as_stopped() {
+        let lives = of_lane(Some(0), &[(10, false), (30, true)], &[(20, Transition::PowerOff)]);
         assert_eq!(lives.alive, [(0, 10), (30, 100)]);
-        assert_eq!(lives.turns, [(10, Turn::Stopped), (30, Turn::Started)]);
+        assert_eq!(lives.transitions, [(10, Transition::Stopped), (30, Transition::Started)]);
     }
 }

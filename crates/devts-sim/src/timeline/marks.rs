@@ -7,7 +7,7 @@ use super::axis::seconds;
 use super::draw::Picture;
 use super::facts::{Emitted, Gap, Handled, Note, View};
 use super::glyph;
-use super::spans::Turn;
+use super::spans::Transition;
 use super::svg::Svg;
 use crate::trace::Change;
 
@@ -15,7 +15,7 @@ use crate::trace::Change;
 const VIEWS: usize = 1000;
 const GAPS: usize = 250;
 const NOTES: usize = 150;
-const TURNS: usize = 200;
+const TRANSITIONS: usize = 200;
 /// The maximum number of marks of one kind.
 const MAX_MARKS: usize = 6000;
 /// The minimum distance between two marks, in pixels.
@@ -27,7 +27,7 @@ pub(super) fn draw(svg: &mut Svg, picture: &Picture<'_>) {
     gaps(svg, picture);
     views(svg, picture);
     notes(svg, picture);
-    turns(svg, picture);
+    transitions(svg, picture);
 }
 
 /// A mark for one or more items that are close together.
@@ -82,11 +82,12 @@ fn handled(svg: &mut Svg, picture: &Picture<'_>) {
     let radius = layout.radius(0.09, 1.4, 3.2);
     for Handled { at, lane, origin, first, last } in facts.handled.get().unwrap_or_default() {
         let dot = glyph::dot(layout.x(*at), layout.on_bar(*lane, 0.58), radius);
-        let (name, origin) = (facts.name(*lane), facts.name(*origin));
+        let name = facts.name(*lane);
+        let origin = facts.name(*origin);
         svg.path(
             "handled",
             &dot,
-            &format!("{}: {name} handled {} of {origin}", seconds(*at), row(*first, *last)),
+            &format!("{}: {name} handled {} from {origin}", seconds(*at), row(*first, *last)),
         );
     }
 }
@@ -105,7 +106,7 @@ fn gaps(svg: &mut Svg, picture: &Picture<'_>) {
     scatter(svg, &facts.gaps, key, GAPS, |gaps| {
         let Gap { at, lane, .. } = *gaps[0];
         let shape = glyph::stroke(layout.x(at), layout.on_bar(lane, 0.36), 0.6 * layout.bar());
-        let tooltip = |gap: &&Gap| format!("{} of {}", row(gap.first, gap.last), facts.name(gap.origin));
+        let tooltip = |gap: &&Gap| format!("{} from {}", row(gap.first, gap.last), facts.name(gap.origin));
         let tip =
             format!("{}: {} missed {}", seconds(at), facts.name(lane), listed(gaps.iter().map(tooltip)));
         Mark { class: "gap", shape, tip }
@@ -163,42 +164,47 @@ fn notes(svg: &mut Svg, picture: &Picture<'_>) {
     });
 }
 
-fn turns(svg: &mut Svg, picture: &Picture<'_>) {
+fn transitions(svg: &mut Svg, picture: &Picture<'_>) {
     let Picture { facts, layout, lives, .. } = picture;
     let each = lives.iter().enumerate();
-    let turns: Vec<(usize, u64, Turn)> =
-        each.flat_map(|(lane, lives)| lives.turns.iter().map(move |&(at, turn)| (lane, at, turn))).collect();
+    let transitions: Vec<(usize, u64, Transition)> = each
+        .flat_map(|(lane, lives)| {
+            lives.transitions.iter().map(move |&(at, transition)| (lane, at, transition))
+        })
+        .collect();
     let radius = layout.radius(0.2, 3.0, 7.0);
-    let key = |(lane, at, turn): &(usize, u64, Turn)| ((*turn, *lane), layout.x(*at));
-    scatter(svg, &turns, key, TURNS, |turns| {
-        let (lane, at, turn) = *turns[0];
-        let times = match turns.len() {
+    let key = |(lane, at, transition): &(usize, u64, Transition)| ((*transition, *lane), layout.x(*at));
+    scatter(svg, &transitions, key, TRANSITIONS, |transitions| {
+        let (lane, at, transition) = *transitions[0];
+        let times = match transitions.len() {
             1 => String::new(),
-            many => format!(", and {} times more soon after", many - 1),
+            many => format!(" ({} more times shortly after)", many - 1),
         };
-        let (_, class, verb) =
-            KINDS_OF_TURNS.into_iter().find(|(known, ..)| *known == turn).expect("the table has all turns");
+        let (_, class, verb) = TRANSITION_STYLES
+            .into_iter()
+            .find(|(known, ..)| *known == transition)
+            .expect("the table lists every variant");
         let tip = format!("{}: {} {verb}{times}", seconds(at), facts.name(lane));
-        let shape = turn_shape(turn, layout.x(at), layout.middle(lane), radius);
+        let shape = transition_shape(transition, layout.x(at), layout.middle(lane), radius);
         Mark { class, shape, tip }
     });
 }
 
 /// The CSS class and label of each kind of start and stop, in legend order.
-pub(super) const KINDS_OF_TURNS: [(Turn, &str, &str); 4] = [
-    (Turn::Killed, "killed", "was killed"),
-    (Turn::PowerOff, "off", "lost its power"),
-    (Turn::Stopped, "stopped", "stopped"),
-    (Turn::Started, "started", "started again"),
+pub(super) const TRANSITION_STYLES: [(Transition, &str, &str); 4] = [
+    (Transition::Killed, "killed", "was killed"),
+    (Transition::PowerOff, "off", "lost power"),
+    (Transition::Stopped, "stopped", "stopped"),
+    (Transition::Started, "started", "restarted"),
 ];
 
 /// Returns the symbol for a start or stop.
-pub(super) fn turn_shape(turn: Turn, x: f64, y: f64, radius: f64) -> String {
-    match turn {
-        Turn::Stopped => glyph::square(x, y, 0.7 * radius),
-        Turn::PowerOff => glyph::square(x, y, 0.8 * radius),
-        Turn::Killed => glyph::cross(x, y, radius),
-        Turn::Started => glyph::right(x, y, radius),
+pub(super) fn transition_shape(transition: Transition, x: f64, y: f64, radius: f64) -> String {
+    match transition {
+        Transition::Stopped => glyph::square(x, y, 0.7 * radius),
+        Transition::PowerOff => glyph::square(x, y, 0.8 * radius),
+        Transition::Killed => glyph::cross(x, y, radius),
+        Transition::Started => glyph::right(x, y, radius),
     }
 }
 

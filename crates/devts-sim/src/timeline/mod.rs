@@ -56,7 +56,7 @@ pub struct Timeline {
     facts: Facts,
     title: String,
     subtitle: String,
-    given: Option<Faults>,
+    explicit_faults: Option<Faults>,
     spans: Vec<Span>,
 }
 
@@ -75,7 +75,13 @@ impl Timeline {
         let names = names.iter().map(|name| name.as_ref().to_string()).collect();
         let mut facts = Facts::new(names, nanos(until));
         lines.into_iter().for_each(|line| facts.see(line));
-        Timeline { facts, title: title.into(), subtitle: subtitle.into(), given: None, spans: Vec::new() }
+        Timeline {
+            facts,
+            title: title.into(),
+            subtitle: subtitle.into(),
+            explicit_faults: None,
+            spans: Vec::new(),
+        }
     }
 
     /// Shows the faults of `plan` instead of those in the trace. The plan's times are measured from the start
@@ -94,7 +100,7 @@ impl Timeline {
     pub fn faults(&mut self, plan: &Plan) {
         let mut reader = Reader::new(self.facts.until);
         plan.steps.iter().for_each(|step| reader.fault(nanos(step.at), &step.fault));
-        self.given = Some(reader.finish());
+        self.explicit_faults = Some(reader.finish());
     }
 
     /// Adds a shaded, labelled time range over the machines with the indexes `lanes`.
@@ -124,7 +130,7 @@ impl Timeline {
 
     /// Renders the timeline as an SVG document.
     pub fn to_svg(&self) -> String {
-        let mut faults = self.given.clone().unwrap_or_else(|| self.faults_of_lines());
+        let mut faults = self.explicit_faults.clone().unwrap_or_else(|| self.faults_of_lines());
         faults.spans.extend(self.spans.iter().cloned());
         draw::picture(&self.facts, &faults, &self.title, &self.subtitle)
     }

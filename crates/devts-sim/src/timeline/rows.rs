@@ -37,8 +37,8 @@ pub(super) fn densities(svg: &mut Svg, picture: &Picture<'_>) {
 /// Returns the count that corresponds to the full height of a histogram, on all rows.
 ///
 /// This is the 98th percentile rather than the maximum, so that a few bursts do not flatten the rest.
-pub(super) fn full(facts: &Facts, of: fn(&Lane) -> &Density) -> u32 {
-    let columns = facts.lanes.iter().flat_map(|lane| of(lane).columns().iter().copied());
+pub(super) fn full(facts: &Facts, select: fn(&Lane) -> &Density) -> u32 {
+    let columns = facts.lanes.iter().flat_map(|lane| select(lane).columns().iter().copied());
     let mut counts: Vec<u32> = columns.filter(|&count| count > 0).collect();
     let place = counts.len() * 98 / 100;
     match counts.is_empty() {
@@ -56,12 +56,14 @@ fn label(svg: &mut Svg, layout: &Layout, row: usize, name: &str) {
 fn bar(svg: &mut Svg, picture: &Picture<'_>, row: usize) {
     let Picture { facts, layout, .. } = picture;
     let lives = &picture.lives[row];
-    let (y, height) = (layout.bar_top(row), layout.bar());
+    let y = layout.bar_top(row);
+    let height = layout.bar();
     let mut alive = String::new();
     let mut dead = String::new();
     let mut end = layout.left;
     for &(from, to) in &lives.alive {
-        let (x0, x1) = (layout.x(from), layout.x(to));
+        let x0 = layout.x(from);
+        let x1 = layout.x(to);
         gap(&mut dead, layout, row, end, x0);
         alive.push_str(&glyph::area([x0, y, (x1 - x0).max(0.5).min(layout.right - x0), height]));
         end = x1;
@@ -79,7 +81,8 @@ fn bar(svg: &mut Svg, picture: &Picture<'_>, row: usize) {
 
 fn gap(path: &mut String, layout: &Layout, row: usize, from: f64, to: f64) {
     if to > from {
-        write!(path, "M{} {}H{}", N(from), N(layout.middle(row)), N(to)).expect("a string takes all");
+        write!(path, "M{} {}H{}", N(from), N(layout.middle(row)), N(to))
+            .expect("writing to a string cannot fail");
     }
 }
 
@@ -95,16 +98,17 @@ fn density(
     svg: &mut Svg,
     picture: &Picture<'_>,
     class: &str,
-    of: fn(&Lane) -> &Density,
+    select: fn(&Lane) -> &Density,
     [base, height]: [f64; 2],
 ) {
     let Picture { facts, layout, .. } = picture;
-    let full = full(facts, of);
+    let full = full(facts, select);
     let column = seconds(facts.column_time());
     for (row, lane) in facts.lanes.iter().enumerate() {
-        let (total, peak) = (of(lane).total(), of(lane).peak());
+        let total = select(lane).total();
+        let peak = select(lane).peak();
         let tip = format!("{} {class} {total} events, at most {peak} in {column}", lane.name);
-        svg.path(class, &profile(layout, of(lane), full, [layout.on_bar(row, base), height]), &tip);
+        svg.path(class, &profile(layout, select(lane), full, [layout.on_bar(row, base), height]), &tip);
     }
 }
 
@@ -124,9 +128,11 @@ fn profile(layout: &Layout, density: &Density, full: u32, [base, share]: [f64; 2
 /// Returns the outline of a histogram whose column heights are given in half pixels.
 fn outline(layout: &Layout, base: f64, heights: &[i64]) -> String {
     let mut path = String::new();
-    let (mut column, mut before) = (0, 0);
+    let mut column = 0;
+    let mut before = 0;
     for run in heights.chunk_by(|a, b| a == b) {
-        let (x, y) = (N(layout.column(column, heights.len())), N(base - run[0] as f64 / 2.0));
+        let x = N(layout.column(column, heights.len()));
+        let y = N(base - run[0] as f64 / 2.0);
         column += run.len();
         let next = N(layout.column(column, heights.len()));
         match (before, run[0]) {
@@ -135,11 +141,11 @@ fn outline(layout: &Layout, base: f64, heights: &[i64]) -> String {
             (0, _) => write!(path, "M{x} {}V{y}H{next}", N(base)),
             _ => write!(path, "V{y}H{next}"),
         }
-        .expect("a string takes all");
+        .expect("writing to a string cannot fail");
         before = run[0];
     }
     if before > 0 {
-        write!(path, "V{}z", N(base)).expect("a string takes all");
+        write!(path, "V{}z", N(base)).expect("writing to a string cannot fail");
     }
     path
 }

@@ -13,7 +13,7 @@ use super::track::ranges;
 
 /// The maximum number of shaded areas with individual tooltips. The remaining areas are merged into one path
 /// per kind.
-const TOLD: usize = 100;
+const MAX_TOOLTIPS: usize = 100;
 /// The maximum number of areas in a merged path.
 const SHARED: usize = 1_000;
 /// The maximum number of connecting lines.
@@ -39,7 +39,7 @@ pub(super) fn draw(svg: &mut Svg, picture: &Picture<'_>) {
         shades.entry((span.from, span.to, span.kind)).or_default().push(span);
     }
     let shades: Vec<Shade> = shades.values().map(|spans| Shade::new(layout, spans)).collect();
-    let (tooltip, rest) = shades.split_at(shades.len().min(TOLD));
+    let (tooltip, rest) = shades.split_at(shades.len().min(MAX_TOOLTIPS));
     for shade in tooltip {
         svg.path(class(shade.kind), &shade.path(layout, &shade.near), &shade.tip);
         svg.path(&format!("{} far", class(shade.kind)), &shade.path(layout, &shade.far), &shade.tip);
@@ -88,7 +88,8 @@ fn sides(span: &Span) -> (&[usize], &[usize]) {
 pub(super) fn links(svg: &mut Svg, picture: &Picture<'_>) {
     let layout = &picture.layout;
     let between = picture.faults.spans.iter().filter(|span| !span.others.is_empty());
-    let (mut begin, mut abreast) = (f64::MIN, 0);
+    let mut begin = f64::MIN;
+    let mut abreast = 0;
     for span in between.take(LINKS) {
         let x = layout.x(span.from);
         (begin, abreast) = if x - begin < APART { (begin, abreast + 1) } else { (x, 0) };
@@ -105,7 +106,8 @@ fn link(svg: &mut Svg, layout: &Layout, span: &Span, x: f64) {
     let (Some(first), Some(last)) = (all().min(), all().max()) else { return };
     let radius = layout.radius(0.08, 1.8, 3.5);
     let tip = format!("{} to {}: {}", seconds(span.from), seconds(span.to), ranges(&span.text));
-    let (top, bottom) = (layout.middle(first), layout.middle(last));
+    let top = layout.middle(first);
+    let bottom = layout.middle(last);
     svg.path("link", &glyph::stroke(x, top, bottom - top), &tip);
     let marks = |rows: &[usize], shape: fn(f64, f64, f64) -> String| -> String {
         rows.iter().map(|&row| shape(x, layout.middle(row), radius)).collect()
@@ -126,18 +128,18 @@ fn crossing(layout: &Layout, near: &[usize], far: &[usize]) -> f64 {
 
 /// The CSS class and legend label of each kind of fault, in legend order.
 pub(super) const KINDS: [(SpanKind, &str, &str); 9] = [
-    (SpanKind::Cut, "cut", "cut off (paler: other side)"),
+    (SpanKind::Cut, "cut", "partition (pale: far side)"),
     (SpanKind::Flapping, "flap", "flapping link"),
     (SpanKind::Slow, "slow", "slow link"),
     (SpanKind::Lossy, "lossy", "lossy link"),
     (SpanKind::Paused, "paused", "paused"),
-    (SpanKind::Starved, "starved", "overloaded processor"),
-    (SpanKind::Clock, "clock", "clock rate wrong"),
+    (SpanKind::Starved, "starved", "CPU starvation"),
+    (SpanKind::Clock, "clock", "clock drift"),
     (SpanKind::DiskFull, "disk", "disk full"),
     (SpanKind::Other, "other", "other"),
 ];
 
 /// Returns the CSS class for a kind of fault.
 pub(super) fn class(kind: SpanKind) -> &'static str {
-    KINDS.iter().find(|(known, ..)| *known == kind).expect("the table has all kinds").1
+    KINDS.iter().find(|(known, ..)| *known == kind).expect("the table lists every variant").1
 }

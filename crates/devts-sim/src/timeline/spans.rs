@@ -45,7 +45,7 @@ pub(super) struct Span {
 
 /// A machine's start or stop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Turn {
+pub(super) enum Transition {
     /// The node stopped on its own.
     Stopped,
     Killed,
@@ -58,7 +58,7 @@ pub(super) enum Turn {
 pub(super) struct Moment {
     pub(super) at: u64,
     /// The start or stop that the fault causes, if any.
-    pub(super) turn: Option<Turn>,
+    pub(super) transition: Option<Transition>,
     pub(super) lanes: Vec<usize>,
     pub(super) text: String,
 }
@@ -104,9 +104,9 @@ impl Reader {
             Fault::Slow { .. } => self.replace(at, SpanKind::Slow, fault),
             Fault::Lose { .. } => self.replace(at, SpanKind::Lossy, fault),
             Fault::Flap { .. } => self.replace(at, SpanKind::Flapping, fault),
-            Fault::Kill { .. } => self.down(at, Turn::Killed, fault),
-            Fault::PowerOff { .. } => self.down(at, Turn::PowerOff, fault),
-            Fault::Start { .. } => self.moment(at, Some(Turn::Started), fault),
+            Fault::Kill { .. } => self.down(at, Transition::Killed, fault),
+            Fault::PowerOff { .. } => self.down(at, Transition::PowerOff, fault),
+            Fault::Start { .. } => self.moment(at, Some(Transition::Started), fault),
             Fault::Pause { .. } => self.begin(at, SpanKind::Paused, fault),
             Fault::Starve { .. } => self.begin(at, SpanKind::Starved, fault),
             Fault::ClockRate { per_mille, .. } => self.state(at, SpanKind::Clock, fault, *per_mille != 0),
@@ -117,7 +117,7 @@ impl Reader {
 
     /// Adds a fault that could not be parsed, as a label only.
     pub(super) fn text(&mut self, at: u64, text: &str) {
-        let moment = Moment { at, turn: None, lanes: Vec::new(), text: text.to_string() };
+        let moment = Moment { at, transition: None, lanes: Vec::new(), text: text.to_string() };
         self.faults.moments.push(moment);
     }
 
@@ -128,17 +128,17 @@ impl Reader {
         self.faults
     }
 
-    fn moment(&mut self, at: u64, turn: Option<Turn>, fault: &Fault) {
+    fn moment(&mut self, at: u64, transition: Option<Transition>, fault: &Fault) {
         let lanes = lanes(&fault.nodes());
-        self.faults.moments.push(Moment { at, turn, lanes, text: fault.to_string() });
+        self.faults.moments.push(Moment { at, transition, lanes, text: fault.to_string() });
     }
 
     /// Adds a crash, which also cancels any pause or starvation of the process.
-    fn down(&mut self, at: u64, turn: Turn, fault: &Fault) {
+    fn down(&mut self, at: u64, transition: Transition, fault: &Fault) {
         let lanes = lanes(&fault.nodes());
         let of_process = [SpanKind::Paused, SpanKind::Starved];
         self.end(at, |open| of_process.contains(&open.span.kind) && open.span.lanes == lanes);
-        self.moment(at, Some(turn), fault);
+        self.moment(at, Some(transition), fault);
     }
 
     fn begin(&mut self, at: u64, kind: SpanKind, fault: &Fault) {
@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cut_ends_by_heal_or_with_its_last_pair() {
+    fn partition_span_closes_on_heal_or_when_all_paths_are_repaired() {
         assert_eq!(read("at 1s cut n1 from n2\nat 5s heal"), [(SpanKind::Cut, 1, 5)]);
         assert_eq!(read("at 1s cut n1 from n2"), [(SpanKind::Cut, 1, 100)]);
         let half = "at 1s cut n1 from n2\nat 5s mend n1 to n2";
@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn slowness_ends_by_other_slowness_and_not_by_loss() {
+    fn slow_link_span_is_replaced_by_another_but_not_by_packet_loss() {
         let plan =
             "at 1s slow n1 from n2 latency 1s\nat 3s lose 5% n1 from n2\nat 4s slow n1 from n2 latency 2s";
         let spans = [(SpanKind::Slow, 1, 4), (SpanKind::Lossy, 3, 100), (SpanKind::Slow, 4, 100)];
@@ -241,14 +241,14 @@ mod tests {
     }
 
     #[test]
-    fn process_faults_end_with_the_process() {
+    fn pause_span_closes_when_the_process_crashes() {
         assert_eq!(read("at 1s pause n1 for 9s"), [(SpanKind::Paused, 1, 10)]);
         assert_eq!(read("at 1s pause n1 for 9s\nat 2s kill n2\nat 4s kill n1"), [(SpanKind::Paused, 1, 4)]);
         assert_eq!(read("at 1s pause n1 for 3s\nat 9s power off n1"), [(SpanKind::Paused, 1, 4)]);
     }
 
     #[test]
-    fn clocks_and_disks_are_wrong_until_they_are_right() {
+    fn clock_and_disk_spans_last_until_repaired() {
         let plan = "at 1s clock n1 fast 5 per mille\nat 2s clock n1 slow 5 per mille\nat 4s clock n1 true";
         assert_eq!(read(plan), [(SpanKind::Clock, 1, 2), (SpanKind::Clock, 2, 4)]);
         assert_eq!(read("at 1s disk full n1\nat 3s disk free n2"), [(SpanKind::DiskFull, 1, 100)]);

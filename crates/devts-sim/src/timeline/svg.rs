@@ -11,7 +11,8 @@ pub(super) struct Svg {
 impl Svg {
     /// Returns the complete document.
     pub(super) fn finish(self, width: f64, height: f64, style: &str) -> String {
-        let (w, h) = (N(width), N(height));
+        let w = N(width);
+        let h = N(height);
         format!(
             "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 {w} {h}\" width=\"{w}\" height=\"{h}\" \
              font-family=\"sans-serif\">\n<style>{style}</style>\n{}</svg>\n",
@@ -25,7 +26,10 @@ impl Svg {
     }
 
     pub(super) fn rect(&mut self, class: &str, [x, y, w, h]: [f64; 4], tip: &str) {
-        let (x, y, w, h) = (N(x), N(y), N(w), N(h));
+        let x = N(x);
+        let y = N(y);
+        let w = N(w);
+        let h = N(h);
         self.shape(
             "rect",
             format_args!("rect class=\"{class}\" x=\"{x}\" y=\"{y}\" width=\"{w}\" height=\"{h}\""),
@@ -42,7 +46,9 @@ impl Svg {
 
     /// Adds a text element whose baseline starts at `x`, `y`.
     pub(super) fn text(&mut self, class: &str, [x, y]: [f64; 2], size: f64, text: &str) {
-        let (x, y, size) = (N(x), N(y), N(size));
+        let x = N(x);
+        let y = N(y);
+        let size = N(size);
         self.write(format_args!("<text class=\"{class}\" x=\"{x}\" y=\"{y}\" font-size=\"{size}\">"));
         self.escaped(text);
         self.body.push_str("</text>\n");
@@ -86,7 +92,8 @@ impl Display for N {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let tenths = (self.0 * 10.0).round() as i64;
         let sign = if tenths < 0 { "-" } else { "" };
-        let (whole, tenth) = (tenths.abs() / 10, tenths.abs() % 10);
+        let whole = tenths.abs() / 10;
+        let tenth = tenths.abs() % 10;
         if tenth == 0 { write!(f, "{sign}{whole}") } else { write!(f, "{sign}{whole}.{tenth}") }
     }
 }
@@ -103,18 +110,19 @@ pub(super) fn text_width(text: &str, size: f64) -> f64 {
 /// Truncates the end of a text so that it fits into `width`.
 pub(super) fn shortened(text: &str, size: f64, width: f64) -> String {
     match letters(size, width) {
-        room if text.chars().count() <= room => text.to_string(),
-        room => text.chars().take(room.saturating_sub(1)).chain(['…']).collect(),
+        available if text.chars().count() <= available => text.to_string(),
+        available => text.chars().take(available.saturating_sub(1)).chain(['…']).collect(),
     }
 }
 
 /// Truncates the start of a text so that it fits into `width`. This suits names, which often differ only in
 /// their suffix.
 pub(super) fn ending(text: &str, size: f64, width: f64) -> String {
-    let (count, room) = (text.chars().count(), letters(size, width));
-    match count <= room {
+    let count = text.chars().count();
+    let available = letters(size, width);
+    match count <= available {
         true => text.to_string(),
-        false => ['…'].into_iter().chain(text.chars().skip(count + 1 - room.max(1))).collect(),
+        false => ['…'].into_iter().chain(text.chars().skip(count + 1 - available.max(1))).collect(),
     }
 }
 

@@ -25,7 +25,8 @@ impl Run {
     /// Generates a run in steps of 50 ms. In each step, each node emits an event with a probability of
     /// `percent` percent.
     fn new(nodes: u16, ms: u64, percent: u64) -> Run {
-        let (from, to) = (ms / 6, ms * 5 / 12);
+        let from = ms / 6;
+        let to = ms * 5 / 12;
         let dead = vec![(nodes - 2, ms * 55 / 100, ms * 70 / 100), (nodes / 2, ms * 3 / 4, ms)];
         let cut = (nodes * 2 / 5, from, to);
         let mut run = Run { rng: Rng::new(7), nodes, lines: Vec::new(), dead, cut };
@@ -39,17 +40,17 @@ impl Run {
         run
     }
 
-    fn say(&mut self, at: u64, what: What) {
+    fn record(&mut self, at: u64, what: What) {
         let jitter = self.rng.below(MS);
         self.lines.push(Line { at: at * MS + jitter, what });
     }
 
     fn start(&mut self) {
         for machine in 0..self.nodes {
-            self.say(0, What::Poll { task: 0, machine });
-            self.say(100, What::Joined { machine, boot: 1 });
+            self.record(0, What::Poll { task: 0, machine });
+            self.record(100, What::Joined { machine, boot: 1 });
             for about in (0..self.nodes).filter(|&about| about != machine) {
-                self.say(120 + u64::from(about), What::Member { machine, about, change: Change::Joined });
+                self.record(120 + u64::from(about), What::Member { machine, about, change: Change::Joined });
             }
         }
     }
@@ -65,15 +66,16 @@ impl Run {
 
     fn step(&mut self, at: u64, percent: u64) {
         for machine in (0..self.nodes).filter(|&machine| self.is_up(machine, at)).collect::<Vec<_>>() {
-            self.say(at, What::Poll { task: 3, machine });
+            self.record(at, What::Poll { task: 3, machine });
             if self.rng.percent(percent) {
                 let seq = at / 50;
-                self.say(at, What::Emitted { machine, boot: 1, seq });
+                self.record(at, What::Emitted { machine, boot: 1, seq });
                 for other in 0..self.nodes {
                     if other != machine && self.is_up(other, at) && self.reaches(machine, other, at) {
                         let late = at + 5 + self.rng.below(40);
-                        let (origin, origin_boot) = (machine, 1);
-                        self.say(
+                        let origin = machine;
+                        let origin_boot = 1;
+                        self.record(
                             late,
                             What::Handled { machine: other, origin, origin_boot, first: seq, count: 1 },
                         );
@@ -89,21 +91,22 @@ impl Run {
         for machine in 0..self.nodes {
             for about in (0..self.nodes).filter(|&about| (about < side) != (machine < side)) {
                 let member = |change| What::Member { machine, about, change };
-                let (failed, back) = (self.rng.below(1500), self.rng.below(2500));
-                self.say(from + ms / 40 + failed / 2, member(Change::Suspect));
-                self.say(from + ms / 20 + failed, member(Change::Failed));
-                self.say(to + ms / 60 + back, member(Change::Rejoined));
+                let failed = self.rng.below(1500);
+                let back = self.rng.below(2500);
+                self.record(from + ms / 40 + failed / 2, member(Change::Suspect));
+                self.record(from + ms / 20 + failed, member(Change::Failed));
+                self.record(to + ms / 60 + back, member(Change::Rejoined));
             }
             for (about, from, to) in self.dead.clone() {
                 let seen = ms / 40 + self.rng.below(900);
-                self.say(from + seen, What::Member { machine, about, change: Change::Failed });
+                self.record(from + seen, What::Member { machine, about, change: Change::Failed });
                 if to < ms {
-                    self.say(to + seen, What::Member { machine, about, change: Change::Joined });
+                    self.record(to + seen, What::Member { machine, about, change: Change::Joined });
                 }
             }
         }
-        self.say(to + 900, What::Gap { machine: 1, origin: 3, origin_boot: 1, first: 40, last: 72 });
-        self.say(to + 1900, What::Gap { machine: 0, origin: 2, origin_boot: 1, first: 40, last: 41 });
+        self.record(to + 900, What::Gap { machine: 1, origin: 3, origin_boot: 1, first: 40, last: 72 });
+        self.record(to + 1900, What::Gap { machine: 0, origin: 2, origin_boot: 1, first: 40, last: 41 });
     }
 
     fn faults(&mut self, ms: u64) {
@@ -126,12 +129,12 @@ impl Run {
             (ms * 90 / 100, "a fault <of> another \"make\" & kind".into()),
         ];
         for (at, text) in texts {
-            self.say(at, What::Fault(text.into()));
+            self.record(at, What::Fault(text.into()));
         }
-        self.say(ms / 3, What::Note { machine: crate::NOBODY, text: "the load begins".into() });
+        self.record(ms / 3, What::Note { machine: crate::NOBODY, text: "the load begins".into() });
         let why = "always: every acknowledged key is at a majority: key `a<7>` of n3 is at n3 only, \
-            acknowledged at 41.2s; seen by the checker after the partition had healed and everybody had rejoined";
-        self.say(ms * 97 / 100, What::Failed(why.into()));
+            acknowledged at 41.2s; seen by the checker after the partition had healed and all the nodes had rejoined";
+        self.record(ms * 97 / 100, What::Failed(why.into()));
     }
 
     fn timeline(&self, ms: u64) -> Timeline {
@@ -155,23 +158,26 @@ fn a_small_run_shows_each_event() {
     let found = checked(&svg);
     for (class, count) in [("killed", 2), ("off", 2), ("started", 2), ("gap", 3), ("failure", 2), ("note", 2)]
     {
-        assert_eq!(found.classes[class], count, "{class}: one of it and one in the legend");
+        assert_eq!(found.classes[class], count, "{class}: the count includes the legend entry");
     }
     for tip in [
-        "n2 missed 40..72 of n4",
+        "n2 missed 40..72 from n4",
         "10 s to 25 s: cut n1,n2 from n3..n5",
-        "45 s: n3 lost its power",
+        "45 s: n3 lost power",
         "n1: up 0 s to 60 s",
         "n4: up 0 s to 33 s, 42 s to 60 s",
     ] {
         assert!(svg.contains(tip), "{tip}");
     }
-    assert!(svg.contains("event handled") && !svg.contains("events handled"), "dots, not densities");
+    assert!(
+        svg.contains("event handled") && !svg.contains("events handled"),
+        "events are drawn as dots, not as a histogram"
+    );
     assert!(svg.contains("a fault &lt;of&gt; another &quot;make&quot; &amp; kind"));
 }
 
 #[test]
-fn fifty_nodes_with_two_hundred_thousand_events_stay_within_bounds() {
+fn svg_size_is_bounded_with_200_000_events() {
     let run = Run::new(50, 300_000, 2);
     let events =
         run.lines.iter().filter(|line| matches!(line.what, What::Emitted { .. } | What::Handled { .. }));
@@ -183,40 +189,40 @@ fn fifty_nodes_with_two_hundred_thousand_events_stay_within_bounds() {
 }
 
 #[test]
-fn hundreds_of_nodes_stay_within_bounds() {
+fn svg_size_is_bounded_with_hundreds_of_nodes() {
     let svg = Run::new(250, 20_000, 1).timeline(20_000).to_svg();
     checked(&svg);
 }
 
 #[test]
-fn too_many_marks_and_faults_stay_within_bounds() {
+fn svg_size_is_bounded_with_many_marks_and_faults() {
     let mut lines = Vec::new();
-    let mut say = |at: u64, what| lines.push(Line { at, what });
+    let mut record = |at: u64, what| lines.push(Line { at, what });
     for at in 0..20_000_u64 {
         let machine = (at % 20) as u16;
         let ms = at * MS;
-        say(ms, What::Member { machine, about: 3, change: Change::Failed });
-        say(ms, What::Member { machine, about: 3, change: Change::Rejoined });
-        say(ms, What::Gap { machine, origin: 4, origin_boot: 1, first: at, last: at + 1 });
-        say(ms, What::Note { machine, text: "said <again> and again".into() });
-        say(ms, What::Stopped { machine, boot: 1 });
-        say(ms, What::Joined { machine, boot: 2 });
+        record(ms, What::Member { machine, about: 3, change: Change::Failed });
+        record(ms, What::Member { machine, about: 3, change: Change::Rejoined });
+        record(ms, What::Gap { machine, origin: 4, origin_boot: 1, first: at, last: at + 1 });
+        record(ms, What::Note { machine, text: "said <again> and again".into() });
+        record(ms, What::Stopped { machine, boot: 1 });
+        record(ms, What::Joined { machine, boot: 2 });
         if at % 10 == 0 {
-            say(ms, What::Fault(format!("cut n{} from others", at / 10 % 20 + 1).into()));
-            say(ms, What::Fault(format!("pause n{} for 3ms", at / 10 % 20 + 1).into()));
+            record(ms, What::Fault(format!("cut n{} from others", at / 10 % 20 + 1).into()));
+            record(ms, What::Fault(format!("pause n{} for 3ms", at / 10 % 20 + 1).into()));
         }
     }
     let names: Vec<String> = (1..=20).map(|n| format!("a-machine-with-a-long-name-{n}")).collect();
     let why = "x".repeat(5_000) + " " + &"word ".repeat(1_000);
-    say(10_000 * MS, What::Failed(why.into()));
+    record(10_000 * MS, What::Failed(why.into()));
     let title = "title ".repeat(100);
     let svg = Timeline::from_lines(&names, &lines, Duration::from_secs(20), &title, &title).to_svg();
     checked(&svg);
-    assert!(svg.contains("more, not written here"));
+    assert!(svg.contains("more not shown"));
 }
 
 #[test]
-fn an_empty_run_is_a_picture_too() {
+fn empty_run_renders_a_valid_svg() {
     let none: [&str; 0] = [];
     checked(&Timeline::from_lines(&none, [], Duration::ZERO, "", "").to_svg());
     checked(&Timeline::from_lines(&["n1"], [], Duration::MAX, "never up", "").to_svg());
@@ -235,7 +241,7 @@ fn texts_are_escaped() {
 }
 
 #[test]
-fn later_times_are_drawn_at_the_end() {
+fn times_after_the_end_are_clamped() {
     let lines = [
         Line { at: 5_000 * MS, what: What::Emitted { machine: 0, boot: 1, seq: 1 } },
         Line { at: 6_000 * MS, what: What::Fault("cut n1 from n2".into()) },
@@ -246,7 +252,7 @@ fn later_times_are_drawn_at_the_end() {
 }
 
 #[test]
-fn a_given_plan_replaces_the_faults_of_a_story() {
+fn explicit_plan_replaces_the_faults_from_the_trace() {
     let lines = [Line { at: 0, what: What::Fault("kill n1".into()) }];
     let mut timeline = Timeline::from_lines(&["n1", "n2"], &lines, Duration::from_secs(9), "two", "");
     assert!(timeline.to_svg().contains("kill n1"));

@@ -87,7 +87,7 @@ impl Track {
             placed.draw(svg, top + LINE * placed.line as f64);
         }
         if self.left_out > 0 {
-            let text = format!("and {} more, not written here", self.left_out);
+            let text = format!("and {} more not shown", self.left_out);
             svg.text("muted", [layout.left, top + LINE * self.lines as f64 - 4.0], SMALL, &text);
         }
     }
@@ -180,7 +180,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lists_of_neighbours_are_ranges() {
+    fn consecutive_machines_are_abbreviated_as_ranges() {
         assert_eq!(ranges("cut n1,n2,n3,n5,n7,n8 from n9"), "cut n1..n3,n5,n7,n8 from n9");
         assert_eq!(ranges("note, n1 is alone, or not"), "note, n1 is alone, or not");
     }

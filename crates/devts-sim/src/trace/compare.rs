@@ -15,25 +15,25 @@ const SHOWN: usize = 3;
 #[derive(Debug)]
 pub(super) struct Comparison {
     first: Arc<Lines>,
-    parted: Option<Parted>,
+    divergence: Option<Divergence>,
 }
 
 /// The first difference, and the following lines of the second run.
 #[derive(Debug)]
-struct Parted {
+struct Divergence {
     index: u64,
     second: Vec<Line>,
 }
 
 impl Comparison {
     pub(super) fn new(first: Arc<Lines>) -> Comparison {
-        Comparison { first, parted: None }
+        Comparison { first, divergence: None }
     }
 
     pub(super) fn see(&mut self, index: u64, line: Line) {
-        if let Some(parted) = &mut self.parted {
-            if parted.second.len() < SHOWN {
-                parted.second.push(line);
+        if let Some(divergence) = &mut self.divergence {
+            if divergence.second.len() < SHOWN {
+                divergence.second.push(line);
             }
             return;
         }
@@ -42,22 +42,22 @@ impl Comparison {
             None => !self.first.is_whole(), // the line was not stored, so rely on the final hash
         };
         if !same {
-            self.parted = Some(Parted { index, second: vec![line] });
+            self.divergence = Some(Divergence { index, second: vec![line] });
         }
     }
 
     pub(super) fn difference(&self, len: u64, hash: u64) -> Option<Difference> {
-        match &self.parted {
-            Some(parted) => Some(self.parted_at(parted.index, parted.second.clone(), len)),
-            None if len < self.first.kept() => Some(self.parted_at(len, Vec::new(), len)),
+        match &self.divergence {
+            Some(divergence) => Some(self.difference_at(divergence.index, divergence.second.clone(), len)),
+            None if len < self.first.kept() => Some(self.difference_at(len, Vec::new(), len)),
             None if (len, hash) != (self.first.len(), self.first.hash()) => {
-                Some(Difference { beyond: true, ..self.parted_at(self.first.kept(), Vec::new(), len) })
+                Some(Difference { beyond: true, ..self.difference_at(self.first.kept(), Vec::new(), len) })
             }
             None => None,
         }
     }
 
-    fn parted_at(&self, index: u64, second: Vec<Line>, len: u64) -> Difference {
+    fn difference_at(&self, index: u64, second: Vec<Line>, len: u64) -> Difference {
         Difference {
             index,
             before: self.first.before(index, BEFORE),
@@ -97,11 +97,11 @@ impl fmt::Display for Difference {
         } else {
             self.head(f)?
         }
-        write!(f, "{} {CAUSES}", self.judgement())
+        write!(f, "{} {CAUSES}", self.diagnosis())
     }
 }
 
-const CAUSES: &str = "The usual causes are the order of a HashMap or HashSet, SystemTime or Instant, other random \
+const CAUSES: &str = "The usual causes are iterating over a HashMap or HashSet, SystemTime or Instant, unseeded random \
 numbers, and threads: use BTreeMap or BTreeSet, cx.now(), cx.random() and cx.spawn() instead.";
 
 impl Difference {
@@ -109,10 +109,10 @@ impl Difference {
         let [first, second] = self.lengths;
         writeln!(
             f,
-            "two runs of one seed differ after line {} of the trace, the last one that was kept.",
+            "two runs of one seed differ after line {} of the trace, which is the last stored line.",
             self.index
         )?;
-        writeln!(f, "They have {first} and {second} lines: keep more to see the difference.")
+        writeln!(f, "The traces have {first} and {second} lines. Store more lines to see the difference.")
     }
 
     fn head(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -144,13 +144,14 @@ impl Difference {
     }
 
     /// Returns whether the two differing lines have the same timestamp.
-    fn at_once(&self) -> bool {
+    fn same_time(&self) -> bool {
         self.first.first().map(|line| line.at) == self.second.first().map(|line| line.at)
     }
 
     /// Describes what the two differing lines reveal about the cause.
-    fn judgement(&self) -> String {
-        let (first, second) = (self.first.first(), self.second.first());
+    fn diagnosis(&self) -> String {
+        let first = self.first.first();
+        let second = self.second.first();
         let machine = [second, first].into_iter().flatten().find_map(|line| line.what.machine());
         let place =
             machine.map_or("Something".to_string(), |machine| format!("Something on {}", Name(machine)));
@@ -158,12 +159,12 @@ impl Difference {
             (
                 Some(What::Write { machine, to, len, .. }),
                 Some(What::Write { machine: m, to: t, len: l, .. }),
-            ) if (machine, to, len) == (m, t, l) && self.at_once() => {
-                " (equally many bytes to the same peer, but different ones)"
+            ) if (machine, to, len) == (m, t, l) && self.same_time() => {
+                " (both runs wrote the same number of bytes to the same peer, but the content differs)"
             }
-            (Some(a), Some(b)) if a == b => " (the same line, but at another time)",
+            (Some(a), Some(b)) if a == b => " (the same event occurred at a different time)",
             _ => "",
         };
-        format!("{place} does not follow from the seed{seen}.")
+        format!("{place} is not determined by the seed{seen}.")
     }
 }

@@ -39,7 +39,8 @@ impl Rolling {
 /// ```
 pub fn hash_bytes(bytes: &[u8]) -> u64 {
     // Two independent lanes, which the processor computes in parallel.
-    let (mut even, mut odd) = (FIRST, SECOND);
+    let mut even = FIRST;
+    let mut odd = SECOND;
     let mut pairs = bytes.chunks_exact(16);
     for pair in &mut pairs {
         even = step(even, word(&pair[..8]));

@@ -10,7 +10,7 @@ pub const NOBODY: u16 = u16::MAX;
 /// `machine`, `to`, `about` and `origin` are machine indexes starting at 0, and are displayed as n1, n2 and
 /// so on. `boot` counts the starts on a machine, from 1.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(missing_docs, reason = "the text of a variant names its fields")]
+#[expect(missing_docs, reason = "the fields are described in the docs of their variants")]
 pub enum What {
     /// A task was polled. `machine` can be [`NOBODY`](crate::NOBODY).
     Poll { task: u32, machine: u16 },
@@ -109,8 +109,8 @@ impl What {
         match *self {
             What::Poll { task, machine } => [pack(0, machine, 0, 0), u64::from(task), 0],
             What::Write { machine, to, len, hash } => [pack(1, machine, to, 0), u64::from(len), hash],
-            What::Fault(ref said) => text(2, NOBODY, said),
-            What::Note { machine, text: ref said } => text(3, machine, said),
+            What::Fault(ref content) => text(2, NOBODY, content),
+            What::Note { machine, text: ref content } => text(3, machine, content),
             What::Emitted { machine, boot, seq } => [pack(4, machine, boot, 0), seq, 0],
             What::Handled { machine, origin, origin_boot, first, count } => {
                 [pack(5, machine, origin, origin_boot), first, u64::from(count)]
@@ -121,7 +121,7 @@ impl What {
             What::Joined { machine, boot } => [pack(7, machine, boot, 0), 0, 0],
             What::Stopped { machine, boot } => [pack(8, machine, boot, 0), 0, 0],
             What::Member { machine, about, change } => [pack(9, machine, about, change as u16), 0, 0],
-            What::Failed(ref said) => text(10, NOBODY, said),
+            What::Failed(ref content) => text(10, NOBODY, content),
         }
     }
 }
@@ -166,10 +166,22 @@ impl fmt::Display for What {
             What::Emitted { machine, boot, seq } => write!(f, "{} emitted {seq}", Life(machine, boot)),
             What::Handled { machine, origin, origin_boot, first, count } => {
                 let last = first.saturating_add(u64::from(count).saturating_sub(1));
-                write!(f, "{} handled {} of {}", Name(machine), Row(first, last), Life(origin, origin_boot))
+                write!(
+                    f,
+                    "{} handled {} of {}",
+                    Name(machine),
+                    SeqRange(first, last),
+                    Life(origin, origin_boot)
+                )
             }
             What::Gap { machine, origin, origin_boot, first, last } => {
-                write!(f, "{} missed {} of {}", Name(machine), Row(first, last), Life(origin, origin_boot))
+                write!(
+                    f,
+                    "{} missed {} of {}",
+                    Name(machine),
+                    SeqRange(first, last),
+                    Life(origin, origin_boot)
+                )
             }
             What::Joined { machine, boot } => write!(f, "{} joined", Life(machine, boot)),
             What::Stopped { machine, boot } => write!(f, "{} stopped", Life(machine, boot)),
@@ -224,9 +236,9 @@ impl fmt::Display for Life {
 }
 
 /// An inclusive range of sequence numbers.
-struct Row(u64, u64);
+struct SeqRange(u64, u64);
 
-impl fmt::Display for Row {
+impl fmt::Display for SeqRange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.0 == self.1 { write!(f, "{}", self.0) } else { write!(f, "{}..{}", self.0, self.1) }
     }

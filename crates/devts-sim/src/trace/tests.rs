@@ -23,13 +23,13 @@ fn difference(first: &[Line], second: &[Line]) -> Option<Difference> {
 }
 
 #[test]
-fn a_line_is_small() {
+fn trace_line_takes_32_bytes() {
     assert_eq!(size_of::<What>(), 24);
     assert_eq!(size_of::<Line>(), 32);
 }
 
 #[test]
-fn lines_read_as_english() {
+fn trace_lines_have_readable_display_output() {
     let handled = |origin_boot, count| What::Handled { machine: 2, origin: 0, origin_boot, first: 17, count };
     let texts = [
         (handled(1, 3), "n3 handled 17..19 of n1"),
@@ -58,7 +58,7 @@ fn equal_runs_do_not_differ() {
 }
 
 #[test]
-fn the_first_line_can_differ() {
+fn difference_in_the_first_line_is_found() {
     let difference = difference(&polls([1, 2, 3, 4]), &polls([9, 2, 3, 4])).unwrap();
     assert_eq!(difference.index, 0);
     assert_eq!(difference.before, []);
@@ -67,7 +67,7 @@ fn the_first_line_can_differ() {
 }
 
 #[test]
-fn the_last_line_can_differ() {
+fn difference_in_the_last_line_is_found() {
     let difference = difference(&polls([1, 2, 3, 4]), &polls([1, 2, 3, 5])).unwrap();
     assert_eq!(difference.index, 3);
     assert_eq!(difference.before, polls([1, 2, 3])[1..]);
@@ -86,7 +86,7 @@ fn the_last_line_can_differ() {
 }
 
 #[test]
-fn either_run_can_end_before_the_other() {
+fn difference_in_length_is_found() {
     let shorter = difference(&polls(0..5), &polls(0..3)).unwrap();
     assert_eq!((shorter.index, shorter.lengths), (3, [5, 3]));
     assert_eq!(shorter.first, polls(0..5)[3..]);
@@ -100,7 +100,7 @@ fn either_run_can_end_before_the_other() {
 }
 
 #[test]
-fn beyond_the_bound_only_the_hash_differs() {
+fn difference_beyond_the_stored_lines_is_detected_by_hash() {
     let first = trace(Mode::Keep(2), &polls(0..5)).into_lines();
     assert!(!first.is_whole());
     assert_eq!(trace(Mode::Compare(first.clone()), &polls(0..5)).difference(), None);
@@ -114,11 +114,11 @@ fn beyond_the_bound_only_the_hash_differs() {
 fn different_bytes_are_reported() {
     let write = |hash| [Line { at: 5, what: What::Write { machine: 1, to: 0, len: 40, hash } }];
     let text = difference(&write(1), &write(2)).unwrap().to_string();
-    assert!(text.contains("Something on n2 does not follow from the seed (equally many bytes"), "{text}");
+    assert!(text.contains("Something on n2 is not determined by the seed (both runs wrote"), "{text}");
 }
 
 #[test]
-fn facts_are_kept_beyond_the_bound() {
+fn high_level_events_are_stored_beyond_the_limit() {
     let mut lines = polls(0..9);
     lines.push(Line { at: 9, what: What::Failed("lost".into()) });
     let trace = trace(Mode::Keep(2), &lines);
@@ -184,7 +184,7 @@ proptest! {
     }
 
     #[test]
-    fn bytes_hash_by_content_and_length(bytes in prop::collection::vec(any::<u8>(), 0..70), at in 0..70_usize) {
+    fn hash_bytes_depends_on_content_and_length(bytes in prop::collection::vec(any::<u8>(), 0..70), at in 0..70_usize) {
         let mut changed = bytes.clone();
         match changed.get_mut(at) {
             Some(byte) => *byte ^= 1,

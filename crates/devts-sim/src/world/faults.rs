@@ -38,7 +38,7 @@ impl World {
                 state.machines.iter().map(|machine| (machine.up, machine.life)).collect()
             };
             let before = lives(state);
-            state.suffer(fault);
+            state.inject(fault);
             let after = lives(state);
             let died = |machine: usize, life| before[machine] == (true, life) && !after[machine].0;
             let dead = state.tasks.take_if(|owner| owner.is_some_and(|(machine, life)| died(machine, life)));
@@ -57,7 +57,7 @@ impl World {
 }
 
 impl State {
-    fn suffer(&mut self, fault: &Fault) {
+    fn inject(&mut self, fault: &Fault) {
         let now = self.now;
         match fault {
             Fault::Cut { from, to, both } => {
@@ -65,9 +65,9 @@ impl State {
             }
             Fault::Heal => {
                 let all = Nodes::all(self.machines.len());
-                self.mend(&all, &all, true);
+                self.repair(&all, &all, true);
             }
-            Fault::Mend { from, to, both } => self.mend(from, to, *both),
+            Fault::Mend { from, to, both } => self.repair(from, to, *both),
             Fault::Slow { from, to, both, latency, jitter, rate } => {
                 self.each(from, to, *both, |state, from, to| {
                     let path = state.net.path_mut(from, to);
@@ -80,8 +80,8 @@ impl State {
             Fault::Reset { from, to } => {
                 self.each(from, to, false, |state, from, to| state.reset_between(from, to));
             }
-            Fault::Kill { node } => self.die(node.0, false),
-            Fault::PowerOff { node } => self.die(node.0, true),
+            Fault::Kill { node } => self.crash(node.0, false),
+            Fault::PowerOff { node } => self.crash(node.0, true),
             Fault::Start { node } => {
                 self.start(node.0);
             }
@@ -117,8 +117,9 @@ impl State {
         }
     }
 
-    fn mend(&mut self, from: &Nodes, to: &Nodes, both: bool) {
-        let (latency, jitter) = (nanos(self.settings.latency), nanos(self.settings.jitter));
+    fn repair(&mut self, from: &Nodes, to: &Nodes, both: bool) {
+        let latency = nanos(self.settings.latency);
+        let jitter = nanos(self.settings.jitter);
         let rate = self.settings.rate;
         self.each(from, to, both, |state, from, to| {
             let path = state.net.path_mut(from, to);
@@ -126,8 +127,8 @@ impl State {
             (path.latency, path.jitter, path.rate) = (latency, jitter, rate);
         });
         let sides = |one: usize, other: usize| from.contains(MachineId(one)) && to.contains(MachineId(other));
-        let mended = |(one, other): (usize, usize)| sides(one, other) || (both && sides(other, one));
-        self.net.flaps.iter_mut().for_each(|flap| flap.pairs.retain(|pair| !mended(*pair)));
+        let repaired = |(one, other): (usize, usize)| sides(one, other) || (both && sides(other, one));
+        self.net.flaps.iter_mut().for_each(|flap| flap.pairs.retain(|pair| !repaired(*pair)));
     }
 
     fn begin_flap(&mut self, from: &Nodes, to: &Nodes, (up, down, time): (Duration, Duration, Duration)) {
@@ -139,7 +140,7 @@ impl State {
     }
 
     /// Kills the process on a machine. If `silent` is set, the machine also loses power.
-    fn die(&mut self, machine: usize, silent: bool) {
+    fn crash(&mut self, machine: usize, silent: bool) {
         let was_up = std::mem::replace(&mut self.machines[machine].up, false);
         // A machine can lose power even after its process has been killed.
         self.machines[machine].silent |= silent;

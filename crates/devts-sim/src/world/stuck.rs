@@ -7,7 +7,7 @@ use std::time::Duration;
 /// The reason why [`World::block_on`](crate::World::block_on) could not complete its future.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-#[expect(missing_docs, reason = "the text of a variant names its fields")]
+#[expect(missing_docs, reason = "the fields are described in the docs of their variants")]
 pub enum Stuck {
     /// Deadlock: all tasks are waiting, and no timer or network event is pending.
     Nothing { at: Duration, left: Running },

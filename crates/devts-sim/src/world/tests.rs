@@ -19,9 +19,10 @@ fn order(seed: u64) -> (Vec<u32>, u64) {
     let machine = world.machine("n1");
     let seen = Arc::new(Mutex::new(Vec::new()));
     for number in 0..20 {
-        let (host, seen) = (machine.clone(), seen.clone());
+        let runtime = machine.clone();
+        let seen = seen.clone();
         machine.spawn(Box::pin(async move {
-            host.sleep(Duration::from_millis(5)).await;
+            runtime.sleep(Duration::from_millis(5)).await;
             seen.lock().unwrap().push(number);
         }));
     }
@@ -31,14 +32,14 @@ fn order(seed: u64) -> (Vec<u32>, u64) {
 }
 
 #[test]
-fn the_seed_gives_the_order() {
+fn seed_determines_the_task_order() {
     assert_eq!(order(1), order(1));
     assert_ne!(order(1).0, order(2).0);
     assert_ne!(order(1).1, order(2).1);
 }
 
 #[test]
-fn a_run_that_cannot_end_reports_why() {
+fn deadlock_is_reported_with_the_waiting_tasks() {
     let world = World::new(1);
     let machine = world.machine("n1");
     machine.spawn(Box::pin(std::future::pending()));
@@ -48,14 +49,14 @@ fn a_run_that_cannot_end_reports_why() {
 }
 
 #[test]
-fn a_run_without_end_ends_at_its_bound() {
+fn endless_run_stops_at_the_time_limit() {
     let settings = Settings { limit: secs(60), ..Settings::default() };
     let world = World::with(1, settings, Mode::Hash);
     let machine = world.machine("n1");
-    let host = machine.clone();
+    let runtime = machine.clone();
     machine.spawn(Box::pin(async move {
         loop {
-            host.sleep(secs(1)).await;
+            runtime.sleep(secs(1)).await;
         }
     }));
     let stuck = world.block_on(std::future::pending::<()>()).unwrap_err();
@@ -86,12 +87,12 @@ fn a_spinning_task_is_reported() {
 }
 
 #[test]
-fn another_thread_is_refused_by_name() {
+fn use_from_another_thread_is_reported_with_the_thread_name() {
     let world = World::new(1);
     let machine = world.machine("n3");
-    let host = machine;
+    let runtime = machine;
     let outside = std::thread::Builder::new().name("a real thread".into());
-    let spawned = outside.spawn(move || host.spawn(Box::pin(async {}))).unwrap();
+    let spawned = outside.spawn(move || runtime.spawn(Box::pin(async {}))).unwrap();
     spawned.join().unwrap();
     let stuck = world.block_on(world.sleep(secs(1))).unwrap_err();
     assert!(matches!(stuck, Stuck::Foreign { .. }), "{stuck}");
@@ -100,7 +101,8 @@ fn another_thread_is_refused_by_name() {
 
 /// Sends one byte per second from n1 to n2, and returns the arrival times.
 fn ticker(world: &World, seconds: u64) -> Arc<Mutex<Vec<Duration>>> {
-    let (one, other) = (world.machine("n1"), world.machine("n2"));
+    let one = world.machine("n1");
+    let other = world.machine("n2");
     let got = Arc::new(Mutex::new(Vec::new()));
     let seen = got.clone();
     let clock = world.clone();
@@ -113,20 +115,20 @@ fn ticker(world: &World, seconds: u64) -> Arc<Mutex<Vec<Duration>>> {
             seen.lock().unwrap().push(clock.now());
         }
     }));
-    let host = one.clone();
+    let runtime = one.clone();
     one.spawn(Box::pin(async move {
-        host.sleep(secs(1)).await;
-        let mut stream = host.transport().connect("127.0.0.2:80".parse().unwrap()).await.unwrap();
+        runtime.sleep(secs(1)).await;
+        let mut stream = runtime.transport().connect("127.0.0.2:80".parse().unwrap()).await.unwrap();
         for _ in 0..seconds {
             futures_util::AsyncWriteExt::write_all(&mut stream, b"x").await.unwrap();
-            host.sleep(secs(1)).await;
+            runtime.sleep(secs(1)).await;
         }
     }));
     got
 }
 
 #[test]
-fn a_cut_stalls_and_its_end_lets_everything_through_in_time() {
+fn stream_stalls_during_a_partition_and_catches_up_after_healing() {
     let world = World::new(3);
     let got = ticker(&world, 60);
     world.block_on(world.sleep(secs(10))).unwrap();
@@ -146,7 +148,8 @@ fn a_cut_stalls_and_its_end_lets_everything_through_in_time() {
 fn a_kill_closes_connections_and_a_power_loss_does_not() {
     for silent in [false, true] {
         let world = World::new(4);
-        let (one, other) = (world.machine("n1"), world.machine("n2"));
+        let one = world.machine("n1");
+        let other = world.machine("n2");
         let listening = other.transport();
         other.spawn(Box::pin(async move {
             let listener = listening.listen("0.0.0.0:80".parse().unwrap()).await.unwrap();
@@ -171,15 +174,16 @@ fn a_kill_closes_connections_and_a_power_loss_does_not() {
 }
 
 #[test]
-fn pauses_and_starvation_hold_tasks_back() {
+fn pauses_and_starvation_delay_tasks() {
     let world = World::new(5);
     let machine = world.machine("n1");
-    let (host, clock) = (machine.clone(), world.clone());
+    let runtime = machine.clone();
+    let clock = world.clone();
     let ticks = Arc::new(Mutex::new(Vec::new()));
     let seen = ticks.clone();
     machine.spawn(Box::pin(async move {
         loop {
-            host.sleep(secs(1)).await;
+            runtime.sleep(secs(1)).await;
             seen.lock().unwrap().push(clock.now());
         }
     }));
@@ -197,7 +201,7 @@ fn pauses_and_starvation_hold_tasks_back() {
 }
 
 #[test]
-fn tasks_of_a_killed_machine_end() {
+fn killing_a_machine_drops_its_tasks() {
     let world = World::new(6);
     let machine = world.machine("n1");
     let kept = Arc::new(());
@@ -211,13 +215,13 @@ fn tasks_of_a_killed_machine_end() {
     assert_eq!(Arc::strong_count(&kept), 1);
     let again = machine.start();
     assert!(again.is_up() && !machine.is_up());
-    machine.spawn(Box::pin(async { panic!("the old life is over") }));
+    machine.spawn(Box::pin(async { panic!("a task was run on a crashed machine") }));
     world.block_on(world.sleep(secs(1))).unwrap();
     assert_eq!(world.take_panics(), []);
 }
 
 #[test]
-fn a_killed_process_writes_nothing_when_it_is_dropped() {
+fn destructors_of_a_killed_process_do_not_change_the_disk() {
     struct Saves(Machine);
     impl Drop for Saves {
         fn drop(&mut self) {
@@ -242,7 +246,7 @@ fn a_killed_process_writes_nothing_when_it_is_dropped() {
 
 /// Independent clocks expose nodes that send or persist readings of their monotonic clock.
 #[test]
-fn processes_have_clocks_of_their_own() {
+fn monotonic_clocks_have_independent_offsets() {
     let world = World::new(1);
     let machines = ["n1", "n2"].map(|name| world.machine(name).with_own_clock());
     let before = machines.each_ref().map(Runtime::now);

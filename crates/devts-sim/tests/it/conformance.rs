@@ -25,7 +25,7 @@ fn runtime(seed: u64) -> Arc<dyn Runtime> {
 }
 
 fn block_on(future: BoxFuture<()>) {
-    let world = WORLD.take().expect("the runtime was made first");
+    let world = WORLD.take().expect("`runtime` is called before `block_on`");
     world.block_on(future).unwrap_or_else(|stuck| panic!("{stuck}"));
 }
 

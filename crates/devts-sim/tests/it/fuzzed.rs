@@ -27,7 +27,7 @@ pub fn play(data: &[u8]) {
 }
 
 #[test]
-fn random_texts_are_plans_and_stories_or_refused() {
+fn fuzz_regression_inputs_are_parsed_or_rejected() {
     play(b"at 1s cut ring\nat 2s heal");
     play(b"nodes 3\nlasts 1m\nat 1s kill n3\nby 10s n1 sees n3 failed");
     play(b"at 1s\xFF");

@@ -1,6 +1,6 @@
 //! Integration tests of the simulator: runtime conformance, fault plans and their parsers.
 
-#![allow(clippy::unwrap_used, reason = "a test that panics has failed")]
+#![allow(clippy::unwrap_used, reason = "panicking is how tests fail")]
 
 mod conformance;
 mod fuzzed;

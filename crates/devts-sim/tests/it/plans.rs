@@ -8,7 +8,8 @@ use proptest::prelude::*;
 
 const FIVE_MINUTES: Duration = Duration::from_secs(300);
 
-// ---- text ------------------------------------------------------------------------------------------------------
+// ---- text
+// ------------------------------------------------------------------------------------------------------
 
 const MACHINES: usize = 9;
 
@@ -75,7 +76,8 @@ proptest! {
     }
 }
 
-// ---- generating ------------------------------------------------------------------------------------------------
+// ---- generating
+// ------------------------------------------------------------------------------------------------
 
 /// Checks that a generated plan is valid, respects `most_down`, and repairs all faults in time.
 fn well_formed(plan: &Plan, machines: usize, most_down: usize, during: Duration) -> Result<(), String> {
@@ -159,7 +161,7 @@ fn disabled_faults_do_not_occur() {
 }
 
 #[test]
-fn small_worlds_get_only_possible_faults() {
+fn no_faults_are_generated_without_enough_machines_or_time() {
     for seed in 0..100 {
         assert!(Faults::network().plan(seed, 1, FIVE_MINUTES).steps.is_empty());
         assert!(Faults::all().plan(seed, 0, FIVE_MINUTES).steps.is_empty());
@@ -167,7 +169,8 @@ fn small_worlds_get_only_possible_faults() {
     }
 }
 
-// ---- shrinking -------------------------------------------------------------------------------------------------
+// ---- shrinking
+// -------------------------------------------------------------------------------------------------
 
 /// Generates a plan with at least `steps` steps.
 fn long_plan(seed: u64, steps: usize) -> Plan {
@@ -181,7 +184,8 @@ fn shrinking_keeps_only_the_two_steps_that_cause_the_failure() {
         let plan = (0..60).fold(Plan::new(), |plan, n| {
             plan.at(Duration::from_secs(n), Fault::reset(MachineId(n as usize), MachineId(100)))
         });
-        let (a, b) = (plan.steps[first].fault.clone(), plan.steps[second].fault.clone());
+        let a = plan.steps[first].fault.clone();
+        let b = plan.steps[second].fault.clone();
         let mut runs = 0;
         let shrunk = shrink(
             &plan,

@@ -1,5 +1,5 @@
 //! Tests the deprecated scenario parser.
-#![expect(deprecated, reason = "it is still public")]
+#![expect(deprecated, reason = "the deprecated parser is still public")]
 
 use devts_sim::story::{Action, Expectation, Setting, Story};
 use devts_sim::{Fault, MachineId};
@@ -24,7 +24,7 @@ at the end every send arrived or was told
 at the end every request of n1 was answered within 5s";
 
 #[test]
-fn a_story_is_read_as_editors_save_it() {
+fn scenario_parser_accepts_bom_crlf_and_upper_case() {
     let plain = Story::parse(TEXT).unwrap();
     assert_eq!((plain.nodes, plain.machines, plain.seeds, plain.lasts.as_secs()), (3, 4, 4, 120));
     assert_eq!(plain.settings, [Setting::History(1 << 20)]);
@@ -39,7 +39,7 @@ fn a_story_is_read_as_editors_save_it() {
 }
 
 #[test]
-fn a_wrong_line_of_a_story_is_reported() {
+fn invalid_scenario_line_is_reported() {
     for (line, reason) in [
         ("at 10s n2 emitts", "did you mean `emits`?"),
         ("at 8s heal", "8s is before 9s in the line above"),

@@ -221,7 +221,7 @@ impl<N: Node> SimCluster<N> {
         self.0.recorder.first_failure.wait().await
     }
 
-    // ---- starting and stopping nodes ----
+    // ---- starting and stopping nodes ----------------------------------------------------------------------
 
     /// Sets the restart policy for nodes that fail to join or stop with an error.
     ///
@@ -358,7 +358,8 @@ impl<N: Node> SimCluster<N> {
             slot.machine = slot.machine.start();
             slot.start += 1;
             slot.state = State::Joining { since: self.0.world.now() };
-            let (machine, start) = (slot.machine.with_own_clock(), slot.start);
+            let machine = slot.machine.with_own_clock();
+            let start = slot.start;
             let observer = ProcessObserver::new(self.0.recorder.clone(), node as u16, start);
             slot.observer = Some(observer.clone());
             (Place { node, start, machine, seeds }, observer)

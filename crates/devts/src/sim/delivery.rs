@@ -53,19 +53,22 @@ impl DeliveryCheck {
         first: u64,
         last: u64,
     ) -> Result<(), String> {
-        let (receiver, origin) = (self.id(receiver)?, self.id(origin)?);
+        let receiver = self.id(receiver)?;
+        let origin = self.id(origin)?;
         self.delivery.handled(receiver, origin, first, last + 1 - first);
         self.checked()
     }
 
     pub(crate) fn gap(&mut self, receiver: Life, origin: Life, first: u64, last: u64) -> Result<(), String> {
-        let (receiver, origin) = (self.id(receiver)?, self.id(origin)?);
+        let receiver = self.id(receiver)?;
+        let origin = self.id(origin)?;
         self.delivery.gap(receiver, origin, first, last);
         self.checked()
     }
 
     pub(crate) fn restored(&mut self, receiver: Life, vector: &Vector) -> Result<(), String> {
-        let (receiver, vector) = (self.id(receiver)?, self.named(vector)?);
+        let receiver = self.id(receiver)?;
+        let vector = self.named(vector)?;
         self.delivery.restored(receiver, vector);
         self.checked()
     }

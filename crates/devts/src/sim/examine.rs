@@ -66,7 +66,8 @@ pub(crate) fn examine<N: Node>(scenario: &dyn Fn(&mut Sim<N>), case: &Case, firs
     let config = RunConfig { plan: Some(plan.clone()), ..case.config(Mode::Keep(MAX_LINES)) };
     let (result, lines) = split_trace(execute(scenario, &config));
     let (at, broken) = result.broken.clone().unwrap_or((at, broken));
-    report(case, &result, at, broken, Some((plan, original_steps)), false).with_timeline(case, &result, &lines)
+    report(case, &result, at, broken, Some((plan, original_steps)), false)
+        .with_timeline(case, &result, &lines)
 }
 
 /// Builds the report for a failing run without replaying it.

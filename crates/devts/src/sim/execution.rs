@@ -82,7 +82,8 @@ pub(crate) fn execute<N: Node>(scenario: &dyn Fn(&mut Sim<N>), config: &RunConfi
     *run.shared.lasting() = sim.options.lasting();
     let (broken, values) = drive(&world, &cluster, &run, sim, &plan);
     drop(capture);
-    let (notes, nodes) = (cluster.recorder().notes(), cluster.len());
+    let notes = cluster.recorder().notes();
+    let nodes = cluster.len();
     let sometimes = cluster.recorder().invariants().held();
     let outcome = Outcome { counts: cluster.counts(), sometimes, ..outcome(config, &world) };
     let trace = world.take_trace();
@@ -106,7 +107,8 @@ fn drive<N: Node>(
 ) -> (Option<(Duration, Broken)>, Vec<String>) {
     let Sim { options, workloads, shown, .. } = sim;
     let ended = world.block_on({
-        let (cluster, run) = (cluster.clone(), run.clone());
+        let cluster = cluster.clone();
+        let run = run.clone();
         async move {
             let phases = pin!(run_phases(&cluster, &run, &options, workloads, plan));
             let breaks = pin!(cluster.breaks());
@@ -152,7 +154,8 @@ fn invalid_test(config: &RunConfig, world: &World, text: String) -> RunResult {
     }
 }
 
-// ---- phases --------------------------------------------------------------------------------------------------
+// ---- phases
+// --------------------------------------------------------------------------------------------------
 
 /// Forms the cluster, runs faults and workload, heals everything, and checks the result.
 async fn run_phases<N: Node>(

@@ -123,7 +123,9 @@
 //! struct Unreliable { inner: Arc<dyn Transport>, dials: AtomicU32 }
 //!
 //! impl Transport for Unreliable {
-//!     fn listen(&self, address: SocketAddr) -> BoxFuture<io::Result<Box<dyn Listener>>> { self.inner.listen(address) }
+//!     fn listen(&self, address: SocketAddr) -> BoxFuture<io::Result<Box<dyn Listener>>> {
+//!         self.inner.listen(address)
+//!     }
 //!     fn resolve(&self, name: String) -> BoxFuture<io::Result<Vec<SocketAddr>>> { self.inner.resolve(name) }
 //!     fn connect(&self, address: SocketAddr) -> BoxFuture<io::Result<Box<dyn Stream>>> {
 //!         match self.dials.fetch_add(1, Relaxed) % 2 {

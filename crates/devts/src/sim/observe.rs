@@ -114,7 +114,10 @@ impl<T: Debug + PartialEq> Observed<T> {
 
 /// Formats each value as a line such as `n1 has {1, 2}`, abbreviating long values.
 fn lines<T: Debug>(values: &BTreeMap<usize, T>) -> Vec<String> {
-    values.iter().map(|(node, value)| format!("n{} has {}", node + 1, abbreviate(&format!("{value:?}")))).collect()
+    values
+        .iter()
+        .map(|(node, value)| format!("n{} has {}", node + 1, abbreviate(&format!("{value:?}"))))
+        .collect()
 }
 
 /// Elides the middle of a long text. The end is kept because that is usually where recent data is.
@@ -123,7 +126,8 @@ fn abbreviate(text: &str) -> String {
     if ends.len() <= SHOWN {
         return text.to_string();
     }
-    let (head, tail) = (ends[SHOWN / 2], ends[ends.len() - SHOWN / 2]);
+    let head = ends[SHOWN / 2];
+    let tail = ends[ends.len() - SHOWN / 2];
     format!("{} … {}", &text[..head], &text[tail..])
 }
 

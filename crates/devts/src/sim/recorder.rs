@@ -230,7 +230,7 @@ impl ProcessObserver {
         check: impl FnOnce(&mut DeliveryCheck) -> Result<(), String>,
     ) {
         let machine = self.machine;
- let (origin_machine, origin_boot) = self.origin(origin);
+        let (origin_machine, origin_boot) = self.origin(origin);
         let what = What::Gap { machine, origin: origin_machine, origin_boot, first, last };
         let found = what.to_string();
         self.record(what);

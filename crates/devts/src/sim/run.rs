@@ -181,7 +181,8 @@ impl<N: Node> Run<N> {
     /// picks that would have chosen the crashed node, which lets shrinking remove unrelated faults from a
     /// plan.
     pub fn pick(&self) -> Option<NodeHandle<N>> {
-        let (len, first) = (self.len(), self.below(self.len() as u64) as usize);
+        let len = self.len();
+        let first = self.below(self.len() as u64) as usize;
         (first..first + len).find_map(|node| self.node(node % len))
     }
 

@@ -119,7 +119,8 @@ impl<N: Node> Sim<N> {
         self.rng.next_u64()
     }
 
-    // ---- nodes -----------------------------------------------------------------------------------------------
+    // ---- nodes
+    // -----------------------------------------------------------------------------------------------
 
     /// Sets the number of nodes and the closure that constructs a node on every start and restart.
     ///
@@ -188,7 +189,8 @@ impl<N: Node> Sim<N> {
         F: FnMut(&N) -> T + Send + 'static,
     {
         let observed = Observed::new();
-        let (writer, reader) = (observed.clone(), observed.clone());
+        let writer = observed.clone();
+        let reader = observed.clone();
         self.cluster().after_turns(Box::new(move |node, seen| match seen {
             Some(seen) => writer.set(node, see(seen)),
             None => writer.clear(node),
@@ -197,7 +199,8 @@ impl<N: Node> Sim<N> {
         observed
     }
 
-    // ---- faults ----------------------------------------------------------------------------------------------
+    // ---- faults
+    // ----------------------------------------------------------------------------------------------
 
     /// Sets the kinds of faults to inject. The seed determines which faults occur and when.
     ///
@@ -255,7 +258,8 @@ impl<N: Node> Sim<N> {
         self.options.cold = true;
     }
 
-    // ---- workload --------------------------------------------------------------------------------------------
+    // ---- workload
+    // --------------------------------------------------------------------------------------------
 
     /// Adds a workload, which starts once the cluster has formed.
     ///
@@ -290,7 +294,8 @@ impl<N: Node> Sim<N> {
         self.workloads.push(Box::new(move |run| Box::pin(work(run))));
     }
 
-    // ---- invariants ------------------------------------------------------------------------------------------
+    // ---- invariants
+    // ------------------------------------------------------------------------------------------
 
     /// Adds an invariant that must hold from the time the cluster has formed until the end of the run.
     ///

@@ -129,12 +129,15 @@ impl Seeds {
         (first, count): (u64, u64),
     ) -> (Summary, Option<(u64, Box<RunResult>)>) {
         let cores = thread::available_parallelism().map_or(1, std::num::NonZero::get) as u64;
-        let (next, end) = (AtomicU64::new(0), AtomicU64::new(count));
+        let next = AtomicU64::new(0);
+        let end = AtomicU64::new(count);
         let (sender, receiver) = channel();
         let progress = Progress::new(count);
         thread::scope(|scope| {
             for _ in 0..cores.min(count) {
-                let (sender, next, end) = (sender.clone(), &next, &end);
+                let sender = sender.clone();
+                let next = &next;
+                let end = &end;
                 scope.spawn(move || self.work(scenario, first, (next, end), &sender));
             }
             drop(sender);

@@ -53,7 +53,8 @@ impl Summary {
 
 impl fmt::Display for Summary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (minutes, real) = (self.virtual_time.as_secs_f64() / 60.0, self.real_time.as_secs_f64());
+        let minutes = self.virtual_time.as_secs_f64() / 60.0;
+        let real = self.real_time.as_secs_f64();
         let counts = &self.counts;
         write!(
             f,

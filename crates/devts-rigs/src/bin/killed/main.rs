@@ -31,7 +31,7 @@ use storm::Storm;
 
 /// The timeout for all nodes to receive all events after the last fault. Unreachable members are redialled
 /// every 5 s.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// The maximum number of violations to print.
 const SHOWN: usize = 20;
 
@@ -50,9 +50,9 @@ fn nine() -> Result {
     let time = time(&argument::<String>(1, "TIME")?)?;
     let now = SystemTime::now().duration_since(UNIX_EPOCH)?;
     let seed = std::env::args().nth(2).map_or(Ok(now.as_millis() as u64), |_| argument(2, "RANDOM_SEED"))?;
-    let given = std::env::args_os().nth(3).map(PathBuf::from);
+    let requested = std::env::args_os().nth(3).map(PathBuf::from);
     let directory =
-        given.clone().unwrap_or_else(|| std::env::temp_dir().join(format!("devts-killed-{seed}")));
+        requested.clone().unwrap_or_else(|| std::env::temp_dir().join(format!("devts-killed-{seed}")));
     std::fs::create_dir_all(&directory)?;
     if std::fs::read_dir(&directory)?.next().is_some() {
         return Err(Error::msg(format!("{} is not empty", directory.display())));
@@ -70,12 +70,12 @@ fn nine() -> Result {
         }
     }
     storm.calm()?;
-    say("no more faults: all living processes run, and stop emitting");
+    say("fault injection finished: all processes are resumed and stop emitting");
     let findings = settled(&directory, storm.living())?;
     say(format_args!("{storm}"));
     show(&findings, &directory)?;
     storm.end()?;
-    if given.is_none() {
+    if requested.is_none() {
         std::fs::remove_dir_all(&directory)?;
     }
     Ok(())
@@ -84,7 +84,8 @@ fn nine() -> Result {
 /// Checks the processes' records repeatedly, and returns the findings once two checks have passed or
 /// `TIMEOUT` has expired.
 fn settled(directory: &Path, living: usize) -> Result<Findings> {
-    let (start, mut well) = (Instant::now(), false);
+    let start = Instant::now();
+    let mut well = false;
     loop {
         let mut findings = check(directory)?;
         if findings.resting < living {
@@ -94,7 +95,7 @@ fn settled(directory: &Path, living: usize) -> Result<Findings> {
                 .push(format!("only {resting} of {living} processes have emitted all their events"));
         }
         let seen_well = findings.wrong.is_empty() && std::mem::replace(&mut well, true);
-        if seen_well || start.elapsed() > PATIENCE {
+        if seen_well || start.elapsed() > TIMEOUT {
             return Ok(findings);
         }
         std::thread::sleep(Duration::from_millis(500));
@@ -106,6 +107,6 @@ fn show(findings: &Findings, directory: &Path) -> Result {
     findings.wrong.iter().take(SHOWN).for_each(say);
     match findings.wrong.len() {
         0 => Ok(()),
-        wrong => Err(Error::msg(format!("{wrong} faults; see {}", directory.display()))),
+        wrong => Err(Error::msg(format!("{wrong} violations found; see {}", directory.display()))),
     }
 }

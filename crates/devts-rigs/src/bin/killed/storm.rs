@@ -15,7 +15,7 @@ const NODES: u16 = 9;
 /// join through.
 const AWAKE: usize = 5;
 /// The timeout for a join, allowing for a busy machine.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The running processes, and the number of faults injected so far.
 pub(crate) struct Storm {
@@ -28,14 +28,15 @@ pub(crate) struct Storm {
 
 impl fmt::Display for Storm {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} killed, {} stopped for a while", self.killed, self.stopped)
+        write!(f, "{} killed, {} paused", self.killed, self.stopped)
     }
 }
 
 impl Storm {
     /// Starts all nine processes and waits until they have joined.
     pub(crate) fn new(directory: &Path, seed: u64) -> Result<Storm> {
-        let (directory, rng) = (directory.to_owned(), Rng::new(seed));
+        let directory = directory.to_owned();
+        let rng = Rng::new(seed);
         let mut storm = Storm { directory, rng, members: Vec::new(), killed: 0, stopped: 0 };
         storm.start(LifeId::new(0, 0))?;
         storm.wait_joined()?;
@@ -95,7 +96,7 @@ impl Storm {
             dead.push(member);
         }
         for member in dead {
-            log::info!("{} is killed", member.id);
+            log::info!("killed {}", member.id);
             self.killed += 1;
             self.start(LifeId::new(member.id.machine, member.id.boot + 1))?;
         }
@@ -108,7 +109,7 @@ impl Storm {
         let time = Duration::from_millis(500 + self.rng.below(9500));
         let member = &mut self.members[at];
         if member.pause(time)? {
-            log::info!("{} is stopped for {time:.1?}", member.id);
+            log::info!("paused {} for {time:.1?}", member.id);
             self.stopped += 1;
         }
         Ok(())
@@ -127,8 +128,8 @@ impl Storm {
             let Some(member) = self.members.iter().find(|member| member.address.is_none()) else {
                 return Ok(());
             };
-            if start.elapsed() > PATIENCE {
-                return Err(Error::msg(format!("{} has not joined within {PATIENCE:?}", member.id)));
+            if start.elapsed() > TIMEOUT {
+                return Err(Error::msg(format!("{} did not join within {TIMEOUT:?}", member.id)));
             }
             sleep(Duration::from_millis(20));
         }

@@ -5,7 +5,7 @@ use super::*;
 /// Events must be decoded correctly whether their bytes trickle in over a slow link or thousands of frames
 /// arrive at once.
 #[test]
-fn events_arrive_however_their_bytes_are_split() {
+fn events_arrive_regardless_of_stream_segmentation() {
     scenario(3, "2m").check(async |s| {
         s.never(ALL, Failed, ALL);
         s.every("500ms", |s| s.emit_many(ALL, 1, 100));

@@ -38,7 +38,7 @@ fn sides_that_forgot_each_other_merge_through_their_seeds() {
 /// Traffic from n1 to n2 is dropped, while the reverse direction works. n3 starts relaying their link within
 /// 2 s.
 #[test]
-fn a_one_way_cut_is_bridged_by_a_relay() {
+fn a_one_way_partition_is_bridged_by_a_relay() {
     scenario(3, "2m40s").twice().check(async |s| {
         s.never(ALL, Failed, ALL);
         s.at_most_changes(0, ALL);
@@ -52,7 +52,7 @@ fn a_one_way_cut_is_bridged_by_a_relay() {
 
 /// With a one-way partition and no node to act as a relay, both ends detect the failure within 6 s.
 #[test]
-fn both_ends_detect_a_one_way_cut_without_a_relay() {
+fn both_ends_detect_a_one_way_partition_without_a_relay() {
     scenario(2, "2m40s").allow(UNANSWERED).check(async |s| {
         s.every("200ms", |s| s.emit(ALL));
         s.every("500ms", |s| s.all_ask("3s"));
@@ -80,7 +80,7 @@ fn a_relay_is_established_despite_high_latency() {
 
 /// n3 relays between n1 and n2 for ten minutes, until a direct link replaces the relay. No view may change.
 #[test]
-fn a_partial_cut_is_relayed_without_view_changes() {
+fn a_partial_partition_is_relayed_without_view_changes() {
     scenario(3, "12m").seeds(2).check(async |s| {
         s.at_most_changes(0, ALL);
         s.every("500ms", |s| s.emit(ALL));

@@ -28,7 +28,8 @@ fn a_full_cluster_is_not_disturbed_by_a_refused_joiner() {
         s.every("200ms", |s| s.emit(ALL));
         s.at("10s").await;
         // `Sim` expects all of its nodes to join eventually, so run this node on a separate machine.
-        let (fifth, machine) = (Reader(Probe::new(&s.log, 5, 5)), s.run.cluster().world().machine("n5"));
+        let fifth = Reader(Probe::new(&s.log, 5, 5));
+        let machine = s.run.cluster().world().machine("n5");
         let joined = devts::join("n1:4000", fifth).node_id(node::id(5)).runtime(machine).await;
         assert!(matches!(joined, Err(devts::JoinError::Refused { .. })), "{joined:?}");
         s.at("15s").await.together(1..=4);
@@ -109,16 +110,17 @@ fn sixty_three_nodes_join_at_once_through_one_seed() {
     });
 }
 
-// ---- snapshots ---------------------------------------------------------------------------------------------------
+// ---- snapshots
+// ---------------------------------------------------------------------------------------------------
 
 /// The number of notes from each incarnation, keyed by node id and boot number.
 type Notes = BTreeMap<(u64, u64), u64>;
 
 /// A node with an 8 MiB snapshot.
-struct Keeper(Probe, Notes);
+struct LargeState(Probe, Notes);
 
 #[devts::node("keeper")]
-impl Node for Keeper {
+impl Node for LargeState {
     #[on]
     fn note(&mut self, _: Note, cx: &mut Context<Self>) {
         *self.1.entry((cx.origin().node.get(), cx.origin().boot)).or_default() += 1;
@@ -142,7 +144,7 @@ impl Node for Keeper {
 }
 
 /// Makes all nodes update their state continuously, and starts n4's join over a 2 MB/s link.
-async fn join_slowly(s: &Scene<Keeper>) {
+async fn join_slowly(s: &Scene<LargeState>) {
     s.every("100ms", |s| {
         for node in s.run.running() {
             let emitter = Cluster::clone(&node);
@@ -153,17 +155,17 @@ async fn join_slowly(s: &Scene<Keeper>) {
     s.at("11s").await.join(4, &["n1"]);
 }
 
-async fn states_become_equal(s: &Scene<Keeper>) {
+async fn states_become_equal(s: &Scene<LargeState>) {
     s.quiet().await;
-    let joiner = s.node(4).with(|keeper, _| keeper.1.clone()).await.unwrap();
+    let joiner = s.node(4).with(|state, _| state.1.clone()).await.unwrap();
     for node in s.run.running() {
-        assert_eq!(node.with(|keeper, _| keeper.1.clone()).await.unwrap(), joiner, "{}", node.id());
+        assert_eq!(node.with(|state, _| state.1.clone()).await.unwrap(), joiner, "{}", node.id());
     }
 }
 
 #[test]
 fn a_state_transfer_survives_connection_resets() {
-    scenario_of(|probe| Keeper(probe, Notes::new()), 3, "1m").spare(1).twice().check(async |s| {
+    scenario_of(|probe| LargeState(probe, Notes::new()), 3, "1m").spare(1).twice().check(async |s| {
         s.never(1..=3, Failed, 1..=3);
         join_slowly(&s).await;
         for ms in (11_000..14_000).step_by(400) {
@@ -177,7 +179,7 @@ fn a_state_transfer_survives_connection_resets() {
 /// The joiner must restart the transfer with another donor.
 #[test]
 fn a_state_transfer_restarts_when_the_donor_dies() {
-    scenario_of(|probe| Keeper(probe, Notes::new()), 3, "1m").spare(1).seeds(5).check(async |s| {
+    scenario_of(|probe| LargeState(probe, Notes::new()), 3, "1m").spare(1).seeds(5).check(async |s| {
         s.never([2, 3], Failed, [2, 3]);
         join_slowly(&s).await;
         s.play("at 13s kill n1").await;

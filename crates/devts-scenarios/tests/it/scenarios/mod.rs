@@ -8,7 +8,7 @@
 //! - after the traffic stops, all running nodes see each other and have all events, even before healing;
 //! - the cluster converges again once all faults are healed and all machines run.
 
-#![allow(unreachable_pub, reason = "modules of a test")]
+#![allow(unreachable_pub, reason = "the items are shared between test modules")]
 
 mod calls;
 mod clocks;
@@ -58,7 +58,10 @@ fn scenario(nodes: usize, lasts: &str) -> Scenario<Reader> {
 }
 
 fn scenario_of<N>(make: fn(Probe) -> N, nodes: usize, lasts: &str) -> Scenario<N> {
-    let (lasts, allowed, settings, config) = (time(lasts), Vec::new(), Settings::default(), Config::lan());
+    let lasts = time(lasts);
+    let allowed = Vec::new();
+    let settings = Settings::default();
+    let config = Config::lan();
     Scenario { nodes, machines: nodes, lasts, seeds: 3, twice: false, allowed, settings, config, make }
 }
 
@@ -102,7 +105,9 @@ impl<N: Node> Scenario<N> {
 
     fn set_up(&self, sim: &mut Sim<N>, script: &Script<'_, N>) {
         let log = Shared::new(Log::new());
-        let (shared, make, config) = (log.clone(), self.make, self.config.clone());
+        let shared = log.clone();
+        let make = self.make;
+        let config = self.config.clone();
         let run = sim.joining(self.machines, move |place| {
             let n = place.node() + 1;
             let (seeds, id) = shared.with(|log| log.joins.remove(&n)).unwrap_or_else(|| (place.seeds(), n));
@@ -121,7 +126,8 @@ impl<N: Node> Scenario<N> {
         sim.lasting(self.lasts + QUIET + time("100ms"));
         sim.gaps(if self.allowed.contains(&Gap) { Gaps::Allowed } else { Gaps::Forbidden });
         sim.only_delivery();
-        let (scene, allowed) = (Scene { run, log, lasts: self.lasts }, self.allowed.clone());
+        let scene = Scene { run, log, lasts: self.lasts };
+        let allowed = self.allowed.clone();
         let script = script(scene.clone());
         sim.workload(async move |_| {
             script.await;
@@ -134,7 +140,7 @@ impl<N: Node> Scenario<N> {
 type Script<'a, N> = dyn Fn(Scene<N>) -> devts::rt::BoxFuture<()> + Sync + 'a;
 
 #[test]
-fn wrong_expectations_fail() {
+fn scenario_assertions_fail_when_violated() {
     let fails = |allowed: &[Seen], expect: fn(&Scene<Reader>), report: &str| {
         let failure = scenario(3, "20s").allow(allowed.to_vec()).run(&|s| {
             Box::pin(async move {

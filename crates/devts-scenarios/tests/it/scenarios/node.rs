@@ -94,7 +94,8 @@ impl Probe {
 
     /// Logs view changes from a separate task, so that they are recorded even while a handler is stalled.
     pub fn watch(&self, node: &Cluster) {
-        let (probe, mut membership) = (self.clone(), node.membership());
+        let probe = self.clone();
+        let mut membership = node.membership();
         node.spawn(async move {
             while let Some(change) = membership.next().await {
                 match change {

@@ -29,7 +29,7 @@ impl<N> Clone for Scene<N> {
 impl<N: Node> Scene<N> {
     #[track_caller]
     pub fn node(&self, n: usize) -> NodeHandle<N> {
-        let Some(node) = self.run.node(n - 1) else { panic!("n{n} does not run, or still joins") };
+        let Some(node) = self.run.node(n - 1) else { panic!("n{n} is down or still joining") };
         node
     }
 
@@ -38,11 +38,15 @@ impl<N: Node> Scene<N> {
         nodes.into_iter().take_while(move |n| *n <= machines).filter_map(|n| Some((n, self.run.node(n - 1)?)))
     }
 
-    // ---- time, faults, joins -------------------------------------------------------------------------------------
+    // ---- time, faults, joins
+    // -------------------------------------------------------------------------------------
 
     /// Sleeps until the given time since the start of the scenario.
     pub async fn at(&self, at: &str) -> &Self {
-        assert!((self.run.now()..=self.lasts).contains(&time(at)), "{at} is over, or after the end");
+        assert!(
+            (self.run.now()..=self.lasts).contains(&time(at)),
+            "{at} is in the past or after the end of the scenario"
+        );
         self.run.sleep(time(at) - self.run.now()).await;
         self
     }
@@ -79,11 +83,12 @@ impl<N: Node> Scene<N> {
         self.node(n).send(id(n), Stall(time(how_long))).await.unwrap();
     }
 
-    // ---- traffic (nodes that are not running are skipped) ----
+    // ---- traffic (nodes that are not running are skipped) -------------------------------------------------
 
     /// Repeats an action until the end of the scenario.
     pub fn every(&self, pause: &str, act: fn(&Self)) {
-        let (scene, pause) = (self.clone(), time(pause));
+        let scene = self.clone();
+        let pause = time(pause);
         self.run.spawn(async move {
             while scene.run.now() + pause < scene.lasts {
                 scene.run.sleep(pause).await;
@@ -111,8 +116,8 @@ impl<N: Node> Scene<N> {
     /// Calls `act` for each ordered pair of running nodes, with the sender's machine and the receiver's id.
     fn pairs(&self, act: impl Fn(usize, usize)) {
         let running: Vec<_> = self.running(ALL).map(|(n, node)| (n, node.id().get() as usize)).collect();
-        for (from, own) in &running {
-            running.iter().filter(|(_, to)| to != own).for_each(|(_, to)| act(*from, *to));
+        for (from, from_id) in &running {
+            running.iter().filter(|(_, to)| to != from_id).for_each(|(_, to)| act(*from, *to));
         }
     }
 
@@ -126,7 +131,8 @@ impl<N: Node> Scene<N> {
 
     pub fn send(&self, n: usize, to: usize) {
         let Some(handle) = self.run.node(n - 1) else { return };
-        let (node, log) = (Cluster::clone(&handle), self.log.clone());
+        let node = Cluster::clone(&handle);
+        let log = self.log.clone();
         handle.spawn(async move {
             if node.view().member(id(to)).is_none() {
                 return; // the send would fail immediately
@@ -134,7 +140,8 @@ impl<N: Node> Scene<N> {
             // The first poll accepts the message, so numbers match the send order.
             let (from, receiver, number) = log.with(|log| {
                 log.number += 1;
-                let (from, receiver) = (log.lives[&node.id()], log.lives[&id(to)]);
+                let from = log.lives[&node.id()];
+                let receiver = log.lives[&id(to)];
                 log.calls.sent(from, receiver, log.number);
                 (from, receiver, log.number)
             });
@@ -157,7 +164,8 @@ impl<N: Node> Scene<N> {
                 log.calls.asked(log.number, log.lives[&node.id()], asked + within);
                 log.number
             });
-            let (answer, now) = (node.request(id(of), Request(number)).timeout(within).await, run.now());
+            let answer = node.request(id(of), Request(number)).timeout(within).await;
+            let now = run.now();
             log.with(|log| {
                 log.calls.answered(
                     number,
@@ -165,7 +173,7 @@ impl<N: Node> Scene<N> {
                     now,
                 );
                 match answer {
-                    Ok(reply) => assert_eq!(reply, number, "the reply to another request"),
+                    Ok(reply) => assert_eq!(reply, number, "the reply belongs to another request"),
                     Err(error) => log.add(n, kind(&error), of, error.to_string()),
                 }
                 log.slowest_answer = log.slowest_answer.max(now - asked);
@@ -173,7 +181,8 @@ impl<N: Node> Scene<N> {
         });
     }
 
-    // ---- assertions ----------------------------------------------------------------------------------------------
+    // ---- assertions
+    // ----------------------------------------------------------------------------------------------
 
     /// Asserts that `nodes` are running and that each of their views contains exactly these processes.
     #[track_caller]
@@ -207,7 +216,8 @@ impl<N: Node> Scene<N> {
     /// Asserts that, from now on, none of `nodes` observes `what` about any of `members`.
     #[track_caller]
     pub fn never(&self, nodes: impl Nodes, what: Seen, members: impl Nodes) {
-        let (now, members) = (self.run.now(), Vec::from_iter(members));
+        let now = self.run.now();
+        let members = Vec::from_iter(members);
         self.limit(0, nodes, move |fact| fact.at >= now && fact.what == what && members.contains(&fact.of));
     }
 
@@ -220,7 +230,8 @@ impl<N: Node> Scene<N> {
 
     #[track_caller]
     fn limit(&self, most: usize, nodes: impl Nodes, counts: impl Fn(&Fact) -> bool + Send + 'static) {
-        let (nodes, line) = (Vec::from_iter(nodes), Location::caller());
+        let nodes = Vec::from_iter(nodes);
+        let line = Location::caller();
         let counts = Box::new(move |fact: &Fact| nodes.contains(&fact.by) && counts(fact));
         self.log.with(|log| log.limits.push(Limit { most, counts, line }));
     }
@@ -228,7 +239,8 @@ impl<N: Node> Scene<N> {
     /// Checks the registered limits and the invariants that apply to every scenario.
     pub async fn end(&self, allowed: &[Seen]) {
         self.quiet().await;
-        let (cluster, running) = (self.run.cluster(), self.run.running());
+        let cluster = self.run.cluster();
+        let running = self.run.running();
         self.log.with(|log| {
             let harmless =
                 |what| what == Seen::Duplicate || CHANGES.contains(&what) || allowed.contains(&what);

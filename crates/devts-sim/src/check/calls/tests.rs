@@ -18,16 +18,16 @@ fn calls() -> Calls {
     calls
 }
 
-fn told(violations: &[Violation]) -> Vec<String> {
+fn messages(violations: &[Violation]) -> Vec<String> {
     violations.iter().map(ToString::to_string).collect()
 }
 
 fn finish(calls: &Calls) -> Vec<String> {
-    told(&calls.finish(&[life(1), life(2)], at(60_000)))
+    messages(&calls.finish(&[life(1), life(2)], at(60_000)))
 }
 
 #[test]
-fn sends_may_arrive_or_be_reported() {
+fn delivered_and_undeliverable_sends_are_accepted() {
     let mut calls = calls();
     calls.received(life(1), life(2), 1);
     calls.told_undeliverable(life(1), life(2), 2);
@@ -39,7 +39,7 @@ fn sends_may_arrive_or_be_reported() {
 }
 
 #[test]
-fn undeliverable_sends_may_arrive_once_and_in_order() {
+fn undeliverable_sends_must_still_arrive_at_most_once_and_in_order() {
     let mut calls = calls();
     calls.told_undeliverable(life(1), life(2), 1);
     calls.received(life(1), life(2), 1);
@@ -53,11 +53,11 @@ fn undeliverable_sends_may_arrive_once_and_in_order() {
         "send 2 from n1 to n2 arrived after 3",
         "send 2 from n1 to n2 was reported undeliverable twice",
     ];
-    assert_eq!(told(calls.violations()), expected);
+    assert_eq!(messages(calls.violations()), expected);
 }
 
 #[test]
-fn nothing_arrives_that_was_not_sent() {
+fn receiving_a_message_that_was_never_sent_is_a_violation() {
     let mut calls = calls();
     calls.received(life(1), life(3), 1);
     calls.received(life(2), life(1), 1);
@@ -69,11 +69,11 @@ fn nothing_arrives_that_was_not_sent() {
         "send 9 from n1 to n2 was reported undeliverable, but was never sent",
         "n1 gave a send to n2 the number 3 after 3: numbers must increase",
     ];
-    assert_eq!(told(calls.violations()), expected);
+    assert_eq!(messages(calls.violations()), expected);
 }
 
 #[test]
-fn sends_between_living_nodes_arrive_or_are_reported() {
+fn silently_lost_send_between_live_nodes_is_a_violation() {
     let mut calls = calls();
     calls.received(life(1), life(2), 1);
     calls.received(life(1), life(2), 3);
@@ -83,27 +83,31 @@ fn sends_between_living_nodes_arrive_or_are_reported() {
     ];
     assert_eq!(finish(&calls), expected);
     assert_eq!(
-        told(&calls.finish(&[life(1)], at(1010))),
+        messages(&calls.finish(&[life(1)], at(1010))),
         [""; 0],
         "n2 is dead, and the request is not yet due"
     );
-    assert_eq!(told(&calls.finish(&[life(2)], at(60_000))), [""; 0], "who is dead waits for nothing");
+    assert_eq!(
+        messages(&calls.finish(&[life(2)], at(60_000))),
+        [""; 0],
+        "a dead sender's calls are not checked"
+    );
 }
 
 #[test]
-fn a_later_process_may_get_a_send_but_only_once() {
+fn restarted_receiver_may_receive_a_send_at_most_once() {
     let mut calls = calls();
-    let again = LifeId::new(1, 1);
+    let restarted = LifeId::new(1, 1);
     calls.received(life(1), life(2), 1);
-    calls.sent(life(1), again, 4);
-    calls.received(life(1), again, 2);
-    calls.received(life(1), again, 4);
-    calls.received(life(1), again, 1);
-    assert_eq!(told(calls.violations()), ["send 1 from n1 to n2#2 arrived twice"]);
+    calls.sent(life(1), restarted, 4);
+    calls.received(life(1), restarted, 2);
+    calls.received(life(1), restarted, 4);
+    calls.received(life(1), restarted, 1);
+    assert_eq!(messages(calls.violations()), ["send 1 from n1 to n2#2 arrived twice"]);
 }
 
 #[test]
-fn a_request_runs_once_and_ends_once_and_in_time() {
+fn duplicate_late_and_unknown_requests_are_violations() {
     let mut calls = calls();
     calls.ran(7);
     calls.ran(7);
@@ -123,11 +127,11 @@ fn a_request_runs_once_and_ends_once_and_in_time() {
         "request 9 ended, but was never made",
         "two requests have the id 8",
     ];
-    assert_eq!(told(calls.violations()), expected);
+    assert_eq!(messages(calls.violations()), expected);
 }
 
 #[test]
-fn many_violations_are_counted() {
+fn violations_beyond_the_limit_are_only_counted() {
     let mut calls = calls();
     (0..130).for_each(|_| calls.ran(1));
     assert_eq!(calls.finish(&[], at(0)).last(), Some(&Violation::More { count: 30 }));

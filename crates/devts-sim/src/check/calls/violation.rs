@@ -7,7 +7,7 @@ use std::time::Duration;
 /// A violated guarantee of sends or requests. Its `Display` output names the machines and messages involved.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-#[expect(missing_docs, reason = "the fields are named as the arguments of `Calls`' verbs")]
+#[expect(missing_docs, reason = "the fields match the parameters of the methods of `Calls`")]
 pub enum Violation {
     /// A send arrived twice.
     Twice { from: LifeId, to: LifeId, number: u64 },
@@ -76,7 +76,8 @@ impl fmt::Display for Violation {
             AnswerFromNowhere { id } => write!(f, "request {id} ended, but was never made"),
             RepliedUnrun { id, by } => write!(f, "request {id} of {by} was replied to, but never ran"),
             Late { id, by, at, late } => {
-                let (at, late) = (at.as_secs_f64(), late.as_secs_f64());
+                let at = at.as_secs_f64();
+                let late = late.as_secs_f64();
                 write!(f, "request {id} of {by} ended at {at:.3}s, {late:.3}s after its deadline")
             }
             Unanswered { id, by, deadline } => {

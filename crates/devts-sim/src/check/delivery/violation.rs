@@ -6,7 +6,7 @@ use std::fmt;
 /// A violated delivery guarantee. Its `Display` output names the machines and sequence numbers involved.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-#[expect(missing_docs, reason = "the fields are named as the arguments of `Delivery`'s verbs")]
+#[expect(missing_docs, reason = "the fields match the parameters of the methods of `Delivery`")]
 pub enum Violation {
     /// The receiver handled an event that it had already handled, restored from a snapshot or seen reported
     /// as a gap, or that predates its join.
@@ -88,11 +88,13 @@ impl fmt::Display for Violation {
             }
             FromNowhere { receiver, origin, first, last, emitted, came } => {
                 let did = if *came { "handled" } else { "got a gap for" };
-                let (range, emitted) = (Range(*first, *last), UpTo(*emitted));
+                let range = Range(*first, *last);
+                let emitted = UpTo(*emitted);
                 write!(f, "{receiver} {did} {range} of {origin}, which has emitted {emitted}")
             }
             VectorFromNowhere { receiver, origin, last, emitted } => {
-                let (known, emitted) = (Range(1, *last), UpTo(*emitted));
+                let known = Range(1, *last);
+                let emitted = UpTo(*emitted);
                 write!(f, "{receiver} restored a state with {known} of {origin}, which has emitted {emitted}")
             }
             GapOfKnown { receiver, origin, first, last, known } => {
@@ -122,7 +124,8 @@ impl fmt::Display for Violation {
                 write!(f, "{receiver} never got {range} of {origin}, nor a gap for {them}")
             }
             Disagree { origin, receiver, last, other, most } => {
-                let (last, most) = (UpTo(*last), UpTo(*most));
+                let last = UpTo(*last);
+                let most = UpTo(*most);
                 write!(
                     f,
                     "{origin} has ended, and of its events {receiver} has {last}, but {other} has {most}"

@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 /// The default maximum number of states to explore per key. Reaching it takes a few seconds and about 50 MB.
-const STATES: usize = 500_000;
+const DEFAULT_MAX_STATES: usize = 500_000;
 
 /// A history of client operations on a store, with their results. Clones share the same history, so each
 /// client can have its own clone.
@@ -106,7 +106,7 @@ impl History {
 
     /// Checks every key with the default limit. See [`check_within`](History::check_within).
     pub fn check(&self) -> Linearizability {
-        self.check_within(STATES)
+        self.check_within(DEFAULT_MAX_STATES)
     }
 
     /// Checks every key, exploring at most `states` states per key.
@@ -131,7 +131,7 @@ impl History {
                 Answer::Yes => {}
                 Answer::No => {
                     let window = window::shortest(&calls, states);
-                    let operations = window.into_iter().map(|place| operations[place].clone()).collect();
+                    let operations = window.into_iter().map(|index| operations[index].clone()).collect();
                     return Linearizability::Violated(Violation { key, operations });
                 }
                 Answer::Unknown => {
@@ -155,9 +155,9 @@ impl History {
             steps: (log.step, u64::MAX),
         };
         log.operations.push(operation);
-        let place = log.operations.len() - 1;
+        let index = log.operations.len() - 1;
         drop(log);
-        Call { history: self.clone(), place }
+        Call { history: self.clone(), index }
     }
 
     fn lock(&self) -> MutexGuard<'_, Log> {
@@ -170,15 +170,15 @@ impl History {
 #[derive(Debug)]
 struct Call {
     history: History,
-    place: usize,
+    index: usize,
 }
 
 impl Call {
-    fn ended(self, at: Duration, outcome: Outcome) {
+    fn complete(self, at: Duration, outcome: Outcome) {
         let mut log = self.history.lock();
         log.step += 1;
         let step = log.step;
-        let operation = &mut log.operations[self.place];
+        let operation = &mut log.operations[self.index];
         operation.returned = Some(at);
         operation.outcome = outcome;
         operation.steps.1 = step;
@@ -193,14 +193,14 @@ pub struct Writing(Call);
 impl Writing {
     /// Records that the write succeeded.
     pub fn returned(self, at: Duration) {
-        self.0.ended(at, Outcome::Done);
+        self.0.complete(at, Outcome::Done);
     }
 
     /// Records that the write was rejected and will never take effect.
     ///
     /// Do not call this after a timeout, where the outcome is unknown. Drop the `Writing` instead.
     pub fn refused(self, at: Duration) {
-        self.0.ended(at, Outcome::Refused);
+        self.0.complete(at, Outcome::Refused);
     }
 }
 
@@ -212,12 +212,12 @@ pub struct Reading(Call);
 impl Reading {
     /// Records that the read returned `value`.
     pub fn read(self, at: Duration, value: impl Display) {
-        self.0.ended(at, Outcome::Found(Some(value.to_string())));
+        self.0.complete(at, Outcome::Found(Some(value.to_string())));
     }
 
     /// Records that the read found no value for the key.
     pub fn read_nothing(self, at: Duration) {
-        self.0.ended(at, Outcome::Found(None));
+        self.0.complete(at, Outcome::Found(None));
     }
 }
 
@@ -229,12 +229,12 @@ pub struct Comparing(Call);
 impl Comparing {
     /// Records the response. `set` is `true` if the expected value matched and was replaced.
     pub fn returned(self, at: Duration, set: bool) {
-        self.0.ended(at, Outcome::Compared(set));
+        self.0.complete(at, Outcome::Compared(set));
     }
 
     /// Records that the operation was rejected and will never take effect. This implies nothing about the
     /// key's value.
     pub fn refused(self, at: Duration) {
-        self.0.ended(at, Outcome::Refused);
+        self.0.complete(at, Outcome::Refused);
     }
 }

@@ -15,7 +15,7 @@ type Moment = (Duration, u64);
 /// An operation to be linearized.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Call {
-    pub(super) place: usize,
+    pub(super) index: usize,
     pub(super) effect: Effect,
     called: Moment,
     /// `None` if the operation never returned. It may then take effect at any time after its invocation, or
@@ -49,7 +49,7 @@ impl Effect {
 
     /// Returns whether the operation leaves the value unchanged. Such an operation can be linearized as soon
     /// as it is consistent, without trying alternatives.
-    pub(super) fn only_looks(self) -> bool {
+    pub(super) fn is_read_only(self) -> bool {
         matches!(self, Effect::Read(_) | Effect::Differs(_))
     }
 }
@@ -81,7 +81,7 @@ impl<'a> Values<'a> {
 pub(super) fn calls(operations: &[Operation]) -> Vec<Call> {
     let mut values = Values(BTreeMap::from([(None, 0)]));
     let mut calls = Vec::new();
-    for (place, operation) in operations.iter().enumerate() {
+    for (index, operation) in operations.iter().enumerate() {
         let effect = match (&operation.action, &operation.outcome) {
             (Action::Write(value), _) => Effect::Write(values.number(value)),
             (Action::Read, Outcome::Found(found)) => Effect::Read(values.number(found)),
@@ -94,7 +94,7 @@ pub(super) fn calls(operations: &[Operation]) -> Vec<Call> {
             }
         };
         let returned = operation.returned.map(|at| (at, operation.steps.1));
-        calls.push(Call { place, effect, called: (operation.called, operation.steps.0), returned });
+        calls.push(Call { index, effect, called: (operation.called, operation.steps.0), returned });
     }
     calls
 }
@@ -105,9 +105,9 @@ pub(super) fn search(calls: &[Call], states: &mut usize) -> Answer {
 }
 
 /// The sentinel node of the list of completed operations, whose invocations and responses are sorted by time.
-const CERTAIN: usize = 0;
+const COMPLETED: usize = 0;
 /// The sentinel node of the list of operations that never returned, sorted by invocation time.
-const POSSIBLE: usize = 1;
+const PENDING: usize = 1;
 
 struct Search<'a> {
     calls: &'a [Call],
@@ -116,7 +116,7 @@ struct Search<'a> {
     next: Vec<usize>,
     previous: Vec<usize>,
     /// A random number for each call. Their XOR identifies the set of linearized calls (Zobrist hashing).
-    marks: Vec<u128>,
+    hashes: Vec<u128>,
     /// The states explored so far, each a set of linearized calls and the resulting value.
     visited: BTreeSet<(u128, Value)>,
     order: Vec<Taken>,
@@ -127,7 +127,7 @@ struct Search<'a> {
     /// The earliest response among those operations. Only a call invoked before it can be linearized next.
     bound: Option<Moment>,
     /// Whether any compare-and-set never returned. Unlike a plain write, it can also observe a value.
-    possible_sets: bool,
+    has_pending_cas: bool,
 }
 
 /// An entry of the partial linearization, with what is needed to undo it.
@@ -144,7 +144,7 @@ fn node(call: usize) -> usize {
 }
 
 fn is_return(node: usize) -> bool {
-    node > POSSIBLE && node % 2 == 1
+    node > PENDING && node % 2 == 1
 }
 
 impl<'a> Search<'a> {
@@ -156,14 +156,14 @@ impl<'a> Search<'a> {
             calls,
             next: (0..nodes).collect(),
             previous: (0..nodes).collect(),
-            marks: calls.iter().map(|_| mark()).collect(),
+            hashes: calls.iter().map(|_| mark()).collect(),
             visited: BTreeSet::new(),
             order: Vec::new(),
             set: 0,
             value: 0,
             missing: calls.iter().filter(|call| call.returned.is_some()).count(),
             bound: None,
-            possible_sets: calls
+            has_pending_cas: calls
                 .iter()
                 .any(|call| call.returned.is_none() && !matches!(call.effect, Effect::Write(_))),
         };
@@ -179,7 +179,7 @@ impl<'a> Search<'a> {
     }
 
     fn append(&mut self, node: usize) {
-        let ring = if self.call(node).returned.is_some() { CERTAIN } else { POSSIBLE };
+        let ring = if self.call(node).returned.is_some() { COMPLETED } else { PENDING };
         let last = self.previous[ring];
         (self.next[last], self.previous[node]) = (node, last);
         (self.next[node], self.previous[ring]) = (ring, node);
@@ -190,15 +190,15 @@ impl<'a> Search<'a> {
     }
 
     fn run(mut self, states: &mut usize) -> Answer {
-        let mut candidate = self.next[CERTAIN];
+        let mut candidate = self.next[COMPLETED];
         while self.missing > 0 {
-            if let Some(call) = self.looking() {
+            if let Some(call) = self.read_only_choice() {
                 self.take(call, self.value, true);
-                candidate = self.next[CERTAIN];
+                candidate = self.next[COMPLETED];
                 continue;
             }
             let Some(node) = self.choice(candidate) else {
-                match self.take_back() {
+                match self.backtrack() {
                     Some(call) => candidate = self.next[node(call)],
                     None => return Answer::No,
                 }
@@ -207,13 +207,13 @@ impl<'a> Search<'a> {
             candidate = self.next[node];
             let call = (node - 2) / 2;
             let Some(value) = self.useful(call) else { continue };
-            if self.visited.insert((self.set ^ self.marks[call], value)) {
+            if self.visited.insert((self.set ^ self.hashes[call], value)) {
                 if *states == 0 {
                     return Answer::Unknown;
                 }
                 *states -= 1;
                 self.take(call, value, false);
-                candidate = self.next[CERTAIN];
+                candidate = self.next[COMPLETED];
             }
         }
         Answer::Yes
@@ -222,36 +222,36 @@ impl<'a> Search<'a> {
     /// Returns the first candidate for the next call, starting at `node`. Completed operations are tried
     /// before those that never returned.
     fn choice(&self, node: usize) -> Option<usize> {
-        let node = if node == CERTAIN || is_return(node) { self.next[POSSIBLE] } else { node };
-        (node > POSSIBLE && self.bound.is_some_and(|bound| self.call(node).called < bound)).then_some(node)
+        let node = if node == COMPLETED || is_return(node) { self.next[PENDING] } else { node };
+        (node > PENDING && self.bound.is_some_and(|bound| self.call(node).called < bound)).then_some(node)
     }
 
     fn first_return(&self) -> Option<Moment> {
-        let mut node = self.next[CERTAIN];
-        while node != CERTAIN && !is_return(node) {
+        let mut node = self.next[COMPLETED];
+        while node != COMPLETED && !is_return(node) {
             node = self.next[node];
         }
-        (node != CERTAIN).then(|| self.call(node).returned).flatten()
+        (node != COMPLETED).then(|| self.call(node).returned).flatten()
     }
 
     /// Returns all calls that could be linearized next.
     fn choices(&self) -> impl Iterator<Item = usize> + '_ {
-        let first = self.choice(self.next[CERTAIN]);
+        let first = self.choice(self.next[COMPLETED]);
         std::iter::successors(first, |node| self.choice(self.next[*node])).map(|node| (node - 2) / 2)
     }
 
     /// Returns the completed calls that could be linearized next.
-    fn certain_choices(&self) -> impl Iterator<Item = usize> + '_ {
+    fn completed_choices(&self) -> impl Iterator<Item = usize> + '_ {
         self.choices().take_while(|call| self.calls[*call].returned.is_some())
     }
 
     /// Returns a read-only candidate that is consistent with the current value, if there is one.
-    fn looking(&self) -> Option<usize> {
+    fn read_only_choice(&self) -> Option<usize> {
         let looks = |call: &usize| {
             let effect = self.calls[*call].effect;
-            effect.only_looks() && effect.apply(self.value).is_some()
+            effect.is_read_only() && effect.apply(self.value).is_some()
         };
-        self.certain_choices().find(looks)
+        self.completed_choices().find(looks)
     }
 
     /// Returns the value after `call`, or `None` if the call cannot or need not be linearized next.
@@ -265,15 +265,15 @@ impl<'a> Search<'a> {
             effect => other != call && effect.apply(value).is_some(),
         };
         let useful = self.calls[call].returned.is_some()
-            || self.certain_choices().any(sees)
-            || self.possible_sets && self.choices().any(sees);
+            || self.completed_choices().any(sees)
+            || self.has_pending_cas && self.choices().any(sees);
         useful.then_some(value)
     }
 
     fn take(&mut self, call: usize, value: Value, forced: bool) {
         self.order.push(Taken { call, before: self.value, forced });
         self.value = value;
-        self.set ^= self.marks[call];
+        self.set ^= self.hashes[call];
         self.missing -= usize::from(self.calls[call].returned.is_some());
         self.unlink(node(call));
         self.unlink(node(call) + 1);
@@ -281,13 +281,13 @@ impl<'a> Search<'a> {
     }
 
     /// Backtracks to the latest choice point and returns the call that was chosen there.
-    fn take_back(&mut self) -> Option<usize> {
+    fn backtrack(&mut self) -> Option<usize> {
         loop {
             let Taken { call, before, forced } = self.order.pop()?;
             self.relink(node(call) + 1);
             self.relink(node(call));
             self.value = before;
-            self.set ^= self.marks[call];
+            self.set ^= self.hashes[call];
             self.missing += usize::from(self.calls[call].returned.is_some());
             self.bound = self.first_return();
             if !forced {
@@ -299,12 +299,14 @@ impl<'a> Search<'a> {
     /// Removes a node from its list. The response node of a call that never returned links to itself, so
     /// unlinking it is a no-op.
     fn unlink(&mut self, node: usize) {
-        let (previous, next) = (self.previous[node], self.next[node]);
+        let previous = self.previous[node];
+        let next = self.next[node];
         (self.next[previous], self.previous[next]) = (next, previous);
     }
 
     fn relink(&mut self, node: usize) {
-        let (previous, next) = (self.previous[node], self.next[node]);
+        let previous = self.previous[node];
+        let next = self.next[node];
         (self.next[previous], self.previous[next]) = (node, node);
     }
 }

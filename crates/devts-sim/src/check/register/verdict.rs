@@ -118,7 +118,8 @@ impl fmt::Display for Violation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let start = self.operations.iter().map(|operation| operation.called).min().unwrap_or_default();
         let times = self.operations.iter().map(|operation| operation.returned.unwrap_or(operation.called));
-        let (count, end) = (self.operations.len(), times.max().unwrap_or_default());
+        let count = self.operations.len();
+        let end = times.max().unwrap_or_default();
         write!(f, "key {:?} is not linearizable: ", self.key)?;
         match count {
             1 => write!(f, "this operation, {} to {}, is impossible", Seconds(start), Seconds(end))?,
@@ -126,7 +127,9 @@ impl fmt::Display for Violation {
         }
         let rows: Vec<[String; 4]> = self.operations.iter().map(row).collect();
         let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0);
-        let (time, client, action) = (width(0), width(1), width(2));
+        let time = width(0);
+        let client = width(1);
+        let action = width(2);
         for row in &rows {
             write!(f, "\n  {:time$}  {:client$}  {:action$}  {}", row[0], row[1], row[2], row[3])?;
         }

@@ -24,7 +24,7 @@ pub(super) fn shortest(calls: &[Call], states: usize) -> Vec<usize> {
             end = start;
         }
         if size == 1 && (rest.len() == before || states == 0) {
-            return rest.iter().map(|call| call.place).collect();
+            return rest.iter().map(|call| call.index).collect();
         }
         size = size.div_ceil(2);
     }
@@ -33,36 +33,36 @@ pub(super) fn shortest(calls: &[Call], states: usize) -> Vec<usize> {
 /// Removes the calls in `start..end` that no other call depends on: reads, and writes whose value no
 /// remaining call observed.
 fn without(calls: &[Call], start: usize, end: usize) -> Vec<Call> {
-    let inside = |place: usize| (start..end).contains(&place);
-    let goes = |place: usize, call: &Call| inside(place) && call.effect.only_looks();
-    let looks_away =
-        |(place, call): (usize, &Call)| matches!(call.effect, Effect::Differs(_)) && !goes(place, call);
+    let inside = |index: usize| (start..end).contains(&index);
+    let is_removed = |index: usize, call: &Call| inside(index) && call.effect.is_read_only();
+    let is_kept_failed_cas =
+        |(index, call): (usize, &Call)| matches!(call.effect, Effect::Differs(_)) && !is_removed(index, call);
     // A failed compare-and-set does not reveal which value it observed, so it could depend on any write.
     // While one remains, only read-only calls are removed.
-    if calls.iter().enumerate().any(looks_away) {
-        return keep(calls, |place, call| !goes(place, call));
+    if calls.iter().enumerate().any(is_kept_failed_cas) {
+        return keep(calls, |index, call| !is_removed(index, call));
     }
     let mut seen: BTreeSet<Value> = BTreeSet::new();
     seen.extend(
         calls
             .iter()
             .enumerate()
-            .filter(|(place, call)| !goes(*place, call))
-            .filter_map(|(_, call)| sees(call)),
+            .filter(|(index, call)| !is_removed(*index, call))
+            .filter_map(|(_, call)| observed_value(call)),
     );
     let unseen = |call: &Call| match call.effect {
         Effect::Write(value) | Effect::Set { new: value, .. } => !seen.contains(&value),
         Effect::Read(_) | Effect::Differs(_) => true,
     };
-    keep(calls, |place, call| !(inside(place) && unseen(call)))
+    keep(calls, |index, call| !(inside(index) && unseen(call)))
 }
 
 fn keep(calls: &[Call], keeps: impl Fn(usize, &Call) -> bool) -> Vec<Call> {
-    calls.iter().enumerate().filter(|(place, call)| keeps(*place, call)).map(|(_, call)| *call).collect()
+    calls.iter().enumerate().filter(|(index, call)| keeps(*index, call)).map(|(_, call)| *call).collect()
 }
 
 /// Returns the value that a call observed, if it is known.
-fn sees(call: &Call) -> Option<Value> {
+fn observed_value(call: &Call) -> Option<Value> {
     match call.effect {
         Effect::Read(value) | Effect::Set { expected: value, .. } => Some(value),
         Effect::Write(_) | Effect::Differs(_) => None,

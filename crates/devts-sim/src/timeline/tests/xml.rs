@@ -17,18 +17,18 @@ pub(super) fn check(svg: &str) -> Found {
     let mut rest = svg;
     while let Some(start) = rest.find('<') {
         found.text(&rest[..start]);
-        let end = start + rest[start..].find('>').expect("a tag ends");
+        let end = start + rest[start..].find('>').expect("unterminated tag");
         found.tag(&rest[start + 1..end]);
         rest = &rest[end + 1..];
     }
-    assert!(found.open.is_empty() && rest.trim().is_empty(), "all is closed at the end");
+    assert!(found.open.is_empty() && rest.trim().is_empty(), "every element must be closed");
     found
 }
 
 impl Found {
     fn tag(&mut self, tag: &str) {
         if let Some(name) = tag.strip_prefix('/') {
-            let (open, _) = self.open.pop().expect("a closing tag closes something");
+            let (open, _) = self.open.pop().expect("closing tag without an opening tag");
             assert_eq!(open, name);
             return;
         }
@@ -41,21 +41,24 @@ impl Found {
         }
     }
 
-    fn element(&mut self, name: &str, of: &BTreeMap<String, String>) {
+    fn element(&mut self, name: &str, attrs: &BTreeMap<String, String>) {
         self.elements += 1;
-        if let Some(class) = of.get("class") {
+        if let Some(class) = attrs.get("class") {
             *self.classes.entry(class.clone()).or_default() += 1;
         }
-        let number = |key: &str| of[key].parse::<f64>().expect("a number");
+        let number = |key: &str| attrs[key].parse::<f64>().expect("a number");
         let in_defs = self.open.iter().any(|(open, _)| open == "defs");
         match name {
             "svg" => self.view = [number("width"), number("height")],
             "rect" => {
-                let (x, y) = (number("x"), number("y"));
+                let x = number("x");
+                let y = number("y");
                 self.inside(x, y, name);
                 self.inside(x + number("width"), y + number("height"), name);
             }
-            "path" if !in_defs => points(&of["d"]).iter().for_each(|&(x, y)| self.inside(x, y, &of["d"])),
+            "path" if !in_defs => {
+                points(&attrs["d"]).iter().for_each(|&(x, y)| self.inside(x, y, &attrs["d"]))
+            }
             _ => {}
         }
     }
@@ -67,17 +70,18 @@ impl Found {
         let mut entities = text.split('&').skip(1);
         let known = ["amp;", "lt;", "gt;", "quot;"];
         assert!(entities.all(|entity| known.iter().any(|known| entity.starts_with(known))), "{text}");
-        if let Some(("text", of)) = self.open.last().map(|(name, of)| (name.as_str(), of)) {
-            self.drawn(text, of);
+        if let Some(("text", attrs)) = self.open.last().map(|(name, attrs)| (name.as_str(), attrs)) {
+            self.drawn(text, attrs);
         }
     }
 
-    fn drawn(&self, text: &str, of: &BTreeMap<String, String>) {
-        let number = |key: &str| of[key].parse::<f64>().expect("a number");
+    fn drawn(&self, text: &str, attrs: &BTreeMap<String, String>) {
+        let number = |key: &str| attrs[key].parse::<f64>().expect("a number");
         let letters =
             text.replace("&amp;", "&").replace("&lt;", "<").replace("&gt;", ">").replace("&quot;", "'");
-        let (x, width) = (number("x"), letters.chars().count() as f64 * number("font-size") * 0.6);
-        let before = match of["class"].split(' ').next_back() {
+        let x = number("x");
+        let width = letters.chars().count() as f64 * number("font-size") * 0.6;
+        let before = match attrs["class"].split(' ').next_back() {
             Some("end") => width,
             Some("mid") => width / 2.0,
             _ => 0.0,
@@ -96,11 +100,11 @@ impl Found {
 fn attributes(mut text: &str) -> BTreeMap<String, String> {
     let mut attributes = BTreeMap::new();
     while let Some((key, rest)) = text.split_once("=\"") {
-        let (value, rest) = rest.split_once('"').expect("a value ends");
+        let (value, rest) = rest.split_once('"').expect("unterminated attribute value");
         assert!(!value.contains(['<', '&']));
         assert!(
             attributes.insert(key.trim().to_string(), value.to_string()).is_none(),
-            "{key} is there once"
+            "duplicate attribute {key}"
         );
         text = rest;
     }
@@ -110,7 +114,9 @@ fn attributes(mut text: &str) -> BTreeMap<String, String> {
 
 /// Returns the points of a path. Only the commands that the timeline uses are supported.
 fn points(d: &str) -> Vec<(f64, f64)> {
-    let (mut x, mut y, mut points) = (0.0, 0.0, Vec::new());
+    let mut x = 0.0;
+    let mut y = 0.0;
+    let mut points = Vec::new();
     let starts: Vec<usize> =
         d.char_indices().filter(|(_, c)| c.is_ascii_alphabetic()).map(|(i, _)| i).collect();
     for (i, &start) in starts.iter().enumerate() {

@@ -80,7 +80,8 @@ impl<N: Node> Inner<N> {
                 return None;
             }
         };
-        let (inner, process) = (Arc::downgrade(self), (place.node, place.start));
+        let inner = Arc::downgrade(self);
+        let process = (place.node, place.start);
         let seen =
             move |seen: &N| inner.upgrade().into_iter().for_each(|inner| inner.call_observers(process, seen));
         let builder = builder.runtime(place.machine.clone());
