@@ -1,4 +1,5 @@
-//! `bank ADDRESS DIRECTORY SEEDS`: three processes agree on the accounts of a bank. In three terminals:
+//! `bank ADDRESS DIRECTORY SEEDS`: bank accounts as a Raft-replicated state machine. Run it in three
+//! terminals:
 //!
 //! ```sh
 //! cargo run --example bank 127.0.0.1:4001 /tmp/bank-1 127.0.0.1:4001,127.0.0.1:4002,127.0.0.1:4003
@@ -6,7 +7,8 @@
 //! cargo run --example bank 127.0.0.1:4003 /tmp/bank-3 127.0.0.1:4001,127.0.0.1:4002,127.0.0.1:4003
 //! ```
 //!
-//! Each pays 1 into the savings every second, and prints the sum of all accounts. Kill any of them: the others go on, and the sum stays 0.
+//! Every second, each process pays 1 into the savings account and prints the sum of all accounts. Kill any
+//! one process: the other two keep working, and the sum stays 0.
 
 #[path = "bank/machine.rs"]
 mod machine;
@@ -22,11 +24,12 @@ fn main() -> ExitCode {
     run(async |runtime| -> Result {
         let [address, directory, seeds] =
             [argument::<String>(1, "ADDRESS")?, argument(2, "DIRECTORY")?, argument(3, "SEEDS")?];
-        let end = devts::ctrl_c();
+        let shutdown = devts::ctrl_c();
         let store = Store::open(directory)?.machine::<Bank>();
         let node = devts::join(&*seeds, store).expect(3).bind(&*address).runtime(runtime);
         let node = keyed(node)?.await?;
-        let (bank, clock) = (StoreHandle::from(node.clone()), node.clone());
+        let bank = StoreHandle::from(node.clone());
+        let clock = node.clone();
         node.spawn(async move {
             loop {
                 let order = Order::Pay { from: address.clone(), to: "savings".into(), amount: 1 };
@@ -36,6 +39,6 @@ fn main() -> ExitCode {
                 clock.sleep(Duration::from_secs(1)).await;
             }
         });
-        node.run_until(end).await
+        node.run_until(shutdown).await
     })
 }

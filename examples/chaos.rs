@@ -1,6 +1,8 @@
-//! `chaos [TIME [RANDOM_SEED]]`: five processes on smol and tokio emit events to each other, while processes are killed and paused and
-//! links are cut, at random. A live page shows the cluster, and a checker reads what each process emitted and handled. After a minute,
-//! or this time, it ends. The exit code is 0 if no event was lost or handled twice.
+//! `chaos [TIME [RANDOM_SEED]]`: a fault injection demo. Five processes on smol and tokio emit events to each
+//! other while the demo randomly kills them, pauses them and partitions the network. A live page shows the
+//! cluster, and a checker verifies what each process emitted and handled.
+//!
+//! The demo runs for `TIME` (one minute by default). It exits with 0 if no event was lost or handled twice.
 //!
 //! ```sh
 //! cargo run --example chaos          # prints the address of the live page
@@ -41,10 +43,11 @@ use storm::{Storm, VIEWER};
 use tell::{Tone, tell};
 use wired::Wired;
 
-/// The pause between two words of the checker.
-const CHECK: Duration = Duration::from_secs(5);
-/// How long the nodes may take after the last fault until all have all events: members that are down are dialled every 5 s.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// The interval between two progress reports of the checker.
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+/// How long the nodes may take to converge after the last fault. Members that are down are redialled every 5
+/// s.
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 fn main() -> ExitCode {
     run(async |runtime| {
@@ -56,7 +59,7 @@ fn main() -> ExitCode {
         let time = std::env::args().nth(1).map_or(Ok(Duration::from_secs(60)), |text| time(&text))?;
         let now = SystemTime::now().duration_since(UNIX_EPOCH)?.as_millis() as u64;
         let seed = std::env::args().nth(2).map_or(Ok(now), |_| argument(2, "RANDOM_SEED"))?;
-        // Whichever ends first drops the other one, and with it all processes.
+        // A stop signal drops the demo's future, which kills all child processes.
         match select(pin!(demo(runtime, time, seed)), pin!(stop)).await {
             Either::Left((result, _)) => result,
             Either::Right(_) => Err(Error::msg("interrupted before the last check")),
@@ -66,19 +69,19 @@ fn main() -> ExitCode {
 
 async fn demo(runtime: Arc<dyn Runtime>, time: Duration, seed: u64) -> Result {
     if std::env::var_os("RUST_LOG").is_none() {
-        log::set_max_level(log::LevelFilter::Warn); // the lines below say the same in short
+        log::set_max_level(log::LevelFilter::Warn); // the demo prints its own, shorter progress lines
     }
     let listener = runtime.transport().listen(SocketAddr::from((Ipv4Addr::LOCALHOST, 0))).await?;
     tell(Tone::Plain, format_args!("live page: http://localhost:{}/", listener.address().port()));
     let records = Records::new(seed)?;
-    let ended = watched(runtime, listener, &records.directory, time, seed).await;
-    ended.map_err(|error| {
+    let result = run_and_check(runtime, listener, &records.directory, time, seed).await;
+    result.map_err(|error| {
         Error::msg(format!("{error}; the logs and records are in {}", records.keep().display()))
     })
 }
 
-/// Runs the processes below the page, causes faults, and checks at the end.
-async fn watched(
+/// Starts the processes and the live page, injects faults for `time`, and then runs the final check.
+async fn run_and_check(
     runtime: Arc<dyn Runtime>,
     listener: Box<dyn Listener>,
     directory: &Path,
@@ -89,21 +92,22 @@ async fn watched(
     let mut storm = Storm::new(runtime.clone(), network.clone(), directory, seed).await?;
     let wired = Wired::new(runtime.clone(), network.port, VIEWER);
     let viewer = devts::join(storm.addresses(), Viewer).guest().profile(Profile::Local).runtime(wired);
-    let viewer = viewer.node_id(NodeId::new(VIEWER.into()).expect("it is not 0")).await?;
+    let viewer = viewer.node_id(NodeId::new(VIEWER.into()).expect("the viewer's id is not 0")).await?;
     runtime.spawn(Box::pin(web::serve(runtime.clone(), listener, Page::new(&viewer).router())));
     tell(Tone::Plain, format_args!("five processes run for {time:?}, random seed {seed}"));
 
-    let (start, mut checked) = (Instant::now(), Instant::now());
+    let start = Instant::now();
+    let mut checked = Instant::now();
     while start.elapsed() < time {
         storm.strike().await?;
-        if checked.elapsed() >= CHECK {
+        if checked.elapsed() >= CHECK_INTERVAL {
             report(&check(directory)?);
             checked = Instant::now();
         }
     }
     storm.calm().await?;
     tell(Tone::Plain, "no more faults: the processes exchange what is missing");
-    let findings = settled(&runtime, directory).await?;
+    let findings = wait_until_settled(&runtime, directory).await?;
     report(&findings);
     if !findings.wrong.is_empty() {
         findings.wrong.iter().take(20).for_each(devts_examples::say);
@@ -113,7 +117,7 @@ async fn watched(
     storm.end()
 }
 
-/// The node of the live page, a guest of the cluster. It needs no events.
+/// The node behind the live page. It joins as a guest and ignores all events.
 struct Viewer;
 
 #[devts::node("viewer")]
@@ -130,24 +134,25 @@ fn report(findings: &Findings) {
     );
 }
 
-/// The findings, once they have been good twice in a row, or after `PATIENCE`.
-async fn settled(runtime: &Arc<dyn Runtime>, directory: &Path) -> Result<Findings> {
-    let (start, mut well) = (Instant::now(), false);
+/// Repeats the check until it passes twice in a row or `SETTLE_TIMEOUT` expires, and returns the last result.
+async fn wait_until_settled(runtime: &Arc<dyn Runtime>, directory: &Path) -> Result<Findings> {
+    let start = Instant::now();
+    let mut passed_before = false;
     loop {
         let mut findings = check(directory)?;
         if findings.resting < storm::NODES.into() {
             findings.wrong.push(format!("only {} processes have emitted all their events", findings.resting));
         }
-        let is_well = findings.wrong.is_empty();
-        if is_well && well || start.elapsed() > PATIENCE {
+        let passed = findings.wrong.is_empty();
+        if passed && passed_before || start.elapsed() > SETTLE_TIMEOUT {
             return Ok(findings);
         }
-        well = is_well;
+        passed_before = passed;
         runtime.sleep(Duration::from_millis(500)).await;
     }
 }
 
-/// The directory of the diaries and logs, which goes with the demo.
+/// A temporary directory for the diaries and logs, removed on drop.
 struct Records {
     directory: PathBuf,
 }
@@ -160,7 +165,7 @@ impl Records {
         Ok(Records { directory })
     }
 
-    /// Keeps the files, to look for the reason of a fault.
+    /// Keeps the directory for debugging a failed run, and returns its path.
     fn keep(mut self) -> PathBuf {
         std::mem::take(&mut self.directory)
     }

@@ -1,5 +1,5 @@
-//! `chat PORT NAME`: each line from stdin goes to all. `/to NAME text` goes to one, `/who` lists the names, and the end of
-//! stdin (ctrl-d) leaves.
+//! `chat PORT NAME`: a terminal chat. Each line on stdin is broadcast to all participants. `/to NAME text`
+//! sends a private message, `/who` lists the participants, and ctrl-d leaves the chat.
 //!
 //! ```sh
 //! cargo run --example chat 2233 ann
@@ -16,7 +16,7 @@ use std::pin::pin;
 use std::process::ExitCode;
 use std::thread;
 
-/// A line to all.
+/// A message that is broadcast to all participants.
 #[derive(Serialize, Deserialize, Event)]
 #[event("chat.say")]
 struct Say {
@@ -24,7 +24,7 @@ struct Say {
     text: String,
 }
 
-/// A line to one.
+/// A private message to one participant.
 #[derive(Serialize, Deserialize, Event)]
 #[event("chat.whisper")]
 struct Whisper {
@@ -32,7 +32,8 @@ struct Whisper {
     text: String,
 }
 
-/// A node that prints what it receives. It has no state: its name is the node's info, which all members have.
+/// A stateless node that prints the messages that it receives. The user's name is stored in the member info,
+/// which every member can read.
 struct Chat;
 
 #[devts::node("chat")]
@@ -54,7 +55,7 @@ impl Node for Chat {
             PeerEvent::Failed(member) => (member, "is out of reach"),
             _ => return,
         };
-        // Each call of the command `devts` is a guest.
+        // Skip guests: every invocation of the `devts` command joins as one.
         if !member.is_guest() {
             say(format_args!("* {} {what}", name(&member)));
         }
@@ -66,7 +67,7 @@ fn name(member: &Member) -> String {
 }
 
 /// Executes one line of input.
-async fn obey(line: &str, my_name: &str, cluster: &Cluster) -> Result {
+async fn execute(line: &str, my_name: &str, cluster: &Cluster) -> Result {
     let my_name = my_name.to_owned();
     if line == "/who" {
         let view = cluster.view();
@@ -76,17 +77,17 @@ async fn obey(line: &str, my_name: &str, cluster: &Cluster) -> Result {
         let (to, text) = rest.split_once(' ').unwrap_or((rest, ""));
         match cluster.find_node(|member| member.kind == Chat::kind() && name(member) == to) {
             Some(member) => cluster.send(member.id, Whisper { name: my_name, text: text.to_owned() }).await?,
-            None => say(format_args!("* nobody here is called {to}: `/who` lists the names")),
+            None => say(format_args!("* unknown user {to}: `/who` lists the participants")),
         }
     } else if line.starts_with('/') {
-        say("* commands are `/to NAME text` and `/who`; any other line goes to all");
+        say("* commands are `/to NAME text` and `/who`; any other line is sent to everyone");
     } else if !line.is_empty() {
         cluster.emit(Say { name: my_name, text: line.to_owned() }).await?;
     }
     Ok(())
 }
 
-/// The lines of stdin. Reading blocks, so it has its own thread, which ends with the process.
+/// Returns a channel with the lines of stdin. Reading blocks, so it runs on a detached thread.
 fn lines() -> Receiver<String> {
     let (sender, receiver) = async_channel::bounded(16);
     thread::spawn(move || {
@@ -107,7 +108,7 @@ fn main() -> ExitCode {
         let typed = async {
             let lines = lines();
             while let Ok(line) = lines.recv().await {
-                if let Err(error) = obey(line.trim_end(), &name, &node).await {
+                if let Err(error) = execute(line.trim_end(), &name, &node).await {
                     say(format_args!("* {error}"));
                 }
             }

@@ -1,5 +1,6 @@
-//! `http PORT HTTP_PORT [DIRECTORY]`: an axum application beside a replicated map. Every process of the cluster shows and
-//! changes the same map. With a directory for each process it survives the end of all. The live page at `/` draws the cluster, and Prometheus can read `/metrics`.
+//! `http PORT HTTP_PORT [DIRECTORY]`: an axum application backed by a replicated map. All processes of the
+//! cluster read and write the same map. If each process has a data directory, the map survives a restart of
+//! the whole cluster. `/` serves a live view of the cluster, and `/metrics` serves Prometheus metrics.
 //!
 //! ```sh
 //! cargo run --example http 2233 8080
@@ -24,10 +25,10 @@ use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::process::ExitCode;
 
-/// Longer bodies are refused. Shorter ones are read to their end before any answer: a client that is cut off in the middle of
-/// its body would not see it.
+/// The maximum size of a request body. Bodies up to this size are read completely before responding, because
+/// a client that is disconnected while it is still sending would not see the response.
 const BODY_MAX: usize = 2 << 20;
-/// The text form that Prometheus reads.
+/// The content type of the Prometheus text format.
 const PROMETHEUS: &str = "text/plain; version=0.0.4";
 
 fn main() -> ExitCode {
@@ -36,10 +37,10 @@ fn main() -> ExitCode {
         let http_port: u16 = argument(2, "HTTP_PORT")?;
         let stop = ctrl_c();
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, http_port));
-        let refused = |error| Error::msg(format!("cannot listen on {address}: {error}"));
-        let listener = runtime.transport().listen(address).await.map_err(refused)?;
+        let listen_error = |error| Error::msg(format!("cannot listen on {address}: {error}"));
+        let listener = runtime.transport().listen(address).await.map_err(listen_error)?;
         let http_port = listener.address().port();
-        let metrics = PrometheusBuilder::new().install_recorder()?; // before `join`, so that it counts everything
+        let metrics = PrometheusBuilder::new().install_recorder()?; // before `join`, to miss no metrics
         let directory = std::env::args().nth(3);
         let join = |seed| kept(devts::join(seed, Kv::default()).runtime(runtime.clone()), directory.as_ref());
         let node = meet(port, join).await?;
@@ -63,126 +64,131 @@ fn router(kv: KvHandle, metrics: PrometheusHandle) -> Router {
         .fallback(unknown)
         .method_not_allowed_fallback(not_allowed)
         .layer(from_fn(this_machine))
-        .layer(from_fn(whole_body))
+        .layer(from_fn(buffer_body))
         .with_state(kv)
         .merge(page.router())
 }
 
-// ---- requests ------------------------------------------------------------------------------------------------
+// ---- requests ----
 
-async fn store(State(kv): State<KvHandle>) -> Answer<Json<BTreeMap<String, String>>> {
-    Ok(Json(all(&kv).await?))
+async fn store(State(kv): State<KvHandle>) -> HttpResult<Json<BTreeMap<String, String>>> {
+    Ok(Json(all_entries(&kv).await?))
 }
 
 async fn set(
     State(kv): State<KvHandle>,
     path: std::result::Result<Path<(String, String)>, PathRejection>,
-) -> Answer<String> {
+) -> HttpResult<String> {
     let Path((name, value)) = path?;
     kv.put(&name, value).await?;
     Ok(format!("{name} is set\n"))
 }
 
-async fn put_value(State(kv): State<KvHandle>, name: Name, body: Bytes) -> Answer<String> {
+async fn put_value(State(kv): State<KvHandle>, name: Name, body: Bytes) -> HttpResult<String> {
     let Path(name) = name?;
     let length = body.len();
-    // The store refuses a value that is too long, and names the limit: that error goes before one about UTF-8.
+    // Pass an oversized value on unchecked: the store's error names the limit, which is more useful than a
+    // UTF-8 error.
     let value = if length > devts_nodes::VALUE_MAX { body } else { text(body)? };
     kv.put(&name, value).await?;
     Ok(format!("{name} is set\n"))
 }
 
-async fn delete_value(State(kv): State<KvHandle>, name: Name) -> Answer<String> {
+async fn delete_value(State(kv): State<KvHandle>, name: Name) -> HttpResult<String> {
     let Path(name) = name?;
     if kv.delete(&name).await? {
         return Ok(format!("{name} is deleted\n"));
     }
-    Err(Refused(
+    Err(HttpError(
         StatusCode::NOT_FOUND,
         format!("there is no {name:?} to delete: it is absent from the store"),
     ))
 }
 
-async fn members(State(kv): State<KvHandle>) -> Json<Vec<Shown>> {
-    Json(kv.node().view().iter().map(Shown::from).collect())
+async fn members(State(kv): State<KvHandle>) -> Json<Vec<MemberJson>> {
+    Json(kv.node().view().iter().map(MemberJson::from).collect())
 }
 
-/// A member as JSON.
+/// The JSON representation of a member.
 #[derive(Serialize)]
-struct Shown {
+struct MemberJson {
     kind: String,
     id: String,
     address: String,
 }
 
-impl From<&Member> for Shown {
-    fn from(member: &Member) -> Shown {
-        Shown { kind: member.kind.clone(), id: member.id.to_string(), address: member.address.to_string() }
+impl From<&Member> for MemberJson {
+    fn from(member: &Member) -> MemberJson {
+        MemberJson {
+            kind: member.kind.clone(),
+            id: member.id.to_string(),
+            address: member.address.to_string(),
+        }
     }
 }
 
-async fn all(kv: &KvHandle) -> Answer<BTreeMap<String, String>> {
+async fn all_entries(kv: &KvHandle) -> HttpResult<BTreeMap<String, String>> {
     let text = |value: Bytes| String::from_utf8_lossy(&value).into_owned();
     Ok(kv.scan("").await?.into_iter().map(|(name, value)| (name, text(value))).collect())
 }
 
-// ---- refusals ------------------------------------------------------------------------------------------------
+// ---- errors ----
 
 type Name = std::result::Result<Path<String>, PathRejection>;
-type Answer<T> = std::result::Result<T, Refused>;
+type HttpResult<T> = std::result::Result<T, HttpError>;
 
-/// An HTTP status and the reason.
-struct Refused(StatusCode, String);
+/// An error response: an HTTP status and a message.
+struct HttpError(StatusCode, String);
 
-impl IntoResponse for Refused {
+impl IntoResponse for HttpError {
     fn into_response(self) -> Response {
         (self.0, self.1 + "\n").into_response()
     }
 }
 
-impl From<KvError> for Refused {
-    fn from(error: KvError) -> Refused {
+impl From<KvError> for HttpError {
+    fn from(error: KvError) -> HttpError {
         let status = match &error {
             KvError::Write(WriteError::KeyTooLong { .. }) => StatusCode::BAD_REQUEST,
             KvError::Write(WriteError::ValueTooLong { .. }) => StatusCode::PAYLOAD_TOO_LARGE,
             KvError::Write(_) => StatusCode::INSUFFICIENT_STORAGE,
             _ => StatusCode::SERVICE_UNAVAILABLE,
         };
-        Refused(status, error.to_string())
+        HttpError(status, error.to_string())
     }
 }
 
-impl From<PathRejection> for Refused {
-    fn from(rejection: PathRejection) -> Refused {
-        Refused(rejection.status(), format!("the path cannot be read: {}", rejection.body_text()))
+impl From<PathRejection> for HttpError {
+    fn from(rejection: PathRejection) -> HttpError {
+        HttpError(rejection.status(), format!("the path cannot be read: {}", rejection.body_text()))
     }
 }
 
-fn text(body: Bytes) -> Answer<Bytes> {
+fn text(body: Bytes) -> HttpResult<Bytes> {
     match std::str::from_utf8(&body) {
         Ok(_) => Ok(body),
-        Err(error) => Err(Refused(StatusCode::BAD_REQUEST, format!("the value is not UTF-8: {error}"))),
+        Err(error) => Err(HttpError(StatusCode::BAD_REQUEST, format!("the value is not UTF-8: {error}"))),
     }
 }
 
-async fn unknown(uri: Uri) -> Refused {
-    let sentence =
+async fn unknown(uri: Uri) -> HttpError {
+    let message =
         format!("there is nothing at {}: try /, /store, /members, /metrics or /set/name/value", uri.path());
-    Refused(StatusCode::NOT_FOUND, sentence)
+    HttpError(StatusCode::NOT_FOUND, message)
 }
 
-async fn not_allowed(method: Method, uri: Uri) -> Refused {
-    Refused(StatusCode::METHOD_NOT_ALLOWED, format!("{method} is not supported at {}", uri.path()))
+async fn not_allowed(method: Method, uri: Uri) -> HttpError {
+    HttpError(StatusCode::METHOD_NOT_ALLOWED, format!("{method} is not supported at {}", uri.path()))
 }
 
 /// Reads the whole body before the request is handled.
-async fn whole_body(request: Request, next: Next) -> Response {
+async fn buffer_body(request: Request, next: Next) -> Response {
     let (head, body) = request.into_parts();
     match to_bytes(body, BODY_MAX).await {
         Ok(body) => next.run(Request::from_parts(head, Body::from(body))).await,
         Err(error) => {
-            let sentence = format!("the body is longer than {BODY_MAX} bytes, or broke off: {error}");
-            Refused(StatusCode::PAYLOAD_TOO_LARGE, sentence).into_response()
+            let message = format!("the body is longer than {BODY_MAX} bytes or incomplete: {error}");
+            HttpError(StatusCode::PAYLOAD_TOO_LARGE, message).into_response()
         }
     }
 }

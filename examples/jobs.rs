@@ -1,4 +1,5 @@
-//! `jobs ADDRESS DIRECTORY SEEDS`: a job that runs once each second, on exactly one of three processes. In three terminals:
+//! `jobs ADDRESS DIRECTORY SEEDS`: a job that runs once per second on exactly one of three processes, guarded
+//! by a lease. Run it in three terminals:
 //!
 //! ```sh
 //! cargo run --example jobs 127.0.0.1:4001 /tmp/jobs-1 127.0.0.1:4001,127.0.0.1:4002,127.0.0.1:4003
@@ -6,8 +7,9 @@
 //! cargo run --example jobs 127.0.0.1:4003 /tmp/jobs-3 127.0.0.1:4001,127.0.0.1:4002,127.0.0.1:4003
 //! ```
 //!
-//! One of them prints reports. Stop it with ctrl-c, and another goes on at once. Kill it with `kill -9` or pause it with `kill -STOP`, and another
-//! goes on after six seconds. On three machines give all of them one key, from `devts keygen`, in the variable `DEVTS_KEYS`.
+//! The lease holder prints reports. If you stop it with ctrl-c, another process takes over immediately. If
+//! you kill it with `kill -9` or pause it with `kill -STOP`, another takes over after six seconds. To run on
+//! three hosts, generate a key with `devts keygen` and set `DEVTS_KEYS` to it on each host.
 
 use devts::Result;
 use devts_examples::{argument, keyed, run, say};
@@ -19,7 +21,7 @@ fn main() -> ExitCode {
     run(async |runtime| -> Result {
         let [address, directory, seeds] =
             [argument::<String>(1, "ADDRESS")?, argument(2, "DIRECTORY")?, argument(3, "SEEDS")?];
-        let end = devts::ctrl_c();
+        let shutdown = devts::ctrl_c();
         let store = Store::open(directory)?;
         let node = devts::join(&*seeds, store).expect(3).bind(address).runtime(runtime);
         let node = keyed(node)?.await?;
@@ -34,6 +36,6 @@ fn main() -> ExitCode {
                 clock.sleep(Duration::from_millis(200)).await;
             }
         });
-        node.run_until(end).await
+        node.run_until(shutdown).await
     })
 }

@@ -1,6 +1,7 @@
 //! `ledger ADDRESS DIRECTORY SEEDS`: a replicated list of lines that each of three nodes persists on disk.
 //!
-//! `ledger-crashes` in `crates/devts-rigs` is a client of this node. It books lines while it kills the nodes.
+//! `ledger-crashes` in `crates/devts-rigs` is a client for this node. It appends lines while it kills the
+//! nodes.
 
 use devts::{Context, Event, Node, Result};
 use devts_examples::{argument, run};
@@ -8,17 +9,17 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
 
-/// From a client to one node. The reply leaves once the line is on that node's disk.
+/// A client's request to append a line. The response is sent once the node has persisted the line.
 #[derive(Serialize, Deserialize, Event)]
 #[event("ledger.book")]
 pub(crate) struct Book(pub u64, pub String);
 
-/// From that node to all others.
+/// Replicates a new line to all other nodes.
 #[derive(Serialize, Deserialize, Event)]
 #[event("ledger.booked")]
 pub(crate) struct Booked(u64, String);
 
-/// Asks a node for the numbers of its lines.
+/// Requests the numbers of all lines that a node has.
 #[derive(Serialize, Deserialize, Event)]
 #[event("ledger.numbers", reply = BTreeSet<u64>)]
 pub(crate) struct Numbers;
@@ -60,8 +61,8 @@ pub(crate) fn main() -> ExitCode {
     run(async |runtime| {
         let [address, directory, seeds] =
             [argument::<String>(1, "ADDRESS")?, argument(2, "DIRECTORY")?, argument(3, "SEEDS")?];
-        let end = devts::ctrl_c();
+        let shutdown = devts::ctrl_c();
         let ledger = devts::join(&*seeds, Ledger::default()).expect(3).bind(address).data(directory);
-        ledger.runtime(runtime).await?.run_until(end).await
+        ledger.runtime(runtime).await?.run_until(shutdown).await
     })
 }

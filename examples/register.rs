@@ -1,9 +1,10 @@
-//! `register PORT [w] [DIRECTORY]`: nodes that share one value. Each prints it once a second; with `w` a node also adds one to
-//! it. The value survives its writer, and the next writer continues from it. With a directory it survives the end of all.
+//! `register PORT [w] [DIRECTORY]`: nodes that share one value. Each node prints the value once per second,
+//! and a node started with `w` also increments it. When the writer exits, the other nodes keep the value, and
+//! the next writer continues from it. With a data directory, the value survives a restart of all nodes.
 //!
 //! ```sh
-//! cargo run --example register 2233 w    # nobody listens on port 2233 yet: this node does, as the first of a cluster
-//! cargo run --example register 2233      # in a second terminal: joins the first
+//! cargo run --example register 2233 w    # port 2233 is free, so this node binds it and founds a cluster
+//! cargo run --example register 2233      # in a second terminal: joins the first node
 //! ```
 
 use devts::{Context, Event, Node, Result, ctrl_c};
@@ -12,7 +13,7 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use std::process::ExitCode;
 use std::time::Duration;
 
-/// The types that a register can hold: all that can be sent and compared.
+/// A type that a register can hold: anything that can be serialized and compared.
 trait Value: Clone + PartialOrd + Serialize + DeserializeOwned + Send + 'static {}
 impl<T: Clone + PartialOrd + Serialize + DeserializeOwned + Send + 'static> Value for T {}
 
@@ -47,7 +48,8 @@ impl<T: Value> Node for Register<T> {
         self.value = value;
     }
 
-    /// The greater value wins. A writer that starts alone begins anew, and gets the value of the others when it meets them.
+    /// Keeps the greater value. A writer that starts in isolation counts from zero, and catches up when it
+    /// merges with the other nodes.
     #[merge]
     fn merge(&mut self, value: T) {
         if value > self.value {

@@ -1,5 +1,6 @@
-//! `register_writer PORT`: another kind of node in the cluster of `register`. The two programs share only the name and the
-//! fields of one event. It appends each new value as a line to `register.txt` in its working directory.
+//! `register_writer PORT`: a second kind of node for the cluster of the `register` example. It appends each
+//! new value to `register.txt` in its working directory. The two binaries share no code: they only agree on
+//! the name and the fields of one event.
 //!
 //! ```sh
 //! cargo run --example register 2233 w
@@ -15,7 +16,7 @@ use std::process::ExitCode;
 
 const FILE: &str = "register.txt";
 
-/// The event of `register`: the same name and the same fields.
+/// The event that `register` emits, declared again with the same name and fields.
 #[derive(Serialize, Deserialize, Event)]
 #[event("register.replicate")]
 struct Replicate {
@@ -30,8 +31,8 @@ struct Writer {
 
 #[devts::node("register-writer")]
 impl Node for Writer {
-    /// Handlers run one at a time, so the lines have the order of the events. `unblock` writes on another thread: a handler
-    /// must not block.
+    /// Handlers run one at a time, so the lines are written in event order. A handler must not block, so
+    /// `unblock` moves the file I/O to another thread.
     #[on]
     async fn replicate(&mut self, event: Replicate, cx: &mut Context<Self>) -> Result {
         let Replicate { value } = event;
@@ -43,21 +44,21 @@ impl Node for Writer {
     }
 
     async fn gap(&mut self, gap: Gap, _cx: &mut Context<Self>) {
-        log::warn!("{FILE} lacks values that no node has any more: {gap:?}");
+        log::warn!("{FILE} is missing values that no node can resend: {gap:?}");
     }
 
     async fn rejected(&mut self, rejected: Rejected, _cx: &mut Context<Self>) {
         match &rejected {
-            // An event of another kind of node.
+            // Ignore events that are meant for other kinds of node.
             Rejected::Unknown { name, .. } if name != Replicate::NAME => (),
-            _ => log::error!("{FILE} lacks a value: {rejected}"),
+            _ => log::error!("{FILE} is missing a value: {rejected}"),
         }
     }
 }
 
 fn append(value: i64) -> io::Result<()> {
     let mut file = OpenOptions::new().create(true).append(true).open(FILE)?;
-    // One write for the whole line: a reader never sees half a number.
+    // Write the line in a single call, so that a reader never sees a partial number.
     file.write_all(format!("{value}\n").as_bytes())
 }
 

@@ -1,6 +1,6 @@
-//! `stats`: shows backpressure. Of three simulated nodes the first emits, while a handler of the third is busy, so that it reads
-//! nothing. The example prints `Cluster::stats` of the first node during that, and again once the third reads. The exit code is 0
-//! if the third was behind and has caught up, else 1.
+//! `stats`: demonstrates backpressure with three simulated nodes. The first node emits events while the third
+//! is stuck in a long turn and handles none of them. The example prints the first node's `Cluster::stats`
+//! during the stall and after it. It exits with 0 if the third node fell behind and then caught up.
 //!
 //! ```sh
 //! cargo run --example stats
@@ -26,16 +26,17 @@ impl Node for Sink {
     fn sample(&mut self, _: Sample) {}
 }
 
-/// Returns whether the third node was behind and has caught up.
+/// Returns whether the third node fell behind and then caught up.
 async fn scenario(cluster: SimCluster<Sink>) -> Result<bool> {
     let formed = cluster.form(Duration::from_secs(10)).await;
     formed.map_err(|_| Error::msg("the three nodes do not form a cluster"))?;
     let world = cluster.world().clone();
-    let node = |index| cluster.node(index).ok_or_else(|| Error::msg("the node does not run"));
-    let (first, third) = (node(0)?, node(2)?);
+    let node = |index| cluster.node(index).ok_or_else(|| Error::msg("the node is not running"));
+    let first = node(0)?;
+    let third = node(2)?;
 
     let (done, wait) = async_channel::bounded::<()>(1);
-    // This turn ends when `done` is dropped.
+    // This turn blocks the third node until `done` is dropped.
     let busy = third.call(move |_, _| Box::pin(async move { _ = wait.recv().await }));
     let emitting = async {
         for _ in 0..6000 {
@@ -47,8 +48,8 @@ async fn scenario(cluster: SimCluster<Sink>) -> Result<bool> {
         say(format_args!("n3 has been busy for 2 s. `stats` of n1, which emits:\n\n{stats}\n"));
         Ok::<_, Error>(stats)
     };
-    let (ended, behind) = futures_util::future::join(busy, emitting).await;
-    ended?;
+    let (busy_result, behind) = futures_util::future::join(busy, emitting).await;
+    busy_result?;
     let behind = behind?;
 
     world.sleep(Duration::from_secs(2)).await;
@@ -61,5 +62,8 @@ async fn scenario(cluster: SimCluster<Sink>) -> Result<bool> {
 fn main() -> ExitCode {
     let world = World::new(1);
     let cluster = SimCluster::new(&world, 3, |place| devts::join(place.seeds(), Sink));
-    devts_examples::verdict(world.block_on(scenario(cluster)), "the third node was never behind, or still is")
+    devts_examples::verdict(
+        world.block_on(scenario(cluster)),
+        "the third node never lagged, or did not catch up",
+    )
 }

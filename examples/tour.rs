@@ -1,6 +1,6 @@
-//! `tour`: a real cluster in one command. It starts nodes on smol and on tokio, connects them over TCP, and shows a join, an
-//! event to all, a send, a request, a late joiner, a killed node and a leave. Each step prints the expected result and the
-//! actual one. The exit code is 0 if all are equal, else 1.
+//! `tour`: a real cluster in one command. It starts nodes on smol and tokio, connects them over TCP, and
+//! demonstrates a join, a broadcast, a direct message, a request, a late joiner, a crash and a graceful
+//! leave. Each step prints the expected and the actual result. The example exits with 0 if they all match.
 //!
 //! ```sh
 //! cargo run --example tour
@@ -13,21 +13,21 @@ use std::process::{Child, Command, ExitCode, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// To all nodes.
+/// An event that is broadcast to all nodes.
 #[derive(Clone, Serialize, Deserialize, Event)]
 #[event("tour.note")]
 struct Note {
     text: String,
 }
 
-/// To one node.
+/// A message that is sent to one node.
 #[derive(Serialize, Deserialize, Event)]
 #[event("tour.whisper")]
 struct Whisper {
     text: String,
 }
 
-/// To one node, which replies.
+/// A request to one node, which responds with the product.
 #[derive(Serialize, Deserialize, Event)]
 #[event("tour.multiply", reply = u64)]
 struct Multiply {
@@ -35,7 +35,7 @@ struct Multiply {
     b: u64,
 }
 
-/// Keeps notes, and what happened to other nodes.
+/// A node that collects notes and membership changes.
 #[derive(Default)]
 struct Notebook {
     notes: Vec<String>,
@@ -59,7 +59,7 @@ impl Node for Notebook {
         event.a * event.b
     }
 
-    /// The state that a later joiner starts with.
+    /// Returns the state that is transferred to a joining node.
     #[snapshot]
     fn snapshot(&self) -> Vec<String> {
         self.notes.clone()
@@ -81,14 +81,14 @@ impl Node for Notebook {
     }
 }
 
-/// Prints the steps, and remembers whether all were right.
+/// Prints the steps of the tour and tracks whether all of them passed.
 struct Guide {
     runtime: Arc<dyn Runtime>,
-    right: bool,
+    all_passed: bool,
 }
 
 impl Guide {
-    /// Prints the expected result and the actual one, which has five seconds to become right.
+    /// Polls `actual` for up to five seconds until it returns `expected`, and prints both.
     async fn show<F: Future<Output = Result<String>>>(
         &mut self,
         what: &str,
@@ -102,7 +102,7 @@ impl Guide {
             found = actual().await?;
         }
         let verdict = if found == expected { "as expected" } else { "NOT AS EXPECTED" };
-        self.right &= found == expected;
+        self.all_passed &= found == expected;
         say(format_args!("{what}\n    expected  {expected}\n    actual    {found}    {verdict}"));
         Ok(())
     }
@@ -112,18 +112,25 @@ async fn notes(node: &NodeHandle<Notebook>) -> Result<String> {
     Ok(node.with(|notebook, _| notebook.notes.join(", ")).await?)
 }
 
-/// The last thing that a node saw happen to another.
-async fn last_seen(node: &NodeHandle<Notebook>, of: NodeId) -> Result<String> {
+/// Returns the last membership change that `node` observed for `peer_id`.
+async fn last_seen(node: &NodeHandle<Notebook>, peer_id: NodeId) -> Result<String> {
     let seen = move |notebook: &mut Notebook, _: &mut Context<Notebook>| {
-        notebook.seen.iter().rev().find(|(_, id)| *id == of).map_or("nothing", |(what, _)| what).to_string()
+        notebook
+            .seen
+            .iter()
+            .rev()
+            .find(|(_, id)| *id == peer_id)
+            .map_or("nothing", |(what, _)| what)
+            .to_string()
     };
     Ok(node.with(seen).await?)
 }
 
 async fn tour() -> Result<bool> {
     let (first_runtime, second_runtime) = runtimes()?;
-    let mut guide = Guide { runtime: second_runtime.clone(), right: true };
-    let (first, second) = (first_runtime.name(), second_runtime.name());
+    let mut guide = Guide { runtime: second_runtime.clone(), all_passed: true };
+    let first = first_runtime.name();
+    let second = second_runtime.name();
     match first == second {
         false => say(format_args!("Two nodes on {first} and one on {second}, in one cluster over TCP.\n")),
         true => say(format_args!(
@@ -167,7 +174,7 @@ async fn tour() -> Result<bool> {
         })
         .await?;
 
-    killed(&mut guide, &ann, &ben).await?;
+    show_crash(&mut guide, &ann, &ben).await?;
 
     let dan = late.id();
     late.stop().await?;
@@ -184,11 +191,11 @@ async fn tour() -> Result<bool> {
     for node in [cat, ben, ann] {
         node.stop().await?;
     }
-    Ok(guide.right)
+    Ok(guide.all_passed)
 }
 
-/// A killed process cannot say that it leaves: the others detect it.
-async fn killed(guide: &mut Guide, ann: &NodeHandle<Notebook>, ben: &NodeHandle<Notebook>) -> Result {
+/// Demonstrates failure detection: a killed process cannot announce that it is leaving.
+async fn show_crash(guide: &mut Guide, ann: &NodeHandle<Notebook>, ben: &NodeHandle<Notebook>) -> Result {
     let mut eve = Process::start(ann.address().port())?;
     let before = ann.view();
     guide
@@ -205,7 +212,7 @@ async fn killed(guide: &mut Guide, ann: &NodeHandle<Notebook>, ben: &NodeHandle<
         .await
 }
 
-/// This program as a second process, with a node that runs until it is killed. The end of the tour kills it.
+/// A child process that runs one node until it is killed. Dropping this value kills it.
 struct Process(Child);
 
 impl Process {
@@ -224,14 +231,14 @@ impl Drop for Process {
     }
 }
 
-async fn stay(port: String) -> Result<bool> {
+async fn run_child(port: String) -> Result<bool> {
     let stop = devts::ctrl_c();
     let node = devts::join(port, Notebook::default()).must_join().await?;
     node.run_until(stop).await?;
     Ok(true)
 }
 
-/// smol and tokio if both are built in, else one of them twice.
+/// Returns smol and tokio if both features are enabled, otherwise the enabled runtime twice.
 fn runtimes() -> Result<(Arc<dyn Runtime>, Arc<dyn Runtime>)> {
     #[cfg(all(feature = "smol", feature = "tokio"))]
     return Ok((Arc::new(devts::Smol::global()?), Arc::new(devts::Tokio::current()?)));
@@ -248,7 +255,7 @@ fn main() -> ExitCode {
     let child = arguments.next().is_some_and(|word| word == "--stay").then(|| arguments.next()).flatten();
     let result = devts::block_on(async move {
         match child {
-            Some(port) => stay(port).await,
+            Some(port) => run_child(port).await,
             None => tour().await,
         }
     });
@@ -256,7 +263,7 @@ fn main() -> ExitCode {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
         Err(error) => {
-            eprintln!("the tour broke off: {error:?}");
+            eprintln!("the tour failed: {error:?}");
             ExitCode::FAILURE
         }
     }

@@ -1,5 +1,6 @@
-//! `tutorial [ADDRESS [SEED_ADDRESS ...]]`: the program that `docs/tutorial.md` builds. Players draw random scores, and all of them
-//! know the best one. It needs the file `cluster.keys` (`cargo run -p devts-cli -- keygen cluster.keys`).
+//! `tutorial [ADDRESS [SEED_ADDRESS ...]]`: the program that the tutorial builds. Players draw random scores,
+//! and every player learns the best score. It requires a key file, which
+//! `cargo run -p devts-cli -- keygen cluster.keys` creates.
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "a first program has no logger")]
 
 use devts::{Context, Event, Node, Result};

@@ -1,6 +1,6 @@
-//! `upgrade PORT NAME old|new [MILLISECONDS]`: a rolling upgrade of weather stations. Start some old ones, then replace them by
-//! new ones, one after the other. No station that keeps running misses a reading. Each one measures once a second, or once in
-//! the given time.
+//! `upgrade PORT NAME old|new [MILLISECONDS]`: a rolling upgrade of weather stations. Start a few stations
+//! with the old version, then replace them with the new version one at a time. No running station misses a
+//! reading. Each station takes a reading every `MILLISECONDS` (1000 by default).
 //!
 //! ```sh
 //! cargo run --example upgrade 2233 north old
@@ -8,19 +8,19 @@
 //! cargo run --example upgrade 2233 south new   # then ctrl-c in an old one, and so on until all are new
 //! ```
 //!
-//! Two events change:
+//! The upgrade changes two events:
 //!
-//! * `weather.sky` gets a field. It is in CBOR, where fields have names, so it needs no new version.
-//! * `weather.reading` changes its meaning, so it gets a new version. The new program reads both, and emits the old one while any
-//!   old station is in the cluster, or it is alone. With `hasty` in place of `new` it does not wait: the old stations print what
-//!   they reject.
+//! * `weather.sky` gains a field. It is encoded as CBOR, which has named fields, so it needs no new version.
+//! * `weather.reading` changes its unit, so it gets a new version. New stations read both versions. They emit
+//!   the old one while they are alone or any old station is in the cluster. With `hasty` in place of `new`, a
+//!   station emits the new version immediately, and the old stations print the events that they reject.
 
 use devts::{Error, Result, ctrl_c};
 use devts_examples::{argument, meet, run};
 use std::process::ExitCode;
 use std::time::Duration;
 
-/// The old program.
+/// The application before the upgrade.
 mod old {
     use devts::{Context, Event, Node, Rejected, Result};
     use devts_examples::say;
@@ -65,7 +65,9 @@ mod old {
 
     impl Station {
         pub(crate) fn measure(&mut self, cx: &mut Context<Self>) -> Result {
-            let (station, number, celsius) = (self.name.clone(), self.number + 1, 20);
+            let station = self.name.clone();
+            let number = self.number + 1;
+            let celsius = 20;
             cx.emit(Reading { station: station.clone(), number, celsius })?;
             self.number = number;
             say(format_args!("{station} {number}: {celsius} °C, measured here"));
@@ -74,7 +76,7 @@ mod old {
     }
 }
 
-/// The new program.
+/// The application after the upgrade.
 mod new {
     use crate::old;
     use devts::{Context, Event, Member, Node, Rejected, Result};
@@ -100,7 +102,7 @@ mod new {
     struct Sky {
         station: String,
         clouds: u8,
-        /// Old stations do not send this field, and skip it.
+        /// Old stations omit this field when sending, and ignore it when receiving.
         #[serde(default)]
         wind: Option<String>,
     }
@@ -131,12 +133,15 @@ mod new {
 
     impl Station {
         pub(crate) fn measure(&mut self, cx: &mut Context<Self>) -> Result {
-            let (station, number, kelvin) = (self.name.clone(), self.number + 1, 293.55);
-            // The `info` of a new station (below) is the newest version that it reads. Old stations have none.
+            let station = self.name.clone();
+            let number = self.number + 1;
+            let kelvin = 293.55;
+            // A new station publishes the highest version that it can read as its member info (see `main`).
+            // Old stations publish no info.
             let is_new = |version: u16| version >= Reading::VERSION;
             let view = cx.view();
             let stations: Vec<&Member> = view.iter().filter(|member| !member.is_guest()).collect();
-            // A station that starts alone may still meet old ones.
+            // A station that is alone may still merge with a cluster of old stations.
             let all_new = stations.len() > 1 && stations.iter().all(|member| member.info().is_ok_and(is_new));
             if self.hasty || all_new {
                 cx.emit(Reading { station: station.clone(), number, kelvin })?;
@@ -154,10 +159,11 @@ mod new {
 fn main() -> ExitCode {
     run(async |runtime| {
         let (port, name): (u16, String) = (argument(1, "PORT")?, argument(2, "NAME")?);
-        let program: String = argument(3, "`old` or `new`")?;
+        let version: String = argument(3, "`old` or `new`")?;
         let period = std::env::args().nth(4).map_or(Ok(1_000), |_| argument(4, "MILLISECONDS"))?;
-        let (period, stop) = (Duration::from_millis(period), ctrl_c());
-        match program.as_str() {
+        let period = Duration::from_millis(period);
+        let stop = ctrl_c();
+        match version.as_str() {
             "old" => {
                 let station = || old::Station { name: name.clone(), number: 0 };
                 let node = meet(port, |seed| devts::join(seed, station()).runtime(runtime.clone())).await?;
@@ -165,19 +171,19 @@ fn main() -> ExitCode {
                 node.run_until(stop).await
             }
             "new" | "hasty" => {
-                let station = || new::Station { name: name.clone(), number: 0, hasty: program == "hasty" };
+                let station = || new::Station { name: name.clone(), number: 0, hasty: version == "hasty" };
                 let reads = <new::Reading as devts::Event>::VERSION;
                 let join = |seed| devts::join(seed, station()).info(&reads).runtime(runtime.clone());
                 let node = meet(port, join).await?;
                 node.with(move |_, cx| cx.every(period, |station, cx| warn(station.measure(cx)))).await?;
                 node.run_until(stop).await
             }
-            _ => Err(Error::msg(format!("the program is `old` or `new`, not {program:?}"))),
+            _ => Err(Error::msg(format!("the version must be `old` or `new`, not {version:?}"))),
         }
     })
 }
 
-/// A measurement that could not be emitted is taken again with the next one.
+/// Logs a failed emit. The next measurement reuses the reading's number, so the numbers have no gaps.
 fn warn(measured: Result) {
     if let Err(error) = measured {
         log::warn!("{error}");

@@ -1,4 +1,4 @@
-//! A bank: a majority of its nodes agrees on the accounts.
+//! The state machine of the `bank` example: account balances, changed by payment commands.
 
 use devts_nodes::store::{At, Machine};
 use serde::{Deserialize, Serialize};

@@ -1,17 +1,18 @@
-//! The diary in which a process records its events, and what the diary of a killed process proves.
+//! The diary: a text file in which a process records the events that it emits and handles.
 //!
-//! Each line goes to the kernel in one call, and data in the kernel outlives the process. A kill during the call can cut off the
-//! last line, which is then skipped.
+//! Each line is written with a single system call, so it survives in the page cache when the process is
+//! killed. A kill during the call can truncate the last line, which the reader skips. `LIFE` identifies one
+//! incarnation of a node.
 //!
-//! | line | is written | so |
+//! | line | when it is written | what it proves |
 //! |---|---|---|
-//! | `life LIFE ADDRESS` | after the join, before the first event | a process without it was killed while it joined, and emitted and handled nothing |
-//! | `sees LIFE`, `misses LIFE` | before the next `says` | the life had joined before any later event was emitted |
-//! | `says FIRST LAST` | before the first of these events is emitted, after all earlier ones were | of the last such line all, some or none were emitted; of every other line all were |
-//! | `heard LIFE FIRST LAST` | up to 200 ms after the handlers | only the last events that were handled may be missing |
-//! | `gap LIFE FIRST LAST` | in the `gap` hook, after the earlier events of that life | the same |
-//! | `rejected TEXT` | in the `rejected` hook | there must be none |
-//! | `rests` | after the last event, when the process was asked to stop emitting | the process lived to the end, and its diary is complete |
+//! | `life LIFE ADDRESS` | after the join, before the first event | a process without this line was killed while joining, and emitted and handled nothing |
+//! | `sees LIFE`, `misses LIFE` | before the next `says` | after `sees`, that incarnation joined before any later event was emitted |
+//! | `says FIRST LAST` | before these events are emitted, and after all earlier ones were | all announced events were emitted, except possibly those of the last `says` line |
+//! | `heard LIFE FIRST LAST` | up to 200 ms after the handlers ran | only the most recently handled events can be missing from the diary |
+//! | `gap LIFE FIRST LAST` | in the `gap` hook, after the earlier events from that origin | the same as `heard` |
+//! | `rejected TEXT` | in the `rejected` hook | the run has failed |
+//! | `rests` | after the last event, once the process was asked to stop emitting | the process survived until the end, and its diary is complete |
 
 use devts::{Life, NodeId};
 use std::collections::BTreeMap;
@@ -20,7 +21,7 @@ use std::fs::File;
 use std::io::{self, Write};
 use std::path::Path;
 
-/// One line: see the module's table.
+/// One line of a diary. The module documentation describes the format.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Line {
     Life(Life, String),
@@ -55,19 +56,21 @@ impl Line {
         }
         let words: Vec<&str> = line.split(' ').collect();
         Some(match words.as_slice() {
-            ["life", of, address] => Line::Life(life(of)?, (*address).to_owned()),
-            ["sees", of] => Line::Sees(life(of)?),
-            ["misses", of] => Line::Misses(life(of)?),
+            ["life", origin, address] => Line::Life(life(origin)?, (*address).to_owned()),
+            ["sees", origin] => Line::Sees(life(origin)?),
+            ["misses", origin] => Line::Misses(life(origin)?),
             ["says", first, last] => Line::Says(first.parse().ok()?, last.parse().ok()?),
-            ["heard", of, first, last] => Line::Heard(life(of)?, first.parse().ok()?, last.parse().ok()?),
-            ["gap", of, first, last] => Line::Gap(life(of)?, first.parse().ok()?, last.parse().ok()?),
+            ["heard", origin, first, last] => {
+                Line::Heard(life(origin)?, first.parse().ok()?, last.parse().ok()?)
+            }
+            ["gap", origin, first, last] => Line::Gap(life(origin)?, first.parse().ok()?, last.parse().ok()?),
             ["rests"] => Line::Rests,
             _ => return None,
         })
     }
 }
 
-/// A life in a short form: these nodes have small ids.
+/// Formats an incarnation as `NODE.BOOT`. The node ids in this example are small integers.
 struct Short<'a>(&'a Life);
 
 impl fmt::Display for Short<'_> {
@@ -81,7 +84,7 @@ fn life(text: &str) -> Option<Life> {
     Some(Life { node: NodeId::new(node.parse().ok()?)?, boot: boot.parse().ok()? })
 }
 
-/// All whole lines of a diary.
+/// Reads all complete lines of a diary.
 pub(crate) fn read(path: &Path) -> io::Result<Vec<Line>> {
     let text = std::fs::read_to_string(path)?;
     let whole = text.rfind('\n').map_or("", |end| &text[..end]);
@@ -89,10 +92,11 @@ pub(crate) fn read(path: &Path) -> io::Result<Vec<Line>> {
     whole.lines().map(parse).collect()
 }
 
-/// An open diary. A failed write panics: without its diary the process must not go on.
+/// A diary that is open for writing. A failed write panics, because an incomplete diary would invalidate the
+/// check.
 pub(crate) struct Diary {
     file: File,
-    /// By origin, the first and last event of an unbroken run that is not written yet.
+    /// For each origin, the range of consecutive handled events that has not been written yet.
     heard: BTreeMap<Life, (u64, u64)>,
 }
 
@@ -102,34 +106,34 @@ impl Diary {
     }
 
     pub(crate) fn write(&mut self, line: &Line) {
-        self.file.write_all(format!("{line}\n").as_bytes()).expect("there is room on the disk");
+        self.file.write_all(format!("{line}\n").as_bytes()).expect("cannot write the diary");
     }
 
-    pub(crate) fn heard(&mut self, of: Life, number: u64) {
-        match self.heard.get_mut(&of) {
+    pub(crate) fn heard(&mut self, origin: Life, number: u64) {
+        match self.heard.get_mut(&origin) {
             Some((_, last)) if *last + 1 == number => *last = number,
             _ => {
-                self.flush_of(of);
-                self.heard.insert(of, (number, number));
+                self.flush_origin(origin);
+                self.heard.insert(origin, (number, number));
             }
         }
     }
 
-    pub(crate) fn gap(&mut self, of: Life, first: u64, last: u64) {
-        self.flush_of(of);
-        self.write(&Line::Gap(of, first, last));
+    pub(crate) fn gap(&mut self, origin: Life, first: u64, last: u64) {
+        self.flush_origin(origin);
+        self.write(&Line::Gap(origin, first, last));
     }
 
-    /// Writes all runs that are not written yet.
+    /// Writes all buffered ranges.
     pub(crate) fn flush(&mut self) {
-        for (of, (first, last)) in std::mem::take(&mut self.heard) {
-            self.write(&Line::Heard(of, first, last));
+        for (origin, (first, last)) in std::mem::take(&mut self.heard) {
+            self.write(&Line::Heard(origin, first, last));
         }
     }
 
-    fn flush_of(&mut self, of: Life) {
-        if let Some((first, last)) = self.heard.remove(&of) {
-            self.write(&Line::Heard(of, first, last));
+    fn flush_origin(&mut self, origin: Life) {
+        if let Some((first, last)) = self.heard.remove(&origin) {
+            self.write(&Line::Heard(origin, first, last));
         }
     }
 }

@@ -12,13 +12,13 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The pause after which a node emits one to three events: 400 a second. At a high rate, more kills come while an event has
-/// reached only some of the others.
+/// The interval at which a node emits one to three events, for about 400 events per second. A high rate makes
+/// it likely that a kill interrupts a broadcast halfway.
 const TICK: Duration = Duration::from_millis(5);
-/// After this many ticks the node writes the events that it handled.
-const FLUSH: u64 = 40;
+/// The number of ticks between two flushes of the diary.
+const FLUSH_TICKS: u64 = 40;
 
-/// The only event that these nodes emit, so its number is the one that devts gives it.
+/// The only event type that these nodes emit, so `number` equals the sequence number that devts assigns.
 #[derive(Serialize, Deserialize, Event)]
 #[event("killed.load")]
 struct Load {
@@ -27,7 +27,7 @@ struct Load {
 }
 
 impl Load {
-    /// Most events are small, a few need many frames.
+    /// Creates an event of random size. Most are small, and a few span many frames.
     fn new(number: u64, random: u64) -> Load {
         let length = match random % 500 {
             0 => 64 << 10..256 << 10,
@@ -38,7 +38,7 @@ impl Load {
         Load { number, filling: vec![number as u8; length as usize].into() }
     }
 
-    fn is_whole(&self) -> bool {
+    fn is_intact(&self) -> bool {
         self.filling.iter().all(|byte| *byte == self.number as u8)
     }
 }
@@ -46,9 +46,9 @@ impl Load {
 struct Member {
     diary: Diary,
     ticks: u64,
-    /// The last event that the diary announces.
+    /// The last sequence number announced in the diary.
     written: u64,
-    /// The last event that was emitted.
+    /// The last sequence number actually emitted.
     emitted: u64,
     sees: BTreeSet<Life>,
     /// The process was asked to stop emitting.
@@ -60,7 +60,7 @@ struct Member {
 impl Node for Member {
     #[on]
     fn load(&mut self, load: Load, cx: &mut Context<Self>) -> Result {
-        if !load.is_whole() {
+        if !load.is_intact() {
             return Err(Error::msg(format!("event {} is damaged", load.number)));
         }
         self.diary.heard(cx.origin(), load.number);
@@ -88,17 +88,20 @@ impl Member {
     }
 
     fn tick(&mut self, cx: &mut Context<Self>) {
-        self.look(cx);
-        self.talk(cx);
+        self.record_view(cx);
+        self.emit_events(cx);
         self.ticks += 1;
-        if self.ticks.is_multiple_of(FLUSH) {
+        if self.ticks.is_multiple_of(FLUSH_TICKS) {
             self.diary.flush();
         }
     }
 
-    /// Guests record nothing, so they do not count. A member that is not ready may still be joining. Each of several seed addresses announces it, and it starts after the events
-    /// that the fastest one has.
-    fn look(&mut self, cx: &Context<Self>) {
+    /// Records changes of the view in the diary.
+    ///
+    /// Guests keep no diary and are ignored. So are members that are not ready, because they may still be
+    /// joining: each seed announces a joiner separately, and the joiner only receives the events after the
+    /// baseline of the first seed that responds.
+    fn record_view(&mut self, cx: &Context<Self>) {
         let counts = |member: &&devts::Member| member.ready && member.kind != GUEST;
         let sees = cx.view().iter().filter(counts).map(|member| member.life()).collect();
         self.sees.difference(&sees).for_each(|life| self.diary.write(&Line::Misses(*life)));
@@ -106,7 +109,7 @@ impl Member {
         self.sees = sees;
     }
 
-    fn talk(&mut self, cx: &mut Context<Self>) {
+    fn emit_events(&mut self, cx: &mut Context<Self>) {
         if self.emitted == self.written && !self.done {
             self.written += 1 + cx.random() % 3;
             self.diary.write(&Line::Says(self.emitted + 1, self.written));
@@ -114,7 +117,7 @@ impl Member {
         while self.emitted < self.written {
             let load = Load::new(self.emitted + 1, cx.random());
             if cx.emit(load).is_err() {
-                return; // the buffer is full: the next tick continues
+                return; // backpressure: retry on the next tick
             }
             self.emitted += 1;
         }
@@ -128,17 +131,18 @@ impl Member {
 pub(crate) async fn live(runtime: Arc<dyn Runtime>) -> Result {
     let (id, diary): (u64, PathBuf) = (argument(2, "ID")?, argument(3, "DIARY")?);
     let seeds: Vec<String> = std::env::args().skip(4).collect();
-    let id = NodeId::new(id).ok_or_else(|| Error::msg("no node has the id 0"))?;
-    let founds = seeds.is_empty();
+    let id = NodeId::new(id).ok_or_else(|| Error::msg("a node id must not be 0"))?;
+    let is_founder = seeds.is_empty();
     let member = devts::join(seeds, Member::new(Diary::create(&diary)?));
     let member = member.node_id(id).profile(Profile::Local).runtime(runtime);
-    let node = if founds { member.await? } else { member.must_join().await? };
+    let node = if is_founder { member.await? } else { member.must_join().await? };
     node.with(|_, cx| cx.every(TICK, Member::tick)).await?;
-    node.run_until(obey(&node)).await
+    node.run_until(read_commands(&node)).await
 }
 
-/// A line on stdin ends emitting; the end of stdin ends the process. So no process outlives a parent that was killed.
-async fn obey(node: &NodeHandle<Member>) {
+/// Reads commands from stdin: any line stops the emitting. Returns at end of file, so that the process exits
+/// when its parent is killed.
+async fn read_commands(node: &NodeHandle<Member>) {
     let (sender, lines) = async_channel::bounded(1);
     std::thread::spawn(move || {
         for line in std::io::stdin().lines().map_while(std::io::Result::ok) {

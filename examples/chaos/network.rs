@@ -1,5 +1,5 @@
-//! The network between the processes. Every connection goes through this relay, which can cut the link between any two nodes. A
-//! cut link is silent, like a cable that was pulled out: nothing arrives, and nobody gets an error.
+//! A TCP relay that carries all connections between the processes and can cut the link between any two nodes.
+//! A cut link behaves like an unplugged cable: no data arrives, and neither side gets an error.
 
 use devts::Result;
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,14 +9,15 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 use std::time::Duration;
 
-/// What a node writes first: its own id, and the port that it dials. With port 0 the node registers the port behind that.
-pub(crate) const OPENING: usize = 5;
-/// The relay's answer. Without it the port refused the connection.
+/// The length of the header that a node sends first: its node id, the port to connect to, and its own port. A
+/// target port of 0 registers the node as the listener on its own port.
+pub(crate) const HEADER_LEN: usize = 5;
+/// The relay's response once it has connected. If the connection closes instead, the target refused it.
 pub(crate) const READY: [u8; 1] = [1];
-/// How often a connection looks whether its link works again.
+/// How often a blocked connection checks whether its link has healed.
 const TICK: Duration = Duration::from_millis(10);
 
-/// Two nodes, the smaller id first.
+/// A pair of node ids, the smaller one first.
 type Link = (u8, u8);
 
 #[derive(Clone)]
@@ -52,32 +53,34 @@ impl Network {
         self.cut.lock().unwrap_or_else(PoisonError::into_inner).clear();
     }
 
-    fn connect(&self, mut near: TcpStream) -> io::Result<()> {
-        let mut opening = [0; OPENING];
-        near.read_exact(&mut opening)?;
-        let [node, a, b, c, d] = opening;
-        let (port, own) = (u16::from_be_bytes([a, b]), u16::from_be_bytes([c, d]));
+    fn connect(&self, mut client: TcpStream) -> io::Result<()> {
+        let mut header = [0; HEADER_LEN];
+        client.read_exact(&mut header)?;
+        let [node, a, b, c, d] = header;
+        let port = u16::from_be_bytes([a, b]);
+        let listen_port = u16::from_be_bytes([c, d]);
         let mut nodes = self.nodes.lock().unwrap_or_else(PoisonError::into_inner);
         if port == 0 {
-            nodes.insert(own, node);
-            return near.write_all(&READY);
+            nodes.insert(listen_port, node);
+            return client.write_all(&READY);
         }
         let other = nodes.get(&port).copied().ok_or(io::ErrorKind::NotFound)?;
         drop(nodes);
         let link = (node.min(other), node.max(other));
         self.wait(link);
-        let far = TcpStream::connect((Ipv4Addr::LOCALHOST, port))?;
-        near.set_nodelay(true)?;
-        far.set_nodelay(true)?;
-        near.write_all(&READY)?;
-        let (back, forth) = ((far.try_clone()?, near.try_clone()?), (near, far));
+        let server = TcpStream::connect((Ipv4Addr::LOCALHOST, port))?;
+        client.set_nodelay(true)?;
+        server.set_nodelay(true)?;
+        client.write_all(&READY)?;
+        let back = (server.try_clone()?, client.try_clone()?);
+        let forth = (client, server);
         let this = self.clone();
         thread::spawn(move || this.copy(link, back));
         self.copy(link, forth);
         Ok(())
     }
 
-    /// Copies until one end closes, and then closes the other one.
+    /// Forwards data in one direction until either socket closes, and then shuts down both.
     fn copy(&self, link: Link, (mut from, mut to): (TcpStream, TcpStream)) {
         let mut buffer = vec![0; 64 << 10];
         loop {

@@ -1,4 +1,4 @@
-//! A member process, as its parent starts, kills and pauses it.
+//! The parent's handle to a member process, used to start, pause and kill it.
 
 use crate::diary::{self, Line};
 use devts::{Error, Result};
@@ -13,15 +13,15 @@ pub(crate) struct Process {
     pub(crate) id: LifeId,
     child: Child,
     diary: PathBuf,
-    /// Its cluster port, once it has joined.
+    /// The address that the node listens on, once it has joined.
     pub(crate) address: Option<String>,
-    /// When a paused process continues.
-    sleeps: Option<Instant>,
+    /// The time at which to resume the process, if it is paused.
+    paused_until: Option<Instant>,
 }
 
 impl Process {
-    /// Runs `program member ID DIARY SEED_ADDRESS...`, where all `others` that have joined are seeds. Its diary and its log are in
-    /// this directory.
+    /// Runs `program member ID DIARY SEED_ADDRESS...`, with all `others` that have joined as seeds. The diary
+    /// and the log are written to `directory`.
     pub(crate) fn start(
         id: LifeId,
         mut program: Command,
@@ -33,23 +33,25 @@ impl Process {
         program.args(others.iter().filter_map(|other| other.address.as_ref()));
         program.env("DEVTS_RUNTIME", runtime(id)).stdin(Stdio::piped()).stdout(Stdio::null());
         program.stderr(File::create(directory.join(format!("{id}.log")))?);
-        // In a process group of its own, a paused process ends when its parent dies: the kernel sends SIGHUP.
+        // With its own process group, a paused process gets SIGHUP from the kernel when its parent dies,
+        // instead of staying around forever.
         #[cfg(unix)]
         std::os::unix::process::CommandExt::process_group(&mut program, 0);
-        Ok(Process { id, child: program.spawn()?, diary, address: None, sleeps: None })
+        Ok(Process { id, child: program.spawn()?, diary, address: None, paused_until: None })
     }
 
-    /// Whether it has joined and is not paused.
+    /// Returns whether the process has joined and is not paused.
     pub(crate) fn is_awake(&self) -> bool {
-        self.address.is_some() && self.sleeps.is_none()
+        self.address.is_some() && self.paused_until.is_none()
     }
 
-    /// Continues it if its pause is over, and records whether it has joined. Fails if it has ended by itself.
+    /// Resumes the process if its pause is over, and records its address once it has joined. Fails if the
+    /// process has exited unexpectedly.
     pub(crate) fn look(&mut self) -> Result {
         if let Some(status) = self.child.try_wait()? {
-            return Err(Error::msg(format!("{} has ended by itself: {status}", self.id)));
+            return Err(Error::msg(format!("{} exited unexpectedly: {status}", self.id)));
         }
-        if self.sleeps.is_some_and(|until| until <= Instant::now()) {
+        if self.paused_until.is_some_and(|until| until <= Instant::now()) {
             self.wake()?;
         }
         if self.address.is_none() && self.diary.exists() {
@@ -61,48 +63,48 @@ impl Process {
         Ok(())
     }
 
-    /// Kills it with SIGKILL.
+    /// Kills the process with SIGKILL.
     pub(crate) fn kill(&mut self) -> Result {
         self.child.kill()?;
         self.child.wait()?;
         Ok(())
     }
 
-    /// Stops it for this time. Returns false if it is paused already.
+    /// Suspends the process for `time` with SIGSTOP. Returns `false` if it is already paused.
     pub(crate) fn pause(&mut self, time: Duration) -> Result<bool> {
-        if self.sleeps.is_some() {
+        if self.paused_until.is_some() {
             return Ok(false);
         }
         self.signal("STOP")?;
-        self.sleeps = Some(Instant::now() + time);
+        self.paused_until = Some(Instant::now() + time);
         Ok(true)
     }
 
     pub(crate) fn wake(&mut self) -> Result {
-        if self.sleeps.take().is_some() {
+        if self.paused_until.take().is_some() {
             self.signal("CONT")?;
         }
         Ok(())
     }
 
-    /// Asks it to stop emitting.
+    /// Asks the process to stop emitting.
     pub(crate) fn rest(&mut self) -> Result {
-        Ok(self.child.stdin.as_mut().expect("it was given a pipe").write_all(b"rest\n")?)
+        Ok(self.child.stdin.as_mut().expect("stdin is piped").write_all(b"rest\n")?)
     }
 
-    /// Lets all processes leave, and waits until they have ended.
+    /// Shuts all processes down gracefully by closing their stdin, and waits for them to exit.
     pub(crate) fn end(mut all: Vec<Process>) -> Result {
         all.iter_mut().for_each(|process| drop(process.child.stdin.take()));
         for process in &mut all {
             let status = process.child.wait()?;
             if !status.success() {
-                return Err(Error::msg(format!("{} failed while it left: {status}", process.id)));
+                return Err(Error::msg(format!("{} failed during shutdown: {status}", process.id)));
             }
         }
         Ok(())
     }
 
-    /// The standard library can send only SIGKILL.
+    /// Sends a signal with the `kill` command, because the standard library can only send SIGKILL.
     fn signal(&self, name: &str) -> Result {
         let arguments = [format!("-{name}"), self.child.id().to_string()];
         let status = Command::new("kill").args(arguments).status()?;
@@ -117,7 +119,7 @@ impl Drop for Process {
     }
 }
 
-/// The runtime of a process: smol and tokio in turn.
+/// Chooses the runtime of a process, alternating between smol and tokio.
 fn runtime(id: LifeId) -> &'static str {
     if (id.machine + id.boot).is_multiple_of(2) { "smol" } else { "tokio" }
 }

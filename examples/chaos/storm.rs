@@ -1,4 +1,4 @@
-//! Five processes, and the faults that they get: kills, pauses and cut links.
+//! Runs the five member processes and injects faults: kills, pauses and network partitions.
 
 use crate::network::Network;
 use crate::process::Process;
@@ -13,10 +13,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 pub(crate) const NODES: u16 = 5;
-/// The live page's node. It stays on the side of most members.
+/// The node id of the live page. It is always on the majority side of a partition.
 pub(crate) const VIEWER: u8 = 6;
-/// How many processes are joined and running at any time: a joiner needs one that answers.
-const AWAKE: usize = 3;
+/// The minimum number of processes that stay joined and running, so that a joiner always finds a live seed.
+const MIN_RUNNING: usize = 3;
 const TICK: Duration = Duration::from_millis(50);
 
 pub(crate) struct Storm {
@@ -25,11 +25,11 @@ pub(crate) struct Storm {
     directory: PathBuf,
     rng: Rng,
     processes: Vec<Process>,
-    /// When the cut links work again.
-    heals: Option<Instant>,
-    /// How often it was the turn of a fault.
-    struck: u32,
-    /// Counts of the faults.
+    /// The time at which the current partition heals.
+    heals_at: Option<Instant>,
+    /// The number of injection rounds so far, which selects the next type of fault.
+    rounds: u32,
+    /// The number of injected faults of each type.
     killed: usize,
     paused: usize,
     cut: usize,
@@ -55,64 +55,64 @@ impl Storm {
             directory: directory.to_owned(),
             rng: Rng::new(seed),
             processes: Vec::new(),
-            heals: None,
-            struck: 0,
+            heals_at: None,
+            rounds: 0,
             killed: 0,
             paused: 0,
             cut: 0,
         };
         storm.start(LifeId::new(0, 0))?;
-        storm.joined().await?;
+        storm.wait_until_joined().await?;
         (1..NODES).try_for_each(|node| storm.start(LifeId::new(node, 0)))?;
-        storm.joined().await?;
+        storm.wait_until_joined().await?;
         Ok(storm)
     }
 
-    /// The addresses of all processes that have joined.
+    /// Returns the addresses of all processes that have joined.
     pub(crate) fn addresses(&self) -> Vec<String> {
         self.processes.iter().filter_map(|process| process.address.clone()).collect()
     }
 
-    /// Waits for a random time, then causes the next fault: kills, cuts and pauses take turns.
+    /// Waits for a random delay and injects the next fault, cycling through kills, partitions and pauses.
     pub(crate) async fn strike(&mut self) -> Result {
-        let pause = Duration::from_millis(1000 + self.rng.below(2500));
-        self.run(pause).await?;
-        self.struck += 1;
-        match self.struck % 4 {
-            2 => self.part(),
+        let delay = Duration::from_millis(1000 + self.rng.below(2500));
+        self.run(delay).await?;
+        self.rounds += 1;
+        match self.rounds % 4 {
+            2 => self.partition(),
             3 => self.pause(),
             _ => self.kill(),
         }
     }
 
-    /// Ends all faults, and asks the processes to stop emitting.
+    /// Heals the network, resumes paused processes, and asks all processes to stop emitting.
     pub(crate) async fn calm(&mut self) -> Result {
         self.heal();
         self.processes.iter_mut().try_for_each(Process::wake)?;
-        self.joined().await?;
+        self.wait_until_joined().await?;
         self.processes.iter_mut().try_for_each(Process::rest)
     }
 
-    /// Lets all processes leave.
+    /// Shuts all processes down gracefully.
     pub(crate) fn end(self) -> Result {
         Process::end(self.processes)
     }
 
-    /// Lets the processes run for this time, and ends the pauses and cuts that are over.
+    /// Lets the processes run for `time`, lifting pauses and partitions as they expire.
     pub(crate) async fn run(&mut self, time: Duration) -> Result {
         let end = Instant::now() + time;
         while Instant::now() < end {
             self.runtime.sleep(TICK).await;
             self.processes.iter_mut().try_for_each(Process::look)?;
-            if self.heals.is_some_and(|heals| heals <= Instant::now()) {
+            if self.heals_at.is_some_and(|heals_at| heals_at <= Instant::now()) {
                 self.heal();
             }
         }
         Ok(())
     }
 
-    /// Waits until all processes have joined. A process that cannot join ends with an error.
-    async fn joined(&mut self) -> Result {
+    /// Waits until all processes have joined. Fails if a process exits because it cannot join.
+    async fn wait_until_joined(&mut self) -> Result {
         while self.processes.iter().any(|process| process.address.is_none()) {
             self.run(TICK).await?;
         }
@@ -127,8 +127,8 @@ impl Storm {
     }
 
     fn kill(&mut self) -> Result {
-        let Some(at) = self.choose() else { return Ok(()) };
-        let mut process = self.processes.swap_remove(at);
+        let Some(index) = self.choose() else { return Ok(()) };
+        let mut process = self.processes.swap_remove(index);
         process.kill()?;
         self.killed += 1;
         let LifeId { machine, boot, .. } = process.id;
@@ -137,31 +137,33 @@ impl Storm {
     }
 
     fn pause(&mut self) -> Result {
-        let Some(at) = self.choose() else { return Ok(()) };
+        let Some(index) = self.choose() else { return Ok(()) };
         let time = Duration::from_millis(1000 + self.rng.below(5000));
-        let process = &mut self.processes[at];
+        let process = &mut self.processes[index];
         process.pause(time)?;
         self.paused += 1;
-        let (node, seconds) = (process.id.machine + 1, time.as_secs_f64());
+        let node = process.id.machine + 1;
+        let seconds = time.as_secs_f64();
         tell(Tone::Fault, format_args!("pause  n{node} for {seconds:.1} s"));
         Ok(())
     }
 
-    /// Chooses a running process. `None` if too few would remain.
+    /// Picks a random running process as the victim of a fault. Returns `None` if too few would remain.
     fn choose(&mut self) -> Option<usize> {
         let awake: Vec<usize> =
-            (0..self.processes.len()).filter(|at| self.processes[*at].is_awake()).collect();
-        (awake.len() > AWAKE).then(|| awake[self.rng.below(awake.len() as u64) as usize])
+            (0..self.processes.len()).filter(|index| self.processes[*index].is_awake()).collect();
+        (awake.len() > MIN_RUNNING).then(|| awake[self.rng.below(awake.len() as u64) as usize])
     }
 
-    /// Cuts two nodes off from the others, or only the link between them.
-    fn part(&mut self) -> Result {
-        if self.heals.is_some() {
+    /// Partitions two nodes from the rest of the cluster, or cuts only the link between them.
+    fn partition(&mut self) -> Result {
+        if self.heals_at.is_some() {
             return Ok(());
         }
         let mut others: Vec<u8> = (1..=NODES as u8).collect();
         let [a, b] = [0; 2].map(|_| others.swap_remove(self.rng.below(others.len() as u64) as usize));
-        let (one, two) = (a.min(b), a.max(b));
+        let one = a.min(b);
+        let two = a.max(b);
         let time = Duration::from_millis(5000 + self.rng.below(4000));
         let seconds = time.as_secs_f64();
         let what = if self.rng.percent(30) {
@@ -174,12 +176,12 @@ impl Storm {
         };
         tell(Tone::Fault, format_args!("cut    {what} for {seconds:.1} s"));
         self.cut += 1;
-        self.heals = Some(Instant::now() + time);
+        self.heals_at = Some(Instant::now() + time);
         Ok(())
     }
 
     fn heal(&mut self) {
-        if self.heals.take().is_some() {
+        if self.heals_at.take().is_some() {
             self.network.heal();
             tell(Tone::Good, "heal   all links");
         }

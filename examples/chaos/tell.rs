@@ -1,4 +1,4 @@
-//! Prints progress: the time since the start and one line, coloured on a terminal.
+//! Prints progress lines, prefixed with the elapsed time and coloured on a terminal.
 
 use devts_examples::say;
 use std::fmt::Display;

@@ -1,6 +1,7 @@
-//! A runtime whose connections go through the relay in [`network`](crate::network). All else is the runtime's own.
+//! A runtime wrapper that routes all connections through the relay in [`network`](crate::network) and
+//! delegates everything else to the real runtime.
 
-use crate::network::{OPENING, READY};
+use crate::network::{HEADER_LEN, READY};
 use devts::Runtime;
 use devts::rt::{BoxFuture, Listener, Stream, Transport};
 use futures_io::{AsyncRead, AsyncWrite};
@@ -23,14 +24,14 @@ impl Wired {
         Wired { runtime, relay: (Ipv4Addr::LOCALHOST, relay).into(), node }
     }
 
-    async fn dial(self, port: u16, own: u16) -> io::Result<Box<dyn Stream>> {
+    async fn dial(self, port: u16, listen_port: u16) -> io::Result<Box<dyn Stream>> {
         let mut stream = self.runtime.transport().connect(self.relay).await?;
-        let ([a, b], [c, d]) = (port.to_be_bytes(), own.to_be_bytes());
-        let opening: [u8; OPENING] = [self.node, a, b, c, d];
-        let written = poll_fn(|cx| Pin::new(&mut stream).poll_write(cx, &opening)).await?;
-        let mut answer = [0; READY.len()];
-        let read = poll_fn(|cx| Pin::new(&mut stream).poll_read(cx, &mut answer)).await?;
-        let is_open = written == OPENING && read == READY.len();
+        let ([a, b], [c, d]) = (port.to_be_bytes(), listen_port.to_be_bytes());
+        let header: [u8; HEADER_LEN] = [self.node, a, b, c, d];
+        let written = poll_fn(|cx| Pin::new(&mut stream).poll_write(cx, &header)).await?;
+        let mut response = [0; READY.len()];
+        let read = poll_fn(|cx| Pin::new(&mut stream).poll_read(cx, &mut response)).await?;
+        let is_open = written == HEADER_LEN && read == READY.len();
         if is_open { Ok(stream) } else { Err(io::ErrorKind::ConnectionRefused.into()) }
     }
 }

@@ -1,5 +1,5 @@
-# Builds and runs `service.rs`. In the root of this repository: docker build -f examples/deploy/Dockerfile -t store:1 .
-# For a project of your own, replace the two paths in `RUN`.
+# Builds `service.rs`. Run in the repository root: docker build -f examples/deploy/Dockerfile -t store:1 .
+# For your own project, replace the two paths in `RUN`.
 FROM rust:1-slim-bookworm AS build
 WORKDIR /source
 COPY . .
@@ -9,10 +9,10 @@ RUN --mount=type=cache,target=/usr/local/cargo/registry --mount=type=cache,targe
 
 FROM debian:bookworm-slim
 COPY --from=build /store /usr/local/bin/store
-# A new volume gets this mode, so each user can write on it.
+# A new volume inherits this mode, so the container can run as any user.
 RUN install --directory --mode=1777 /var/lib/store
 USER 65532
-# 2233: the other members. 8080: clients.
+# 2233 is the cluster port, 8080 the HTTP port.
 EXPOSE 2233 8080
-# Without a shell, the program gets the stop signal itself.
+# Exec form, so that the service receives SIGTERM directly instead of through a shell.
 ENTRYPOINT ["/usr/local/bin/store"]

@@ -1,11 +1,11 @@
-# Three members on one machine, each with its own volume. Clients use the ports 8080 to 8082:
+# Three instances on one host, each with its own volume. Clients connect to ports 8080 to 8082:
 #
 #   devts keygen cluster.keys
 #   docker compose up --build
 name: store
 x-store: &store
   image: store:1
-  pull_policy: never # `store-0` builds it
+  pull_policy: never # `store-0` builds the image
   environment:
     DEVTS_SEEDS: store-0:2233,store-1:2233,store-2:2233
     DEVTS_EXPECT: "3"
@@ -14,9 +14,9 @@ x-store: &store
     DEVTS_DATA: /var/lib/store
   secrets:
     - cluster.keys
-  user: "${STORE_USER:-1000}" # only the owner of cluster.keys can read it: `id -u`
-  restart: unless-stopped # also after the machine has started again
-  stop_grace_period: 45s # 5 s for the last requests, 24 s if you add a scheduled job, and 10 s to leave
+  user: "${STORE_USER:-1000}" # must be the owner of cluster.keys, which no other user can read: see `id -u`
+  restart: unless-stopped # also restarts the container after a reboot
+  stop_grace_period: 45s # 5 s to drain requests, 24 s if you add a scheduled job, and 10 s to leave
 services:
   store-0:
     <<: *store

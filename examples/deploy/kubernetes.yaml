@@ -1,4 +1,4 @@
-# Three members, each with its own name and disk: store-0.store, store-1.store and store-2.store.
+# Three replicas, each with a stable DNS name and a volume: store-0.store, store-1.store and store-2.store.
 #
 #   devts keygen cluster.keys
 #   kubectl create secret generic store-keys --from-file=cluster.keys
@@ -8,15 +8,15 @@ kind: Service
 metadata:
   name: store
 spec:
-  clusterIP: None # each pod gets a name
-  publishNotReadyAddresses: true # pods are ready only after they have found each other
+  clusterIP: None # headless, so that each pod gets its own DNS name
+  publishNotReadyAddresses: true # pods must resolve each other before they can become ready
   selector:
     app: store
   ports:
     - name: cluster
       port: 2233
 ---
-# For clients. It leads to pods that are ready.
+# The service for clients. It only routes to ready pods.
 apiVersion: v1
 kind: Service
 metadata:
@@ -36,7 +36,7 @@ metadata:
 spec:
   serviceName: store
   replicas: 3
-  # No pod is ready before the others run, so OrderedReady would never start the second pod. With Parallel,
+  # A pod is not ready until its peers run, so OrderedReady would never start the second pod. With Parallel,
   # Kubernetes before 1.37 may replace a pod while another is down: start an update only when all are ready.
   podManagementPolicy: Parallel
   selector:
@@ -47,15 +47,15 @@ spec:
       labels:
         app: store
     spec:
-      # STOP_DELAY, 5 s for the last requests, 24 s if you add a scheduled job, and 10 s to leave the cluster.
+      # STOP_DELAY, plus 5 s to drain requests, 24 s if you add a scheduled job, and 10 s to leave.
       terminationGracePeriodSeconds: 45
-      enableServiceLinks: false # they set variables such as HTTP_PORT
+      enableServiceLinks: false # service links would set variables such as HTTP_PORT
       securityContext:
-        fsGroup: 65532 # the user of the image may write on the volume
-        runAsNonRoot: true # this, and the container's `securityContext`: for namespaces with the standard `restricted`
+        fsGroup: 65532 # lets the image's user write to the volume
+        runAsNonRoot: true # with the other `securityContext` settings, meets the `restricted` Pod Security Standard
         seccompProfile:
           type: RuntimeDefault
-      topologySpreadConstraints: # no machine should hold all copies
+      topologySpreadConstraints: # spread the replicas across hosts
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname
           whenUnsatisfiable: ScheduleAnyway
@@ -69,12 +69,12 @@ spec:
             allowPrivilegeEscalation: false
             capabilities:
               drop: [ALL]
-          resources: # namespaces with a quota require them
+          resources: # required in namespaces with a resource quota
             requests:
               cpu: 250m
-              memory: 1Gi # the map (256 MiB by default), and a copy of it while a node joins
+              memory: 1Gi # the map (up to 256 MiB by default), plus a snapshot of it while a node joins
             limits:
-              cpu: "2" # a node that is held up for seconds looks dead to the others
+              cpu: "2" # a node that is throttled for seconds looks dead to its peers
               memory: 1Gi
           env:
             - name: DEVTS_SEEDS
@@ -88,7 +88,7 @@ spec:
             - name: DEVTS_DATA
               value: /var/lib/store
             - name: STOP_DELAY
-              value: "5" # the services send requests for some time after SIGTERM
+              value: "5" # Kubernetes keeps routing requests to a pod for a while after SIGTERM
           ports:
             - name: cluster
               containerPort: 2233
@@ -101,7 +101,7 @@ spec:
             periodSeconds: 2
           volumeMounts:
             - name: keys
-              mountPath: /etc/devts # without `subPath`, so that running pods see a new key
+              mountPath: /etc/devts # no `subPath`, so that running pods see rotated keys
               readOnly: true
             - name: data
               mountPath: /var/lib/store
@@ -109,16 +109,16 @@ spec:
         - name: keys
           secret:
             secretName: store-keys
-  volumeClaimTemplates: # one volume for each pod, which it finds again wherever it starts
+  volumeClaimTemplates: # one volume per pod, reattached wherever the pod is scheduled
     - metadata:
         name: data
       spec:
         accessModes: [ReadWriteOnce]
         resources:
           requests:
-            storage: 2Gi # the map (256 MiB by default) is there up to three times, with what followed it
+            storage: 2Gi # up to three checkpoints of the map (256 MiB by default), plus the write-ahead log
 ---
-# While machines are drained, one pod at a time moves.
+# Evict one pod at a time when hosts are drained.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:

@@ -1,18 +1,19 @@
-//! `service`: a replicated map behind HTTP, as containers and service managers run it. All settings are environment variables:
+//! `service`: a replicated map with an HTTP API, ready to run in a container or under systemd. It is
+//! configured through environment variables:
 //!
 //! | variable | value |
 //! |---|---|
-//! | `DEVTS_SEEDS` | members to join through, as `a:2233,b:2233,c:2233` |
-//! | `DEVTS_EXPECT` | the number of nodes. More than half of them found the cluster, in whatever order they start |
-//! | `DEVTS_BIND` | where to listen; port 2233 of all addresses by default |
-//! | `DEVTS_ADVERTISE` | where the other members reach this one; by default `DEVTS_BIND`, with `$HOSTNAME` in place of `0.0.0.0` or `[::]` |
+//! | `DEVTS_SEEDS` | the seed addresses, such as `a:2233,b:2233,c:2233` |
+//! | `DEVTS_EXPECT` | the expected number of nodes. A majority of them bootstraps the cluster, in any start order |
+//! | `DEVTS_BIND` | the listen address; by default port 2233 on all interfaces |
+//! | `DEVTS_ADVERTISE` | the address that other members connect to; by default `DEVTS_BIND`, with `$HOSTNAME` in place of `0.0.0.0` or `[::]` |
 //! | `DEVTS_CLUSTER` | the name of the cluster |
-//! | `DEVTS_KEY_FILE` or `DEVTS_KEYS` | the file with the cluster's key, or the key itself |
-//! | `DEVTS_DATA` | the directory in which this node keeps the map; without one the map is gone when all nodes have stopped |
+//! | `DEVTS_KEY_FILE` or `DEVTS_KEYS` | the path of the cluster key file, or the key itself |
+//! | `DEVTS_DATA` | the data directory; without it the map is lost once all nodes have stopped |
 //! | `HTTP_PORT` | `8080` by default |
-//! | `STOP_DELAY` | for how many seconds the service still takes requests after SIGTERM; none by default |
+//! | `STOP_DELAY` | how many seconds to keep accepting requests after SIGTERM; 0 by default |
 //!
-//! Three of them on one machine, and a request once they are ready:
+//! To run three instances on one host, and send a request once they are ready:
 //!
 //! ```sh
 //! devts keygen cluster.keys
@@ -35,49 +36,50 @@ use tokio::net::{TcpListener, TcpSocket};
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
-/// How long requests may take that have begun when the port closes.
-const LAST_REQUESTS: Duration = Duration::from_secs(5);
+/// How long in-flight requests may take to complete during shutdown.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 fn main() -> Result {
     env_logger::init_from_env(env_logger::Env::default().default_filter_or("info"));
     devts::block_on(async {
-        let mut stop = pin!(devts::ctrl_c()); // before `join`, so that a signal during it counts
+        let mut stop = pin!(devts::ctrl_c()); // installed first, to catch signals during the join
         let delay = setting("STOP_DELAY").unwrap_or("0".into());
-        let delay = delay.parse().map_err(|_| Error::msg("STOP_DELAY is no number of seconds"))?;
-        let port = take_port()?;
+        let delay = delay.parse().map_err(|_| Error::msg("STOP_DELAY must be a number of seconds"))?;
+        let port = bind_http_port()?;
         let node = tokio::select! {
             joined = join() => joined?,
             () = &mut stop => return Ok(()),
         };
 
-        let listener = port.listen(1024)?; // only now, so `/ready` answers once the node has its state
+        let listener = port.listen(1024)?; // only now, so that `/ready` fails until the node has its state
         let stop = async {
             stop.await;
             sleep(Duration::from_secs(delay)).await;
         };
         let served = serve(listener, routes(node.clone().into()), stop);
-        tell_systemd();
+        notify_systemd();
         node.run_until(served).await
     })
 }
 
-/// Takes the HTTP port before the node joins: if another program has it, the cluster does not notice.
-fn take_port() -> Result<TcpSocket> {
+/// Binds the HTTP port without listening yet. Doing this before the join means that a port conflict does not
+/// disturb the cluster.
+fn bind_http_port() -> Result<TcpSocket> {
     let port = setting("HTTP_PORT").ok();
-    let port = port.filter(|port| !port.starts_with("tcp://")); // Kubernetes sets that for a service `http`
+    let port = port.filter(|port| !port.starts_with("tcp://")); // set by Kubernetes for a service `http`
     let port = port.unwrap_or("8080".into());
-    let address = format!("{}:{port}", everywhere()).parse();
-    let address: SocketAddr = address.map_err(|_| Error::msg(format!("HTTP_PORT is no port: {port}")))?;
+    let address = format!("{}:{port}", wildcard_address()).parse();
+    let address: SocketAddr = address.map_err(|_| Error::msg(format!("invalid HTTP_PORT: {port}")))?;
     let socket = if address.is_ipv6() { TcpSocket::new_v6() } else { TcpSocket::new_v4() }?;
     #[cfg(unix)]
-    socket.set_reuseaddr(true)?; // connections of the last process may still be closing
+    socket.set_reuseaddr(true)?; // sockets of the previous process may still be in TIME_WAIT
     let failed = |error| Error::msg(format!("cannot listen on HTTP port {port}: {error}"));
     socket.bind(address).map_err(failed)?;
     Ok(socket)
 }
 
-/// Ends the start of the unit `store.service`. The node works without systemd, too.
-fn tell_systemd() {
+/// Notifies systemd that startup is complete (see `store.service`). Does nothing outside systemd.
+fn notify_systemd() {
     #[cfg(target_os = "linux")]
     if let Some(name) = std::env::var_os("NOTIFY_SOCKET") {
         use std::os::{linux::net::SocketAddrExt, unix::ffi::OsStrExt, unix::net};
@@ -87,12 +89,12 @@ fn tell_systemd() {
         };
         let send = |address| net::UnixDatagram::unbound()?.send_to_addr(b"READY=1", &address);
         if let Err(error) = address.and_then(send) {
-            log::warn!("cannot tell systemd at {} that this service has started: {error}", name.display());
+            log::warn!("cannot notify systemd at {} that the service has started: {error}", name.display());
         }
     }
 }
 
-/// Serves until `stop`, and then finishes the requests that have begun.
+/// Serves HTTP until `stop` completes, and then drains the in-flight requests.
 async fn serve(listener: TcpListener, routes: Router, stop: impl Future) {
     let closing = Arc::new(Notify::new());
     let is_closing = closing.clone();
@@ -101,25 +103,25 @@ async fn serve(listener: TcpListener, routes: Router, stop: impl Future) {
     let server = tokio::spawn(server.into_future());
     stop.await;
     closing.notify_one();
-    let _ = timeout(LAST_REQUESTS, server).await;
+    let _ = timeout(DRAIN_TIMEOUT, server).await;
 }
 
-/// All addresses of this machine: those of both families, or of IPv4 if the system has no other.
-fn everywhere() -> &'static str {
+/// Returns the wildcard address: dual-stack if the system supports IPv6, otherwise IPv4.
+fn wildcard_address() -> &'static str {
     if std::net::TcpListener::bind("[::]:0").is_ok() { "[::]" } else { "0.0.0.0" }
 }
 
-/// Joins, however late the other nodes start. The log has the reason for each failed attempt.
+/// Joins the cluster, retrying until the other nodes are up. Logs the reason for each failed attempt.
 async fn join() -> Result<NodeHandle<Kv>> {
     let keys = match setting("DEVTS_KEY_FILE") {
         Ok(file) => Keyring::from_file(file)?,
         Err(_) => Keyring::from_env("DEVTS_KEYS")?,
     };
-    let expect = setting("DEVTS_EXPECT")?.parse().map_err(|_| Error::msg("DEVTS_EXPECT is no number"))?;
-    let bind = setting("DEVTS_BIND").unwrap_or(format!("{}:2233", everywhere()));
-    let own_port = bind.strip_prefix("0.0.0.0:").or(bind.strip_prefix("[::]:"));
-    let own = match (setting("DEVTS_ADVERTISE"), own_port) {
-        (Ok(own), _) => own,
+    let expect = setting("DEVTS_EXPECT")?.parse().map_err(|_| Error::msg("DEVTS_EXPECT must be a number"))?;
+    let bind = setting("DEVTS_BIND").unwrap_or(format!("{}:2233", wildcard_address()));
+    let wildcard_port = bind.strip_prefix("0.0.0.0:").or(bind.strip_prefix("[::]:"));
+    let advertised = match (setting("DEVTS_ADVERTISE"), wildcard_port) {
+        (Ok(advertised), _) => advertised,
         (_, None) => bind.clone(),
         (missing, Some(port)) => format!("{}:{port}", setting("HOSTNAME").or(missing)?),
     };
@@ -127,7 +129,7 @@ async fn join() -> Result<NodeHandle<Kv>> {
         let mut joining = devts::join(setting("DEVTS_SEEDS")?, Kv::default())
             .expect(expect)
             .bind(&bind)
-            .advertise(&own)
+            .advertise(&advertised)
             .cluster(setting("DEVTS_CLUSTER")?)
             .security(keys.clone());
         if let Ok(directory) = setting("DEVTS_DATA") {
@@ -135,7 +137,7 @@ async fn join() -> Result<NodeHandle<Kv>> {
         }
         match joining.await {
             Err(error) if error.is_retryable() => {
-                tell_systemd(); // the start of this machine does not wait for the others
+                notify_systemd(); // do not block this host's boot while its peers are down
                 let causes: Vec<String> = Error::from(error).chain().map(ToString::to_string).collect();
                 log::warn!("{}", causes.join(": "));
             }
@@ -145,7 +147,7 @@ async fn join() -> Result<NodeHandle<Kv>> {
     }
 }
 
-/// An environment variable, without the line end that a file may have left in it.
+/// Reads an environment variable and trims it, since values that come from files often end in a newline.
 fn setting(name: &str) -> Result<String> {
     let value = std::env::var(name).unwrap_or_default();
     match value.trim() {
@@ -161,18 +163,18 @@ fn routes(kv: KvHandle) -> Router {
         .with_state(kv)
 }
 
-type Answer<T> = std::result::Result<T, (StatusCode, String)>;
+type HttpResult<T> = std::result::Result<T, (StatusCode, String)>;
 
-async fn read(State(kv): State<KvHandle>, Path(name): Path<String>) -> Answer<Bytes> {
-    let value = kv.get(&name).await.map_err(refused)?;
+async fn read(State(kv): State<KvHandle>, Path(name): Path<String>) -> HttpResult<Bytes> {
+    let value = kv.get(&name).await.map_err(http_error)?;
     value.ok_or_else(|| (StatusCode::NOT_FOUND, format!("there is no {name:?}\n")))
 }
 
-async fn write(State(kv): State<KvHandle>, Path(name): Path<String>, value: Bytes) -> Answer<()> {
-    kv.put(name, value).await.map_err(refused)
+async fn write(State(kv): State<KvHandle>, Path(name): Path<String>, value: Bytes) -> HttpResult<()> {
+    kv.put(name, value).await.map_err(http_error)
 }
 
-fn refused(error: KvError) -> (StatusCode, String) {
+fn http_error(error: KvError) -> (StatusCode, String) {
     let status = match error {
         KvError::Write(WriteError::KeyTooLong { .. }) => StatusCode::BAD_REQUEST,
         KvError::Write(WriteError::ValueTooLong { .. }) => StatusCode::PAYLOAD_TOO_LARGE,

@@ -1,4 +1,5 @@
-//! A small replicated store with a bug, the same store without it, and the test that tells them apart.
+//! A small replicated store with a bug, a fixed version, and a simulation test that only the fixed version
+//! passes.
 
 use devts::sim::{Faults, Run, Shared, Sim};
 use devts::{Context, Deferred, Event, Node, Reply, Result};
@@ -6,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// How many clusters are tested.
+/// The number of random seeds to simulate.
 pub(crate) const SEEDS: u64 = 100;
 
 /// A client's request to store a value. The reply acknowledges it.
@@ -14,27 +15,27 @@ pub(crate) const SEEDS: u64 = 100;
 #[event("store.put")]
 struct Put(u64);
 
-/// Sent to all other nodes, which store the value too.
+/// Replicates a value to all other nodes.
 #[derive(Clone, Serialize, Deserialize, Event)]
 #[event("store.copy")]
 struct Copy(u64);
 
-/// The answer to the first node: this node has the value.
+/// Acknowledges a `Copy` to the node that emitted it.
 #[derive(Serialize, Deserialize, Event)]
 #[event("store.kept")]
 struct Kept(u64);
 
-/// The store with the bug: it acknowledges a write when only its own copy has the value.
+/// The buggy store. It acknowledges a write while only the local replica has the value.
 #[derive(Default)]
-pub(crate) struct Hasty {
+pub(crate) struct BuggyStore {
     values: BTreeSet<u64>,
 }
 
 #[devts::node("store")]
-impl Node for Hasty {
+impl Node for BuggyStore {
     #[on]
     fn put(&mut self, Put(value): Put, cx: &mut Context<Self>) -> Result {
-        cx.emit(Copy(value))?; // accepted for sending: no other node has it yet
+        cx.emit(Copy(value))?; // only queued: no other node has the value yet
         self.values.insert(value);
         Ok(())
     }
@@ -60,15 +61,15 @@ impl Node for Hasty {
     }
 }
 
-/// The store without it: it acknowledges a write when two of three nodes have the value.
+/// The fixed store. It acknowledges a write once two of the three nodes have the value.
 #[derive(Default)]
-pub(crate) struct Patient {
+pub(crate) struct FixedStore {
     values: BTreeSet<u64>,
     waiting: BTreeMap<u64, Reply<()>>,
 }
 
 #[devts::node("store")]
-impl Node for Patient {
+impl Node for FixedStore {
     #[on]
     fn put(&mut self, Put(value): Put, cx: &mut Context<Self>) -> Result<Deferred<()>> {
         let (reply, later) = cx.defer();
@@ -81,7 +82,7 @@ impl Node for Patient {
     #[on]
     fn copy(&mut self, Copy(value): Copy, cx: &mut Context<Self>) {
         self.values.insert(value);
-        let _ = cx.send(cx.from(), Kept(value)); // if that node is gone, nobody waits
+        let _ = cx.send(cx.from(), Kept(value)); // if the emitter is gone, no request is waiting
     }
 
     #[on]
@@ -112,19 +113,19 @@ pub(crate) trait Store: Node + Default {
     fn values(&self) -> &BTreeSet<u64>;
 }
 
-impl Store for Hasty {
+impl Store for BuggyStore {
     fn values(&self) -> &BTreeSet<u64> {
         &self.values
     }
 }
 
-impl Store for Patient {
+impl Store for FixedStore {
     fn values(&self) -> &BTreeSet<u64> {
         &self.values
     }
 }
 
-/// The test: three nodes, partitions, a client that writes, and one crash. No acknowledged write may be lost.
+/// Tests that no acknowledged write is lost, with three nodes, one client, partitions and one crash.
 pub(crate) fn writes_are_kept<S: Store>(sim: &mut Sim<S>) {
     let acknowledged = Shared::<BTreeSet<u64>>::default();
     let heard = acknowledged.clone();
@@ -140,7 +141,7 @@ pub(crate) fn writes_are_kept<S: Store>(sim: &mut Sim<S>) {
     });
 }
 
-/// Writes one number after the other, each through a random node, and records the acknowledged ones.
+/// Writes increasing numbers, each through a random node, and records the acknowledged writes.
 async fn client<S: Store>(run: Run<S>, acknowledged: Shared<BTreeSet<u64>>) -> Result {
     let mut value = 0;
     while !run.is_over() {
@@ -156,7 +157,7 @@ async fn client<S: Store>(run: Run<S>, acknowledged: Shared<BTreeSet<u64>>) -> R
     Ok(())
 }
 
-/// Kills one node at a random time. The simulator starts it again when the faults are over.
+/// Kills one node at a random time. The simulator restarts it after the fault phase.
 async fn one_crash<S: Store>(run: Run<S>) -> Result {
     let node = run.below(3) as usize;
     run.sleep(Duration::from_millis(10_000 + run.below(40_000))).await;

@@ -1,5 +1,5 @@
-//! What all examples share: the runtime, logging, the meeting port, arguments and printing. Each example's node is
-//! complete in its own file.
+//! Helpers shared by the examples: runtime selection, logging, cluster formation on a local port, argument
+//! parsing and printing. The nodes themselves are defined in each example's own file.
 
 #[cfg(all(doctest, feature = "cbor", feature = "sim", feature = "tls", feature = "tokio"))]
 mod pages;
@@ -15,7 +15,7 @@ use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Runs an example to its end. It logs to stderr, from INFO up unless `RUST_LOG` says otherwise.
+/// Runs an example to completion. Logs go to stderr, at INFO level unless `RUST_LOG` is set.
 pub fn run<F: Future<Output = Result>>(example: impl FnOnce(Arc<dyn Runtime>) -> F) -> ExitCode {
     env_logger::Builder::from_env(env_logger::Env::default().default_filter_or("info")).init();
     match runtime::block_on(example) {
@@ -28,16 +28,17 @@ pub fn run<F: Future<Output = Result>>(example: impl FnOnce(Arc<dyn Runtime>) ->
     }
 }
 
-/// Starts a node so that all processes with the same `port` form one cluster: the first one listens there, and the others
-/// listen on any free port and join through it. `builder` gets the port to join through.
+/// Starts a node such that all local processes with the same `port` form one cluster. The first process
+/// listens on `port`. Later ones listen on an ephemeral port and use `port` as their seed, which is passed to
+/// `builder`.
 ///
-/// If the first one ends, the next process founds a cluster on its port. The others still dial that port, with [`Profile::Local`] at least
-/// every few seconds, and then all are one cluster again.
+/// If the first process exits, the next one to start founds a new cluster on `port`. The remaining members
+/// keep redialling that port, every few seconds with [`Profile::Local`], so the two clusters merge.
 pub async fn meet<N: Node>(port: u16, builder: impl Fn(Option<u16>) -> Builder<N>) -> Result<NodeHandle<N>> {
     let builder = |seed| builder(seed).profile(Profile::Local);
-    // Ports below 1024 belong to the system's services: no node listens there.
+    // Never try to bind a privileged port.
     if port >= 1024 {
-        // Of several processes that start at once, the system lets one listen.
+        // If several processes start at the same time, only one bind succeeds.
         match builder(None).bind(port).await {
             Err(JoinError::Bind { .. }) => {}
             founded => return Ok(founded?),
@@ -46,7 +47,7 @@ pub async fn meet<N: Node>(port: u16, builder: impl Fn(Option<u16>) -> Builder<N
     Ok(builder(Some(port)).await?)
 }
 
-/// Keeps the state of a node in this directory, if there is one.
+/// Configures the node to persist its state in `directory`, if one is given.
 pub fn kept<N: Node>(node: Builder<N>, directory: Option<&String>) -> Builder<N> {
     match directory {
         Some(directory) => node.data(directory),
@@ -54,7 +55,7 @@ pub fn kept<N: Node>(node: Builder<N>, directory: Option<&String>) -> Builder<N>
     }
 }
 
-/// Protects the links of a node with the key in the variable `DEVTS_KEYS`, if there is one.
+/// Encrypts the node's connections with the cluster key in `DEVTS_KEYS`, if that variable is set.
 #[cfg(feature = "tls")]
 pub fn keyed<N: Node>(node: Builder<N>) -> Result<Builder<N>> {
     Ok(match std::env::var_os("DEVTS_KEYS") {
@@ -63,35 +64,36 @@ pub fn keyed<N: Node>(node: Builder<N>) -> Result<Builder<N>> {
     })
 }
 
-/// The argument at this place, from 1, or an error that says what it must be.
-pub fn argument<T: FromStr>(place: usize, name: &str) -> Result<T> {
-    let given = std::env::args()
-        .nth(place)
-        .ok_or_else(|| Error::msg(format!("argument {place}, {name}, is missing")))?;
-    given.parse().map_err(|_| Error::msg(format!("argument {place}, {name}, cannot be {given:?}")))
+/// Parses the command line argument at `position` (starting at 1). `name` is used in error messages.
+pub fn argument<T: FromStr>(position: usize, name: &str) -> Result<T> {
+    let text = std::env::args()
+        .nth(position)
+        .ok_or_else(|| Error::msg(format!("argument {position}, {name}, is missing")))?;
+    text.parse().map_err(|_| Error::msg(format!("argument {position}, {name}, cannot be {text:?}")))
 }
 
-/// A time like `20s` or `5m`.
+/// Parses a duration such as `20s` or `5m`.
 pub fn time(text: &str) -> Result<Duration> {
-    let of =
+    let parse_unit =
         |unit, seconds| Some(text.strip_suffix(unit)?.parse::<u32>().ok()? * Duration::from_secs(seconds));
-    of("s", 1)
-        .or_else(|| of("m", 60))
+    parse_unit("s", 1)
+        .or_else(|| parse_unit("m", 60))
         .ok_or_else(|| Error::msg(format!("{text:?} is not a time like `20s` or `5m`")))
 }
 
-/// The exit code of an example that checks itself. `Ok(true)` is success; otherwise it prints what is `wrong`.
-pub fn verdict(ended: std::result::Result<Result<bool>, impl Display>, wrong: &str) -> ExitCode {
-    match ended {
+/// Converts the result of a self-checking example into an exit code. `Ok(Ok(true))` is success, and
+/// `Ok(Ok(false))` prints `mismatch`.
+pub fn verdict(result: std::result::Result<Result<bool>, impl Display>, mismatch: &str) -> ExitCode {
+    match result {
         Ok(Ok(true)) => return ExitCode::SUCCESS,
-        Ok(Ok(false)) => say(format_args!("NOT AS EXPECTED: {wrong}")),
+        Ok(Ok(false)) => say(format_args!("NOT AS EXPECTED: {mismatch}")),
         Ok(Err(error)) => eprintln!("the example failed: {error:?}"),
         Err(stuck) => eprintln!("the simulation does not finish: {stuck}"),
     }
     ExitCode::FAILURE
 }
 
-/// Prints a line. A closed stdout does not end the node.
+/// Prints a line. Unlike `println!`, it does not panic if stdout is closed.
 pub fn say(line: impl Display) {
     let _ = writeln!(io::stdout(), "{line}");
 }
@@ -108,18 +110,20 @@ mod tests {
     impl devts::Node for Quiet {}
 
     #[test]
-    fn a_new_process_on_the_port_of_the_first_finds_the_others() {
+    fn new_process_on_the_founders_port_merges_with_remaining_members() {
         let world = World::new(7);
         let machine = world.machine("n1");
         let start = || meet(2233, |seed| devts::join(seed, Quiet).runtime(machine.clone()));
         let members = world.block_on(async {
-            let (first, second, third) = (start().await?, start().await?, start().await?);
+            let first = start().await?;
+            let second = start().await?;
+            let third = start().await?;
             first.stop().await?;
             world.sleep(Duration::from_secs(600)).await;
             let fourth = start().await?;
             world.sleep(Duration::from_secs(10)).await;
             devts::Result::Ok([second, third, fourth].map(|node| node.view().len()))
         });
-        assert_eq!(members.expect("it ends").expect("all start"), [3; 3]);
+        assert_eq!(members.expect("the simulation finishes").expect("all nodes start"), [3; 3]);
     }
 }

@@ -1,13 +1,14 @@
-//! Chooses the runtime of an example: the one that is built in. Where both are, tokio, or the one that `DEVTS_RUNTIME`
-//! (`smol`, `tokio`) names, so that a test can mix both without building twice.
+//! Selects the runtime of an example from the enabled features. If both are enabled, the default is tokio,
+//! and `DEVTS_RUNTIME` (`smol` or `tokio`) overrides it. This lets tests mix both runtimes with a single
+//! build.
 
 use devts::{Error, Result, Runtime};
 use std::future::Future;
 use std::sync::Arc;
 
-/// Runs the example on its runtime, and passes that runtime to it.
+/// Runs `example` on the selected runtime, which it receives as its argument.
 pub(crate) fn block_on<F: Future<Output = Result>>(example: impl FnOnce(Arc<dyn Runtime>) -> F) -> Result {
-    // `DEVTS_HOST` is the older name.
+    // `DEVTS_HOST` is accepted as an alias.
     let chosen = std::env::var("DEVTS_RUNTIME").or_else(|_| std::env::var("DEVTS_HOST"));
     match chosen.as_deref() {
         Ok("smol") => smol(example),

@@ -1,5 +1,5 @@
-//! Serves an axum router on any runtime. hyper reads and writes the streams that `devts::Runtime` opens, so nothing here
-//! names tokio or smol.
+//! Serves an axum router on any runtime. hyper reads and writes the streams that `devts::Runtime` opens, so
+//! nothing here names tokio or smol.
 
 use axum::Router;
 use devts::Runtime;
@@ -21,7 +21,7 @@ pub async fn serve(runtime: Arc<dyn Runtime>, listener: Box<dyn Listener>, route
         match listener.accept().await {
             Ok((stream, _)) => runtime.spawn(Box::pin(connection(stream, router.clone()))),
             Err(error) => {
-                // Mostly because the process has no descriptor left: one may be closed soon.
+                // Usually the process has run out of file descriptors. Back off until some are closed.
                 log::warn!("cannot accept: {error}");
                 runtime.sleep(Duration::from_millis(50)).await;
             }
@@ -36,10 +36,10 @@ async fn connection(stream: Box<dyn Stream>, router: Router) {
     }
 }
 
-/// Adapts a stream of devts to hyper's traits.
+/// Adapts a devts stream to hyper's I/O traits.
 struct Io {
     stream: Box<dyn Stream>,
-    /// hyper's buffer is uninitialised memory. Reading into this one first needs no `unsafe`.
+    /// An intermediate buffer. Reading directly into hyper's uninitialised buffer would need `unsafe`.
     chunk: Box<[u8]>,
 }
 

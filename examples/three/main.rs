@@ -1,10 +1,12 @@
-//! `three [PORT]`: three copies of one web service, as three processes on this machine. Their pages have the ports 8080 to 8082, or those from PORT on.
+//! `three [PORT]`: runs three instances of a web service as local processes. They serve HTTP on three
+//! consecutive ports, starting at `PORT` (8080 by default).
 //!
 //! ```sh
 //! cargo run --example three
 //! ```
 //!
-//! Open two of the pages, write, and stop the copy that has your page or the job. It starts again after ten seconds. Ctrl-c stops all.
+//! Open two of the pages and send some messages. Then stop the instance that serves your page or runs the
+//! scheduled job: it restarts after ten seconds. Ctrl-c stops all instances.
 
 mod service;
 
@@ -30,36 +32,37 @@ fn main() -> Result {
     let port = port.map_err(|_| Error::msg("the argument must be the first of three HTTP ports"))?;
     devts::block_on(async {
         let stop = devts::ctrl_c().shared();
-        if let [_, copy, directory] = &arguments[..] {
-            return service::run(copy.parse()?, port, directory.into(), parent_or(stop)).await;
+        if let [_, instance, directory] = &arguments[..] {
+            return service::run(instance.parse()?, port, directory.into(), stop_or_parent_exit(stop)).await;
         }
         let directory = env::temp_dir().join(format!("devts-three-{}", std::process::id()));
-        let copies = (0..3).map(|copy| keep(copy, port, directory.join(copy.to_string()), stop.clone()));
+        let instances = (0..3)
+            .map(|instance| supervise(instance, port, directory.join(instance.to_string()), stop.clone()));
         (port..port + 3).for_each(|port| say(format_args!("open http://127.0.0.1:{port}")));
-        let ended = try_join_all(copies).await;
+        let exited = try_join_all(instances).await;
         fs::remove_dir_all(directory)?;
-        ended.map(drop)
+        exited.map(drop)
     })
 }
 
-/// Runs a copy in a process of its own, and starts it again whenever it has ended.
-async fn keep(
-    copy: u16,
+/// Runs one instance as a child process, and restarts it whenever it exits.
+async fn supervise(
+    instance: u16,
     port: u16,
     directory: impl AsRef<Path>,
     stop: impl Future<Output = ()> + Clone,
 ) -> Result {
     loop {
         let mut command = Command::new(env::current_exe()?);
-        command.args([port.to_string(), copy.to_string()]).arg(directory.as_ref()).stdin(Stdio::piped());
+        command.args([port.to_string(), instance.to_string()]).arg(directory.as_ref()).stdin(Stdio::piped());
         let mut process = command.spawn()?;
         let input = process.stdin.take();
-        let mut ended = spawn_blocking(move || process.wait());
+        let mut exited = spawn_blocking(move || process.wait());
         tokio::select! {
-            _ = &mut ended => say(format_args!("copy {} has ended, and starts again in ten seconds", copy + 1)),
+            _ = &mut exited => say(format_args!("instance {} exited, restarting in ten seconds", instance + 1)),
             () = stop.clone() => {
                 drop(input);
-                ended.await??;
+                exited.await??;
                 return Ok(());
             }
         }
@@ -70,12 +73,12 @@ async fn keep(
     }
 }
 
-/// Completes with `stop`, or when the process that has started this one closes its input or ends.
-async fn parent_or(stop: impl Future<Output = ()>) {
-    let (sender, ended) = oneshot::channel::<()>();
+/// Completes when `stop` does or when stdin is closed, which also happens if the parent process dies.
+async fn stop_or_parent_exit(stop: impl Future<Output = ()>) {
+    let (sender, exited) = oneshot::channel::<()>();
     thread::spawn(move || {
-        let _ = io::copy(&mut stdin().lock(), &mut sink());
+        let _ = io::instance(&mut stdin().lock(), &mut sink());
         drop(sender);
     });
-    tokio::select! { () = stop => {}, _ = ended => {} }
+    tokio::select! { () = stop => {}, _ = exited => {} }
 }

@@ -1,5 +1,6 @@
-//! One copy of a small web service. People on different copies write to each other, all copies know who is logged in, and one of them does the scheduled
-//! job. Take this file as the start of your own service; `main.rs` only runs it three times.
+//! One instance of a small web service. Users on different instances chat with each other, sessions are
+//! replicated to all instances, and exactly one instance runs a scheduled job. Use this file as a template
+//! for your own service: `main.rs` only starts it three times.
 
 use axum::extract::ws::{Message, WebSocket, WebSocketUpgrade};
 use axum::extract::{Path, State};
@@ -21,13 +22,13 @@ use tokio::net::TcpListener;
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
-/// A session ends after this time without a request.
-const SESSION: Duration = Duration::from_secs(600);
-const COPIES: u16 = 3;
-/// The name under which the job writes.
+/// The TTL of a session. Each request renews it.
+const SESSION_TTL: Duration = Duration::from_secs(600);
+const INSTANCES: u16 = 3;
+/// The user name under which the scheduled job posts.
 const JOB: &str = "the job";
 
-/// A line, and the copy on which it was written.
+/// A chat message. `copy` is the index of the instance that received it from the browser.
 #[derive(Clone, Serialize, Deserialize, Event)]
 #[event("chat.said")]
 struct Said {
@@ -37,7 +38,7 @@ struct Said {
     copy: u16,
 }
 
-/// The newest lines. Every copy has them, and one that starts gets them from the others.
+/// The most recent messages. Every instance has them, and a starting instance gets them by state transfer.
 #[derive(Default)]
 struct Chat(VecDeque<Said>);
 
@@ -45,7 +46,8 @@ struct Chat(VecDeque<Said>);
 impl Node for Chat {
     #[on]
     fn said(&mut self, new: Said) {
-        self.0.retain(|old| old.id != new.id && (old.name != JOB || new.name != JOB)); // a page repeats what was not confirmed
+        // Deduplicate, because browsers resend unconfirmed messages, and keep only the job's latest report.
+        self.0.retain(|old| old.id != new.id && (old.name != JOB || new.name != JOB));
         self.0.push_back(new);
         self.0.drain(..self.0.len().saturating_sub(100));
     }
@@ -63,22 +65,24 @@ impl Node for Chat {
 
 type Nodes = (NodeHandle<Store>, NodeHandle<Kv>, NodeHandle<Chat>);
 
-/// What the handlers of all requests share.
+/// The state shared by all HTTP handlers.
 #[derive(Clone)]
 struct App {
-    copy: u16,
+    instance: u16,
     port: u16,
     chat: NodeHandle<Chat>,
     sessions: KvHandle,
     stop: Arc<Notify>,
 }
 
-/// Runs copy 0, 1 or 2 until `stop`. The copies have the HTTP ports from `port` on, and the cluster ports 1000 above.
-pub(crate) async fn run(copy: u16, port: u16, directory: PathBuf, stop: impl Future) -> devts::Result {
+/// Runs instance 0, 1 or 2 until `stop` completes. Its HTTP port is `port + instance`, and its cluster port
+/// is 1000 higher.
+pub(crate) async fn run(instance: u16, port: u16, directory: PathBuf, stop: impl Future) -> devts::Result {
     let mut stop = pin!(stop);
-    let listener = TcpListener::bind(("127.0.0.1", port + copy)).await?; // a port in use is an error before the others hear of this copy
+    // Bind before joining, so that a port conflict does not disturb the cluster.
+    let listener = TcpListener::bind(("127.0.0.1", port + instance)).await?;
     let (store, kv, chat) = tokio::select! {
-        joined = join(copy, port + 1000, directory) => joined?,
+        joined = join(instance, port + 1000, directory) => joined?,
         _ = &mut stop => return Ok(()),
     };
 
@@ -86,12 +90,16 @@ pub(crate) async fn run(copy: u16, port: u16, directory: PathBuf, stop: impl Fut
     let lease = StoreHandle::from(store.clone()).lease("report");
     lease.schedule("*/5 * * * * *", "UTC")?.spawn(async move |_lease, due| {
         let text = format!("report of {}", &due.to_string()[11..19]);
-        reports.emit(Said { id: due.to_string(), name: JOB.into(), text, copy }).include_self().await?;
+        reports
+            .emit(Said { id: due.to_string(), name: JOB.into(), text, copy: instance })
+            .include_self()
+            .await?;
         Ok(())
     });
 
-    let (button, closing) = (Arc::new(Notify::new()), Arc::new(Notify::new()));
-    let app = App { copy, port, chat: chat.clone(), sessions: kv.clone().into(), stop: button.clone() };
+    let button = Arc::new(Notify::new());
+    let closing = Arc::new(Notify::new());
+    let app = App { instance, port, chat: chat.clone(), sessions: kv.clone().into(), stop: button.clone() };
     let routes = Router::new()
         .route("/", get(async || Html(include_str!("page.html"))))
         .route("/login/{name}", post(login))
@@ -100,33 +108,36 @@ pub(crate) async fn run(copy: u16, port: u16, directory: PathBuf, stop: impl Fut
     let is_closing = closing.clone();
     let server =
         axum::serve(listener, routes).with_graceful_shutdown(async move { is_closing.notified().await });
-    let last_requests = async {
+    let drain_deadline = async {
         tokio::select! { _ = stop => {}, () = button.notified() => {} }
         closing.notify_one();
         sleep(Duration::from_secs(5)).await;
     };
     let served = async {
-        tokio::select! { result = server.into_future() => result, () = last_requests => Ok(()) }
+        tokio::select! { result = server.into_future() => result, () = drain_deadline => Ok(()) }
     };
-    devts::try_run_until(served, [&store, &chat, &kv]).await // and then stops them in this order
+    devts::try_run_until(served, [&store, &chat, &kv]).await // then stops the nodes in this order
 }
 
-/// The first node founds the cluster with those of the other copies, and the next ones join through it.
-async fn join(copy: u16, port: u16, directory: PathBuf) -> devts::Result<Nodes> {
-    let seeds: Vec<String> = (0..COPIES).map(|copy| format!("127.0.0.1:{}", port + copy)).collect();
-    let store = devts::join(seeds, Store::open(directory)?).expect(COPIES.into()).bind(port + copy);
+/// Starts this instance's three nodes. The `Store` node bootstraps the cluster together with its peers in the
+/// other instances, and the other two nodes join through it.
+async fn join(instance: u16, port: u16, directory: PathBuf) -> devts::Result<Nodes> {
+    let seeds: Vec<String> =
+        (0..INSTANCES).map(|instance| format!("127.0.0.1:{}", port + instance)).collect();
+    let store = devts::join(seeds, Store::open(directory)?).expect(INSTANCES.into()).bind(port + instance);
     let store = store.timeout(Duration::MAX).await?;
     let kv = devts::join(store.address(), Kv::default()).must_join().await?;
-    let chat = devts::join(store.address(), Chat::default()).must_join().info(&copy).await?;
+    let chat = devts::join(store.address(), Chat::default()).must_join().info(&instance).await?;
     Ok((store, kv, chat))
 }
 
-/// Begins a session. The next request may reach any copy, so all of them know it before the answer.
+/// Creates a session. The next request may reach any instance, so the response waits until all of them have
+/// the session.
 async fn login(State(app): State<App>, Path(name): Path<String>) -> Result<Response, StatusCode> {
     let mut id = [0; 16];
     getrandom::fill(&mut id).map_err(|_| StatusCode::INTERNAL_SERVER_ERROR)?;
     let id = format!("{:032x}", u128::from_ne_bytes(id));
-    let written = app.sessions.put(format!("session/{id}"), name).ttl(SESSION).everywhere().await;
+    let written = app.sessions.put(format!("session/{id}"), name).ttl(SESSION_TTL).everywhere().await;
     written.map_err(|_| StatusCode::SERVICE_UNAVAILABLE)?;
     let cookie = format!("session={id}; Path=/; HttpOnly; SameSite=Strict");
     Ok(([(SET_COOKIE, cookie)], "welcome").into_response())
@@ -134,27 +145,27 @@ async fn login(State(app): State<App>, Path(name): Path<String>) -> Result<Respo
 
 async fn open(State(app): State<App>, headers: HeaderMap, upgrade: WebSocketUpgrade) -> Response {
     upgrade.on_upgrade(async move |socket| {
-        if let Err(error) = app.talk(headers, socket).await {
-            log::debug!("a page was closed: {error}"); // it connects to another copy
+        if let Err(error) = app.relay(headers, socket).await {
+            log::debug!("a WebSocket connection failed: {error}"); // the page reconnects
         }
     })
 }
 
 impl App {
-    /// The name of the visitor, if the session is still there. It gets new time.
+    /// Returns the user's name and renews the session's TTL, or returns `None` if there is no valid session.
     async fn visitor(&self, headers: &HeaderMap) -> devts::Result<Option<String>> {
         let cookies = headers.get(COOKIE).and_then(|cookies| cookies.to_str().ok()).unwrap_or_default();
         let Some(id) = cookies.split("; ").find_map(|cookie| cookie.strip_prefix("session=")) else {
             return Ok(None);
         };
         let key = format!("session/{id}");
-        self.sessions.touch(&key, SESSION).await?;
+        self.sessions.touch(&key, SESSION_TTL).await?;
         Ok(self.sessions.get(&key).await?.map(|name| String::from_utf8_lossy(&name).into()))
     }
 
-    /// Passes lines on between a page and all copies.
-    async fn talk(self, headers: HeaderMap, mut socket: WebSocket) -> devts::Result {
-        // In one turn, so that the page misses no line between the state and what follows it.
+    /// Relays messages between one browser and the cluster.
+    async fn relay(self, headers: HeaderMap, mut socket: WebSocket) -> devts::Result {
+        // Read the state and subscribe in the same turn, so that no message can fall between the two.
         let (lines, mut said) = self.chat.with(|chat, cx| (chat.0.clone(), cx.follow::<Said>())).await?;
         let mut members = self.chat.membership();
         for line in lines {
@@ -164,25 +175,25 @@ impl App {
             tokio::select! {
                 _ = members.next() => {
                     let view = self.chat.view();
-                    let copies = view.iter().filter(|member| member.kind == Chat::kind());
-                    let copies: Vec<u16> = copies.filter_map(|member| member.info().ok()).collect();
+                    let instances = view.iter().filter(|member| member.kind == Chat::kind());
+                    let instances: Vec<u16> = instances.filter_map(|member| member.info().ok()).collect();
                     let name = self.visitor(&headers).await?;
-                    let status = json!({ "copies": copies, "copy": self.copy, "port": self.port, "visitor": name });
+                    let status = json!({ "copies": instances, "copy": self.instance, "port": self.port, "visitor": name });
                     send(&mut socket, &status).await?;
                 }
                 next = said.next() => match next {
                     Some(Fed::Item(line)) => send(&mut socket, &json!(line)).await?,
-                    Some(Fed::Lagged(_)) | None => return Ok(()), // the page connects again, and gets the newest lines
+                    Some(Fed::Lagged(_)) | None => return Ok(()), // the page reconnects and reloads
                 },
                 text = socket.recv() => {
                     let Some(Message::Text(text)) = text.transpose()? else { return Ok(()) };
                     let (Some((id, text)), Some(name)) = (text.split_once(' '), self.visitor(&headers).await?) else {
-                        return Ok(()); // the session has ended
+                        return Ok(()); // the session has expired
                     };
                     match text {
                         "/stop" => self.stop.notify_one(),
                         _ => {
-                            let said = Said { id: id.into(), name, text: text.into(), copy: self.copy };
+                            let said = Said { id: id.into(), name, text: text.into(), copy: self.instance };
                             self.chat.emit(said).include_self().await?;
                         }
                     }

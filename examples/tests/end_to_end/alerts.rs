@@ -1,5 +1,5 @@
-//! The alerts of the page on troubleshooting, as Prometheus evaluates them: none for a healthy cluster, and one for each fault. Without the
-//! program `promtool` the tests print that they were skipped.
+//! Evaluates the alerts from the troubleshooting page with Prometheus: none may fire for a healthy cluster,
+//! and each fault must trigger at least one. Skipped if `promtool` is not installed.
 
 use crate::partition::skipped;
 use crate::process::Directory;
@@ -8,7 +8,8 @@ use std::process::Command;
 
 const PAGE: &str = include_str!("../../../docs/troubleshooting.md");
 
-/// The expressions of the page. A counter stands for its increase, as the page says below the table.
+/// Extracts the alert expressions from the page. As the page instructs, a bare counter name is expanded to
+/// the expression for its increase.
 fn alerts() -> Vec<String> {
     let (_, page) = PAGE.split_once("\n## Alerts\n").unwrap();
     let (_, rest) = page.split_once("```promql\n").unwrap();
@@ -22,7 +23,7 @@ fn alerts() -> Vec<String> {
     alerts.filter(|alert| !alert.is_empty()).map(whole).collect()
 }
 
-/// What a node of a healthy cluster publishes, a value every 15 s.
+/// The series that a healthy node exports, in `promtool` notation, with one sample every 15 s.
 const HEALTHY: [(&str, &str); 13] = [
     ("devts_members", "3x80"),
     ("devts_members_suspected", "0x80"),
@@ -39,7 +40,7 @@ const HEALTHY: [(&str, &str); 13] = [
     ("devts_store_voters", "3x80"),
 ];
 
-/// Which of the alerts fire after 15 minutes, if these series differ from the healthy ones.
+/// Returns the alerts that fire after 15 minutes when `faults` replace the corresponding healthy series.
 fn firing(alerts: &[String], faults: &[(&str, &str)]) -> Result<Vec<String>, String> {
     let is_of = |series: &str, name: &str| match series.strip_suffix('*') {
         Some(start) => name.starts_with(start),
@@ -50,7 +51,7 @@ fn firing(alerts: &[String], faults: &[(&str, &str)]) -> Result<Vec<String>, Str
         json!({ "series": name, "values": fault.map_or(healthy, |(_, values)| values) })
     };
     let series: Vec<Value> = HEALTHY.map(values).into();
-    // A silent alert gives no sample, so each line of the answer is one that fires.
+    // Expect no samples from any alert, so that `promtool` reports each firing alert as a failed test.
     let silent = |alert: &String| json!({ "expr": alert, "eval_time": "15m", "exp_samples": [] });
     let tests: Vec<Value> = alerts.iter().map(silent).collect();
     let test = json!({ "interval": "15s", "input_series": series, "promql_expr_test": tests });
@@ -59,10 +60,10 @@ fn firing(alerts: &[String], faults: &[(&str, &str)]) -> Result<Vec<String>, Str
     std::fs::write(&file, json!({ "evaluation_interval": "15s", "tests": [test] }).to_string()).unwrap();
     let output = Command::new("promtool").args(["test", "rules"]).arg(&file).output();
     let output = output.map_err(|error| format!("promtool: {error}"))?;
-    let answer = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
-    let fires = |alert: &&String| answer.contains(&format!("expr: {alert:?}"));
+    let report = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+    let fires = |alert: &&String| report.contains(&format!("expr: {alert:?}"));
     let firing: Vec<String> = alerts.iter().filter(fires).cloned().collect();
-    assert_eq!(output.status.success(), firing.is_empty(), "{answer}");
+    assert_eq!(output.status.success(), firing.is_empty(), "{report}");
     Ok(firing)
 }
 
@@ -87,8 +88,8 @@ fn each_fault_has_an_alert_and_a_healthy_cluster_has_none() {
         ("events are dropped", "devts_events_evicted_total", "7x50 8x40"),
         ("a node returns without some events", "devts_events_missed_total", "_x50 8x40"),
         ("a handler is slow", "devts_turns_slow_total", "7x50 8x40"),
-        ("a stranger connects", "devts_links_untrusted_total", "7x50 8x40"),
-        ("nobody leads the store", "devts_store_leads", "1x40 0x40"),
+        ("an untrusted peer connects", "devts_links_untrusted_total", "7x50 8x40"),
+        ("the store has no leader", "devts_store_leads", "1x40 0x40"),
         ("all nodes of the store are down", "devts_store_*", "1x40 stale"),
         ("a job runs nowhere", "devts_store_leases", "2x40 1x40"),
     ] {
@@ -96,5 +97,5 @@ fn each_fault_has_an_alert_and_a_healthy_cluster_has_none() {
         assert!(!firing.is_empty(), "{what}");
         silent.retain(|alert| !firing.contains(alert));
     }
-    assert_eq!(silent, [""; 0], "these never fire");
+    assert_eq!(silent, [""; 0], "these alerts never fire");
 }

@@ -1,4 +1,4 @@
-//! The `bank` example: in the simulator with all faults, and as three processes on two runtimes.
+//! Tests the `bank` example in the simulator with all faults, and as three processes on both runtimes.
 
 use crate::process::{Directory, Process, Runtime, free_port};
 use devts::sim::{Faults, Run, Sim, seeds};
@@ -45,9 +45,14 @@ fn a_bank_of_three_processes_loses_no_money() {
     let directory = Directory::new("bank");
     let addresses = [(); 3].map(|()| format!("127.0.0.1:{}", free_port()));
     let seeds = addresses.join(",");
-    let start = |at: usize| {
-        let runtime = [Runtime::Tokio, Runtime::Smol][at % 2];
-        Process::start(runtime, "bank", &[&addresses[at], &format!("data-{at}"), &seeds], directory.path())
+    let start = |index: usize| {
+        let runtime = [Runtime::Tokio, Runtime::Smol][index % 2];
+        Process::start(
+            runtime,
+            "bank",
+            &[&addresses[index], &format!("data-{index}"), &seeds],
+            directory.path(),
+        )
     };
     let mut bank = [0, 1, 2].map(start);
     bank.iter().for_each(|process| _ = process.wait_out("all accounts: Ok(0)"));

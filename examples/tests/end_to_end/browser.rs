@@ -1,6 +1,6 @@
 //! A headless Chromium, driven through chromedriver. Without one the test prints `SKIPPED`.
 
-use crate::process::{PATIENCE, free_port};
+use crate::process::{TIMEOUT, free_port};
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{Ipv4Addr, TcpStream};
@@ -15,7 +15,7 @@ pub(crate) struct Browser {
 }
 
 impl Browser {
-    /// `None` if this machine has no chromedriver.
+    /// Starts a browser session. Returns `None` if chromedriver is not installed.
     pub(crate) fn start() -> Option<Browser> {
         let port = free_port();
         let mut command = Command::new("chromedriver");
@@ -30,7 +30,7 @@ impl Browser {
             return None;
         };
         let mut browser = Browser { driver, port, session: String::new() };
-        let end = Instant::now() + PATIENCE;
+        let end = Instant::now() + TIMEOUT;
         while TcpStream::connect((Ipv4Addr::LOCALHOST, port)).is_err() {
             assert!(Instant::now() < end, "chromedriver does not listen");
             sleep(Duration::from_millis(20));
@@ -38,21 +38,25 @@ impl Browser {
         let arguments = ["--headless=new", "--no-sandbox", "--disable-gpu", "--window-size=1280,900"];
         let wanted = json!({"browserName": "chrome", "goog:chromeOptions": {"args": arguments},
             "goog:loggingPrefs": {"browser": "ALL"}});
-        let session = browser.ask("POST", "/session", &json!({"capabilities": {"alwaysMatch": wanted}}));
+        let session = browser.request("POST", "/session", &json!({"capabilities": {"alwaysMatch": wanted}}));
         browser.session = format!("/session/{}", session["sessionId"].as_str().expect("a session"));
         Some(browser)
     }
 
     pub(crate) fn open(&self, url: &str) {
-        self.ask("POST", &format!("{}/url", self.session), &json!({ "url": url }));
+        self.request("POST", &format!("{}/url", self.session), &json!({ "url": url }));
     }
 
     /// Runs a script in the page, and returns its result.
     pub(crate) fn run(&self, script: &str) -> Value {
-        self.ask("POST", &format!("{}/execute/sync", self.session), &json!({"script": script, "args": []}))
+        self.request(
+            "POST",
+            &format!("{}/execute/sync", self.session),
+            &json!({"script": script, "args": []}),
+        )
     }
 
-    /// Waits until an expression is true, for at most this time.
+    /// Waits up to `limit` for a JavaScript expression to become true.
     pub(crate) fn wait(&self, limit: Duration, expression: &str) {
         let end = Instant::now() + limit;
         while self.run(&format!("return !!({expression})")) != json!(true) {
@@ -65,29 +69,29 @@ impl Browser {
         }
     }
 
-    /// Confirms the question that the page has just asked, or refuses.
-    pub(crate) fn answer(&self, is_confirmed: bool) {
-        let answer = if is_confirmed { "accept" } else { "dismiss" };
-        self.ask("POST", &format!("{}/alert/{answer}", self.session), &json!({}));
+    /// Accepts or dismisses the open confirmation dialog.
+    pub(crate) fn answer_dialog(&self, is_confirmed: bool) {
+        let action = if is_confirmed { "accept" } else { "dismiss" };
+        self.request("POST", &format!("{}/alert/{action}", self.session), &json!({}));
     }
 
-    /// The messages in the browser's console since the last call.
+    /// Returns the console messages logged since the last call.
     pub(crate) fn console(&self) -> Value {
-        self.ask("POST", &format!("{}/se/log", self.session), &json!({"type": "browser"}))
+        self.request("POST", &format!("{}/se/log", self.session), &json!({"type": "browser"}))
     }
 
-    fn ask(&self, method: &str, path: &str, body: &Value) -> Value {
+    fn request(&self, method: &str, path: &str, body: &Value) -> Value {
         let mut stream = TcpStream::connect((Ipv4Addr::LOCALHOST, self.port)).unwrap();
-        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        stream.set_read_timeout(Some(TIMEOUT)).unwrap();
         let body = body.to_string();
         let head = format!("{method} {path} HTTP/1.1\r\nhost: localhost\r\ncontent-type: application/json");
         write!(stream, "{head}\r\ncontent-length: {}\r\nconnection: close\r\n\r\n{body}", body.len())
             .unwrap();
-        let mut answer = BufReader::new(stream);
+        let mut response = BufReader::new(stream);
         let mut length = 0;
         loop {
             let mut line = String::new();
-            answer.read_line(&mut line).unwrap();
+            response.read_line(&mut line).unwrap();
             match line.to_lowercase().strip_prefix("content-length:") {
                 Some(number) => length = number.trim().parse().unwrap(),
                 None if line.trim().is_empty() => break,
@@ -95,7 +99,7 @@ impl Browser {
             }
         }
         let mut body = vec![0; length]; // chromedriver keeps the connection open
-        answer.read_exact(&mut body).unwrap();
+        response.read_exact(&mut body).unwrap();
         let value: Value = serde_json::from_slice(&body).unwrap();
         assert!(value["value"]["error"].is_null(), "{method} {path}: {}", value["value"]);
         value["value"].clone()
@@ -105,7 +109,7 @@ impl Browser {
 impl Drop for Browser {
     fn drop(&mut self) {
         if !self.session.is_empty() && !std::thread::panicking() {
-            self.ask("DELETE", &self.session, &json!({}));
+            self.request("DELETE", &self.session, &json!({}));
         }
         let _ = self.driver.kill();
         let _ = self.driver.wait();

@@ -1,4 +1,4 @@
-//! The `chat` example: lines to all and to one, and the list of names.
+//! Tests the `chat` example: broadcasts, private messages and the participant list.
 
 use crate::page::Visitor;
 use crate::process::{Directory, Process, Runtime};
@@ -8,7 +8,7 @@ fn chat(runtime: Runtime, port: &str, name: &str, directory: &Directory) -> Proc
 }
 
 #[test]
-fn chat_messages_reach_all_or_one() {
+fn broadcasts_reach_everyone_and_private_messages_only_the_recipient() {
     let directory = Directory::new("chat");
     let mut ann = chat(Runtime::Tokio, "1", "ann", &directory);
     let mut ben = chat(Runtime::Smol, &ann.port(), "ben", &directory);
@@ -34,13 +34,13 @@ fn chat_messages_reach_all_or_one() {
         ben.wait_out(name);
     }
     ben.type_line("/to zoe hello");
-    ben.wait_out("nobody here is called zoe");
+    ben.wait_out("unknown user zoe");
 
     ben.close_stdin();
-    assert!(ben.wait_end().success(), "the end of stdin leaves");
+    assert!(ben.wait_exit().success(), "closing stdin should exit cleanly");
     ann.wait_out("* ben left");
     cat.wait_out("* ben left");
-    assert!(!ann.has_out(&guest), "the guest is no chatter: {:?}", ann.printed());
-    assert!(!cat.has_out("psst"), "what is for one is for one");
+    assert!(!ann.has_out(&guest), "guests must not be announced: {:?}", ann.printed());
+    assert!(!cat.has_out("psst"), "a private message reached a third party");
     assert!(ann.terminate().success());
 }

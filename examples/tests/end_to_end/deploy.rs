@@ -1,10 +1,11 @@
-//! The files in `examples/deploy`: their parts fit together, and the service forms a cluster with exactly the environment that they give
-//! it, as process 1 of three machines. That needs root; without it the tests print that they were skipped.
+//! Tests the files in `examples/deploy`. They must be consistent with each other, and the service must form a
+//! cluster with exactly the environment that they define, running as PID 1 on three hosts. The tests that
+//! emulate hosts need root and are skipped without it.
 
 use crate::http::Site;
 use crate::machines::Machines;
 use crate::partition::skipped;
-use crate::process::{Directory, PATIENCE, Process, Runtime, free_port, program};
+use crate::process::{Directory, Process, Runtime, TIMEOUT, free_port, program};
 use devts::Keyring;
 use std::net::{Ipv4Addr, TcpListener, TcpStream};
 use std::os::unix::net::UnixDatagram;
@@ -24,13 +25,14 @@ fn of_kind(kind: &str) -> Vec<Yaml> {
 }
 
 fn text(yaml: &Yaml) -> String {
-    yaml.clone().into_string().unwrap_or_else(|| panic!("{yaml:?} is no text"))
+    yaml.clone().into_string().unwrap_or_else(|| panic!("{yaml:?} is not a string"))
 }
 
 #[test]
 fn the_kubernetes_manifests_are_consistent() {
     let set = &of_kind("StatefulSet")[0]["spec"];
-    let (pod, labels) = (&set["template"]["spec"], &set["template"]["metadata"]["labels"]);
+    let pod = &set["template"]["spec"];
+    let labels = &set["template"]["metadata"]["labels"];
     assert_eq!(&set["selector"]["matchLabels"], labels);
     assert_eq!(&pod["topologySpreadConstraints"][0]["labelSelector"]["matchLabels"], labels);
     assert_eq!(&of_kind("PodDisruptionBudget")[0]["spec"]["selector"]["matchLabels"], labels);
@@ -40,26 +42,33 @@ fn the_kubernetes_manifests_are_consistent() {
     assert_eq!(headless["spec"]["clusterIP"].as_str(), Some("None"));
     assert_eq!(headless["spec"]["publishNotReadyAddresses"].as_bool(), Some(true));
 
-    let (container, volume) = (&pod["containers"][0], &pod["volumes"][0]);
-    let port =
-        |at: usize| (text(&container["ports"][at]["name"]), container["ports"][at]["containerPort"].as_i64());
+    let container = &pod["containers"][0];
+    let volume = &pod["volumes"][0];
+    let port = |index: usize| {
+        (text(&container["ports"][index]["name"]), container["ports"][index]["containerPort"].as_i64())
+    };
     assert_eq!([port(0), port(1)], [("cluster".into(), Some(2233)), ("http".into(), Some(8080))]);
     assert_eq!(container["readinessProbe"]["httpGet"]["port"].as_str(), Some("http"));
     assert_eq!(container["readinessProbe"]["httpGet"]["path"].as_str(), Some("/ready"));
     let claim = &set["volumeClaimTemplates"][0]["metadata"];
-    let mounted = [0, 1].map(|at| container["volumeMounts"][at]["name"].clone());
+    let mounted = [0, 1].map(|index| container["volumeMounts"][index]["name"].clone());
     assert_eq!(mounted, [volume["name"].clone(), claim["name"].clone()]);
     let setting = |name: &str| {
-        let set = container["env"].as_vec().unwrap().iter().find(|one| one["name"].as_str() == Some(name));
+        let set = container["env"]
+            .as_vec()
+            .unwrap()
+            .iter()
+            .find(|variable| variable["name"].as_str() == Some(name));
         text(&set.unwrap()["value"])
     };
     assert_eq!(setting("DEVTS_EXPECT").parse().ok(), set["replicas"].as_i64());
     assert_eq!(setting("DEVTS_DATA"), text(&container["volumeMounts"][1]["mountPath"]));
     let secret = format!("secret generic {} --from-file=cluster.keys", text(&volume["secret"]["secretName"]));
-    assert!(KUBERNETES.contains(&secret), "the comment makes the secret");
+    assert!(KUBERNETES.contains(&secret), "the header comment must create the mounted secret");
 }
 
-/// The last requests (5 s), the default grace period of a schedule with its margin (24 s), and leaving (10 s).
+/// Shutdown needs 5 s to drain requests, 24 s for a schedule's default grace period and margin, and 10 s to
+/// leave the cluster.
 #[test]
 fn stop_timeouts_allow_for_a_scheduled_run() {
     let needed = 5 + 24 + 10;
@@ -74,9 +83,9 @@ fn stop_timeouts_allow_for_a_scheduled_run() {
     );
 }
 
-/// As namespaces with the standard `restricted` and those with a quota require it. The image has such a user.
+/// The pods must be admitted to namespaces that enforce the `restricted` Pod Security Standard or a quota.
 #[test]
-fn every_namespace_takes_the_pods() {
+fn pods_satisfy_restricted_policy_and_resource_quotas() {
     let pod = &of_kind("StatefulSet")[0]["spec"]["template"]["spec"];
     let container = &pod["containers"][0];
     assert_eq!(pod["securityContext"]["runAsNonRoot"].as_bool(), Some(true));
@@ -84,7 +93,7 @@ fn every_namespace_takes_the_pods() {
     assert_eq!(container["securityContext"]["allowPrivilegeEscalation"].as_bool(), Some(false));
     assert_eq!(container["securityContext"]["capabilities"]["drop"][0].as_str(), Some("ALL"));
     let user = DOCKERFILE.lines().find_map(|line| line.strip_prefix("USER ")).unwrap();
-    assert_eq!(pod["securityContext"]["fsGroup"].as_i64(), user.parse().ok(), "its number, and not its name");
+    assert_eq!(pod["securityContext"]["fsGroup"].as_i64(), user.parse().ok(), "USER must be numeric");
     for (kind, name) in [("requests", "cpu"), ("requests", "memory"), ("limits", "cpu"), ("limits", "memory")]
     {
         assert!(container["resources"][kind][name].as_str().is_some(), "{kind} of {name}");
@@ -93,7 +102,7 @@ fn every_namespace_takes_the_pods() {
 
 /// Several builds of one image at the same time would fail.
 #[test]
-fn one_container_of_compose_builds_the_image_of_all() {
+fn only_one_compose_service_builds_the_shared_image() {
     let compose = &YamlLoader::load_from_str(COMPOSE).unwrap()[0];
     let services = compose["services"].as_hash().unwrap().values();
     assert_eq!(services.filter(|service| !service["build"].is_badvalue()).count(), 1);
@@ -103,13 +112,14 @@ fn one_container_of_compose_builds_the_image_of_all() {
 }
 
 #[test]
-fn each_container_of_compose_has_a_volume_of_its_own() {
+fn each_compose_service_has_its_own_volume() {
     let compose = &YamlLoader::load_from_str(COMPOSE).unwrap()[0];
     let directory = text(&compose["x-store"]["environment"]["DEVTS_DATA"]);
     let volume = |(_, service): (&Yaml, &Yaml)| text(&service["volumes"][0]);
     let mounted: Vec<String> = compose["services"].as_hash().unwrap().iter().map(volume).collect();
-    let own = compose["volumes"].as_hash().unwrap().keys().map(|name| format!("{}:{directory}", text(name)));
-    assert_eq!(mounted, own.collect::<Vec<_>>());
+    let expected =
+        compose["volumes"].as_hash().unwrap().keys().map(|name| format!("{}:{directory}", text(name)));
+    assert_eq!(mounted, expected.collect::<Vec<_>>());
     assert_eq!(text(&compose["x-store"]["environment"]["DEVTS_EXPECT"]), mounted.len().to_string());
 }
 
@@ -125,7 +135,7 @@ fn the_service_reads_every_setting() {
     }
 }
 
-/// As the head of `service.rs` says.
+/// Follows the instructions at the top of `service.rs`.
 #[test]
 fn three_services_run_on_one_machine() {
     let directory = Directory::new("services");
@@ -143,19 +153,19 @@ fn three_services_run_on_one_machine() {
         Site { process: Process::run(Runtime::Tokio, command, address), port }
     });
     let wait = |what: &str, is_true: &dyn Fn(&Site) -> bool| {
-        let end = Instant::now() + PATIENCE;
+        let end = Instant::now() + TIMEOUT;
         while !sites.iter().all(is_true) {
             assert!(Instant::now() < end, "{what}: {:?}", sites[0].process.logged());
             std::thread::sleep(Duration::from_millis(50));
         }
     };
     wait("ready", &|site| TcpStream::connect((Ipv4Addr::LOCALHOST, site.port)).is_ok());
-    assert_eq!(sites[0].ask_with("PUT", "/store/drink", "", b"tea").0, 200);
-    wait("the same value", &|site| site.ask_with("GET", "/store/drink", "", b"") == (200, "tea".into()));
-    assert_eq!(sites[0].ask_with("PUT", &format!("/store/{}", "k".repeat(2000)), "", b"tea").0, 400);
+    assert_eq!(sites[0].request_with("PUT", "/store/drink", "", b"tea").0, 200);
+    wait("the same value", &|site| site.request_with("GET", "/store/drink", "", b"") == (200, "tea".into()));
+    assert_eq!(sites[0].request_with("PUT", &format!("/store/{}", "k".repeat(2000)), "", b"tea").0, 400);
 }
 
-/// The service alone at this address, as its own cluster.
+/// Builds the command for a single-node cluster at `address`.
 pub(crate) fn alone(address: &str, http_port: u16) -> Command {
     let mut command = Command::new(program("service"));
     command.envs([("DEVTS_SEEDS", address), ("DEVTS_BIND", address)]);
@@ -171,23 +181,25 @@ fn the_service_logs_why_it_cannot_listen() {
     Process::run(Runtime::Tokio, command, "on a taken port").wait_log("Address already in use");
 }
 
-/// A supervisor starts it again and again, and each time the cluster would give it the whole state.
+/// A supervisor restarts a failing service repeatedly. If it joined first, every restart would cost the
+/// cluster a full state transfer.
 #[test]
 fn the_service_does_not_join_without_its_http_port() {
     let taken = TcpListener::bind((Ipv4Addr::UNSPECIFIED, 0)).unwrap();
     let command = alone(&format!("127.0.0.1:{}", free_port()), taken.local_addr().unwrap().port());
     let mut process = Process::run(Runtime::Tokio, command, "without its HTTP port");
     process.wait_log("cannot listen on HTTP port");
-    assert!(!process.wait_end().success());
+    assert!(!process.wait_exit().success());
     assert!(!process.logged().concat().contains("cluster port"), "{:?}", process.logged());
 }
 
-/// Three machines `store-0` to `store-2` for pods or containers. The name `store` leads to all of them.
+/// Three hosts, `store-0` to `store-2`, that stand in for pods or containers. The name `store` resolves to
+/// all of them.
 struct Pods {
     machines: Machines,
     directory: Directory,
     environment: Vec<(String, String)>,
-    /// Where systemd would wait for the service.
+    /// The socket that receives systemd readiness notifications.
     systemd: UnixDatagram,
 }
 
@@ -196,7 +208,7 @@ impl Pods {
         let names = [0, 1, 2].map(|pod| format!("store-{pod} store-{pod}.store store"));
         let machines = Machines::within(test, network, &names.each_ref().map(String::as_str))?;
         let directory = Directory::new(test);
-        // As an editor on Windows may save it.
+        // Use CRLF line endings, as an editor on Windows would.
         let key = format!("# store\r\n{}\r\n", Keyring::generate().unwrap());
         std::fs::write(directory.path().join("cluster.keys"), key).unwrap();
         let systemd = UnixDatagram::bind(directory.path().join("notify")).unwrap();
@@ -204,7 +216,7 @@ impl Pods {
         Ok(Pods { machines, directory, environment, systemd })
     }
 
-    /// Starts the service as process 1 of a pod.
+    /// Starts the service as PID 1 of a pod.
     fn start(&self, pod: usize) -> Process {
         let [ip, by @ ..] = self.machines.on(pod);
         let mut command = Command::new(ip);
@@ -218,13 +230,13 @@ impl Pods {
                 "DEVTS_DATA" => here(format!("volume-{pod}")),
                 _ => value.clone(),
             };
-            command.env(name, format!("{value}\r")); // from a file with such line ends
+            command.env(name, format!("{value}\r")); // as if read from a file with CRLF endings
         }
         Process::run(Runtime::Tokio, command, &format!("pod {pod}"))
     }
 
-    /// Sends an HTTP request inside the pod. The error is that of the connection.
-    fn ask(&self, pod: usize, method: &str, path: &str, body: &str) -> Result<String, String> {
+    /// Sends an HTTP request from inside the pod. Fails if the connection fails.
+    fn request(&self, pod: usize, method: &str, path: &str, body: &str) -> Result<String, String> {
         let length = body.len();
         let request = format!(
             "{method} {path} HTTP/1.1\r\nhost: store\r\nconnection: close\r\ncontent-length: {length}\r\n\r\n{body}"
@@ -233,18 +245,18 @@ impl Pods {
         self.machines.run(pod, &["bash", "-c", script, &format!("store-{pod}"), &request])
     }
 
-    /// Waits until the pod answers with this body.
-    fn wait_answer(&self, pod: usize, path: &str, body: &str) {
-        let end = Instant::now() + PATIENCE;
+    /// Polls `path` until the pod responds with `body`.
+    fn wait_for_response(&self, pod: usize, path: &str, body: &str) {
+        let end = Instant::now() + TIMEOUT;
         loop {
-            let answer = self.ask(pod, "GET", path, "");
-            if answer
+            let response = self.request(pod, "GET", path, "");
+            if response
                 .as_ref()
-                .is_ok_and(|answer| answer.starts_with("HTTP/1.1 200") && answer.ends_with(body))
+                .is_ok_and(|response| response.starts_with("HTTP/1.1 200") && response.ends_with(body))
             {
                 return;
             }
-            assert!(Instant::now() < end, "pod {pod}, {path}: {answer:?}");
+            assert!(Instant::now() < end, "pod {pod}, {path}: {response:?}");
             std::thread::sleep(Duration::from_millis(50));
         }
     }
@@ -252,10 +264,10 @@ impl Pods {
     /// Starts all pods, and waits until they share a value.
     fn form(&self) -> Vec<Process> {
         let running = [0, 1, 2].map(|pod| self.start(pod)).into();
-        (0..3).for_each(|pod| self.wait_answer(pod, "/ready", "ready\n"));
-        let answer = self.ask(0, "PUT", "/store/drink", "tea").unwrap();
-        assert!(answer.starts_with("HTTP/1.1 200"), "{answer}");
-        (1..3).for_each(|pod| self.wait_answer(pod, "/store/drink", "tea"));
+        (0..3).for_each(|pod| self.wait_for_response(pod, "/ready", "ready\n"));
+        let response = self.request(0, "PUT", "/store/drink", "tea").unwrap();
+        assert!(response.starts_with("HTTP/1.1 200"), "{response}");
+        (1..3).for_each(|pod| self.wait_for_response(pod, "/store/drink", "tea"));
         running
     }
 }
@@ -265,11 +277,12 @@ impl Pods {
 fn stop(pods: &mut [Process]) {
     pods.iter().for_each(|pod| pod.signal_child("TERM"));
     for pod in pods {
-        assert!(pod.wait_end().success());
+        assert!(pod.wait_exit().success());
     }
 }
 
-/// The environment of a pod. Kubernetes itself adds the last variable if there is a service `http`.
+/// Returns the environment of a pod, including the `HTTP_PORT` that Kubernetes adds if a service is named
+/// `http`.
 fn environment_of_pods() -> Vec<(String, String)> {
     let container = &of_kind("StatefulSet")[0]["spec"]["template"]["spec"]["containers"][0];
     let variables = container["env"].as_vec().unwrap().iter();
@@ -287,7 +300,7 @@ fn a_lone_pod_keeps_waiting_for_its_peers() {
     };
     let alone = pods.start(0);
     alone.wait_log("no cluster found within");
-    assert!(pods.ask(0, "GET", "/ready", "").is_err());
+    assert!(pods.request(0, "GET", "/ready", "").is_err());
     let mut notice = [0; 16];
     let length = pods.systemd.recv(&mut notice).unwrap();
     assert_eq!(&notice[..length], b"READY=1");
@@ -298,31 +311,33 @@ fn a_lone_pod_keeps_waiting_for_its_peers() {
 }
 
 #[test]
-fn the_pods_of_kubernetes_form_a_cluster() {
+fn kubernetes_pods_form_a_cluster() {
     let pods = match Pods::new("pods", "10.78.0.", environment_of_pods()) {
         Ok(pods) => pods,
         Err(error) => return skipped("the service in three pods", &error),
     };
     let mut running = pods.form();
 
-    // A pod that is asked to stop still takes requests for a while: the services take some time to stop sending them.
-    let (start, mut last) = (Instant::now(), Duration::ZERO);
+    // After SIGTERM, a pod keeps serving for a while, because Kubernetes takes some time to stop routing to
+    // it.
+    let start = Instant::now();
+    let mut last = Duration::ZERO;
     running[2].signal_child("TERM");
-    while pods.ask(2, "GET", "/store/drink", "").is_ok_and(|answer| answer.ends_with("tea")) {
+    while pods.request(2, "GET", "/store/drink", "").is_ok_and(|response| response.ends_with("tea")) {
         last = start.elapsed();
     }
     assert!(last > Duration::from_secs(1), "{last:?}");
-    assert!(running[2].wait_end().success());
+    assert!(running[2].wait_exit().success());
 
     // A replaced pod has the state as soon as it is ready.
     running[2] = pods.start(2);
-    pods.wait_answer(2, "/ready", "ready\n");
-    assert!(pods.ask(2, "GET", "/store/drink", "").unwrap().ends_with("tea"));
+    pods.wait_for_response(2, "/ready", "ready\n");
+    assert!(pods.request(2, "GET", "/store/drink", "").unwrap().ends_with("tea"));
     stop(&mut running);
 
-    // The volumes keep the map while no pod runs.
+    // The map survives on the volumes while all pods are down.
     let mut running = [0, 1, 2].map(|pod| pods.start(pod));
-    (0..3).for_each(|pod| pods.wait_answer(pod, "/store/drink", "tea"));
+    (0..3).for_each(|pod| pods.wait_for_response(pod, "/store/drink", "tea"));
     stop(&mut running);
 }
 
@@ -335,7 +350,7 @@ fn pods_without_ipv4_form_a_cluster() {
 }
 
 #[test]
-fn the_containers_of_compose_form_a_cluster() {
+fn compose_containers_form_a_cluster() {
     let compose = &YamlLoader::load_from_str(COMPOSE).unwrap()[0];
     let variables = compose["x-store"]["environment"].as_hash().unwrap().iter();
     let environment = variables.map(|(name, value)| (text(name), text(value)));

@@ -1,7 +1,7 @@
-//! A flood of connections from addresses of no member. Nodes still join, and members keep following each other.
+//! Floods a node with connections from non-members. New nodes must still join and receive events.
 #![cfg(target_os = "linux")]
 
-use crate::process::{Directory, PATIENCE, Process, Runtime};
+use crate::process::{Directory, Process, Runtime, TIMEOUT};
 use devts_examples::say;
 use socket2::{Domain, Socket, Type};
 use std::io;
@@ -10,10 +10,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// Connections that send nothing: all that a node accepts at once.
+/// The number of source addresses that open idle connections. Together they fill the node's connection limit.
 const SILENT: u8 = 8;
 const SILENT_EACH: usize = 128;
-/// Further connects a second, each closed at once.
+/// The rate of additional connections per second, each of which is closed immediately.
 const CONNECTS: u32 = 10_000;
 
 /// Connects to a local port from the address 127.0.0.`from`.
@@ -24,9 +24,10 @@ fn connect(port: u16, from: u8) -> io::Result<TcpStream> {
     Ok(socket.into())
 }
 
-/// Connects and closes until `stop`, and returns how often.
+/// Opens and closes connections until `stop` is set, and returns their number.
 fn flood(port: u16, stop: &AtomicBool) -> u32 {
-    let (start, mut count) = (Instant::now(), 0);
+    let start = Instant::now();
+    let mut count = 0;
     while !stop.load(Ordering::Relaxed) {
         if connect(port, 200).is_ok() {
             count += 1;
@@ -56,29 +57,30 @@ fn a_node_joins_during_a_flood_of_connections() {
         stop.store(true, Ordering::Relaxed);
         let count = flood.join().unwrap();
         say(format_args!("joined after {joined:.1?}, {count} connects in {:.1?}", start.elapsed()));
-        assert!(count > 100, "{count} connects are no flood");
+        assert!(count > 100, "too few connections for a flood: {count}");
     });
     drop(silent);
 }
 
-/// After a restart all members of a large cluster dial at once, while the node has much else to do.
-fn connections_wait_for_a_busy_node(runtime: Runtime, name: &str) {
+/// Checks that the listen backlog is large enough. When a node restarts, all members of a large cluster
+/// connect to it at once, while it is still busy starting.
+fn check_listen_backlog(runtime: Runtime, name: &str) {
     let directory = Directory::new(name);
     let node = Process::start(runtime, "register", &["1", "w"], directory.path());
     let address = SocketAddr::from(([127, 0, 0, 1], node.port().parse().unwrap()));
     node.signal("STOP");
-    let connects = (0..500).map(|_| TcpStream::connect_timeout(&address, PATIENCE / 10));
+    let connects = (0..500).map(|_| TcpStream::connect_timeout(&address, TIMEOUT / 10));
     let waiting: Vec<TcpStream> = connects.map_while(Result::ok).collect();
     node.signal("CONT");
     assert_eq!(waiting.len(), 500);
 }
 
 #[test]
-fn connections_wait_for_a_busy_node_on_smol() {
-    connections_wait_for_a_busy_node(Runtime::Smol, "waiting-smol");
+fn listen_backlog_holds_500_connections_on_smol() {
+    check_listen_backlog(Runtime::Smol, "waiting-smol");
 }
 
 #[test]
-fn connections_wait_for_a_busy_node_on_tokio() {
-    connections_wait_for_a_busy_node(Runtime::Tokio, "waiting-tokio");
+fn listen_backlog_holds_500_connections_on_tokio() {
+    check_listen_backlog(Runtime::Tokio, "waiting-tokio");
 }

@@ -1,8 +1,9 @@
-//! Bad connections to a node's port: other protocols, damaged handshakes, silence and floods, on both runtimes. The node closes
-//! them in time and still follows its writer, with no more memory or descriptors than before.
+//! Sends bad traffic to a node's port on both runtimes: other protocols, corrupted handshakes, idle
+//! connections and floods. The node must close these connections, keep receiving events, and leak neither
+//! memory nor file descriptors.
 #![cfg(target_os = "linux")]
 
-use crate::process::{Directory, PATIENCE, Process, Runtime};
+use crate::process::{Directory, Process, Runtime, TIMEOUT};
 use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
 use std::thread;
@@ -18,9 +19,9 @@ fn wait_closed(stream: &mut TcpStream) {
             Ok(0) => return,
             Ok(_) => {}
             Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) => {
-                assert!(start.elapsed() < PATIENCE, "still open after {PATIENCE:?}");
+                assert!(start.elapsed() < TIMEOUT, "still open after {TIMEOUT:?}");
             }
-            Err(_) => return, // reset: closed as well
+            Err(_) => return, // a reset also counts as closed
         }
     }
 }
@@ -49,23 +50,24 @@ impl Target {
         TcpStream::connect(("127.0.0.1", self.port)).unwrap()
     }
 
-    /// Checks that the node follows its writer, has not grown, and has closed the bad connections.
+    /// Asserts that the node still receives events, has closed the bad connections, and has not leaked
+    /// memory.
     fn check_unharmed(&self) {
         let seen = self.process.values().last().copied().unwrap_or(0);
         self.process.wait_value(seen + 2);
-        let end = Instant::now() + PATIENCE;
+        let end = Instant::now() + TIMEOUT;
         while self.process.descriptors() > self.descriptors && Instant::now() < end {
             thread::sleep(Duration::from_millis(100));
         }
         assert_eq!(self.process.descriptors(), self.descriptors, "all bad connections are closed");
         let grown = self.process.resident_bytes().saturating_sub(self.memory);
-        assert!(grown < 32 << 20, "it grew by {grown} bytes");
+        assert!(grown < 32 << 20, "memory usage grew by {grown} bytes");
         let failed = |process: &Process| process.logged().iter().any(|line| line.contains(" failed: "));
-        assert!(!failed(&self.process) && !failed(&self.writer), "no member fails");
+        assert!(!failed(&self.process) && !failed(&self.writer), "no member should be reported as failed");
     }
 }
 
-/// Reproducible noise.
+/// Returns deterministic random bytes.
 fn noise(seed: u64, len: usize) -> Vec<u8> {
     let mut rng = devts_proto::rng::Rng::new(seed);
     (0..len).map(|_| rng.next_u64() as u8).collect()
@@ -93,16 +95,17 @@ fn foreign_protocols(runtime: Runtime, name: &str) {
 }
 
 #[test]
-fn other_protocols_do_no_harm_on_smol() {
+fn foreign_protocols_are_rejected_on_smol() {
     foreign_protocols(Runtime::Smol, "foreign-smol");
 }
 
 #[test]
-fn other_protocols_do_no_harm_on_tokio() {
+fn foreign_protocols_are_rejected_on_tokio() {
     foreign_protocols(Runtime::Tokio, "foreign-tokio");
 }
 
-/// Connections that are silent, or send a byte a second, are closed, and other nodes can join meanwhile.
+/// Connections that send nothing or one byte per second time out, and do not prevent other nodes from
+/// joining.
 #[test]
 fn silent_and_slow_connections_are_closed_and_nodes_can_join() {
     let (target, directory) = Target::new(Runtime::Tokio, "silent");
@@ -124,7 +127,7 @@ fn mutated_handshakes(runtime: Runtime, name: &str) {
     let (target, _directory) = Target::new(runtime, name);
     let mut rng = devts_proto::rng::Rng::new(400);
     for round in 0..400 {
-        let mut bytes = greeting(1 + rng.below(1 << 40));
+        let mut bytes = hello_frame(1 + rng.below(1 << 40));
         for _ in 0..=rng.below(4) {
             let at = rng.below(bytes.len() as u64) as usize;
             bytes[at] ^= 1 << rng.below(8);
@@ -142,8 +145,8 @@ fn mutated_handshakes(runtime: Runtime, name: &str) {
     target.check_unharmed();
 }
 
-/// A valid handshake of a joining node.
-fn greeting(node: u64) -> Vec<u8> {
+/// Encodes a valid `Hello` frame of a joining node.
+fn hello_frame(node: u64) -> Vec<u8> {
     use devts_proto::{Life, NodeId, checksum::crc32c, wire::Frame, wire::Hello};
     let mut bytes = Vec::new();
     let hello = Hello {
@@ -167,12 +170,12 @@ fn greeting(node: u64) -> Vec<u8> {
 }
 
 #[test]
-fn mutated_handshakes_do_no_harm_on_smol() {
+fn node_survives_corrupted_handshakes_on_smol() {
     mutated_handshakes(Runtime::Smol, "mutated-smol");
 }
 
 #[test]
-fn mutated_handshakes_do_no_harm_on_tokio() {
+fn node_survives_corrupted_handshakes_on_tokio() {
     mutated_handshakes(Runtime::Tokio, "mutated-tokio");
 }
 
@@ -181,7 +184,7 @@ fn connect_and_reset(runtime: Runtime, name: &str) {
     for round in 0..2000 {
         let mut stream = target.connect();
         if round % 3 == 0 {
-            // A close with unread data is a reset.
+            // Closing a socket that has unread data sends a TCP reset.
             let _ = stream.write_all(&[0x60, 0, 0, 0, 1]);
         }
     }
@@ -189,11 +192,11 @@ fn connect_and_reset(runtime: Runtime, name: &str) {
 }
 
 #[test]
-fn thousands_of_short_connections_do_no_harm_on_smol() {
+fn node_survives_thousands_of_short_connections_on_smol() {
     connect_and_reset(Runtime::Smol, "reset-smol");
 }
 
 #[test]
-fn thousands_of_short_connections_do_no_harm_on_tokio() {
+fn node_survives_thousands_of_short_connections_on_tokio() {
     connect_and_reset(Runtime::Tokio, "reset-tokio");
 }

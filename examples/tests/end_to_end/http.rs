@@ -1,11 +1,12 @@
-//! The `http` example on both runtimes in one cluster: all processes serve one map, and rejected requests get an explanation.
+//! Tests the `http` example with both runtimes in one cluster: all processes serve the same map, and error
+//! responses explain the problem.
 
-use crate::process::{Directory, PATIENCE, Process, Runtime, free_port};
+use crate::process::{Directory, Process, Runtime, TIMEOUT, free_port};
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, TcpStream};
 use std::time::Instant;
 
-/// A process of the example, and where its page is.
+/// A running HTTP example and its HTTP port.
 pub(crate) struct Site {
     pub(crate) process: Process,
     pub(crate) port: u16,
@@ -21,64 +22,65 @@ impl Site {
     }
 
     fn start_with(port: u16, runtime: Runtime, cluster: &str, rest: &[&str], directory: &Directory) -> Site {
-        let own = port.to_string();
-        let arguments = [&[cluster, &own], rest].concat();
+        let http_port = port.to_string();
+        let arguments = [&[cluster, &http_port], rest].concat();
         let process = Process::start(runtime, "http", &arguments, directory.path());
         process.wait_log(&port.to_string());
         Site { process, port }
     }
 
     /// Sends one request on its own connection, and returns the status and the body.
-    fn ask(&self, method: &str, path: &str, body: &[u8]) -> (u16, String) {
-        self.ask_with(method, path, "", body)
+    fn request(&self, method: &str, path: &str, body: &[u8]) -> (u16, String) {
+        self.request_with(method, path, "", body)
     }
 
-    /// The same with further headers. The host is `localhost` unless they name one.
-    pub(crate) fn ask_with(&self, method: &str, path: &str, headers: &str, body: &[u8]) -> (u16, String) {
+    /// Sends a request with additional headers. `host` defaults to `localhost`.
+    pub(crate) fn request_with(&self, method: &str, path: &str, headers: &str, body: &[u8]) -> (u16, String) {
         let host = if headers.contains("host:") { "" } else { "host: localhost\r\n" };
         let mut stream = TcpStream::connect((Ipv4Addr::LOCALHOST, self.port)).unwrap();
-        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        stream.set_read_timeout(Some(TIMEOUT)).unwrap();
         let length = body.len();
         let head = format!(
             "{method} {path} HTTP/1.1\r\n{host}{headers}connection: close\r\ncontent-length: {length}\r\n\r\n"
         );
         stream.write_all(head.as_bytes()).unwrap();
         stream.write_all(body).unwrap();
-        let mut answer = Vec::new();
-        stream.read_to_end(&mut answer).unwrap();
-        let answer = String::from_utf8(answer).unwrap();
-        let (head, body) = answer.split_once("\r\n\r\n").expect("a head and a body");
+        let mut response = Vec::new();
+        stream.read_to_end(&mut response).unwrap();
+        let response = String::from_utf8(response).unwrap();
+        let (head, body) = response.split_once("\r\n\r\n").expect("a head and a body");
         (head[9..12].parse().unwrap(), body.to_owned())
     }
 
-    /// Whether it takes connections, as `service` does once its node has the state.
+    /// Returns whether the HTTP port accepts connections. `service` starts listening once its node has the
+    /// state.
     pub(crate) fn listens(&self) -> bool {
         TcpStream::connect((Ipv4Addr::LOCALHOST, self.port)).is_ok()
     }
 
     pub(crate) fn wait_until(&self, is_true: impl Fn(&Site) -> bool) {
-        let end = Instant::now() + PATIENCE;
+        let end = Instant::now() + TIMEOUT;
         while !is_true(self) {
             assert!(Instant::now() < end, "{:?}", self.process.logged());
             std::thread::sleep(std::time::Duration::from_millis(20));
         }
     }
 
-    /// Sets a key to any bytes, as the live page does.
+    /// Sets a key to arbitrary bytes through the live page's endpoint.
     pub(crate) fn put(&self, key: &str, value: &[u8]) {
-        let (status, text) = self.ask("PUT", &format!("/page/store/{key}"), value);
+        let (status, text) = self.request("PUT", &format!("/page/store/{key}"), value);
         assert_eq!(status, 200, "{key}: {text}");
     }
 
     pub(crate) fn get(&self, path: &str) -> String {
-        let (status, body) = self.ask("GET", path, b"");
+        let (status, body) = self.request("GET", path, b"");
         assert_eq!(status, 200, "{path}: {body}");
         body
     }
 
-    /// Waits until the store has this content, which another process may have written.
+    /// Polls `/store` until it returns `json`.
     pub(crate) fn wait_store(&self, json: &str) {
-        let end = Instant::now() + PATIENCE;
+        let end = Instant::now() + TIMEOUT;
         while self.get("/store") != json {
             assert!(Instant::now() < end, "{} never became {json}", self.get("/store"));
             std::thread::sleep(std::time::Duration::from_millis(20));
@@ -87,8 +89,9 @@ impl Site {
 }
 
 #[test]
-fn with_directories_the_map_survives_the_end_of_all_processes() {
-    let (directory, cluster) = (Directory::new("http-data"), free_port().to_string());
+fn map_with_data_directories_survives_killing_all_processes() {
+    let directory = Directory::new("http-data");
+    let cluster = free_port().to_string();
     let start = || {
         ["a", "b"].map(|data| Site::start_with(free_port(), Runtime::Tokio, &cluster, &[data], &directory))
     };
@@ -97,7 +100,7 @@ fn with_directories_the_map_survives_the_end_of_all_processes() {
     sites[1].put("food", b"rice");
     sites.iter_mut().for_each(|site| site.process.kill());
     for site in start() {
-        let end = Instant::now() + PATIENCE;
+        let end = Instant::now() + TIMEOUT;
         while site.get("/store") != r#"{"drink":"tea","food":"rice"}"# {
             assert!(Instant::now() < end, "{}", site.get("/store"));
         }
@@ -110,25 +113,26 @@ fn all_processes_serve_the_same_map() {
     let one = Site::start(Runtime::Tokio, "1", &directory);
     let two = Site::start(Runtime::Smol, &one.process.port(), &directory);
     assert_eq!(two.get("/store"), "{}");
-    assert_eq!(one.ask("PUT", "/store/drink", b"tea \"hot\"").0, 200);
+    assert_eq!(one.request("PUT", "/store/drink", b"tea \"hot\"").0, 200);
     two.wait_store(r#"{"drink":"tea \"hot\""}"#);
     two.get("/set/a%2Fb/1");
     one.wait_store(r#"{"a/b":"1","drink":"tea \"hot\""}"#);
 
-    // A late joiner has the whole map at once.
+    // A late joiner has the whole map as soon as it serves requests.
     let mut three = Site::start(Runtime::Smol, &two.process.port(), &directory);
     assert_eq!(three.get("/store"), r#"{"a/b":"1","drink":"tea \"hot\""}"#);
     assert_eq!(three.get("/members").matches("\"kv\"").count(), 3, "{}", three.get("/members"));
     assert!(three.get("/").contains("tea &quot;hot&quot;"), "{}", three.get("/"));
 
-    assert_eq!(three.ask("DELETE", "/store/drink", b"").0, 200);
+    assert_eq!(three.request("DELETE", "/store/drink", b"").0, 200);
     one.wait_store(r#"{"a/b":"1"}"#);
     assert!(three.process.terminate().success());
     one.process.wait_log("left: kv 127.0.0.1:");
     assert_eq!(one.get("/members").matches("\"kv\"").count(), 2);
 }
 
-/// The value of a metric in Prometheus' text form. Each process has one node, and so one line of each name.
+/// Extracts a metric from the Prometheus text format. Each process has one node, so there is one line per
+/// metric.
 fn metric(text: &str, name: &str) -> Option<f64> {
     let line = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix("{node=\""))?;
     let (node, value) = line.split_once("\"} ")?;
@@ -137,13 +141,13 @@ fn metric(text: &str, name: &str) -> Option<f64> {
 }
 
 #[test]
-fn prometheus_gets_the_metrics_of_each_process() {
+fn each_process_exports_prometheus_metrics() {
     let directory = Directory::new("http-metrics");
     let one = Site::start(Runtime::Tokio, "1", &directory);
     let two = Site::start(Runtime::Smol, &one.process.port(), &directory);
-    assert_eq!(two.ask("PUT", "/store/drink", b"tea").0, 200);
+    assert_eq!(two.request("PUT", "/store/drink", b"tea").0, 200);
     for (site, name) in [(&one, "devts_events_delivered_total"), (&two, "devts_events_emitted_total")] {
-        let end = Instant::now() + PATIENCE;
+        let end = Instant::now() + TIMEOUT;
         let read = |text: &str| [metric(text, "devts_members"), metric(text, name)];
         while read(&site.get("/metrics")) != [Some(2.0), Some(1.0)] {
             assert!(Instant::now() < end, "{}", site.get("/metrics"));
@@ -161,11 +165,11 @@ fn rejected_requests_get_an_explanation() {
     for runtime in [Runtime::Tokio, Runtime::Smol] {
         let site = Site::start(runtime, "1", &directory);
         let refused = |method: &str, path: &str, body: &[u8], status: u16, word: &str| {
-            let (got, sentence) = site.ask(method, path, body);
-            assert_eq!(got, status, "{method} {path:.40}: {sentence}");
+            let (got, message) = site.request(method, path, body);
+            assert_eq!(got, status, "{method} {path:.40}: {message}");
             assert!(
-                sentence.contains(word) && sentence.trim().contains(' '),
-                "{method} {path:.40}: {sentence:?}"
+                message.contains(word) && message.trim().contains(' '),
+                "{method} {path:.40}: {message:?}"
             );
         };
         let long_name = format!("/store/{}", "n".repeat(1025));
@@ -182,7 +186,7 @@ fn rejected_requests_get_an_explanation() {
         refused("PUT", "/elsewhere", &over_mebibyte, 404, "/elsewhere");
         refused("POST", "/store/name", b"v", 405, "POST");
         assert_eq!(site.get("/store"), "{}");
-        // A name and a value of exactly the greatest length are accepted.
-        assert_eq!(site.ask("PUT", &format!("/store/{}", "n".repeat(1024)), &over_mebibyte[1..]).0, 200);
+        // A key and a value of exactly the maximum length are accepted.
+        assert_eq!(site.request("PUT", &format!("/store/{}", "n".repeat(1024)), &over_mebibyte[1..]).0, 200);
     }
 }

@@ -1,9 +1,9 @@
-//! The `jobs` example in three processes: the job runs in one of them, whatever happens to it.
+//! Tests the `jobs` example with three processes: the job runs in exactly one of them and fails over.
 
 #[cfg(target_os = "linux")]
 use crate::{machines::Machines, partition::skipped};
 
-use crate::process::{Directory, PATIENCE, Process, Runtime, free_port};
+use crate::process::{Directory, Process, Runtime, TIMEOUT, free_port};
 use std::process::Command;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -17,64 +17,68 @@ struct Pods {
 }
 
 impl Pods {
-    /// The first `running` of three processes on this machine.
+    /// Starts the first `running` of three local processes.
     fn start(test: &str, running: usize) -> Pods {
         let addresses = [(); 3].map(|()| format!("127.0.0.1:{}", free_port()));
         Pods::start_at(test, running, addresses, [(); 3].map(|()| vec!["env".to_owned()]))
     }
 
     fn start_at(test: &str, running: usize, addresses: [String; 3], commands: [Vec<String>; 3]) -> Pods {
-        let (directory, seeds) = (Directory::new(test), addresses.join(","));
+        let directory = Directory::new(test);
+        let seeds = addresses.join(",");
         let mut pods = Pods { directory, seeds, commands, processes: Vec::new() };
-        pods.processes = (0..running).map(|at| pods.process(at)).collect();
+        pods.processes = (0..running).map(|index| pods.process(index)).collect();
         pods
     }
 
-    fn process(&self, at: usize) -> Process {
-        let (address, directory) = (self.seeds.split(',').nth(at).unwrap(), format!("data-{at}"));
-        let runtime = [Runtime::Tokio, Runtime::Smol][at % 2];
-        let [program, arguments @ ..] = &*self.commands[at] else { unreachable!() };
+    fn process(&self, index: usize) -> Process {
+        let address = self.seeds.split(',').nth(index).unwrap();
+        let directory = format!("data-{index}");
+        let runtime = [Runtime::Tokio, Runtime::Smol][index % 2];
+        let [program, arguments @ ..] = &*self.commands[index] else { unreachable!() };
         let mut command = Command::new(program);
         command.args(arguments).arg(crate::process::program("jobs")).args([address, &directory, &self.seeds]);
         command.current_dir(self.directory.path());
         Process::run(runtime, command, &format!("jobs at {address}"))
     }
 
-    fn restart(&mut self, at: usize) {
-        self.processes[at] = self.process(at);
+    fn restart(&mut self, index: usize) {
+        self.processes[index] = self.process(index);
     }
 
-    /// Waits until a process has reported with a greater fence than this, and returns both.
+    /// Waits for a report with a fencing token greater than `above`. Returns the index of the process and its
+    /// token.
     fn owner(&self, above: u64) -> (usize, u64) {
-        let end = Instant::now() + PATIENCE;
+        let end = Instant::now() + TIMEOUT;
         loop {
-            let owner = (0..self.processes.len())
-                .find_map(|at| Some((at, self.fences(at).last().copied().filter(|fence| *fence > above)?)));
+            let owner = (0..self.processes.len()).find_map(|index| {
+                Some((index, self.fences(index).last().copied().filter(|fence| *fence > above)?))
+            });
             match owner {
                 Some(owner) => return owner,
-                None => assert!(Instant::now() < end, "nobody has a fence above {above}"),
+                None => assert!(Instant::now() < end, "no process has a fencing token above {above}"),
             }
             thread::sleep(Duration::from_millis(20));
         }
     }
 
-    fn fences(&self, at: usize) -> Vec<u64> {
+    fn fences(&self, index: usize) -> Vec<u64> {
         let fence = |line: &String| line.rsplit(' ').next().unwrap().parse().unwrap();
-        self.processes[at].printed().iter().map(fence).collect()
+        self.processes[index].printed().iter().map(fence).collect()
     }
 
-    /// All numbers, of all processes that still have their output: none is reported twice.
+    /// Asserts that no report appears twice in the output of the current processes.
     fn assert_reported_once(&self, fence: u64) {
         let mut reports: Vec<String> = self.processes.iter().flat_map(Process::printed).collect();
         let all = reports.len();
         reports.sort_by_key(|line| line.split(' ').nth(1).unwrap().to_owned());
         reports.dedup_by_key(|line| line.split(' ').nth(1).unwrap().to_owned());
-        assert_eq!(reports.len(), all, "with the last fence {fence}");
+        assert_eq!(reports.len(), all, "duplicate reports; the last fencing token is {fence}");
     }
 }
 
 #[test]
-fn two_of_three_processes_warn_that_the_first_start_waits() {
+fn first_start_warns_while_only_two_of_three_nodes_are_up() {
     let mut pods = Pods::start("first-start", 2);
     let warning = pods.processes[0].wait_log("the first start of a store waits");
     assert!(warning.contains("WARN") && warning.contains("exactly 3 nodes"), "{warning}");
@@ -105,29 +109,30 @@ fn a_job_runs_in_one_process_when_its_owner_dies_pauses_or_stops() {
     pods.assert_reported_once(fence);
 }
 
-/// Two machines go on when the third, which has the job, still receives everything but reaches nobody.
+/// A one-way partition: the lease holder still receives everything, but all packets that it sends are
+/// dropped.
 #[cfg(target_os = "linux")]
 #[test]
-fn a_job_moves_when_nobody_hears_its_owner() {
+fn job_fails_over_when_owner_cannot_send() {
     let machines = match Machines::new("jobs", &["a", "b", "c"]) {
         Ok(machines) => machines,
         Err(error) => return skipped("a job on three machines", &error),
     };
     let key = format!("DEVTS_KEYS={}", devts::Keyring::generate().unwrap());
-    let command = |at| machines.on(at).into_iter().chain(["env", &key]).map(str::to_owned).collect();
-    let addresses = [1, 2, 3].map(|at| format!("10.78.0.{at}:2233"));
+    let command = |index| machines.on(index).into_iter().chain(["env", &key]).map(str::to_owned).collect();
+    let addresses = [1, 2, 3].map(|index| format!("10.78.0.{index}:2233"));
     let mut pods = Pods::start_at("jobs-machines", 3, addresses, [0, 1, 2].map(command));
 
     let (muted, fence) = pods.owner(0);
     if let Err(error) = machines.mute(muted) {
-        return skipped("a cut in one direction (install nftables)", &error);
+        return skipped("a one-way partition (install nftables)", &error);
     }
     let (next, fence) = pods.owner(fence);
     assert_ne!(next, muted);
     pods.processes[muted].wait_log("lost the lease \"report\"");
     machines.unmute();
 
-    // The muted one is a voter again: with it the job survives its next owner.
+    // The unmuted node votes again, so there is still a quorum after the next owner is killed.
     pods.processes[next].kill();
     let (last, fence) = pods.owner(fence);
     assert_ne!(last, next);

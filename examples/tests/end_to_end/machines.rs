@@ -1,5 +1,5 @@
-//! Machines for tests: network namespaces on a switch, each with an address, and with names that all of them resolve. Making them
-//! needs root.
+//! Emulates hosts as network namespaces connected by a bridge. Each host has an address and names that all
+//! hosts can resolve. Requires root.
 
 use crate::partition::ip;
 use std::process::Command;
@@ -10,13 +10,13 @@ pub(crate) struct Machines {
 }
 
 impl Machines {
-    /// One machine for each of these lists of names, with the addresses 10.78.0.1, 10.78.0.2, and so on. `test` tells the machines of
-    /// parallel tests apart.
+    /// Creates one host per entry of `names` (space-separated host names), with the addresses 10.78.0.1,
+    /// 10.78.0.2 and so on. `test` keeps the namespaces of parallel tests distinct.
     pub(crate) fn new(test: &str, names: &[&str]) -> Result<Machines, String> {
         Machines::within(test, "10.78.0.", names)
     }
 
-    /// The same with other addresses, which begin like this.
+    /// Like `new`, but with `network` as the address prefix.
     pub(crate) fn within(test: &str, network: &str, names: &[&str]) -> Result<Machines, String> {
         let space = |what: &str| format!("devts-{test}-{what}-{}", std::process::id());
         let numbers = 1..=names.len();
@@ -29,12 +29,12 @@ impl Machines {
         let switch = &machines.switch;
         ip(&format!("netns add {switch}"))?;
         ip(&format!("-n {switch} link add switch up type bridge"))?;
-        for (at, name) in machines.names.iter().enumerate() {
+        for (index, name) in machines.names.iter().enumerate() {
             ip(&format!("netns add {name}"))?;
-            ip(&format!("link add lan netns {name} type veth peer name port{at} netns {switch}"))?;
-            ip(&format!("-n {switch} link set port{at} up master switch"))?;
+            ip(&format!("link add lan netns {name} type veth peer name port{index} netns {switch}"))?;
+            ip(&format!("-n {switch} link set port{index} up master switch"))?;
             let options = if network.contains(':') { "/64 nodad" } else { "/24" };
-            ip(&format!("-n {name} addr add {network}{}{options} dev lan", at + 1))?;
+            ip(&format!("-n {name} addr add {network}{}{options} dev lan", index + 1))?;
             ip(&format!("-n {name} link set lo up"))?;
             ip(&format!("-n {name} link set lan up"))?;
             // `ip netns exec` mounts this file at /etc/hosts.
@@ -45,36 +45,36 @@ impl Machines {
         Ok(machines)
     }
 
-    /// The command that runs another one on this machine.
-    pub(crate) fn on(&self, at: usize) -> [&str; 4] {
-        ["ip", "netns", "exec", &self.names[at]]
+    /// Returns the command prefix for running a program on the given host.
+    pub(crate) fn on(&self, index: usize) -> [&str; 4] {
+        ["ip", "netns", "exec", &self.names[index]]
     }
 
-    /// The same for the switch, which sees all packets.
+    /// Returns the command prefix for running a program on the switch, which sees all packets.
     pub(crate) fn on_switch(&self) -> [&str; 4] {
         ["ip", "netns", "exec", &self.switch]
     }
 
-    /// Runs a command on this machine to its end, and returns its output.
-    pub(crate) fn run(&self, at: usize, command: &[&str]) -> Result<String, String> {
-        run(self.on(at), command)
+    /// Runs a command on the given host to completion, and returns its output.
+    pub(crate) fn run(&self, index: usize, command: &[&str]) -> Result<String, String> {
+        run(self.on(index), command)
     }
 
-    /// From now on the switch drops all that this machine sends, which still receives.
-    pub(crate) fn mute(&self, at: usize) -> Result<(), String> {
+    /// Drops all packets that the given host sends. It can still receive.
+    pub(crate) fn mute(&self, index: usize) -> Result<(), String> {
         let chain =
-            format!("chain port {{ type filter hook ingress device port{at} priority 0; policy drop; }}");
+            format!("chain port {{ type filter hook ingress device port{index} priority 0; policy drop; }}");
         run(self.on_switch(), &["nft", &format!("table netdev muted {{ {chain}; }}")]).map(drop)
     }
 
-    /// The switch forwards all packets again.
+    /// Undoes `mute`.
     pub(crate) fn unmute(&self) {
         run(self.on_switch(), &["nft", "delete table netdev muted"]).unwrap();
     }
 }
 
-fn run([ip, by @ ..]: [&str; 4], command: &[&str]) -> Result<String, String> {
-    let output = Command::new(ip).args(by).args(command).output().map_err(|error| error.to_string())?;
+fn run([ip, prefix @ ..]: [&str; 4], command: &[&str]) -> Result<String, String> {
+    let output = Command::new(ip).args(prefix).args(command).output().map_err(|error| error.to_string())?;
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     if output.status.success() { Ok(text(&output.stdout)) } else { Err(text(&output.stderr)) }
 }

@@ -1,6 +1,6 @@
 //! Runs the examples as real processes on smol and tokio in one cluster, with ordinary and hostile input.
 #![cfg(all(unix, feature = "smol", feature = "tls", feature = "tokio"))]
-#![allow(clippy::unwrap_used, reason = "a test that panics has failed")]
+#![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
 #[cfg(target_os = "linux")]
 mod alerts;

@@ -1,7 +1,7 @@
-//! A member for the tests of membership: this test program as a separate process. It emits numbers, prints the ones that it gets, and
-//! executes commands from stdin.
+//! A cluster member for the membership tests, which re-executes this test binary as a child process. It emits
+//! consecutive numbers, prints the numbers that it receives, and executes commands from stdin.
 
-use crate::process::{PATIENCE, Process, Runtime};
+use crate::process::{Process, Runtime, TIMEOUT};
 use devts::{Bytes, Context, Event, Gap, Keyring, Node, NodeHandle, NodeId, Result, Security, ctrl_c};
 use devts_examples::{run, say};
 use futures_util::future::select;
@@ -11,11 +11,11 @@ use std::pin::pin;
 use std::process::{Command, ExitCode};
 use std::time::{Duration, Instant};
 
-/// The environment variable that makes this program a member: its id, its address and its seed address. `DEVTS_KEYS` and
-/// `DEVTS_CLUSTER` are optional.
+/// The environment variable that makes this binary run as a member. It holds the node id, the listen address
+/// and the seed address. `DEVTS_KEYS` and `DEVTS_CLUSTER` may also be set.
 const MEMBER: &str = "DEVTS_TEST_MEMBER";
 
-// ---- the process ---------------------------------------------------------------------------------------------
+// ---- the child process ----
 
 /// Emitted ten times a second.
 #[derive(Serialize, Deserialize, Event)]
@@ -62,19 +62,19 @@ impl Counter {
         let number = self.number + 1;
         if cx.emit(Count { by: self.id, number }).is_ok() {
             self.number = number;
-            say(format_args!("heard {} {number}", self.id)); // its own number
+            say(format_args!("heard {} {number}", self.id)); // record our own events too
         }
     }
 }
 
-/// Not a test, but the main function of a member.
+/// The entry point of the child process. Does nothing in a normal test run.
 #[test]
 fn run_as_member() {
-    let Ok(given) = std::env::var(MEMBER) else { return };
-    let given: Vec<&str> = given.split(' ').collect();
-    let &[id, bind, seed] = given.as_slice() else { panic!("{given:?}") };
-    say(""); // ends the line that the test harness has begun
-    let ended = run(async |runtime| {
+    let Ok(config) = std::env::var(MEMBER) else { return };
+    let config: Vec<&str> = config.split(' ').collect();
+    let &[id, bind, seed] = config.as_slice() else { panic!("{config:?}") };
+    say(""); // finish the line that the test harness has started
+    let exit_code = run(async |runtime| {
         let stop = ctrl_c();
         let id: u64 = id.parse().unwrap();
         let mut joining = devts::join(seed, Counter { id, number: 0 })
@@ -92,10 +92,10 @@ fn run_as_member() {
         let node = joining.await?;
         node.run_until(select(pin!(stop), pin!(execute_commands(&node, keys)))).await
     });
-    assert_eq!(ended, ExitCode::SUCCESS);
+    assert_eq!(exit_code, ExitCode::SUCCESS);
 }
 
-/// Executes the commands from stdin, to its end.
+/// Executes commands from stdin until end of file.
 async fn execute_commands(node: &NodeHandle<Counter>, keys: Option<Keyring>) -> Result {
     let (sender, lines) = async_channel::bounded(16);
     std::thread::spawn(move || {
@@ -104,28 +104,30 @@ async fn execute_commands(node: &NodeHandle<Counter>, keys: Option<Keyring>) -> 
         }
     });
     while let Ok(line) = lines.recv().await {
-        if let Some(of) = line.strip_prefix("why ") {
-            say(node.why(NodeId::new(of.parse().unwrap()).unwrap()).await?);
+        if let Some(peer) = line.strip_prefix("why ") {
+            say(node.why(NodeId::new(peer.parse().unwrap()).unwrap()).await?);
         } else if line == "block" {
             let block = |_: &mut Counter, _: &mut Context<Counter>| {
                 say("blocked");
-                std::thread::sleep(PATIENCE);
+                std::thread::sleep(TIMEOUT);
             };
             node.with(block).await?;
         } else if let Some(all) = line.strip_prefix("all ") {
-            let (all, mut changes) = (all.parse().unwrap(), node.membership());
+            let all = all.parse().unwrap();
+            let mut changes = node.membership();
             while node.view().len() < all {
                 changes.next().await;
             }
             say(format_args!("sees {all}"));
-        } else if let Some(whom) = line.strip_prefix("ask ") {
+        } else if let Some(target) = line.strip_prefix("ask ") {
             let start = Instant::now();
-            node.request(NodeId::new(whom.parse().unwrap()).unwrap(), Ask).await?;
+            node.request(NodeId::new(target.parse().unwrap()).unwrap(), Ask).await?;
             say(format_args!("answered after {} ms", start.elapsed().as_millis()));
         } else if let Some(new) = line.strip_prefix("keys ") {
             keys.as_ref().unwrap().replace(new)?;
         } else if let Some(mib) = line.strip_prefix("bulk ") {
-            let (node, pieces) = (node.clone(), 16 * mib.parse::<usize>().unwrap());
+            let node = node.clone();
+            let pieces = 16 * mib.parse::<usize>().unwrap();
             node.clone()
                 .with(move |_, cx| {
                     cx.spawn(async move {
@@ -142,9 +144,9 @@ async fn execute_commands(node: &NodeHandle<Counter>, keys: Option<Keyring>) -> 
     Ok(())
 }
 
-// ---- seen from the test --------------------------------------------------------------------------------------
+// ---- the parent process ----
 
-/// A process that is a member.
+/// The test's handle to a member process.
 pub(crate) struct Member {
     pub(crate) id: u64,
     pub(crate) address: String,
@@ -152,22 +154,22 @@ pub(crate) struct Member {
 }
 
 impl Member {
-    /// Starts a member, directly or through `by`, a command that runs another. Odd ids run on smol, even ones on tokio.
-    pub(crate) fn start(id: u64, by: &[&str], bind: &str, seed: &str) -> Member {
-        Member::start_with(id, by, bind, seed, &[])
+    /// Starts a member, prefixing its command with `wrapper`. Odd ids run on smol, even ids on tokio.
+    pub(crate) fn start(id: u64, wrapper: &[&str], bind: &str, seed: &str) -> Member {
+        Member::start_with(id, wrapper, bind, seed, &[])
     }
 
-    /// The same with these environment variables.
+    /// Like `start`, with additional environment variables.
     pub(crate) fn start_with(
         id: u64,
-        by: &[&str],
+        wrapper: &[&str],
         bind: &str,
         seed: &str,
         environment: &[(&str, &str)],
     ) -> Member {
         let runtime = if id.is_multiple_of(2) { Runtime::Tokio } else { Runtime::Smol };
         let program = std::env::current_exe().unwrap();
-        let mut command = match by {
+        let mut command = match wrapper {
             [] => Command::new(program),
             [first, rest @ ..] => {
                 let mut command = Command::new(first);
@@ -183,29 +185,29 @@ impl Member {
         Member { id, address: address.to_owned(), process }
     }
 
-    /// Waits until this member has seen the event `what` of another.
-    pub(crate) fn wait_seen(&self, what: &str, of: &Member) {
-        self.process.wait_log(&format!("{what}: counter {}", of.address));
+    /// Waits until this member logs the membership change `what` for `peer`.
+    pub(crate) fn wait_seen(&self, what: &str, peer: &Member) {
+        self.process.wait_log(&format!("{what}: counter {}", peer.address));
     }
 
-    /// Waits until this member has reported the other one failed.
-    pub(crate) fn wait_failed(&self, of: &Member) {
-        self.process.wait_log(&format!("heard by nobody; {}", of.address));
+    /// Waits until this member reports `peer` as failed.
+    pub(crate) fn wait_failed(&self, peer: &Member) {
+        self.process.wait_log(&format!("heard by nobody; {}", peer.address));
     }
 
-    /// Waits until the view of this member has that size.
+    /// Waits until this member's view has at least `all` members.
     pub(crate) fn wait_all(&mut self, all: usize) {
         self.process.type_line(&format!("all {all}"));
         self.process.wait_out(&format!("sees {all}"));
     }
 
-    /// How long a request to the other member takes.
+    /// Sends a request to `other` and returns its latency.
     pub(crate) fn ask(&mut self, other: &Member) -> Duration {
-        let asked = self.answers().len();
+        let previous_count = self.latencies().len();
         self.process.type_line(&format!("ask {}", other.id));
-        let end = Instant::now() + PATIENCE;
+        let end = Instant::now() + TIMEOUT;
         loop {
-            if let Some(answered) = self.answers().get(asked) {
+            if let Some(answered) = self.latencies().get(previous_count) {
                 return Duration::from_millis(*answered);
             }
             assert!(Instant::now() < end, "the request of {} got no reply", self.id);
@@ -213,23 +215,23 @@ impl Member {
         }
     }
 
-    fn answers(&self) -> Vec<u64> {
+    fn latencies(&self) -> Vec<u64> {
         let printed = self.process.printed();
-        let answers = printed.iter().filter_map(|line| line.strip_prefix("answered after "));
-        answers.map(|took| took.trim_end_matches(" ms").parse().unwrap()).collect()
+        let latencies = printed.iter().filter_map(|line| line.strip_prefix("answered after "));
+        latencies.map(|took| took.trim_end_matches(" ms").parse().unwrap()).collect()
     }
 
-    /// The log lines of failures.
+    /// Returns the log lines that report a failed member.
     pub(crate) fn failures(&self) -> Vec<String> {
         self.process.logged().into_iter().filter(|line| line.contains(" failed: ")).collect()
     }
 
-    /// How many returns of members this one has logged.
+    /// Returns the number of rejoins that this member has logged.
     pub(crate) fn rejoined(&self) -> usize {
         self.process.logged().iter().filter(|line| line.contains(" rejoined: ")).count()
     }
 
-    /// The last number from each member. Checks that all numbers came once and in order.
+    /// Returns the last number received from each member, after asserting exactly-once, in-order delivery.
     pub(crate) fn heard(&self) -> BTreeMap<u64, u64> {
         let mut last = BTreeMap::new();
         for line in self.process.printed() {
@@ -244,31 +246,31 @@ impl Member {
     }
 }
 
-/// Waits until all members see each other, and lets them count.
+/// Waits until all members see each other, and then makes them start emitting.
 pub(crate) fn form(members: &mut [Member]) {
     let all = members.len();
     members.iter_mut().for_each(|member| member.wait_all(all));
     members.iter_mut().for_each(|member| member.process.type_line("count"));
 }
 
-/// Waits until this member has got at least `number` from this many members.
+/// Waits until `member` has received at least `number` events from each of `members` origins.
 pub(crate) fn wait_counted(member: &Member, members: usize, number: u64) {
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + TIMEOUT;
     while member.heard().values().filter(|heard| **heard >= number).count() < members {
         assert!(Instant::now() < end, "{} heard {:?}", member.id, member.heard());
         std::thread::sleep(Duration::from_millis(50));
     }
 }
 
-/// Waits until each of these members has all events until now: those of the others, and of members that are gone as many as
-/// any of these has.
+/// Waits until each of `members` has received every event that any of them has seen so far, including the
+/// events of members that are gone.
 pub(crate) fn wait_nothing_lost(members: &[&Member]) {
     let mut all = BTreeMap::new();
     for (by, number) in members.iter().flat_map(|member| member.heard()) {
-        let most = all.entry(by).or_insert(0);
-        *most = number.max(*most);
+        let highest = all.entry(by).or_insert(0);
+        *highest = number.max(*highest);
     }
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + TIMEOUT;
     for member in members {
         loop {
             let heard = member.heard();

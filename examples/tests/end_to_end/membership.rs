@@ -1,12 +1,13 @@
-//! Nine processes on both runtimes, of which one is killed, one is paused and one leaves. The others detect each and tell them
-//! apart, and no event is lost.
+//! Runs nine processes on both runtimes, then kills one, pauses one and stops one gracefully. The other
+//! members must detect and distinguish the three cases, and no event may be lost.
 
 use crate::member::{Member, form, wait_counted, wait_nothing_lost};
 use std::io::Write;
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// Measures a wait and prints it past the test harness. The promised times are tested in virtual time.
+/// Times `wait` and prints the duration, bypassing the harness's output capture. The documented bounds are
+/// only asserted in simulated time.
 pub(crate) fn timed(what: &str, promised: &str, wait: impl FnOnce()) {
     let start = Instant::now();
     wait();
@@ -14,20 +15,21 @@ pub(crate) fn timed(what: &str, promised: &str, wait: impl FnOnce()) {
     let _ = writeln!(std::io::stderr(), "membership: {what}: {took:.2?} (promised: {promised})");
 }
 
-/// Nine members that see each other and count.
+/// Starts nine members that see each other and emit events.
 fn nine() -> Vec<Member> {
     let first = Member::start(1, &[], "127.0.0.1:0", "1"); // no node listens there
     let seed = first.address.clone();
     let mut members = vec![first];
     members.extend((2..=9).map(|id| Member::start(id, &[], "127.0.0.1:0", &seed)));
     form(&mut members);
-    // A node reports no member lost in its first `silent_after`. These have run longer, and their links are up.
+    // A node reports no member as lost during its first `silent_after`, so let all of them run for longer
+    // than that.
     members.iter().for_each(|member| wait_counted(member, members.len(), 40));
     members
 }
 
 #[test]
-fn nine_nodes_tell_a_kill_a_pause_and_a_leave_apart() {
+fn nine_nodes_distinguish_a_kill_a_pause_and_a_leave() {
     let mut members = nine();
     let _killed = kill(&mut members);
     pause_and_resume(&mut members);
@@ -35,12 +37,12 @@ fn nine_nodes_tell_a_kill_a_pause_and_a_leave_apart() {
     wait_nothing_lost(&members.iter().collect::<Vec<_>>());
     for member in &members {
         let was_paused = member.id == 3;
-        assert_eq!(member.rejoined(), usize::from(!was_paused), "returns that {} reported", member.id);
+        assert_eq!(member.rejoined(), usize::from(!was_paused), "rejoins reported by {}", member.id);
         assert_eq!(member.failures().len(), 2 - usize::from(was_paused), "{:?}", member.failures());
     }
 }
 
-/// As after a power failure: all processes join at once, through the only running one.
+/// As after a power failure, all processes join at the same time through the only running node.
 #[test]
 fn fifty_processes_that_start_at_once_form_one_cluster() {
     let mut members = vec![Member::start(1, &[], "127.0.0.1:0", "1")];
@@ -65,26 +67,28 @@ fn take(members: &mut Vec<Member>, id: u64) -> Member {
     members.remove(at)
 }
 
-/// Kills a process. Its kernel refuses connections at once. `why` on another node names the observers that lost it.
+/// Kills a process, whose port then refuses connections immediately. `why` on another node must name the
+/// observers that reported the loss.
 fn kill(members: &mut Vec<Member>) -> Member {
     let mut killed = take(members, 5);
     timed("killed, known everywhere", "1.5 s", || {
         killed.process.kill();
         members.iter().for_each(|member| member.wait_failed(&killed));
     });
-    let asked = &mut members[0].process;
-    asked.type_line("why 5");
-    let why = asked.wait_out(" ago  removed, because ");
+    let survivor_process = &mut members[0].process;
+    survivor_process.type_line("why 5");
+    let why = survivor_process.wait_out(" ago  removed, because ");
     let (_, observers) = why.split_once("lost by ").expect("observers");
-    let (observers, _) = observers.split_once(" (").expect("and how many");
+    let (observers, _) = observers.split_once(" (").expect("the number of observers");
     let observers: Vec<&str> = observers.split([',', ' ']).filter(|word| word.starts_with('n')).collect();
     let survivors: Vec<String> = members.iter().map(|member| format!("n{}", member.id)).collect();
     assert!(!observers.is_empty(), "{why}");
-    assert!(observers.iter().all(|one| survivors.iter().any(|survivor| survivor == one)), "{why}");
+    assert!(observers.iter().all(|observer| survivors.iter().any(|survivor| survivor == observer)), "{why}");
     killed
 }
 
-/// Pauses a process. Afterwards it reports no failure, although it heard no member for so long.
+/// Pauses and resumes a process. It must not report its peers as failed, although it heard nothing from them
+/// during the pause.
 fn pause_and_resume(members: &mut Vec<Member>) {
     let paused = take(members, 3);
     let before = paused.failures();
@@ -109,14 +113,14 @@ fn pause_and_resume(members: &mut Vec<Member>) {
     );
 }
 
-/// Lets a process leave. The others see a leave, and get its last events.
+/// Stops a process gracefully. The other members must see it leave and receive its last events.
 fn leave(members: &mut Vec<Member>) {
     let mut leaver = take(members, 6);
     timed("left, known everywhere", "1 s", || {
         leaver.process.signal("TERM");
         members.iter().for_each(|member| member.wait_seen("left", &leaver));
     });
-    assert!(leaver.process.wait_end().success());
+    assert!(leaver.process.wait_exit().success());
     let mut all: Vec<&Member> = members.iter().collect();
     all.push(&leaver);
     let emitted = leaver.heard()[&leaver.id];

@@ -1,8 +1,8 @@
-//! The live page of the `http` example: in a real browser, and against other web sites.
+//! Tests the live page of the `http` example in a real browser.
 
 use crate::browser::Browser;
 use crate::http::Site;
-use crate::process::{Directory, PATIENCE, Runtime, free_port};
+use crate::process::{Directory, Runtime, TIMEOUT, free_port};
 use devts::{Node, NodeId};
 use devts_nodes::store::{Store, StoreHandle};
 use serde_json::json;
@@ -17,58 +17,58 @@ fn the_live_page_follows_the_cluster() {
     let mut three = Site::start(Runtime::Smol, &one.process.port(), &directory);
     let Some(browser) = Browser::start() else { return };
     browser.open(&format!("http://127.0.0.1:{}/", one.port));
-    browser.wait(PATIENCE, "document.querySelectorAll('.node').length === 3");
+    browser.wait(TIMEOUT, "document.querySelectorAll('.node').length === 3");
 
-    // A key set on one page appears on another one, as text.
+    // A key that is set through one page appears on another, with its HTML escaped.
     browser.run("const form = document.forms[0]; form.key.value = 'drink'; form.value.value = '<b>tea</b>'; form.requestSubmit()");
     two.wait_store(r#"{"drink":"<b>tea</b>"}"#);
     browser.open(&format!("http://127.0.0.1:{}/", two.port));
-    browser.wait(PATIENCE, "document.querySelector('tr[data-key=drink] input')?.value === '<b>tea</b>'");
+    browser.wait(TIMEOUT, "document.querySelector('tr[data-key=drink] input')?.value === '<b>tea</b>'");
     let delete = "document.querySelector('tr[data-key=drink] button').click()";
     browser.run(delete);
-    browser.answer(false);
+    browser.answer_dialog(false);
     browser.run(delete);
     assert_eq!(two.get("/store"), r#"{"drink":"<b>tea</b>"}"#);
-    browser.answer(true);
+    browser.answer_dialog(true);
     one.wait_store("{}");
 
-    browser.wait(PATIENCE, "document.querySelectorAll('.node').length === 3");
+    browser.wait(TIMEOUT, "document.querySelectorAll('.node').length === 3");
     three.process.kill();
-    browser.wait(PATIENCE, "document.querySelector('.node.failed')");
+    browser.wait(TIMEOUT, "document.querySelector('.node.failed')");
     let ring = "return getComputedStyle(document.querySelector('.node.failed .ring')).stroke";
     let red = browser.run(ring);
     let click = "document.querySelector('.node.failed').dispatchEvent(new Event('click'))";
     browser.run(click);
     assert_eq!(browser.run(ring), red);
 
-    // The details follow the node, and close with a second click or Escape.
+    // The detail panel keeps updating, and closes on a second click or Escape.
     let why = "document.querySelector('#node pre').textContent";
-    browser.wait(PATIENCE, &format!("{why}.includes('ago')"));
+    browser.wait(TIMEOUT, &format!("{why}.includes('ago')"));
     browser.run(&format!("window.first = {why}"));
-    browser.wait(PATIENCE, &format!("{why} !== first"));
+    browser.wait(TIMEOUT, &format!("{why} !== first"));
     let is_closed = "document.querySelector('#node').hidden";
     browser.run(click);
-    browser.wait(PATIENCE, is_closed);
+    browser.wait(TIMEOUT, is_closed);
     browser.run(click);
-    browser.wait(PATIENCE, &format!("!{is_closed}"));
+    browser.wait(TIMEOUT, &format!("!{is_closed}"));
     browser
         .run("document.body.dispatchEvent(new KeyboardEvent('keydown', { key: 'Escape', bubbles: true }))");
-    browser.wait(PATIENCE, is_closed);
+    browser.wait(TIMEOUT, is_closed);
 
     // A page that is opened later shows the failed node too.
     browser.open(&format!("http://127.0.0.1:{}/", one.port));
-    browser.wait(PATIENCE, "document.querySelector('.node.failed')");
+    browser.wait(TIMEOUT, "document.querySelector('.node.failed')");
     assert_eq!(browser.console(), json!([]));
 }
 
-/// A guest, as the command `devts` is.
+/// A node without handlers. Tests join it as a guest, like the `devts` command.
 pub(crate) struct Visitor;
 
 #[devts::node("visitor")]
 impl Node for Visitor {}
 
 #[test]
-fn the_live_page_lists_only_changes_of_members() {
+fn live_page_change_list_ignores_guests() {
     let directory = Directory::new("page-changes");
     let port = free_port();
     let mut one = Site::start(Runtime::Tokio, &port.to_string(), &directory);
@@ -76,7 +76,7 @@ fn the_live_page_lists_only_changes_of_members() {
     let Some(browser) = Browser::start() else { return };
     browser.open(&format!("http://127.0.0.1:{}/", one.port));
     let status = |text: &str| {
-        browser.wait(PATIENCE, &format!("document.querySelector('#status').textContent.startsWith('{text}')"))
+        browser.wait(TIMEOUT, &format!("document.querySelector('#status').textContent.startsWith('{text}')"))
     };
     status("2 members, seen");
     let visit = async {
@@ -90,10 +90,10 @@ fn the_live_page_lists_only_changes_of_members() {
     let changes = "return [...document.querySelectorAll('#changes li')].map((li) => li.lastChild.data)";
     assert_eq!(browser.run(changes), json!(["None since this page was opened."]));
 
-    // The page's node restarts alone, and the other one returns to it.
+    // Restart the node that serves the page. It starts alone, and the other node reconnects to it.
     browser.run("document.querySelector('.node').dispatchEvent(new Event('click'))");
     one.process.kill();
-    browser.wait(PATIENCE, "document.querySelector('#status.bad')");
+    browser.wait(TIMEOUT, "document.querySelector('#status.bad')");
     let _again = Site::start_at(one.port, Runtime::Tokio, &port.to_string(), &directory);
     status("2 members, seen");
     let ended = "the node of this page has ended, and another process answers";
@@ -102,18 +102,19 @@ fn the_live_page_lists_only_changes_of_members() {
 }
 
 #[test]
-fn the_live_page_shows_who_leads_a_store_and_who_has_its_leases() {
-    let (directory, port) = (Directory::new("page-store"), free_port());
+fn live_page_shows_store_leader_and_lease_holders() {
+    let directory = Directory::new("page-store");
+    let port = free_port();
     let site = Site::start(Runtime::Tokio, &port.to_string(), &directory);
     let Some(browser) = Browser::start() else { return };
     browser.open(&format!("http://127.0.0.1:{}/", site.port));
-    browser.wait(PATIENCE, "document.querySelector('.node')");
+    browser.wait(TIMEOUT, "document.querySelector('.node')");
     let is_hidden = "document.querySelector('#raft').hidden";
-    browser.wait(PATIENCE, is_hidden);
+    browser.wait(TIMEOUT, is_hidden);
     let row = |cells: &[&str]| {
         let rows = "[...document.querySelectorAll('#raft tbody tr')].map((row) => [...row.cells].map((cell) => cell.textContent))";
         browser.wait(
-            PATIENCE,
+            TIMEOUT,
             &format!("{rows}.some((row) => {}.every((cell, at) => row[at] === cell))", json!(cells)),
         );
     };
@@ -123,7 +124,7 @@ fn the_live_page_shows_who_leads_a_store_and_who_has_its_leases() {
             Ok(devts::join(port, store).expect(1).node_id(NodeId::new(id).expect("not zero")).await?)
         };
         let first = join(1).await?;
-        StoreHandle::from(first.clone()).get("").await?; // once it has founded its store
+        StoreHandle::from(first.clone()).get("").await?; // wait until the store is bootstrapped
         let second = join(2).await?;
         StoreHandle::from(second.clone()).lease("report").spawn(async |_lease| std::future::pending().await);
         row(&["n1", "leads"]);
@@ -132,63 +133,64 @@ fn the_live_page_shows_who_leads_a_store_and_who_has_its_leases() {
         let schedule = StoreHandle::from(second.clone()).lease("invoices").schedule("* * * * * *", "UTC")?;
         schedule.spawn(async |_lease, _due| Err(devts::Error::msg("the database is down")));
         browser.wait(
-            PATIENCE,
+            TIMEOUT,
             "/invoices.*failed1n2the database is down/.test(document.querySelector('#raft').textContent)",
         );
         first.stop().await?;
         browser
-            .wait(PATIENCE, "document.querySelector('#raft p.bad')?.textContent.startsWith('No node leads')");
+            .wait(TIMEOUT, "document.querySelector('#raft p.bad')?.textContent.startsWith('No node leads')");
         Ok(second.stop().await?)
     };
     devts::block_on(visit).unwrap();
-    browser.wait(PATIENCE, is_hidden);
+    browser.wait(TIMEOUT, is_hidden);
     assert_eq!(browser.console(), json!([]));
 }
 
 #[test]
-fn the_live_page_marks_a_process_that_another_one_replaced() {
+fn live_page_marks_a_restarted_process_as_replaced() {
     let directory = Directory::new("page-replaced");
     let port = free_port();
     let mut one = Site::start(Runtime::Tokio, &port.to_string(), &directory);
     let two = Site::start(Runtime::Smol, &port.to_string(), &directory);
     let Some(browser) = Browser::start() else { return };
     browser.open(&format!("http://127.0.0.1:{}/", two.port));
-    browser.wait(PATIENCE, "document.querySelectorAll('.node').length === 2");
+    browser.wait(TIMEOUT, "document.querySelectorAll('.node').length === 2");
     one.process.kill();
-    browser.wait(PATIENCE, "document.querySelector('.node.failed')");
+    browser.wait(TIMEOUT, "document.querySelector('.node.failed')");
     let _again = Site::start_at(one.port, Runtime::Tokio, &port.to_string(), &directory);
     let has_port = format!("document.querySelector('.node.replaced')?.textContent.endsWith(':{port}')");
-    browser.wait(PATIENCE, &format!("{has_port} && !document.querySelector('.node.failed')"));
+    browser.wait(TIMEOUT, &format!("{has_port} && !document.querySelector('.node.failed')"));
     let failed =
         format!("document.querySelector('#changes').textContent.includes('at 127.0.0.1:{port} failed')");
     assert_eq!(browser.run(&format!("return {failed}")), true);
 
-    // A node that joins later does not know when that was.
+    // A node that joins later did not observe the replacement, so its page does not show it.
     let three = Site::start(Runtime::Tokio, &two.process.port(), &directory);
     browser.open(&format!("http://127.0.0.1:{}/", three.port));
-    browser.wait(PATIENCE, "document.querySelectorAll('.link').length === 2");
+    browser.wait(TIMEOUT, "document.querySelectorAll('.link').length === 2");
     assert_eq!(browser.run("return document.querySelectorAll('.node').length"), 3);
 }
 
-/// Each request goes to the next of these ports, as with a balancer without sticky sessions. Returns its own port.
+/// Starts a round-robin load balancer for `ports`, without sticky sessions, and returns its port.
 fn balance(ports: [u16; 2]) -> u16 {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
     let port = listener.local_addr().unwrap().port();
-    let pass = |near: TcpStream, port: u16| {
-        let (mut near, mut far) = (BufReader::new(near), TcpStream::connect((Ipv4Addr::LOCALHOST, port))?);
+    let pass = |client: TcpStream, port: u16| {
+        let mut client = BufReader::new(client);
+        let mut backend = TcpStream::connect((Ipv4Addr::LOCALHOST, port))?;
         let mut line = String::new();
-        while near.read_line(&mut line)? > 2 {
+        while client.read_line(&mut line)? > 2 {
             if !line.to_lowercase().starts_with("connection:") {
-                far.write_all(line.as_bytes())?;
+                backend.write_all(line.as_bytes())?;
             }
             line.clear();
         }
-        far.write_all(b"connection: close\r\n\r\n")?;
-        std::io::copy(&mut far, near.get_mut())
+        backend.write_all(b"connection: close\r\n\r\n")?;
+        std::io::copy(&mut backend, client.get_mut())
     };
     std::thread::spawn(move || {
-        for (near, port) in listener.incoming().zip(ports.into_iter().cycle()) {
-            std::thread::spawn(move || pass(near.unwrap(), port));
+        for (client, port) in listener.incoming().zip(ports.into_iter().cycle()) {
+            std::thread::spawn(move || pass(client.unwrap(), port));
         }
     });
     port
@@ -201,16 +203,16 @@ fn the_live_page_behind_a_balancer_reports_no_restarts() {
     let two = Site::start(Runtime::Smol, &one.process.port(), &directory);
     let Some(browser) = Browser::start() else { return };
     browser.open(&format!("http://127.0.0.1:{}/", balance([one.port, two.port])));
-    browser.wait(PATIENCE, "members.size === 2");
+    browser.wait(TIMEOUT, "members.size === 2");
     browser.run("window.seen = new Set()");
-    browser.wait(PATIENCE, "seen.add(me).size === 2");
+    browser.wait(TIMEOUT, "seen.add(me).size === 2");
     let changes = "return document.querySelector('#changes ol').textContent";
     assert_eq!(browser.run(changes), "None since this page was opened.");
     assert_eq!(browser.console(), json!([]));
 }
 
 #[test]
-fn a_field_of_the_live_page_holds_the_exact_value() {
+fn live_page_only_edits_values_that_a_text_field_can_represent() {
     let directory = Directory::new("page-values");
     let site = Site::start(Runtime::Tokio, "1", &directory);
     let Some(browser) = Browser::start() else { return };
@@ -227,11 +229,11 @@ fn a_field_of_the_live_page_holds_the_exact_value() {
     for _ in 0..2 {
         for (key, value, is_editable) in values {
             site.put(key, value);
-            browser.wait(PATIENCE, &format!("document.querySelector('tr[data-key={key}]')"));
-            browser.wait(PATIENCE, &format!("!!{} === {is_editable}", field(key)));
+            browser.wait(TIMEOUT, &format!("document.querySelector('tr[data-key={key}]')"));
+            browser.wait(TIMEOUT, &format!("!!{} === {is_editable}", field(key)));
         }
         values.iter().for_each(|(key, ..)| site.put(key, b"now a line"));
-        browser.wait(PATIENCE, &format!("{}?.value === 'now a line'", field("long")));
+        browser.wait(TIMEOUT, &format!("{}?.value === 'now a line'", field("long")));
     }
 
     assert_eq!(browser.console(), json!([]));
@@ -245,7 +247,7 @@ fn press(browser: &Browser, key: &str) {
 }
 
 #[test]
-fn an_edit_on_the_live_page_shows_changes_from_elsewhere() {
+fn live_page_shows_concurrent_changes_during_an_edit() {
     let directory = Directory::new("page-edits");
     let site = Site::start(Runtime::Tokio, "1", &directory);
     let Some(browser) = Browser::start() else { return };
@@ -253,35 +255,36 @@ fn an_edit_on_the_live_page_shows_changes_from_elsewhere() {
     site.put("drink", b"tea");
     let field = "document.querySelector('tr[data-key=drink] input')";
     let note = "document.querySelector('tr[data-key=drink] .stale')?.textContent";
-    browser.wait(PATIENCE, field);
+    browser.wait(TIMEOUT, field);
     browser.run(&format!("{field}.focus()"));
     site.put("drink", b"milk");
-    browser.wait(PATIENCE, &format!("{field}.value === 'milk' && document.activeElement === {field}"));
+    browser.wait(TIMEOUT, &format!("{field}.value === 'milk' && document.activeElement === {field}"));
 
     let edit = format!("{field}.focus(); {field}.value = 'juice'");
     browser.run(&edit);
     site.put("drink", b"water");
-    browser.wait(PATIENCE, &format!("{note}?.includes('water') && {field}.value === 'juice'"));
-    browser.run("document.activeElement.blur()"); // does not overwrite it
+    browser.wait(TIMEOUT, &format!("{note}?.includes('water') && {field}.value === 'juice'"));
+    browser.run("document.activeElement.blur()"); // must not overwrite the concurrent write
     browser.run(&format!("{field}.focus()"));
     press(&browser, "Escape");
-    browser.wait(PATIENCE, &format!("{field}.value === 'water' && !{note}"));
+    browser.wait(TIMEOUT, &format!("{field}.value === 'water' && !{note}"));
     site.wait_store(r#"{"drink":"water"}"#);
 
     browser.run(&edit);
     site.put("drink", b"wine");
-    browser.wait(PATIENCE, &format!("{note}?.includes('wine')"));
+    browser.wait(TIMEOUT, &format!("{note}?.includes('wine')"));
     press(&browser, "Enter");
     site.wait_store(r#"{"drink":"juice"}"#);
-    browser.wait(PATIENCE, &format!("{field}.value === 'juice' && !{note}"));
+    browser.wait(TIMEOUT, &format!("{field}.value === 'juice' && !{note}"));
     let is_saved = "document.querySelector('tr[data-key=drink] .saved')";
-    browser.wait(PATIENCE, is_saved);
+    browser.wait(TIMEOUT, is_saved);
     browser.run(&format!("{field}.dispatchEvent(new Event('input', {{ bubbles: true }}))"));
     assert_eq!(browser.run(&format!("return {is_saved}")), json!(null));
     assert_eq!(browser.console(), json!([]));
 }
 
-/// Leaving the field saves the edit, and the question about the deletion comes before the answer to that.
+/// Leaving the field saves the edit, and the confirmation dialog for the delete opens before that save
+/// completes.
 #[test]
 fn a_row_of_the_live_page_can_be_deleted_during_an_edit() {
     let directory = Directory::new("page-deletes");
@@ -289,13 +292,13 @@ fn a_row_of_the_live_page_can_be_deleted_during_an_edit() {
     let Some(browser) = Browser::start() else { return };
     browser.open(&format!("http://127.0.0.1:{}/", site.port));
     site.put("drink", b"tea");
-    browser.wait(PATIENCE, "document.querySelector('tr[data-key=drink] input')");
+    browser.wait(TIMEOUT, "document.querySelector('tr[data-key=drink] input')");
     browser.run(
         "const row = document.querySelector('tr[data-key=drink]'), [field, button] = row.querySelectorAll('input, button');
          field.focus(); field.value = 'juice'; button.focus(); button.click()",
     );
-    browser.answer(true);
-    browser.wait(PATIENCE, "!document.querySelector('tr[data-key=drink]')");
+    browser.answer_dialog(true);
+    browser.wait(TIMEOUT, "!document.querySelector('tr[data-key=drink]')");
     site.wait_store("{}");
     assert_eq!(browser.console(), json!([]));
 }
@@ -306,18 +309,18 @@ fn a_failed_write_on_the_live_page_shows_the_error() {
     let mut site = Site::start(Runtime::Tokio, "1", &directory);
     let Some(browser) = Browser::start() else { return };
     browser.open(&format!("http://127.0.0.1:{}/", site.port));
-    browser.wait(PATIENCE, "!document.forms[0].hidden");
+    browser.wait(TIMEOUT, "!document.forms[0].hidden");
     let set = |key: &str| {
         browser.run(&format!(
             "const form = document.forms[0]; form.key.value = {key}; form.value.value = 'a'; form.requestSubmit()"
         ))
     };
     let refused = |text: &str| {
-        browser.wait(PATIENCE, &format!("document.querySelector('#refused').textContent.includes('{text}')"));
+        browser.wait(TIMEOUT, &format!("document.querySelector('#refused').textContent.includes('{text}')"));
     };
     set("'n'.repeat(1025)");
     refused("1024");
-    // Browsers resolve these two in paths.
+    // Browsers would normalise the keys `.` and `..` away if they were sent in the path.
     set("'.'");
     site.wait_store(r#"{".":"a"}"#);
     set("'..'");
@@ -326,26 +329,26 @@ fn a_failed_write_on_the_live_page_shows_the_error() {
 
     let field = "document.querySelector('tr[data-key=\"..\"] input')";
     let edit = |value: &str| {
-        browser.wait(PATIENCE, field);
+        browser.wait(TIMEOUT, field);
         browser.run(&format!("{field}.focus(); {field}.value = {value}"));
         press(&browser, "Enter");
     };
     edit("'x'.repeat(3 << 20)");
     refused("1048576");
-    browser.wait(PATIENCE, &format!("{field}.value === 'a'"));
+    browser.wait(TIMEOUT, &format!("{field}.value === 'a'"));
     edit("'b'");
     site.wait_store(r#"{".":"a","..":"b"}"#);
 
     // After a deletion the next row has the focus.
     browser
         .run("const button = document.querySelector('tr[data-key] button'); button.focus(); button.click()");
-    browser.answer(true);
+    browser.answer_dialog(true);
     site.wait_store(r#"{"..":"b"}"#);
-    browser.wait(PATIENCE, "document.activeElement.ariaLabel === 'delete ..'");
+    browser.wait(TIMEOUT, "document.activeElement.ariaLabel === 'delete ..'");
     site.process.kill();
     edit("'c'");
     refused("does not answer");
-    browser.wait(PATIENCE, &format!("{field}.value === 'b'"));
+    browser.wait(TIMEOUT, &format!("{field}.value === 'b'"));
 }
 
 #[test]
@@ -355,32 +358,33 @@ fn the_live_page_shows_the_first_500_keys() {
     let Some(browser) = Browser::start() else { return };
     browser.open(&format!("http://127.0.0.1:{}/", site.port));
     site.put("z", b"");
-    browser.wait(PATIENCE, "document.querySelector('tr[data-key=z]')");
+    browser.wait(TIMEOUT, "document.querySelector('tr[data-key=z]')");
     let note = "document.querySelector('#store .key').checkVisibility()";
     assert_eq!(browser.run(&format!("return {note}")), false);
     (0..500).for_each(|key| site.put(&format!("{key:03}"), b""));
     let rows = "document.querySelectorAll('tr[data-key]')";
     let is_full = format!("{rows}.length === 500 && {rows}[499].dataset.key === '499' && {note}");
-    browser.wait(PATIENCE, &is_full);
+    browser.wait(TIMEOUT, &is_full);
     browser.open(&format!("http://127.0.0.1:{}/", site.port));
-    browser.wait(PATIENCE, &is_full);
+    browser.wait(TIMEOUT, &is_full);
 }
 
-/// A proxy answers with 502 while its server restarts. Browsers do not repeat a request for events after that.
+/// A proxy responds with 502 while its backend restarts. Browsers do not reconnect an `EventSource` after
+/// that on their own.
 #[test]
-fn the_live_page_returns_after_an_error_of_a_proxy() {
+fn live_page_reconnects_after_a_proxy_error() {
     let directory = Directory::new("page-returns");
     let mut site = Site::start(Runtime::Tokio, "1", &directory);
     let Some(browser) = Browser::start() else { return };
     browser.open(&format!("http://127.0.0.1:{}/", site.port));
-    browser.wait(PATIENCE, "document.querySelector('.node')");
+    browser.wait(TIMEOUT, "document.querySelector('.node')");
     site.process.kill();
     let proxy = TcpListener::bind((Ipv4Addr::LOCALHOST, site.port)).unwrap();
     let (mut stream, _) = proxy.accept().unwrap();
     let _ = stream.read(&mut [0; 4096]).unwrap();
     stream.write_all(b"HTTP/1.1 502 Bad Gateway\r\nconnection: close\r\ncontent-length: 0\r\n\r\n").unwrap();
     drop((stream, proxy));
-    browser.wait(PATIENCE, "document.querySelector('#status.bad')");
+    browser.wait(TIMEOUT, "document.querySelector('#status.bad')");
     let _again = Site::start_at(site.port, Runtime::Tokio, "1", &directory);
-    browser.wait(PATIENCE, "!document.querySelector('#status.bad')");
+    browser.wait(TIMEOUT, "!document.querySelector('#status.bad')");
 }

@@ -1,5 +1,5 @@
-//! Processes on both runtimes in two network namespaces with a cable between them, which is cut for ten seconds or has little
-//! bandwidth. The tests need root; without it they print that they were skipped.
+//! Runs processes on both runtimes in two network namespaces. The link between the namespaces is either cut
+//! for ten seconds or throttled. The tests need root and are skipped without it.
 
 use crate::member::{Member, form, wait_nothing_lost};
 use crate::membership::timed;
@@ -7,11 +7,11 @@ use std::io::Write;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-/// Runs `ip`. Its error output is the error.
+/// Runs the `ip` command, and returns its stderr on failure.
 pub(crate) fn ip(arguments: &str) -> Result<(), String> {
     let output = Command::new("ip").args(arguments.split(' ')).output().map_err(|error| error.to_string())?;
-    let said = String::from_utf8_lossy(&output.stderr).trim().to_owned();
-    if output.status.success() { Ok(()) } else { Err(format!("ip {arguments}: {said}")) }
+    let stderr = String::from_utf8_lossy(&output.stderr).trim().to_owned();
+    if output.status.success() { Ok(()) } else { Err(format!("ip {arguments}: {stderr}")) }
 }
 
 pub(crate) fn skipped(what: &str, error: &str) {
@@ -22,7 +22,7 @@ pub(crate) fn skipped(what: &str, error: &str) {
 struct Namespaces([String; 2]);
 
 impl Namespaces {
-    /// Makes the two. `test` is part of their names, for tests run at the same time.
+    /// Creates the namespaces. Their names include `test`, so that tests can run in parallel.
     fn new(test: &str) -> Result<Namespaces, String> {
         let process = std::process::id();
         let namespaces = Namespaces(["a", "b"].map(|side| format!("devts-{test}-{side}-{process}")));
@@ -42,19 +42,19 @@ impl Namespaces {
         ip(&format!("-n {} link set cable {state}", self.0[0])).unwrap();
     }
 
-    /// Limits the cable to 1 Mbit/s, with a queue of at most 50 ms.
-    fn narrow(&self) -> Result<(), String> {
+    /// Throttles the link to 1 Mbit/s, with at most 50 ms of queueing.
+    fn throttle(&self) -> Result<(), String> {
         let shape = "tc qdisc add dev cable root tbf rate 1mbit burst 5kb latency 50ms";
         self.0.iter().try_for_each(|name| ip(&format!("netns exec {name} {shape}")))
     }
 
-    /// Starts members: the first two on one side, all others on the other.
+    /// Starts `count` members: two in the first namespace, and the rest in the second.
     fn members(&self, count: u64) -> Vec<Member> {
         let member = |id: u64| {
             let side = usize::from(id > 2);
-            let by = ["ip", "netns", "exec", &self.0[side]];
+            let wrapper = ["ip", "netns", "exec", &self.0[side]];
             let address = format!("10.77.0.{}:700{id}", side + 1);
-            Member::start(id, &by, &address, "10.77.0.1:7001")
+            Member::start(id, &wrapper, &address, "10.77.0.1:7001")
         };
         let mut members: Vec<Member> = (1..=count).map(member).collect();
         form(&mut members);
@@ -90,7 +90,7 @@ fn a_partition_of_ten_seconds_loses_no_event() {
     };
     let members = namespaces.members(4);
     let start = Instant::now();
-    timed("cut in two, known on both sides", "no limit", || {
+    timed("partition detected on both sides", "no limit", || {
         namespaces.cable("down");
         across(&members, |one, other| one.wait_failed(other));
     });
@@ -112,12 +112,12 @@ fn a_partition_of_ten_seconds_loses_no_event() {
 }
 
 #[test]
-fn requests_overtake_bulk_data_on_a_narrow_link() {
+fn requests_overtake_bulk_data_on_a_slow_link() {
     let namespaces =
-        Namespaces::new("narrow").and_then(|namespaces| namespaces.narrow().map(|()| namespaces));
+        Namespaces::new("narrow").and_then(|namespaces| namespaces.throttle().map(|()| namespaces));
     let namespaces = match namespaces {
         Ok(namespaces) => namespaces,
-        Err(error) => return skipped("a narrow cable", &error),
+        Err(error) => return skipped("a throttled link", &error),
     };
     let mut members = namespaces.members(3);
     let (here, there) = members.split_at_mut(2);
@@ -130,8 +130,8 @@ fn requests_overtake_bulk_data_on_a_narrow_link() {
         })
         .collect();
     took.sort_unstable();
-    let _ = writeln!(std::io::stderr(), "narrow cable: requests took {took:?} (promised: half a second)");
-    // With the default socket buffers it takes two seconds.
+    let _ = writeln!(std::io::stderr(), "throttled link: requests took {took:?} (promised: half a second)");
+    // With the default socket buffer sizes, a request would take two seconds.
     assert!(took[took.len() / 2] < Duration::from_millis(1200), "{took:?}");
     assert!(members.iter().all(|member| member.failures().is_empty()));
 }

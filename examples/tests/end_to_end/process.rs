@@ -1,4 +1,5 @@
-//! Runs an example as a real process: reads its lines, sends signals, and kills it at the end of the test.
+//! Runs an example as a child process, captures its output, sends it signals, and kills it when the test
+//! ends.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{Ipv4Addr, TcpListener};
@@ -9,8 +10,9 @@ use std::sync::{Arc, Condvar, Mutex};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// How long a test waits for anything. Only a test that hangs reaches it, however busy the machine is.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(180);
+/// The timeout for every wait. It is generous enough that only a hanging test reaches it, even on a busy
+/// machine.
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(180);
 
 /// The runtime of a process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,18 +39,18 @@ pub(crate) struct Process {
 }
 
 impl Process {
-    /// Starts `example` on this runtime with these arguments, in this directory.
+    /// Starts `example` with `directory` as its working directory.
     pub(crate) fn start(runtime: Runtime, example: &str, arguments: &[&str], directory: &Path) -> Process {
         let mut command = Command::new(program(example));
         command.args(arguments).current_dir(directory);
         Process::run(runtime, command, &format!("{example} {arguments:?}"))
     }
 
-    /// Starts this command, which runs a node on this runtime.
+    /// Spawns `command`, selecting the runtime through `DEVTS_RUNTIME`.
     pub(crate) fn run(runtime: Runtime, mut command: Command, what: &str) -> Process {
         let mut child = command
             .env("DEVTS_RUNTIME", runtime.name())
-            .env("RUST_LOG", "info,devts::membership=debug") // with the members that were there first
+            .env("RUST_LOG", "info,devts::membership=debug") // also logs the members found at join
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
@@ -68,12 +70,12 @@ impl Process {
         port.to_owned()
     }
 
-    /// Waits for a line in the log that contains this.
+    /// Waits for a log line that contains `text`, and returns it.
     pub(crate) fn wait_log(&self, text: &str) -> String {
         self.log.wait(&self.what, &format!("{text:?} in the log"), |lines| find(lines, text))
     }
 
-    /// Waits until this many lines of the log contain a text.
+    /// Waits until `count` log lines contain `text`.
     pub(crate) fn wait_logs(&self, text: &str, count: usize) {
         let enough = |lines: &[String]| lines.iter().filter(|line| line.contains(text)).count() >= count;
         self.log.wait(&self.what, &format!("{count} times {text:?} in the log"), |lines| {
@@ -81,45 +83,44 @@ impl Process {
         });
     }
 
-    /// Waits for a line on stdout that contains this.
+    /// Waits for a line on stdout that contains `text`, and returns it.
     pub(crate) fn wait_out(&self, text: &str) -> String {
         self.out.wait(&self.what, &format!("{text:?} on stdout"), |lines| find(lines, text))
     }
 
-    /// Waits until the last number on stdout is at least this, and returns it.
+    /// Waits until the last number on stdout is at least `least`, and returns it.
     pub(crate) fn wait_value(&self, least: i64) -> i64 {
         self.out.wait(&self.what, &format!("{least} or more"), |lines| {
             lines.last().map(|line| number(line)).filter(|value| *value >= least)
         })
     }
 
-    /// The numbers on stdout so far.
+    /// Returns the numbers printed so far.
     pub(crate) fn values(&self) -> Vec<i64> {
         self.out.lines().iter().map(|line| number(line)).collect()
     }
 
-    /// The lines on stdout so far.
+    /// Returns the lines printed to stdout so far.
     pub(crate) fn printed(&self) -> Vec<String> {
         self.out.lines()
     }
 
-    /// The log so far.
+    /// Returns the lines logged so far.
     pub(crate) fn logged(&self) -> Vec<String> {
         self.log.lines()
     }
 
-    /// Types a line.
+    /// Writes a line to the process's stdin.
     pub(crate) fn type_line(&mut self, line: &str) {
         let stdin = self.child.stdin.as_mut().unwrap();
         stdin.write_all(format!("{line}\n").as_bytes()).unwrap();
     }
 
-    /// Closes its stdin.
     pub(crate) fn close_stdin(&mut self) {
         drop(self.child.stdin.take());
     }
 
-    /// Whether a line on stdout so far contains this.
+    /// Returns whether any line on stdout so far contains `text`.
     pub(crate) fn has_out(&self, text: &str) -> bool {
         find(&self.out.lines(), text).is_some()
     }
@@ -130,7 +131,7 @@ impl Process {
         self.child.wait().unwrap();
     }
 
-    /// How much memory it holds.
+    /// Returns the resident set size.
     #[cfg(target_os = "linux")]
     pub(crate) fn resident_bytes(&self) -> u64 {
         let status = std::fs::read_to_string(format!("/proc/{}/status", self.child.id())).unwrap();
@@ -138,57 +139,58 @@ impl Process {
         line.split_whitespace().nth(1).unwrap().parse::<u64>().unwrap() * 1024
     }
 
-    /// How many descriptors it holds.
+    /// Returns the number of open file descriptors.
     #[cfg(target_os = "linux")]
     pub(crate) fn descriptors(&self) -> usize {
         std::fs::read_dir(format!("/proc/{}/fd", self.child.id())).unwrap().count()
     }
 
-    /// Ends the process with SIGTERM, and returns its exit status.
+    /// Sends SIGTERM and waits for the exit status.
     pub(crate) fn terminate(&mut self) -> ExitStatus {
         self.signal("TERM");
-        self.wait_end()
+        self.wait_exit()
     }
 
-    /// Sends it this signal.
+    /// Sends the named signal, such as `STOP`.
     pub(crate) fn signal(&self, name: &str) {
         send_signal(name, &self.child.id().to_string());
     }
 
-    /// Interrupts it until it ends, since signals within 100 ms count as one. Returns its exit code.
-    pub(crate) fn insist(&mut self) -> Option<i32> {
-        self.wait_end_while(|process| process.signal("INT")).code()
+    /// Sends SIGINT repeatedly until the process exits, and returns its exit code. Two signals may not be
+    /// enough, because signals within 100 ms count as one.
+    pub(crate) fn interrupt_until_exit(&mut self) -> Option<i32> {
+        self.wait_exit_while(|process| process.signal("INT")).code()
     }
 
-    /// Sends this signal to its only child process.
+    /// Sends the named signal to the process's only child.
     #[cfg(target_os = "linux")]
     pub(crate) fn signal_child(&self, name: &str) {
         send_signal(name, &self.children().concat());
     }
 
-    /// The ids of its child processes.
+    /// Returns the PIDs of the process's children.
     #[cfg(target_os = "linux")]
     pub(crate) fn children(&self) -> Vec<String> {
         let tasks = std::fs::read_dir(format!("/proc/{}/task", self.child.id())).unwrap();
-        // A thread may end meanwhile.
+        // Ignore errors: a thread may exit while we iterate.
         let read = |task: std::fs::DirEntry| std::fs::read_to_string(task.path().join("children"));
         let children: String = tasks.filter_map(|task| Some(read(task.ok()?).ok()? + " ")).collect();
         children.split_whitespace().map(str::to_owned).collect()
     }
 
-    /// Waits until it ends by itself.
-    pub(crate) fn wait_end(&mut self) -> ExitStatus {
-        self.wait_end_while(|_| {})
+    /// Waits for the process to exit.
+    pub(crate) fn wait_exit(&mut self) -> ExitStatus {
+        self.wait_exit_while(|_| {})
     }
 
-    fn wait_end_while(&mut self, act: impl Fn(&Process)) -> ExitStatus {
+    fn wait_exit_while(&mut self, act: impl Fn(&Process)) -> ExitStatus {
         let start = Instant::now();
         loop {
             act(self);
             if let Some(status) = self.child.try_wait().unwrap() {
                 return status;
             }
-            assert!(start.elapsed() < PATIENCE, "{} does not end; its log:\n{}", self.what, self.log.text());
+            assert!(start.elapsed() < TIMEOUT, "{} did not exit; its log:\n{}", self.what, self.log.text());
             thread::sleep(Duration::from_millis(20));
         }
     }
@@ -208,7 +210,7 @@ fn send_signal(name: &str, process: &str) {
     assert!(Command::new("kill").args([&format!("-{name}"), process]).status().unwrap().success());
 }
 
-/// What a process wrote so far.
+/// The lines captured so far from one output stream of a process.
 #[derive(Default)]
 struct Lines {
     lines: Mutex<Vec<String>>,
@@ -237,7 +239,7 @@ impl Lines {
     }
 
     fn wait<T>(&self, who: &str, what: &str, look: impl Fn(&[String]) -> Option<T>) -> T {
-        let end = Instant::now() + PATIENCE;
+        let end = Instant::now() + TIMEOUT;
         let mut lines = self.lines.lock().unwrap();
         loop {
             if let Some(found) = look(&lines) {
@@ -246,7 +248,7 @@ impl Lines {
             let left = end.saturating_duration_since(Instant::now());
             if left.is_zero() {
                 drop(lines);
-                panic!("{who}: no {what} within {PATIENCE:?}; there is:\n{}", self.text());
+                panic!("{who}: no {what} within {TIMEOUT:?}; output so far:\n{}", self.text());
             }
             lines = self.more.wait_timeout(lines, left).unwrap().0;
         }
@@ -258,10 +260,10 @@ fn find(lines: &[String], text: &str) -> Option<String> {
 }
 
 fn number(line: &str) -> i64 {
-    line.parse().unwrap_or_else(|_| panic!("{line:?} is no whole number"))
+    line.parse().unwrap_or_else(|_| panic!("{line:?} is not an integer"))
 }
 
-/// Where cargo puts the examples of the package that this test belongs to.
+/// Returns the path of an example's binary in the target directory.
 pub(crate) fn program(example: &str) -> PathBuf {
     let test = std::env::current_exe().unwrap();
     let program = test.parent().and_then(Path::parent).unwrap().join("examples").join(example);
@@ -273,7 +275,8 @@ pub(crate) fn program(example: &str) -> PathBuf {
     program
 }
 
-/// A port on which nothing listens. The system gives no such port to outgoing connections, so it stays free until a process listens there.
+/// Returns an unused port below the ephemeral range, so that no outgoing connection can take it before the
+/// test binds it.
 pub(crate) fn free_port() -> u16 {
     static NEXT: AtomicU32 = AtomicU32::new(0);
     let ports = || 20_000 + ((std::process::id() + NEXT.fetch_add(1, Relaxed)) % 10_000) as u16;
@@ -281,7 +284,7 @@ pub(crate) fn free_port() -> u16 {
     std::iter::repeat_with(ports).find(is_free).unwrap()
 }
 
-/// An empty directory that goes with the test.
+/// An empty temporary directory, removed on drop.
 pub(crate) struct Directory(PathBuf);
 
 impl Directory {

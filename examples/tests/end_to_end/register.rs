@@ -1,12 +1,12 @@
-//! The `register` example: writer, reader, file writer, a late joiner, a killed writer and its successor. Also that all
-//! report a killed process, and that a leave is no failure.
+//! Tests the `register` example with a writer, readers, a file writer and a late joiner, including the
+//! replacement of a killed writer. Also checks that crashes and graceful leaves are reported correctly.
 
-use crate::process::{Directory, PATIENCE, Process, Runtime, free_port};
+use crate::process::{Directory, Process, Runtime, TIMEOUT, free_port};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-/// A port on which nothing listens: a process that gets it starts a cluster on a free port.
-const NOBODY: &str = "1";
+/// A port on which nothing listens. A process with this seed founds a new cluster on an ephemeral port.
+const CLOSED_PORT: &str = "1";
 
 fn register(runtime: Runtime, port: &str, directory: &Directory) -> Process {
     Process::start(runtime, "register", &[port], directory.path())
@@ -16,7 +16,7 @@ fn writer(runtime: Runtime, port: &str, directory: &Directory) -> Process {
     Process::start(runtime, "register", &[port, "w"], directory.path())
 }
 
-/// The same command in each terminal: one process listens on the port, the others join through it.
+/// All processes run the same command: one binds the port, and the others join through it.
 #[test]
 fn processes_with_one_port_form_one_cluster() {
     let directory = Directory::new("one-port");
@@ -24,9 +24,9 @@ fn processes_with_one_port_form_one_cluster() {
     let nodes =
         [Runtime::Tokio, Runtime::Smol, Runtime::Tokio].map(|runtime| register(runtime, &port, &directory));
     let ports: Vec<String> = nodes.iter().map(Process::port).collect();
-    assert_eq!(ports.iter().filter(|own| **own == port).count(), 1, "{ports:?}");
-    for (at, node) in nodes.iter().enumerate() {
-        for (_, port) in ports.iter().enumerate().filter(|(other, _)| *other != at) {
+    assert_eq!(ports.iter().filter(|bound| **bound == port).count(), 1, "{ports:?}");
+    for (index, node) in nodes.iter().enumerate() {
+        for (_, port) in ports.iter().enumerate().filter(|(other, _)| *other != index) {
             joined(node, port);
         }
     }
@@ -39,7 +39,7 @@ fn joined(process: &Process, port: &str) {
 #[test]
 fn a_new_writer_continues_from_the_value_of_a_killed_one() {
     let directory = Directory::new("scenario");
-    let mut first = writer(Runtime::Tokio, NOBODY, &directory);
+    let mut first = writer(Runtime::Tokio, CLOSED_PORT, &directory);
     let first_port = first.port();
     let mut reader = register(Runtime::Smol, &first_port, &directory);
     let reader_port = reader.port();
@@ -66,8 +66,8 @@ fn a_new_writer_continues_from_the_value_of_a_killed_one() {
     joined(&reader, &second.port());
     let last = reader.wait_value(last_value + 3);
     assert!(second.values()[0] >= last_value, "{:?} continues from {last_value}", second.values());
-    assert_only_grows(&reader.values());
-    assert_only_grows(&late.values());
+    assert_monotonic(&reader.values());
+    assert_monotonic(&late.values());
     assert_file_follows(&directory.path().join("register.txt"), last);
 
     for process in [&mut second, &mut reader, &mut late, &mut file] {
@@ -75,9 +75,10 @@ fn a_new_writer_continues_from_the_value_of_a_killed_one() {
     }
 }
 
-/// As the README says: the writer is stopped, and started again on its port, where it first is alone.
+/// The scenario from the README: the writer is stopped and restarted on its port, where it is initially
+/// alone.
 #[test]
-fn a_writer_that_starts_again_continues_from_the_value_of_a_reader() {
+fn restarted_writer_continues_from_the_readers_value() {
     let directory = Directory::new("register-again");
     let port = free_port().to_string();
     let mut first = writer(Runtime::Tokio, &port, &directory);
@@ -88,15 +89,16 @@ fn a_writer_that_starts_again_continues_from_the_value_of_a_reader() {
     let second = writer(Runtime::Tokio, &port, &directory);
     second.wait_value(last + 1);
     reader.wait_value(last + 1);
-    assert_only_grows(&reader.values());
+    assert_monotonic(&reader.values());
 }
 
 #[test]
-fn with_a_directory_the_value_survives_the_end_of_all() {
+fn value_with_data_directory_survives_killing_all_processes() {
     let directory = Directory::new("register-data");
-    let start = || Process::start(Runtime::Tokio, "register", &[NOBODY, "w", "data"], directory.path());
+    let start = || Process::start(Runtime::Tokio, "register", &[CLOSED_PORT, "w", "data"], directory.path());
     let mut first = start();
-    // What another node has heard is on the disk; what a node prints itself may not be there yet.
+    // Take the value from the reader. An event is persisted before it is sent, whereas the writer may print a
+    // value that is not on disk yet.
     let mut reader = register(Runtime::Smol, &first.port(), &directory);
     let last = reader.wait_value(3);
     reader.kill();
@@ -106,22 +108,22 @@ fn with_a_directory_the_value_survives_the_end_of_all() {
     assert!(second.values()[0] >= last, "{:?} does not continue from {last}", second.values());
 }
 
-/// The end of the log line of a failure. The observers that lost the node stand before it.
+/// Returns the end of the log line that reports a failed node, which follows the list of observers.
 fn failed(port: &str) -> String {
     format!("heard by nobody; 127.0.0.1:{port}")
 }
 
-fn assert_only_grows(values: &[i64]) {
-    assert!(values.is_sorted(), "{values:?} goes back");
+fn assert_monotonic(values: &[i64]) {
+    assert!(values.is_sorted(), "{values:?} is not monotonic");
 }
 
-/// Checks that the file has each value once and in order, at least up to the last one.
+/// Asserts that the file contains consecutive values, and waits until it reaches `last`.
 fn assert_file_follows(path: &Path, last: i64) {
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + TIMEOUT;
     loop {
         let text = std::fs::read_to_string(path).unwrap_or_default();
         let lines: Vec<i64> = text.lines().map(|line| line.parse().unwrap()).collect();
-        assert!(lines.windows(2).all(|pair| pair[1] == pair[0] + 1), "{lines:?} repeats or leaves out");
+        assert!(lines.windows(2).all(|pair| pair[1] == pair[0] + 1), "{lines:?} has duplicates or gaps");
         if lines.last().is_some_and(|value| *value >= last) {
             return;
         }
@@ -130,17 +132,17 @@ fn assert_file_follows(path: &Path, last: i64) {
     }
 }
 
-/// Kills one process of nine. Its kernel refuses connections at once.
+/// Kills one of nine processes. Its port refuses connections immediately, which speeds up detection.
 #[test]
 fn all_members_report_a_killed_process() {
     let directory = Directory::new("kill");
     let runtime = |number: usize| if number.is_multiple_of(2) { Runtime::Tokio } else { Runtime::Smol };
-    let mut nodes = vec![register(runtime(0), NOBODY, &directory)];
+    let mut nodes = vec![register(runtime(0), CLOSED_PORT, &directory)];
     let seed = nodes[0].port();
     nodes.extend((1..9).map(|number| register(runtime(number), &seed, &directory)));
     let ports: Vec<String> = nodes.iter().map(Process::port).collect();
-    for (at, node) in nodes.iter().enumerate() {
-        for (_, port) in ports.iter().enumerate().filter(|(other, _)| *other != at) {
+    for (index, node) in nodes.iter().enumerate() {
+        for (_, port) in ports.iter().enumerate().filter(|(other, _)| *other != index) {
             joined(node, port);
         }
     }
@@ -159,7 +161,7 @@ fn all_members_report_a_killed_process() {
 #[test]
 fn a_terminated_process_leaves_and_does_not_fail() {
     let directory = Directory::new("leave");
-    let one = register(Runtime::Tokio, NOBODY, &directory);
+    let one = register(Runtime::Tokio, CLOSED_PORT, &directory);
     let mut two = register(Runtime::Smol, &one.port(), &directory);
     let mut three = register(Runtime::Tokio, &two.port(), &directory);
     for other in [&two, &three] {

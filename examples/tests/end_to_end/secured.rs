@@ -1,5 +1,6 @@
-//! Three machines that join by name with a common key. Nodes with another key, or none, are refused; packets show nothing of the
-//! cluster; keys change under load; and a closed port is explained. The tests need root; without it they print that they were skipped.
+//! Tests a cluster of three hosts that join by name with a shared key: rejection of wrong or missing keys,
+//! encryption on the wire, key rotation under load, and the diagnosis of a blocked port. The tests need root
+//! and are skipped without it.
 
 use crate::machines::Machines;
 use crate::member::{Member, form, wait_counted, wait_nothing_lost};
@@ -13,10 +14,10 @@ use std::io::{Read, Write};
 use std::process::Command;
 
 const SEEDS: &str = "a:2233,b:2233,c:2233";
-/// The environment variable that makes this program write all packets to a file.
+/// The environment variable that makes this binary capture packets to the named file.
 const CAPTURE: &str = "DEVTS_TEST_CAPTURE";
 
-/// The machines `a` to `d`. `None` without root.
+/// Creates the hosts `a` to `d`. Returns `None` without root.
 fn machines(test: &str) -> Option<Machines> {
     match Machines::new(test, &["a", "b", "c", "d"]) {
         Ok(machines) => Some(machines),
@@ -27,13 +28,13 @@ fn machines(test: &str) -> Option<Machines> {
     }
 }
 
-/// Starts the member with this number on its machine, so that others reach it by the machine's name.
+/// Starts member `id` on its host, listening on the host's name.
 fn start(machines: &Machines, id: usize, seeds: &str, environment: &[(&str, &str)]) -> Member {
     let name = ["a", "b", "c", "d"][id - 1];
     Member::start_with(id as u64, &machines.on(id - 1), &format!("{name}:2233"), seeds, environment)
 }
 
-/// A cluster of the first three machines, under load.
+/// Starts a cluster on the first three hosts, with all members emitting.
 fn three(machines: &Machines, key: &str) -> Vec<Member> {
     let environment = [("DEVTS_KEYS", key), ("DEVTS_CLUSTER", "orders")];
     let mut members: Vec<Member> = (1..=3).map(|id| start(machines, id, SEEDS, &environment)).collect();
@@ -47,9 +48,9 @@ fn nodes_without_the_key_are_refused_and_packets_are_encrypted() {
     let directory = Directory::new("packets");
     let packets = directory.path().join("packets");
     let capture = {
-        let [ip, by @ ..] = machines.on_switch();
+        let [ip, prefix @ ..] = machines.on_switch();
         let mut command = Command::new(ip);
-        command.args(by).arg(std::env::current_exe().unwrap());
+        command.args(prefix).arg(std::env::current_exe().unwrap());
         command.args(["--exact", "secured::capture_packets", "--nocapture"]).env(CAPTURE, &packets);
         Process::run(Runtime::Smol, command, "capture")
     };
@@ -61,12 +62,12 @@ fn nodes_without_the_key_are_refused_and_packets_are_encrypted() {
     let mut other_key = start(&machines, 4, "a:2233", &[("DEVTS_KEYS", &key), ("DEVTS_CLUSTER", "orders")]);
     other_key.process.wait_log("does not belong to this node's cluster: it has another cluster key");
     members[0].process.wait_log("refused a connection from 10.78.0.4:");
-    assert!(!other_key.process.wait_end().success());
+    assert!(!other_key.process.wait_exit().success());
     members[0].process.wait_log("it refuses this node's cluster key");
 
     let mut without = start(&machines, 4, "b:2233", &[("DEVTS_CLUSTER", "orders")]);
     without.process.wait_log("a cluster that needs a key");
-    assert!(!without.process.wait_end().success());
+    assert!(!without.process.wait_exit().success());
     members[1].process.wait_log("it dialled without a cluster key, and this node has one");
 
     members.iter().for_each(|member| wait_counted(member, 3, 20));
@@ -83,7 +84,7 @@ fn nodes_without_the_key_are_refused_and_packets_are_encrypted() {
     }
 }
 
-/// Not a test, but a process that writes all packets which it sees to a file.
+/// The entry point of the packet capture process. Does nothing in a normal test run.
 #[test]
 fn capture_packets() {
     let Some(file) = std::env::var_os(CAPTURE) else { return };
@@ -99,7 +100,7 @@ fn capture_packets() {
 }
 
 #[test]
-fn keys_are_replaced_twice_under_load() {
+fn keys_are_rotated_twice_under_load() {
     let Some(machines) = machines("keys") else { return };
     let [first, second, third] = [(); 3].map(|()| Keyring::generate().unwrap());
     let mut members = three(&machines, &first);
@@ -125,10 +126,10 @@ fn keys_are_replaced_twice_under_load() {
     let environment = [("DEVTS_KEYS", first.as_str()), ("DEVTS_CLUSTER", "orders")];
     let mut late = start(&machines, 4, "a:2233", &environment);
     late.process.wait_log("it has another cluster key");
-    assert!(!late.process.wait_end().success(), "the first key is no longer accepted");
+    assert!(!late.process.wait_exit().success(), "the first key is no longer accepted");
 }
 
-/// The firewall of `c` lets connections out, but not in.
+/// The firewall of `c` allows outgoing connections and drops incoming ones.
 #[test]
 fn a_port_that_a_firewall_blocks_is_reported() {
     let Some(machines) = machines("firewall") else { return };

@@ -1,10 +1,11 @@
-//! Stop signals during a join: the first one stops the node, the second one ends the process.
+//! Tests stop signals: the first one stops the node gracefully, even during a join, and the second one exits
+//! the process immediately.
 
 use crate::member::Member;
 use crate::process::{Directory, Process, Runtime};
 use std::net::{Ipv4Addr, TcpListener};
 
-/// A process that joins through a port that never answers.
+/// Starts a process whose join hangs, because its seed never responds.
 fn joining(runtime: Runtime, mute: &TcpListener, directory: &Directory) -> Process {
     let port = mute.local_addr().unwrap().port().to_string();
     let process = Process::start(runtime, "register", &[&port], directory.path());
@@ -19,27 +20,27 @@ fn a_signal_during_a_join_stops_the_node() {
         let mute = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
         let mut process = joining(runtime, &mute, &directory);
         process.signal("TERM");
-        drop(mute); // now the join ends: nobody listens there
-        assert!(process.wait_end().success());
+        drop(mute); // the join completes once the seed's port is closed
+        assert!(process.wait_exit().success());
     }
 }
 
 #[test]
-fn a_second_signal_ends_the_process_at_once() {
+fn second_signal_exits_the_process_immediately() {
     let directory = Directory::new("second-signal");
     let mute = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
     for runtime in [Runtime::Tokio, Runtime::Smol] {
         let mut process = joining(runtime, &mute, &directory);
-        assert_eq!(process.insist(), Some(128 + 2));
+        assert_eq!(process.interrupt_until_exit(), Some(128 + 2));
     }
 }
 
 #[test]
-fn a_second_signal_ends_a_process_whose_node_is_frozen() {
+fn second_signal_exits_a_process_with_a_blocked_handler() {
     for id in [1, 2] {
         let mut member = Member::start(id, &[], "127.0.0.1:0", "1"); // no node listens there
         member.process.type_line("block");
         member.process.wait_out("blocked");
-        assert_eq!(member.process.insist(), Some(128 + 2));
+        assert_eq!(member.process.interrupt_until_exit(), Some(128 + 2));
     }
 }

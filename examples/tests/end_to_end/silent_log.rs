@@ -1,4 +1,4 @@
-//! A node whose log stands still, as in a terminal after ctrl-s.
+//! Tests a node whose log output blocks, as it does in a terminal after ctrl-s.
 
 use crate::deploy::alone;
 use crate::http::Site;
@@ -9,12 +9,12 @@ use std::process::Command;
 use std::thread;
 
 #[test]
-fn a_node_goes_on_while_nobody_takes_its_log() {
+fn node_keeps_running_while_its_log_output_is_blocked() {
     let directory = Directory::new("silent-log");
     let log = directory.path().join("log");
     assert!(Command::new("mkfifo").arg(&log).status().unwrap().success());
     let mut pipe = OpenOptions::new().read(true).write(true).open(&log).unwrap();
-    thread::spawn(move || while pipe.write_all(&[b'\n'; 4096]).is_ok() {}); // keeps it full
+    thread::spawn(move || while pipe.write_all(&[b'\n'; 4096]).is_ok() {}); // keeps the pipe full
 
     let [first, second, third] = [(); 3].map(|()| format!("127.0.0.1:{}", free_port()));
     let key = devts::Keyring::generate().unwrap();
@@ -33,15 +33,15 @@ fn a_node_goes_on_while_nobody_takes_its_log() {
     let mut silent = start(&second, false);
     one.process.wait_log(&format!("joined: kv {second}"));
     silent.wait_until(Site::listens);
-    // Each change of the members is a line in all logs.
+    // Every membership change makes each node write a log line.
     for _ in 0..3 {
         let mut other = start(&third, true);
         other.wait_until(Site::listens);
         assert!(other.process.terminate().success());
     }
-    assert_eq!(silent.ask_with("PUT", "/store/drink", "", b"tea").0, 200);
+    assert_eq!(silent.request_with("PUT", "/store/drink", "", b"tea").0, 200);
     one.process.wait_logs(&format!("left: kv {third}"), 3);
-    one.wait_until(|site| site.ask_with("GET", "/store/drink", "", b"") == (200, "tea".into()));
-    assert!(silent.process.terminate().success(), "it does not wait for its log for long");
+    one.wait_until(|site| site.request_with("GET", "/store/drink", "", b"") == (200, "tea".into()));
+    assert!(silent.process.terminate().success(), "shutdown must not hang on the blocked log");
     one.process.wait_log(&format!("left: kv {second}"));
 }

@@ -1,20 +1,21 @@
-//! The `stats` example, and its output in the manual.
+//! Compares the output of the `stats` example with the manual.
 
 use crate::process::program;
 use std::process::Command;
 
-/// The page must show the real queues, bounds and headings. The contents of the queues may differ.
+/// The manual must show the real queue names, limits and headings. The fill levels may differ.
 #[test]
 fn the_manual_shows_the_real_queues() {
     let output = Command::new(program("stats")).output().unwrap();
-    let said = String::from_utf8_lossy(&output.stdout).into_owned();
-    assert!(output.status.success(), "{said}");
-    let (said, shown) = (queues(&said), queues(include_str!("../../../docs/troubleshooting.md")));
+    let printed = String::from_utf8_lossy(&output.stdout).into_owned();
+    assert!(output.status.success(), "{printed}");
+    let printed = queues(&printed);
+    let shown = queues(include_str!("../../../docs/troubleshooting.md"));
     assert!(shown.len() > 10);
-    assert_eq!(said, shown);
+    assert_eq!(printed, shown);
 }
 
-/// The lines of the first table of queues, without the columns that show what a queue holds.
+/// Returns the first queue table in `text`, without the columns for the fill levels.
 fn queues(text: &str) -> Vec<String> {
     let table =
         text.lines().skip_while(|line| !line.starts_with("queues of ")).take_while(|line| !line.is_empty());

@@ -1,4 +1,4 @@
-//! The service under systemd: its unit, and how the service tells that it has started.
+//! Tests the service's systemd unit and its readiness notification.
 
 use crate::deploy::{SYSTEMD, alone};
 use crate::partition::skipped;
@@ -9,12 +9,16 @@ use std::os::unix::fs::{PermissionsExt, symlink};
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::process::Command;
 
-/// The service reads the key file itself, so that it sees a new key.
+/// The service reads the key file directly, so that it picks up rotated keys.
 #[test]
 fn the_unit_names_the_key_file() {
     let value = |name: &str| SYSTEMD.lines().find_map(|line| line.strip_prefix(name)).unwrap_or_default();
-    let (file, group) = (value("Environment=DEVTS_KEY_FILE="), value("SupplementaryGroups="));
-    assert!(SYSTEMD.contains(&format!("chgrp {group} {file} && chmod 640 {file}")), "the comment does so");
+    let file = value("Environment=DEVTS_KEY_FILE=");
+    let group = value("SupplementaryGroups=");
+    assert!(
+        SYSTEMD.contains(&format!("chgrp {group} {file} && chmod 640 {file}")),
+        "the header comment must grant access"
+    );
 
     let directory = Directory::new("unit");
     std::fs::write(directory.path().join("cluster.keys"), Keyring::generate().unwrap()).unwrap();
@@ -25,9 +29,10 @@ fn the_unit_names_the_key_file() {
     Process::run(Runtime::Tokio, command, "unit").wait_log(&format!("cluster port {address}"));
 }
 
-/// A unit that came after its own target would make a circle with them, and systemd would leave one of them out.
+/// A unit that is ordered after its own target creates a dependency cycle, which systemd breaks by dropping a
+/// unit.
 #[test]
-fn a_machine_starts_the_unit_and_those_that_come_after_it() {
+fn unit_and_its_dependents_have_no_ordering_cycle() {
     let machine = Directory::new("machine");
     let units = machine.path().join("etc/systemd/system");
     let wanted = units.join("multi-user.target.wants");
@@ -55,9 +60,10 @@ fn a_machine_starts_the_unit_and_those_that_come_after_it() {
     }
 }
 
-/// Its documentation has both forms of the address. A container can have the variable without the socket.
+/// `NOTIFY_SOCKET` can be a path or an abstract name. In a container, the variable may be set although the
+/// socket does not exist.
 #[test]
-fn systemd_hears_of_the_start_and_the_service_needs_no_systemd() {
+fn service_notifies_systemd_and_tolerates_a_missing_socket() {
     let directory = Directory::new("notify");
     let path = directory.path().join("socket");
     let name = format!("devts-notify-{}", std::process::id());
@@ -76,6 +82,6 @@ fn systemd_hears_of_the_start_and_the_service_needs_no_systemd() {
     let mut command = alone(&format!("127.0.0.1:{}", free_port()), free_port());
     command.env("NOTIFY_SOCKET", directory.path().join("nobody"));
     let mut service = Process::run(Runtime::Tokio, command, "without systemd");
-    service.wait_log("cannot tell systemd");
-    assert!(service.terminate().success(), "it runs until it is stopped");
+    service.wait_log("cannot notify systemd");
+    assert!(service.terminate().success(), "the service should run until it is stopped");
 }

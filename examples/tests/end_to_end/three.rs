@@ -1,12 +1,12 @@
-//! The `three` example: its page in a real browser, while the copy that serves it stops.
+//! Tests the `three` example in a real browser, stopping the instance that serves the page.
 
 use crate::browser::Browser;
-use crate::process::{Directory, PATIENCE, Process, Runtime, free_port};
+use crate::process::{Directory, Process, Runtime, TIMEOUT, free_port};
 use std::net::{Ipv4Addr, TcpListener, TcpStream};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-/// The first of three HTTP ports, which no other test gets. The cluster ports are 1000 above.
+/// Reserves three consecutive HTTP ports and returns the first. The cluster ports, 1000 higher, are free too.
 fn free_ports() -> u16 {
     let is_free = |port: u16| TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok();
     loop {
@@ -18,14 +18,14 @@ fn free_ports() -> u16 {
 }
 
 #[test]
-fn a_page_loses_nothing_when_its_copy_stops() {
+fn page_keeps_session_and_messages_when_its_instance_stops() {
     let directory = Directory::new("three");
     let port = free_ports();
-    let mut copies = Process::start(Runtime::Tokio, "three", &[&port.to_string()], directory.path());
+    let mut instances = Process::start(Runtime::Tokio, "three", &[&port.to_string()], directory.path());
     let Some(browser) = Browser::start() else { return };
-    let open = |copy: u16| browser.open(&format!("http://127.0.0.1:{}/", port + copy));
+    let open = |instance: u16| browser.open(&format!("http://127.0.0.1:{}/", port + instance));
     let status = |text: &str| {
-        browser.wait(PATIENCE, &format!("document.querySelector('#status').textContent.includes('{text}')"));
+        browser.wait(TIMEOUT, &format!("document.querySelector('#status').textContent.includes('{text}')"));
     };
     let write = |text: &str| {
         browser.run(&format!(
@@ -33,31 +33,31 @@ fn a_page_loses_nothing_when_its_copy_stops() {
         ));
     };
     let has = |text: &str| {
-        browser.wait(PATIENCE, &format!("document.querySelector('#lines').textContent.includes('{text}')"));
+        browser.wait(TIMEOUT, &format!("document.querySelector('#lines').textContent.includes('{text}')"));
     };
-    copies.wait_out("open http://");
-    let end = Instant::now() + PATIENCE;
+    instances.wait_out("open http://");
+    let end = Instant::now() + TIMEOUT;
     while TcpStream::connect((Ipv4Addr::LOCALHOST, port)).is_err() {
-        assert!(Instant::now() < end, "no copy listens");
+        assert!(Instant::now() < end, "no instance is listening");
         sleep(Duration::from_millis(20));
     }
     open(0);
-    status("on copy 1");
+    status("on instance 1");
     write("Ada");
     status("You are Ada");
     write("good morning");
     has("good morning");
 
     open(1);
-    status("You are Ada, on copy 2");
+    status("You are Ada, on instance 2");
     has("good morning");
-    browser.wait(PATIENCE, "document.querySelector('.job')"); // some copy does it
+    browser.wait(TIMEOUT, "document.querySelector('.job')"); // some instance runs the job
     browser.run("document.querySelector('article.here button').click()");
-    browser.wait(PATIENCE, "document.querySelector('article.down')");
-    status("You are Ada, on copy");
+    browser.wait(TIMEOUT, "document.querySelector('article.down')");
+    status("You are Ada, on instance");
     write("still here");
     has("still here");
     has("good morning");
-    browser.wait(PATIENCE, "document.querySelector('article:not(.down) .job')");
-    assert!(copies.terminate().success());
+    browser.wait(TIMEOUT, "document.querySelector('article:not(.down) .job')");
+    assert!(instances.terminate().success());
 }

@@ -1,6 +1,7 @@
-//! The tutorial's program: the page shows it, two processes of it share a score, and its simulated test passes.
+//! Tests the tutorial's program: it matches the tutorial page, two processes share a score, and its
+//! simulation test passes.
 
-use crate::process::{Directory, PATIENCE, Process, Runtime, free_port};
+use crate::process::{Directory, Process, Runtime, TIMEOUT, free_port};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -9,14 +10,15 @@ use std::time::{Duration, Instant};
 mod program;
 
 #[test]
-fn the_tutorial_shows_this_program() {
-    let (page, program) = (include_str!("../../../docs/tutorial.md"), include_str!("../../tutorial.rs"));
+fn code_in_the_tutorial_matches_the_example() {
+    let page = include_str!("../../../docs/tutorial.md");
+    let program = include_str!("../../tutorial.rs");
     let program: Vec<&str> = program.lines().map(str::trim).collect();
     let blocks = page.split("```rust").skip(1).filter_map(|rest| rest.split("```").next());
     let lines: Vec<&str> = blocks.flat_map(|block| block.lines().skip(1)).map(str::trim).collect();
     assert!(lines.len() > 60, "{lines:?}");
     let missing: Vec<&&str> = lines.iter().filter(|line| !program.contains(line)).collect();
-    assert!(missing.is_empty(), "the program lacks these lines of the tutorial: {missing:?}");
+    assert!(missing.is_empty(), "these lines of the tutorial are not in the example: {missing:?}");
 }
 
 #[test]
@@ -28,7 +30,7 @@ fn two_processes_share_the_best_score() {
     first.wait_out("best score");
     let mut second = Process::start(Runtime::Tokio, "tutorial", &["127.0.0.1:0", &address], directory.path());
     second.wait_out("best score");
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + TIMEOUT;
     while first.printed().last() != second.printed().last() {
         assert!(Instant::now() < end, "{:?} and {:?}", first.printed(), second.printed());
         thread::sleep(Duration::from_millis(50));

@@ -1,8 +1,8 @@
-//! The `upgrade` example: new programs replace all old ones while the cluster runs, and an old one reports the events that it cannot
-//! read.
+//! Tests the `upgrade` example: a rolling upgrade loses no events, and an old binary reports the events that
+//! it cannot decode.
 
 use crate::page::Visitor;
-use crate::process::{Directory, PATIENCE, Process, Runtime};
+use crate::process::{Directory, Process, Runtime, TIMEOUT};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -12,7 +12,8 @@ struct Station {
 }
 
 impl Station {
-    /// Starts a station and waits until it has joined: a node that joins through a founder that is not ready starts another cluster.
+    /// Starts a station and waits until it has joined. Otherwise the next station could find its seed not
+    /// ready and found a separate cluster.
     fn start(
         runtime: Runtime,
         port: &str,
@@ -25,24 +26,29 @@ impl Station {
         Station { name, process }
     }
 
-    /// The first and the last reading that this station has of another, or of itself. It has all between them once and in order.
-    fn heard(&self, of: &Station) -> Option<(u64, u64)> {
-        let number = |line: &String| line.strip_prefix(of.name)?.split_once(':')?.0.trim().parse().ok();
+    /// Returns the first and last reading received from `origin`, after asserting that the readings are
+    /// consecutive.
+    fn heard(&self, origin: &Station) -> Option<(u64, u64)> {
+        let number = |line: &String| line.strip_prefix(origin.name)?.split_once(':')?.0.trim().parse().ok();
         let numbers: Vec<u64> = self.process.printed().iter().filter_map(number).collect();
         let in_order = numbers.windows(2).all(|pair| pair[1] == pair[0] + 1);
-        assert!(in_order, "{} got the readings of {} not once and in order: {numbers:?}", self.name, of.name);
+        assert!(
+            in_order,
+            "{} got duplicate, missing or reordered readings from {}: {numbers:?}",
+            self.name, origin.name
+        );
         Some((*numbers.first()?, *numbers.last()?))
     }
 
-    fn wait_heard(&self, of: &Station, number: u64) {
-        let end = Instant::now() + PATIENCE;
-        while self.heard(of).is_none_or(|(_, last)| last < number) {
-            assert!(Instant::now() < end, "{} has {:?} of {}", self.name, self.heard(of), of.name);
+    fn wait_heard(&self, origin: &Station, number: u64) {
+        let end = Instant::now() + TIMEOUT;
+        while self.heard(origin).is_none_or(|(_, last)| last < number) {
+            assert!(Instant::now() < end, "{} has {:?} from {}", self.name, self.heard(origin), origin.name);
             thread::sleep(Duration::from_millis(20));
         }
     }
 
-    /// Waits until this station and all of these get each other's new readings.
+    /// Waits until this station and each of `others` have received new readings from each other.
     fn wait_among(&self, others: &[Station]) {
         for other in others {
             let (_, mine) = self.heard(self).unwrap_or_default();
@@ -69,7 +75,7 @@ fn a_rolling_upgrade_loses_no_event() {
         let port = stations[0].process.port();
         let station = Station::start(runtime, &port, name, program, &directory);
         station.wait_among(&stations);
-        // The older stations have all its readings.
+        // The existing stations have received the new station's readings from the first one on.
         stations.iter().for_each(|other| assert_eq!(other.heard(&station).unwrap().0, 1, "{name}"));
         stations.push(station);
         if program == "new" {
@@ -93,7 +99,7 @@ fn a_rolling_upgrade_loses_no_event() {
 }
 
 #[test]
-fn a_guest_is_no_old_program() {
+fn guest_is_not_mistaken_for_an_old_station() {
     let directory = Directory::new("upgrade-guest");
     let first = Station::start(Runtime::Tokio, "1", "ash", "new", &directory);
     let port = first.process.port();
@@ -103,7 +109,7 @@ fn a_guest_is_no_old_program() {
         let reading = |number: u32| first.process.wait_out(&format!("birch {number}: "));
         assert!(
             (1..1000).any(|number| reading(number).ends_with(": 293.55 K")),
-            "it comes as the old version"
+            "readings are still emitted in the old version"
         );
         Ok(guest.stop().await?)
     };
@@ -111,14 +117,14 @@ fn a_guest_is_no_old_program() {
 }
 
 #[test]
-fn an_old_program_reports_events_of_a_newer_version() {
+fn old_binary_reports_events_of_a_newer_version() {
     let directory = Directory::new("upgrade-hasty");
     for (runtime, other) in [(Runtime::Tokio, Runtime::Smol), (Runtime::Smol, Runtime::Tokio)] {
         let old = Station::start(runtime, "1", "ash", "old", &directory);
         let hasty = Station::start(other, &old.process.port(), "birch", "hasty", &directory);
         let line = old.process.wait_out("not understood");
         assert!(line.contains("`weather.reading` version 2"), "{line}");
-        // An additional field does no harm, in either direction.
+        // An added CBOR field is compatible in both directions.
         old.process.wait_out("birch: clouds 3/8");
         hasty.process.wait_out("ash: clouds 3/8, wind unknown");
         hasty.wait_heard(&old, hasty.heard(&old).map_or(1, |(_, last)| last + 3));

@@ -1,4 +1,5 @@
-//! Requests to the live page without a browser: who may open it, what other web sites can do, and what its news are.
+//! Tests the live page's HTTP endpoints without a browser: token authentication, CSRF protection and the
+//! event stream.
 
 use crate::http::Site;
 use crate::process::{Directory, Runtime};
@@ -9,7 +10,7 @@ use devts_nodes::page::Page;
 use devts_nodes::{Kv, KvHandle};
 use tower_service::Service;
 
-/// An application with the page of a cluster of its own at `/cluster`, and one key in the store.
+/// Builds an application that mounts the live page at `/cluster`, backed by a single-node store with one key.
 async fn application(token: &str) -> Router {
     let node = devts::join((), Kv::default()).await.unwrap();
     let store = KvHandle::from(node.clone());
@@ -18,7 +19,7 @@ async fn application(token: &str) -> Router {
 }
 
 /// Sends a request, and returns the status, the headers and the body.
-async fn ask(
+async fn send(
     router: &Router,
     method: &str,
     path: &str,
@@ -33,81 +34,87 @@ async fn ask(
     (head.status.as_u16(), head.headers, String::from_utf8(body.into()).unwrap())
 }
 
-/// Opens the page with a token, and returns the cookie that the browser keeps.
-async fn admitted(router: &Router, path: &str) -> String {
-    let (status, headers, body) = ask(router, "GET", path, &[]).await;
+/// Opens the page with a token in `path`, and returns the session cookie.
+async fn log_in(router: &Router, path: &str) -> String {
+    let (status, headers, body) = send(router, "GET", path, &[]).await;
     assert_eq!(status, 200, "{path}: {body}");
     let cookie = headers["set-cookie"].to_str().unwrap();
-    assert!(cookie.ends_with("; SameSite=Lax; Path=/"), "sent when a link leads here: {cookie}");
+    assert!(
+        cookie.ends_with("; SameSite=Lax; Path=/"),
+        "the cookie must survive a cross-site link: {cookie}"
+    );
     cookie.split(';').next().unwrap().to_owned()
 }
 
 #[tokio::test]
-async fn visitors_with_the_token_open_every_address_of_the_page() {
-    let (one, two) = (application("x+/y==").await, application("z").await);
-    let cookie = admitted(&one, "/cluster?token=x+/y==").await;
-    assert_eq!(admitted(&one, "/cluster/?token=x%2B%2Fy%3D%3D").await, cookie);
-    assert_eq!(ask(&one, "GET", "/cluster/", &[]).await.0, 403);
+async fn token_grants_access_to_all_routes_of_the_page() {
+    let one = application("x+/y==").await;
+    let two = application("z").await;
+    let cookie = log_in(&one, "/cluster?token=x+/y==").await;
+    assert_eq!(log_in(&one, "/cluster/?token=x%2B%2Fy%3D%3D").await, cookie);
+    assert_eq!(send(&one, "GET", "/cluster/", &[]).await.0, 403);
 
     // Browsers send the cookies of one host to all of its ports.
-    let both = format!("{cookie}; {}", admitted(&two, "/cluster?token=z").await);
+    let both = format!("{cookie}; {}", log_in(&two, "/cluster?token=z").await);
     for (page, path) in [(&one, "/cluster"), (&one, "/cluster/"), (&two, "/cluster/page/live")] {
-        assert_eq!(ask(page, "GET", path, &[("cookie", &both)]).await.0, 200, "{path}");
+        assert_eq!(send(page, "GET", path, &[("cookie", &both)]).await.0, 200, "{path}");
     }
     let name = |cookie: &str| cookie.split('=').next().unwrap().to_owned();
     let names: Vec<String> = both.split("; ").map(name).collect();
-    assert_ne!(names[0], names[1], "the browser keeps both");
+    assert_ne!(names[0], names[1], "the two cookies must not overwrite each other");
 }
 
-/// Without TLS browsers name only the sender, and nginx replaces the host that it could be compared with.
+/// Without TLS, browsers send `Origin` but no `Sec-Fetch-Site`, and nginx rewrites the `Host` that `Origin`
+/// could be compared with.
 #[tokio::test]
 async fn the_live_page_can_save_behind_a_proxy_without_tls() {
     let router = application("z").await;
-    let cookie = admitted(&router, "/cluster?token=z").await;
+    let cookie = log_in(&router, "/cluster?token=z").await;
     let sent = [("cookie", cookie.as_str()), ("origin", "http://public.example")];
     let path = "/cluster/page/store?key=drink";
-    assert_eq!(ask(&router, "DELETE", path, &sent).await.0, 403);
-    let own = [&sent[..], &[("x-same-site", "1")]].concat();
-    assert_eq!(ask(&router, "DELETE", path, &own).await.0, 200);
-    let foreign = [&own[..], &[("sec-fetch-site", "cross-site")]].concat();
-    assert_eq!(ask(&router, "DELETE", path, &foreign).await.0, 403);
+    assert_eq!(send(&router, "DELETE", path, &sent).await.0, 403);
+    let same_site = [&sent[..], &[("x-same-site", "1")]].concat();
+    assert_eq!(send(&router, "DELETE", path, &same_site).await.0, 200);
+    let foreign = [&same_site[..], &[("sec-fetch-site", "cross-site")]].concat();
+    assert_eq!(send(&router, "DELETE", path, &foreign).await.0, 403);
 }
 
-/// An endless answer would wait in a proxy's buffer, keep the application from ending, and leave browsers without connections for more tabs.
+/// A never-ending response would get stuck in proxy buffers, block graceful shutdown, and use up the
+/// browser's connections per host.
 #[tokio::test]
-async fn each_answer_with_news_ends_and_the_next_one_continues_from_it() {
+async fn event_stream_responses_are_finite_and_resume_from_last_event_id() {
     let router = application("z").await;
-    let cookie = admitted(&router, "/cluster?token=z").await;
-    let news = async |last: &str| {
+    let cookie = log_in(&router, "/cluster?token=z").await;
+    let updates = async |last: &str| {
         let headers = [("cookie", cookie.as_str()), ("last-event-id", last)];
-        let (status, _, news) = ask(&router, "GET", "/cluster/page/live", &headers).await;
-        assert_eq!(status, 200, "{news}");
-        let id = news.lines().find_map(|line| line.strip_prefix("id: ")).unwrap().to_owned();
-        let events = news.lines().filter_map(|line| line.strip_prefix("event: "));
+        let (status, _, updates) = send(&router, "GET", "/cluster/page/live", &headers).await;
+        assert_eq!(status, 200, "{updates}");
+        let id = updates.lines().find_map(|line| line.strip_prefix("id: ")).unwrap().to_owned();
+        let events = updates.lines().filter_map(|line| line.strip_prefix("event: "));
         (events.map(str::to_owned).collect::<Vec<_>>(), id)
     };
-    let (first, mut id) = news("").await;
+    let (first, mut id) = updates("").await;
     assert_eq!(first, ["members", "tick", "entries"]);
-    while news(&id).await.0 != ["tick"] {
-        id = news(&id).await.1; // the node has just become ready
+    while updates(&id).await.0 != ["tick"] {
+        id = updates(&id).await.1; // the node has just become ready
     }
     let sent = [("cookie", cookie.as_str())];
-    assert_eq!(ask(&router, "DELETE", "/cluster/page/store?key=drink", &sent).await.0, 200);
-    assert_eq!(news(&id).await.0, ["tick", "entries"]);
-    assert_eq!(news("1-2-3").await.0, first, "the id is of another process");
+    assert_eq!(send(&router, "DELETE", "/cluster/page/store?key=drink", &sent).await.0, 200);
+    assert_eq!(updates(&id).await.0, ["tick", "entries"]);
+    assert_eq!(updates("1-2-3").await.0, first, "an id from another process restarts the stream");
 }
 
 #[test]
 fn requests_from_other_web_sites_are_rejected() {
     let directory = Directory::new("page-guard");
     let site = Site::start(Runtime::Tokio, "1", &directory);
-    let own = format!("origin: http://localhost:{}\r\n", site.port);
+    let own_origin = format!("origin: http://localhost:{}\r\n", site.port);
     let table = [
         ("GET", "/set/drink/tea", "sec-fetch-site: cross-site\r\n", 403),
         ("GET", "/set/drink/tea", "sec-fetch-site: same-site\r\n", 403),
         ("PUT", "/store/drink", "origin: http://elsewhere.example\r\n", 403),
         ("PUT", "/page/store/drink", "origin: null\r\n", 403),
-        ("DELETE", "/page/store/drink", own.as_str(), 403), // the host below is another one
+        ("DELETE", "/page/store/drink", own_origin.as_str(), 403), // does not match the `host` header
         ("GET", "/page/live", "host: elsewhere.example\r\n", 403),
         ("GET", "/", "host: elsewhere.example\r\n", 403),
         ("GET", "/store", "host: elsewhere.example\r\n", 403),
@@ -115,14 +122,14 @@ fn requests_from_other_web_sites_are_rejected() {
         ("GET", "/", "sec-fetch-site: cross-site\r\n", 200), // a link to the page
     ];
     for (method, path, headers, status) in table {
-        let (got, text) = site.ask_with(method, path, headers, b"");
+        let (got, text) = site.request_with(method, path, headers, b"");
         assert_eq!(got, status, "{method} {path} {headers}: {text}");
     }
     assert_eq!(site.get("/store"), "{}");
-    assert_eq!(site.ask_with("GET", "/set/drink/tea", "sec-fetch-site: none\r\n", b"").0, 200);
+    assert_eq!(site.request_with("GET", "/set/drink/tea", "sec-fetch-site: none\r\n", b"").0, 200);
     assert_eq!(site.get("/store"), r#"{"drink":"tea"}"#);
-    // A proxy gives another host than the browser.
+    // Behind a proxy, `Host` differs from the browser's `Origin`.
     let proxied = "sec-fetch-site: same-origin\r\norigin: https://public.example\r\n";
-    assert_eq!(site.ask_with("DELETE", "/page/store/drink", proxied, b"").0, 200);
+    assert_eq!(site.request_with("DELETE", "/page/store/drink", proxied, b"").0, 200);
     assert_eq!(site.get("/store"), "{}");
 }

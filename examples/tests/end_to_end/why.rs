@@ -1,4 +1,4 @@
-//! The `why` example, and its output on the page about operations.
+//! Tests the `why` example, and compares its output with the troubleshooting page.
 
 use crate::member::Member;
 use crate::process::program;
@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::process::Command;
 
 #[test]
-fn each_is_in_or_out_and_says_why() {
+fn why_example_explains_each_membership_change() {
     let output = Command::new(program("why")).output().unwrap();
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     assert!(output.status.success(), "{text}");
@@ -15,26 +15,28 @@ fn each_is_in_or_out_and_says_why() {
     }
 }
 
-/// The page must show the real wording. Times, and the order of simultaneous facts, may differ.
+/// The manual must show the real wording. Timestamps and the order of simultaneous entries may differ.
 #[test]
-fn the_page_shows_what_it_says() {
+fn why_output_in_the_manual_matches_the_example() {
     let output = Command::new(program("why")).output().unwrap();
-    let said = String::from_utf8_lossy(&output.stdout).into_owned();
+    let printed = String::from_utf8_lossy(&output.stdout).into_owned();
     let page = include_str!("../../../docs/troubleshooting.md");
     let fact = |line: &str| {
         let what = line.split_once(" ago  ").map(|(_, what)| what).or_else(|| line.strip_prefix("  It "));
         what.map(str::to_string)
     };
     let facts = |text: &str| -> BTreeSet<String> { text.lines().filter_map(fact).collect() };
-    let (said, shown) = (facts(&said), facts(page));
-    let missing: Vec<&String> = shown.difference(&said).collect();
-    assert!(shown.len() > 5 && missing.is_empty(), "not said: {missing:?}");
+    let printed = facts(&printed);
+    let shown = facts(page);
+    let missing: Vec<&String> = shown.difference(&printed).collect();
+    assert!(shown.len() > 5 && missing.is_empty(), "not printed by the example: {missing:?}");
 }
 
-/// A killed process and one that is stopped look alike in the view. `why` tells them apart, from each of the others.
+/// A killed process and a suspended one look the same in the view. `why` distinguishes them on every other
+/// member.
 #[test]
-fn a_killed_process_differs_from_a_frozen_one() {
-    let mut killed = Member::start(1, &[], "127.0.0.1:0", "1"); // nobody answers there
+fn why_distinguishes_a_killed_process_from_a_frozen_one() {
+    let mut killed = Member::start(1, &[], "127.0.0.1:0", "1"); // no node listens there
     let seed = killed.address.clone();
     let mut others: Vec<Member> = (2..=4).map(|id| Member::start(id, &[], "127.0.0.1:0", &seed)).collect();
     others.iter_mut().for_each(|member| member.wait_all(4));
