@@ -1,9 +1,9 @@
-//! `SIGHUP` to a process that runs a node. The process is this test program, started a second time.
+//! Tests how a node handles `SIGHUP`, using a child process that re-executes this test binary.
 
 #![cfg(target_os = "linux")]
 #![allow(clippy::disallowed_methods, reason = "the tests wait for a real process")]
-#![allow(clippy::print_stdout, reason = "the parent process reads it")]
-#![allow(clippy::unwrap_used, reason = "a test that panics has failed")]
+#![allow(clippy::print_stdout, reason = "the parent process reads the output")]
+#![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
 use std::io::{BufRead, BufReader, Lines, Write};
 use std::process::{Child, ChildStdout, Command, Stdio};
@@ -18,7 +18,7 @@ struct Quiet;
 #[devts::node("quiet")]
 impl devts::Node for Quiet {}
 
-/// The process that receives the signals. As a test of its own it does nothing.
+/// The entry point of the child process. Does nothing in a normal test run.
 #[test]
 fn child() -> devts::Result {
     let Ok(mode) = std::env::var(MODE) else { return Ok(()) };
@@ -37,7 +37,7 @@ fn child() -> devts::Result {
         let announce = async { println!("\nrunning") };
         node.run_until(futures_util::future::join(stop, announce)).await?;
         println!("left");
-        std::io::stdin().read_line(&mut String::new())?; // keeps the stop going for as long as the parent wants
+        std::io::stdin().read_line(&mut String::new())?; // blocks until the parent continues
         Ok(())
     })
 }
@@ -78,8 +78,8 @@ impl Process {
         }
     }
 
-    /// Waits until devts has decided to leave `SIGHUP` alone: its thread exits then. A new thread has the name
-    /// of its parent until it first runs, so the name must be absent for a while.
+    /// Waits until devts has decided to leave `SIGHUP` alone: its thread exits then. A new thread has the
+    /// name of its parent until it first runs, so the name must be absent for a while.
     fn wait_for_decision(&self) {
         self.wait_until(|pid| {
             (0..10).all(|_| {

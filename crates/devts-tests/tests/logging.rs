@@ -1,6 +1,7 @@
-//! The log lines of a node. The tests count lines, so they have a process of their own.
+//! Tests the log output of nodes. The logger is global and the tests count lines, so they are a separate
+//! binary.
 
-#![allow(clippy::unwrap_used, reason = "a test that panics has failed")]
+#![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
 #[path = "it/common/mod.rs"]
 mod common;
@@ -42,24 +43,25 @@ fn capture_log() {
     });
 }
 
-/// How often this line was logged. Waits for the first one, which a node passes on from another thread.
+/// Returns how often `line` was logged. Waits for the first occurrence, because nodes log through a
+/// background thread.
 fn logged(line: &str) -> usize {
     let is_missing = |lines: &mut Vec<String>| !lines.iter().any(|known| known == line);
     let lines = MORE.wait_timeout_while(LINES.lock().unwrap(), Duration::from_secs(60), is_missing);
     lines.unwrap().0.iter().filter(|known| known.as_str() == line).count()
 }
 
-/// Waits for such a line, which a node passes on from another thread.
-async fn until_logged(runtime: &common::ArcRuntime, is_one: impl Fn(&String) -> bool) {
-    until(runtime, async || LINES.lock().unwrap().iter().any(&is_one)).await;
+/// Waits for a matching line. Nodes log through a background thread, so lines appear with a delay.
+async fn until_logged(runtime: &common::ArcRuntime, is_match: impl Fn(&String) -> bool) {
+    until(runtime, async || LINES.lock().unwrap().iter().any(&is_match)).await;
 }
 
-/// The beginning of a node's lines at level INFO.
+/// Returns the prefix of a node's log lines at INFO level.
 fn info(target: &str, node: &Cluster) -> String {
     format!("INFO {target} node {}:", &node.id().to_string()[..4])
 }
 
-/// A failure is one line with the short ids of the observers and the address of the failed node.
+/// Asserts that a failure is logged as one line, with the observers' short ids and the failed node's address.
 async fn check_failure_line(runtime: &common::ArcRuntime, first: &Cluster) {
     let cable = Cable::new(runtime.transport());
     let id = NodeId::new(7).unwrap();
@@ -90,7 +92,7 @@ fn the_log_has_one_line_for_each_membership_change() {
             let first = ledger(&runtime, ()).await.unwrap();
             let second = ledger(&runtime, first.address()).must_join().await.unwrap();
             let b = second.address();
-            let port = |of: &Cluster| format!("{} cluster port {}", info("devts", of), of.address());
+            let port = |node: &Cluster| format!("{} cluster port {}", info("devts", node), node.address());
             assert_eq!((logged(&port(&first)), logged(&port(&second))), (1, 1));
             until(&runtime, async || first.view().member(second.id()).is_some_and(|member| member.ready))
                 .await;
@@ -116,7 +118,7 @@ fn the_log_has_one_line_for_each_membership_change() {
             second.stop().await.unwrap();
             until(&runtime, async || first.view().len() == 1).await;
             assert_eq!(logged(&format!("{at_first} member {two} left: ledger {b}")), 1);
-            // The kind is text of the peer: a line break in it must not start a new log line.
+            // The kind comes from the peer, so a line break in it must not start a new log line.
             let with_line_break =
                 devts::app("x\nleft y").state(()).join(first.address()).runtime(runtime.clone());
             let with_line_break = with_line_break.must_join().await.unwrap();
@@ -189,14 +191,14 @@ fn both_ends_log_an_expired_certificate() {
     });
 }
 
-/// Simulated clocks begin in 2026.
+/// Simulated clocks start in 2026.
 #[test]
-fn a_node_warns_of_each_certificate_that_ends() {
+fn node_warns_about_expired_and_expiring_certificates() {
     capture_log();
     let root = pki::Authority::new("root");
     let world = devts_sim::World::new(1);
     let runtime: common::ArcRuntime = Arc::new(world.machine("n1"));
-    let ended = world.block_on(async {
+    let outcome = world.block_on(async {
         for (name, end) in [("ended", (2025, 6, 1)), ("ending", (2026, 1, 4)), ("lasting", (2027, 1, 1))] {
             let files = pki::Files::new();
             files.write("ca.pem", root.pem());
@@ -205,7 +207,7 @@ fn a_node_warns_of_each_certificate_that_ends() {
             node.stop().await.unwrap();
         }
     });
-    ended.unwrap();
+    outcome.unwrap();
     let lines = LINES.lock().unwrap().clone();
     let warned = |text: &str| {
         let warning = format!("the certificate of the authority {text}");
@@ -216,30 +218,29 @@ fn a_node_warns_of_each_certificate_that_ends() {
     assert_eq!(warnings.map(warned), [1, 1, 0], "{lines:?}");
 }
 
-/// In virtual time. A volume that is not mounted looks like a new directory.
+/// An unmounted volume looks like a new directory, so operators need this line to notice it.
 #[test]
-fn each_start_logs_which_data_the_node_has() {
+fn each_start_logs_whether_persisted_data_was_found() {
     capture_log();
     let world = devts_sim::World::new(1);
     let runtime: common::ArcRuntime = Arc::new(world.machine("n1"));
-    let ended = world.block_on(async {
+    let outcome = world.block_on(async {
         for _ in 0..2 {
             ledger(&runtime, ()).data("volume").await.unwrap().stop().await.unwrap();
         }
     });
-    ended.unwrap();
+    outcome.unwrap();
     let found = ["none yet", "left by the process that started at 2026-01-01 00:00:00 UTC"];
     let lines = found.map(|found| format!("INFO devts data in volume: {found}"));
     assert_eq!(lines.each_ref().map(|line| logged(line)), [1, 1], "{:?}", LINES.lock().unwrap());
 }
 
-/// In virtual time.
 #[test]
 fn a_joiner_logs_what_it_waits_for() {
     capture_log();
     let world = devts_sim::World::new(1);
     let runtime: common::ArcRuntime = Arc::new(world.machine("n1"));
-    let ended = world.block_on(async {
+    let outcome = world.block_on(async {
         let joining = |id, config: devts::Config| {
             ledger(&runtime, "127.0.0.1:9").node_id(NodeId::new(id).unwrap()).cluster("orders").config(config)
         };
@@ -249,7 +250,7 @@ fn a_joiner_logs_what_it_waits_for() {
         joining(0x3A18, config).must_join().await.unwrap_err();
         joining(0x3A19, devts::Config::lan()).await.unwrap().stop().await.unwrap();
     });
-    ended.unwrap();
+    outcome.unwrap();
     let seeds = "seed addresses: 127.0.0.1:9 (connection refused)";
     for (node, waits, times) in [
         ("n14871", format!("waiting for 2 of 3 expected nodes, 1 so far; {seeds}"), 3),
@@ -261,7 +262,7 @@ fn a_joiner_logs_what_it_waits_for() {
     }
 }
 
-/// In virtual time. The last messages to a member that leaves can always be late.
+/// The last messages to a leaving member can always arrive too late, so this is not worth a warning.
 #[test]
 fn messages_to_a_member_that_leaves_cause_no_warning() {
     capture_log();
@@ -287,17 +288,18 @@ fn messages_to_a_member_that_leaves_cause_no_warning() {
     assert!(!lines.is_empty() && lines.iter().all(|line| line.starts_with("INFO ")), "{lines:?}");
 }
 
-/// In virtual time. The other node has removed this one, which still has it in its view.
+/// The peer has removed this node from its view, while this node still has the peer in its own.
 #[test]
-fn messages_that_a_partition_loses_cause_a_warning() {
+fn messages_lost_in_a_partition_cause_a_warning() {
     capture_log();
     let world = devts_sim::World::new(1);
     let runtime: common::ArcRuntime = Arc::new(world.machine("n1"));
-    let ended = world.block_on(async {
-        let mut patient = devts::Config::local();
-        patient.engine.silent_after = Duration::from_secs(600);
-        let first = ledger(&runtime, ()).config(patient).await.unwrap();
-        let (cable, to) = (Cable::new(runtime.transport()), NodeId::new(0x1057).unwrap());
+    let outcome = world.block_on(async {
+        let mut long_timeout = devts::Config::local();
+        long_timeout.engine.silent_after = Duration::from_secs(600);
+        let first = ledger(&runtime, ()).config(long_timeout).await.unwrap();
+        let cable = Cable::new(runtime.transport());
+        let to = NodeId::new(0x1057).unwrap();
         let other = ledger(&runtime, first.address()).node_id(to).transport(cable.clone()).must_join();
         let other = other.await.unwrap();
         until(&runtime, async || first.view().len() == 2).await;
@@ -314,16 +316,15 @@ fn messages_that_a_partition_loses_cause_a_warning() {
         first.stop().await.unwrap();
         other.stop().await.unwrap();
     });
-    ended.unwrap();
+    outcome.unwrap();
 }
 
-/// In virtual time.
 #[test]
-fn a_node_that_is_alone_names_its_seed_addresses_once_an_hour() {
+fn isolated_node_logs_its_seed_addresses_once_per_hour() {
     capture_log();
     let world = devts_sim::World::new(1);
     let runtime: common::ArcRuntime = Arc::new(world.machine("n1"));
-    let ended = world.block_on(async {
+    let outcome = world.block_on(async {
         let node =
             ledger(&runtime, "127.0.0.1:9,nobody:9").node_id(NodeId::new(0xA10E).unwrap()).await.unwrap();
         runtime.sleep(Duration::from_secs(3700)).await;
@@ -334,29 +335,29 @@ fn a_node_that_is_alone_names_its_seed_addresses_once_an_hour() {
         assert!(lines[1].contains("nobody:9 (does not resolve: "), "{lines:?}");
         node.stop().await.unwrap();
     });
-    ended.unwrap();
+    outcome.unwrap();
 }
 
-/// In virtual time: a handler that fails for each event, and a monitoring program with a wrong port.
+/// Covers a handler that fails for every event, and a metrics scraper that connects to the cluster port.
 #[test]
-fn repeated_problems_take_one_line_an_hour() {
+fn repeated_problems_are_logged_once_per_hour() {
     capture_log();
     let world = devts_sim::World::new(1);
     let runtime: common::ArcRuntime = Arc::new(world.machine("n1"));
-    let ended = world.block_on(async {
+    let outcome = world.block_on(async {
         let app = devts::app("failing").state(()).on(async |_: State<()>, Note(number): Note, _: Cx| {
             Err::<(), _>(devts::Error::msg(format!("no account {number}")))
         });
         let node = app.join(()).node_id(NodeId::new(0xFA11).unwrap()).runtime(runtime.clone()).await.unwrap();
         for number in 0..700 {
             node.send(node.id(), Note(number)).await.unwrap();
-            let mut stranger = runtime.transport().connect(node.address()).await.unwrap();
-            stranger.write_all(b"GET /metrics HTTP/1.1\r\n\r\n").await.unwrap();
+            let mut scraper = runtime.transport().connect(node.address()).await.unwrap();
+            scraper.write_all(b"GET /metrics HTTP/1.1\r\n\r\n").await.unwrap();
             runtime.sleep(Duration::from_secs(10)).await;
         }
         node.stop().await.unwrap();
     });
-    ended.unwrap();
+    outcome.unwrap();
     let lines = LINES.lock().unwrap().clone();
     let with = |text: &str| -> Vec<String> {
         lines.iter().filter(|line| line.contains("node n64017: ") && line.contains(text)).cloned().collect()
@@ -367,21 +368,22 @@ fn repeated_problems_take_one_line_an_hour() {
     assert!(failures[2].contains("failed: no account 699 ("), "{failures:#?}");
     let count = |line: &String| line.rsplit_once('(')?.1.split_once(" more")?.0.parse::<u32>().ok();
     assert_eq!(failures.iter().filter_map(count).sum::<u32>(), 699, "{failures:#?}");
-    let strangers = with("which broke the protocol");
-    assert_eq!(strangers.len(), 3, "{strangers:#?}");
+    let violations = with("which broke the protocol");
+    assert_eq!(violations.len(), 3, "{violations:#?}");
 }
 
-/// In virtual time, from 2026 on. A node reads its files once a minute.
+/// Simulated clocks start in 2026, and a node reloads its files once per minute.
 #[test]
-fn each_mistake_in_a_key_or_certificate_file_is_logged_once() {
+fn each_error_in_a_key_or_certificate_file_is_logged_once() {
     capture_log();
-    let (authority, files) = (pki::Authority::new("test"), pki::Files::new());
+    let authority = pki::Authority::new("test");
+    let files = pki::Files::new();
     files.write("ca.pem", authority.pem());
     files.write_node(authority.sign(&pki::node(&[])));
     files.write("cluster.keys", devts::Keyring::generate().unwrap());
     let world = devts_sim::World::new(1);
     let runtime: common::ArcRuntime = Arc::new(world.machine("n1"));
-    let ended = world.block_on(async {
+    let outcome = world.block_on(async {
         let keys = devts::Keyring::from_file(files.path("cluster.keys")).unwrap();
         let keyed = ledger(&runtime, ()).security(keys).await.unwrap();
         let certified = ledger(&runtime, ()).security(files.load().unwrap()).await.unwrap();
@@ -397,7 +399,7 @@ fn each_mistake_in_a_key_or_certificate_file_is_logged_once() {
         keyed.stop().await.unwrap();
         certified.stop().await.unwrap();
     });
-    ended.unwrap();
+    outcome.unwrap();
     let lines = LINES.lock().unwrap().clone();
     for mistake in [
         "there is no key in it",
@@ -410,7 +412,7 @@ fn each_mistake_in_a_key_or_certificate_file_is_logged_once() {
     }
 }
 
-/// A process without a file descriptor for another connection.
+/// A transport whose outgoing connections fail because the process has run out of file descriptors.
 #[derive(Debug)]
 struct Exhausted(Arc<dyn Transport>);
 
@@ -429,7 +431,7 @@ impl Transport for Exhausted {
 }
 
 #[test]
-fn the_log_names_the_limit_of_file_descriptors_once() {
+fn file_descriptor_exhaustion_is_logged_once() {
     capture_log();
     common::tokio(|runtime| {
         Box::pin(async move {
@@ -452,9 +454,9 @@ fn the_log_names_the_limit_of_file_descriptors_once() {
 #[event("test.block", reply = ())]
 struct Block;
 
-/// The driver shares the thread, and runs again only after the turn.
+/// The driver shares the thread with the handler, so it can only notice the slow turn afterwards.
 #[test]
-fn the_log_names_a_handler_that_blocked_the_only_thread() {
+fn handler_that_blocks_the_only_thread_is_logged() {
     capture_log();
     common::tokio_current_thread(|runtime| {
         Box::pin(async move {
@@ -471,7 +473,7 @@ fn the_log_names_a_handler_that_blocked_the_only_thread() {
     });
 }
 
-/// Two programs with one field of another name.
+/// Defines two application versions whose states differ only in the name of a field.
 macro_rules! shops {
     ($($shop:ident $stock:ident $field:ident)*) => {$(
         #[derive(Clone, Default, Serialize, Deserialize)]
@@ -495,9 +497,9 @@ macro_rules! shops {
 
 shops! { Old Stock reserved New Renamed sold }
 
-/// The encoding does not tell a new name from another field.
+/// The encoding is positional, so a renamed field cannot be distinguished from a different field.
 #[test]
-fn the_log_names_a_field_of_a_state_that_has_another_name() {
+fn renamed_state_field_is_logged() {
     capture_log();
     common::tokio(|runtime| {
         Box::pin(async move {
@@ -525,9 +527,10 @@ struct Empty;
 #[event("stock.filled")]
 struct Filled;
 
-/// Most nodes of a cluster handle only some of its events.
+/// Most nodes only handle some of a cluster's events, so an unhandled event is only suspicious if it was sent
+/// directly or shares a name prefix with a handled event.
 #[test]
-fn the_log_warns_of_missing_handlers_only_where_somebody_expects_one() {
+fn missing_handler_warning_is_limited_to_direct_sends_and_related_events() {
     capture_log();
     common::tokio(|runtime| {
         Box::pin(async move {
@@ -543,7 +546,7 @@ fn the_log_warns_of_missing_handlers_only_where_somebody_expects_one() {
             first.emit(Unheard).await.unwrap(); // the node handles `test.block`
             until(&runtime, async || warned("test.unheard") == 1).await;
             assert_eq!(warned("stock.empty"), 0);
-            first.send(shop.id(), Filled).await.unwrap(); // to this node alone
+            first.send(shop.id(), Filled).await.unwrap(); // a direct send
             until(&runtime, async || warned("stock.filled") == 1).await;
             shop.stop().await.unwrap();
             first.stop().await.unwrap();

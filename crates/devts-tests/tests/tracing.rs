@@ -1,7 +1,8 @@
-//! Events and spans for a subscriber of `tracing`, and traces over several nodes. The subscriber is global, so the tests have a process of their own.
+//! Tests the events and spans that a `tracing` subscriber sees, and traces that span several nodes. The
+//! subscriber is global, so these tests are a separate binary.
 
 #![allow(clippy::disallowed_types, reason = "OpenTelemetry writes headers into a `HashMap`")]
-#![allow(clippy::unwrap_used, reason = "a test that panics has failed")]
+#![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
 use devts::{Cx, Event, State, block_on};
 use opentelemetry::propagation::TextMapPropagator;
@@ -32,7 +33,7 @@ impl Write for Text {
     }
 }
 
-/// As an application with OpenTelemetry does.
+/// Installs a global subscriber, as an application with OpenTelemetry would.
 fn subscribe() {
     static SUBSCRIBED: Once = Once::new();
     SUBSCRIBED.call_once(|| {
@@ -89,7 +90,7 @@ fn log_lines_become_events_and_handlers_and_requests_have_spans() {
 #[event("test.done")]
 struct Done;
 
-/// Too long to be sent.
+/// An event that exceeds the size limit.
 #[derive(Serialize, Deserialize, Event)]
 #[event("test.large")]
 struct Large(devts::Bytes);
@@ -98,7 +99,7 @@ fn trace_of(span: &Span) -> TraceId {
     span.context().span().span_context().trace_id()
 }
 
-/// The traces of the handlers' spans.
+/// The trace ids that the handlers ran under.
 static TRACES: Mutex<Vec<TraceId>> = Mutex::new(Vec::new());
 
 fn note_trace() {
@@ -106,9 +107,9 @@ fn note_trace() {
 }
 
 #[test]
-fn the_handlers_of_other_nodes_continue_a_trace() {
+fn handlers_on_other_nodes_continue_the_trace() {
     subscribe();
-    let ended = block_on(async {
+    let outcome = block_on(async {
         let app = |kind| {
             let app = devts::app(kind).state(()).on(async |_: State<()>, _: Ask, _: Cx| note_trace());
             app.on(async |_: State<()>, _: Done, _: Cx| note_trace())
@@ -138,5 +139,5 @@ fn the_handlers_of_other_nodes_continue_a_trace() {
         assert_ne!(TRACES.lock().unwrap()[5], trace_of(&work));
         Ok(one.stop().await?)
     });
-    ended.unwrap();
+    outcome.unwrap();
 }

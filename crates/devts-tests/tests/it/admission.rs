@@ -1,4 +1,4 @@
-//! The rule of `admit`, over certificates and over a common key.
+//! Tests admission rules (`admit`), with certificates and with a shared key.
 
 use crate::common::pki::{Authority, node};
 use crate::common::{ArcRuntime, Note, ledger, stop};
@@ -7,16 +7,16 @@ use rcgen::SanType;
 
 on_every_runtime!(
     only_nodes_with_the_right_name_are_admitted,
-    a_uri_that_looks_like_a_dns_name_is_none,
-    a_rule_can_use_kind_and_info_with_a_common_key,
-    a_node_refuses_a_seed_by_its_own_rule,
+    uri_san_is_not_treated_as_a_dns_name,
+    admission_rule_can_use_kind_and_info_with_a_shared_key,
+    joiner_applies_its_own_admission_rule_to_the_seed,
 );
 
 fn only_databases(peer: &Peer) -> Result<(), String> {
     if peer.has_name("*.db.example") { Ok(()) } else { Err("only *.db.example".into()) }
 }
 
-/// The text of the rule, which a refused node gets.
+/// Extracts the rule's rejection message from the error of a refused joiner.
 fn refusal(error: JoinError) -> String {
     match error {
         JoinError::Refused { refusal: Refusal::NotAdmitted, text } => text,
@@ -41,8 +41,8 @@ async fn only_nodes_with_the_right_name_are_admitted(runtime: ArcRuntime) {
     stop([second, first]).await;
 }
 
-/// An authority can be limited to some DNS names. That limit does not apply to URIs.
-async fn a_uri_that_looks_like_a_dns_name_is_none(runtime: ArcRuntime) {
+/// A CA can be constrained to certain DNS names, but that constraint does not apply to URIs.
+async fn uri_san_is_not_treated_as_a_dns_name(runtime: ArcRuntime) {
     let authority = Authority::new("test");
     let first = authority.certificates(&node(&["a.db.example"]));
     let first = ledger(&runtime, ()).security(first).admit(only_databases).await.unwrap();
@@ -53,7 +53,7 @@ async fn a_uri_that_looks_like_a_dns_name_is_none(runtime: ArcRuntime) {
     first.stop().await.unwrap();
 }
 
-async fn a_rule_can_use_kind_and_info_with_a_common_key(runtime: ArcRuntime) {
+async fn admission_rule_can_use_kind_and_info_with_a_shared_key(runtime: ArcRuntime) {
     let keys: Keyring = Keyring::generate().unwrap().parse().unwrap();
     let rule = |peer: &Peer| {
         assert!(peer.names().is_empty());
@@ -72,7 +72,7 @@ async fn a_rule_can_use_kind_and_info_with_a_common_key(runtime: ArcRuntime) {
     stop([second, first]).await;
 }
 
-async fn a_node_refuses_a_seed_by_its_own_rule(runtime: ArcRuntime) {
+async fn joiner_applies_its_own_admission_rule_to_the_seed(runtime: ArcRuntime) {
     let authority = Authority::new("test");
     let files = |name| authority.certificates(&node(&[name]));
     let web = ledger(&runtime, ()).security(files("a.web.example")).await.unwrap();

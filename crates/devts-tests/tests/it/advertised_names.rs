@@ -1,4 +1,4 @@
-//! A running node follows its advertised host name, in virtual time.
+//! Tests that a running node re-resolves its advertised host name. Runs in virtual time.
 
 use crate::common::{ArcRuntime, Ledger, ledger, stop};
 use devts::NodeHandle;
@@ -10,7 +10,7 @@ use std::time::Duration;
 /// Longer than the longest interval between two lookups.
 const LOOKUP: Duration = Duration::from_secs(70);
 /// The address of the second simulated host.
-const OWN: [u8; 4] = [127, 0, 0, 2];
+const LISTEN_IP: [u8; 4] = [127, 0, 0, 2];
 
 struct Pair {
     world: World,
@@ -26,7 +26,7 @@ impl Pair {
         let world = World::new(1);
         let [runtime, second] = ["n1", "n2"].map(|name| Arc::new(world.machine(name)) as ArcRuntime);
         world.set_name("host", vec![ip.into()]);
-        let ended = world.block_on(async {
+        let outcome = world.block_on(async {
             let observer = ledger(&runtime, ()).bind("127.0.0.1:7000").await.unwrap();
             let named =
                 ledger(&second, "n1:7000").bind("127.0.0.2:7000").advertise("host:7000").await.unwrap();
@@ -34,10 +34,10 @@ impl Pair {
             test(&pair).await;
             stop([pair.named, pair.observer]).await;
         });
-        ended.unwrap();
+        outcome.unwrap();
     }
 
-    /// Points the name to `ip`, and returns the address that the observer has after the next lookup.
+    /// Points the name to `ip`, and returns the address that the observer knows after the next lookup.
     async fn repoint(&self, ip: [u8; 4]) -> IpAddr {
         self.world.set_name("host", vec![ip.into()]);
         self.world.sleep(LOOKUP).await;
@@ -62,7 +62,7 @@ fn members_learn_each_new_address_of_a_name() {
 fn closed_link_triggers_an_early_lookup() {
     Pair::run([10, 0, 0, 2], async |pair| {
         pair.world.sleep(LOOKUP).await;
-        let visitor = ledger(&pair.runtime, SocketAddr::from((OWN, 7000))).must_join().await.unwrap();
+        let visitor = ledger(&pair.runtime, SocketAddr::from((LISTEN_IP, 7000))).must_join().await.unwrap();
         pair.world.set_name("host", vec![[10, 0, 0, 22].into()]);
         visitor.stop().await.unwrap();
         pair.world.sleep(Duration::from_secs(2)).await;
@@ -79,7 +79,9 @@ fn name_that_falls_back_to_loopback_is_not_followed() {
 
 #[test]
 fn node_keeps_the_only_address_that_it_listens_on() {
-    Pair::run(OWN, async |pair| assert_eq!(pair.repoint([10, 0, 0, 22]).await, IpAddr::from(OWN)));
+    Pair::run(LISTEN_IP, async |pair| {
+        assert_eq!(pair.repoint([10, 0, 0, 22]).await, IpAddr::from(LISTEN_IP))
+    });
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Nodes that are made of closures with `devts::app`.
+//! Tests nodes that are built from closures with `devts::app`.
 
 use crate::common::{ArcRuntime, Fail, Note, ledger, stop, until};
 use devts::{Bytes, Cx, Event, NodeHandle, RequestError, State};
@@ -71,19 +71,19 @@ async fn an_app_handles_events_by_name(runtime: ArcRuntime) {
     app.stop().await.unwrap();
 }
 
-/// These turns wait for each other. If they ran one at a time, they would not end.
+/// The three turns wait for each other, so they would deadlock if they ran one at a time.
 async fn an_app_runs_concurrent_turns(runtime: ArcRuntime) {
-    let met = Arc::new(AtomicU64::new(0));
+    let arrived = Arc::new(AtomicU64::new(0));
     let app = devts::app("meeting")
-        .state(met)
+        .state(arrived)
         .on({
             let runtime = runtime.clone();
-            move |met: State<Arc<AtomicU64>>, Add(number): Add, _: Cx| {
+            move |arrived: State<Arc<AtomicU64>>, Add(number): Add, _: Cx| {
                 let runtime = runtime.clone();
                 async move {
-                    met.fetch_add(number, SeqCst);
-                    until(&runtime, async || met.load(SeqCst) >= 3).await;
-                    met.load(SeqCst)
+                    arrived.fetch_add(number, SeqCst);
+                    until(&runtime, async || arrived.load(SeqCst) >= 3).await;
+                    arrived.load(SeqCst)
                 }
             }
         })
@@ -92,11 +92,11 @@ async fn an_app_runs_concurrent_turns(runtime: ArcRuntime) {
         .runtime(runtime.clone())
         .await
         .unwrap();
-    let ask = |node: &NodeHandle<_>| {
+    let request = |node: &NodeHandle<_>| {
         let node = node.clone();
         async move { node.request(node.id(), Add(1)).await.unwrap() }
     };
-    assert_eq!(join_all((0..3).map(|_| ask(&app))).await, [3, 3, 3]);
+    assert_eq!(join_all((0..3).map(|_| request(&app))).await, [3, 3, 3]);
     app.stop().await.unwrap();
 }
 

@@ -1,4 +1,5 @@
-//! Directories that a node cannot use as they are: those of others, damaged ones, older copies, and paths without a directory.
+//! Tests data directories that a node cannot use as they are: owned by another node, corrupted, outdated, or
+//! not a directory at all.
 
 use crate::common::{ArcRuntime, until};
 use crate::data::{Book, Booked, Ledger};
@@ -14,19 +15,19 @@ use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::time::Duration;
 
 on_every_runtime!(
-    a_directory_of_others_is_refused_with_both_sides_and_the_remedy,
-    a_directory_in_use_is_refused_once_the_time_is_over,
+    foreign_directory_error_names_both_owners_and_the_fix,
+    locked_directory_is_refused_after_the_join_timeout,
 );
 
 in_virtual_time!(
-    a_directory_explains_itself_to_people,
-    data_is_given_to_another_cluster_kind_or_node,
-    a_damaged_directory_is_refused_or_completed_by_others,
-    an_older_copy_is_replaced_by_the_state_of_others,
-    older_and_newer_copies_complete_each_other,
+    data_directory_contains_a_readme,
+    take_over_file_reassigns_data_to_another_cluster_kind_or_node,
+    corrupted_directory_is_refused_or_repaired_from_peers,
+    outdated_backup_is_replaced_by_the_state_of_peers,
+    diverged_backups_of_one_node_are_merged,
 );
 
-/// A path that no other test has. Simulated machines have it on their own disk.
+/// Returns a path that is unique to the caller. On a simulated machine it refers to the simulated disk.
 pub(crate) fn path() -> PathBuf {
     static NUMBER: AtomicU32 = AtomicU32::new(0);
     let name = format!("devts-bad-data-{}-{}", std::process::id(), NUMBER.fetch_add(1, Relaxed));
@@ -47,35 +48,35 @@ pub(crate) async fn lines(node: &NodeHandle<Ledger>) -> BTreeSet<u64> {
     node.with(|ledger, _| ledger.0.clone()).await.unwrap()
 }
 
-/// An error with its causes.
-pub(crate) fn line(error: JoinError) -> String {
+/// Formats an error and its causes as one line.
+pub(crate) fn error_chain(error: JoinError) -> String {
     Error::from(error).chain().map(ToString::to_string).collect::<Vec<_>>().join(": ")
 }
 
-/// The whole message of a join that fails because of its data.
+/// Asserts that the join failed with a data error, and returns the message without the directory prefix.
 fn refused<T>(joined: Result<T, JoinError>, path: &Path) -> String {
     match joined {
         Err(error @ JoinError::Data { .. }) => {
-            let line = line(error);
-            let (place, what) = line.split_at(format!("data in {}: ", path.display()).len());
-            assert_eq!(place, format!("data in {}: ", path.display()));
+            let line = error_chain(error);
+            let (prefix, what) = line.split_at(format!("data in {}: ", path.display()).len());
+            assert_eq!(prefix, format!("data in {}: ", path.display()));
             what.to_owned()
         }
-        Err(error) => panic!("another error: {error}"),
-        Ok(_) => panic!("it has joined"),
+        Err(error) => panic!("unexpected error: {error}"),
+        Ok(_) => panic!("the join should have failed"),
     }
 }
 
 type Files = Vec<(String, Vec<u8>)>;
 
-/// What a directory holds, without the file that keeps room.
+/// Reads the log segments and checkpoints of a data directory, skipping other files such as the reserve.
 pub(crate) fn files(runtime: &ArcRuntime, path: &Path) -> Files {
     let disk = runtime.disk(path).unwrap();
     let names = disk.list().unwrap().into_iter().filter(|name| name.contains('-'));
     names.map(|name| (name.clone(), disk.open(&name).unwrap().read().unwrap())).collect()
 }
 
-/// Makes a directory with these files.
+/// Creates a new directory that contains `files`.
 pub(crate) fn directory(runtime: &ArcRuntime, files: &Files) -> PathBuf {
     let path = path();
     let disk = runtime.disk(&path).unwrap();
@@ -97,14 +98,14 @@ impl Node for Other {
     fn restore(&mut self, _: u8) {}
 }
 
-async fn a_directory_of_others_is_refused_with_both_sides_and_the_remedy(runtime: ArcRuntime) {
+async fn foreign_directory_error_names_both_owners_and_the_fix(runtime: ArcRuntime) {
     let path = path();
     let id = |id| NodeId::new(id).unwrap();
-    let own = || ledger(&runtime, &[], &path).node_id(id(7)).cluster("shop");
-    own().await.unwrap().stop().await.unwrap();
+    let original = || ledger(&runtime, &[], &path).node_id(id(7)).cluster("shop");
+    original().await.unwrap().stop().await.unwrap();
 
     assert_eq!(
-        refused(own().cluster("bank").await, &path),
+        refused(original().cluster("bank").await, &path),
         r#"the data belongs to cluster "shop", and this node has cluster "bank": use another directory, or the other cluster. If this node is to have the data, create an empty file `take-over` in the directory"#
     );
     let other = devts::join((), Other).runtime(runtime.clone()).cluster("shop").data(&path);
@@ -113,7 +114,7 @@ async fn a_directory_of_others_is_refused_with_both_sides_and_the_remedy(runtime
         r#"the data belongs to kind "ledger", and this node has kind "other": use another directory, or the other kind. If this node is to have the data, create an empty file `take-over` in the directory"#
     );
     assert_eq!(
-        refused(own().node_id(id(8)).await, &path),
+        refused(original().node_id(id(8)).await, &path),
         format!(
             "the data belongs to node id {}, and this node has node id {}: use another directory, or the other node id. If this node is to have the data, create an empty file `take-over` in the directory",
             id(7),
@@ -125,13 +126,13 @@ async fn a_directory_of_others_is_refused_with_both_sides_and_the_remedy(runtime
         disk.open(&name).unwrap().write_at(0, b"devts 2\n").unwrap();
     }
     assert_eq!(
-        refused(own().await, &path),
+        refused(original().await, &path),
         "the data has format 2, which is newer than this program: use a newer version"
     );
     _ = fs::remove_dir_all(path);
 }
 
-/// Another program of the same ledger.
+/// The same ledger under a different kind.
 #[derive(Default)]
 struct Renamed(BTreeSet<u64>);
 
@@ -151,8 +152,9 @@ impl Node for Renamed {
     }
 }
 
-/// Each new owner has what the one before had acknowledged. The permission holds for one start.
-async fn data_is_given_to_another_cluster_kind_or_node(runtime: ArcRuntime) {
+/// Each new owner gets the writes that the previous owner acknowledged. A `take-over` file is valid for one
+/// start.
+async fn take_over_file_reassigns_data_to_another_cluster_kind_or_node(runtime: ArcRuntime) {
     let path = path();
     let id = |id| NodeId::new(id).unwrap();
     let take_over = || _ = runtime.disk(&path).unwrap().open("take-over").unwrap();
@@ -187,7 +189,7 @@ async fn data_is_given_to_another_cluster_kind_or_node(runtime: ArcRuntime) {
     }
 }
 
-async fn a_directory_explains_itself_to_people(runtime: ArcRuntime) {
+async fn data_directory_contains_a_readme(runtime: ArcRuntime) {
     let path = path();
     for _ in 0..2 {
         ledger(&runtime, &[], &path).await.unwrap().stop().await.unwrap();
@@ -199,7 +201,7 @@ async fn a_directory_explains_itself_to_people(runtime: ArcRuntime) {
     }
 }
 
-async fn a_directory_in_use_is_refused_once_the_time_is_over(runtime: ArcRuntime) {
+async fn locked_directory_is_refused_after_the_join_timeout(runtime: ArcRuntime) {
     let path = path();
     let first = ledger(&runtime, &[], &path).await.unwrap();
     let second = ledger(&runtime, &[], &path).timeout(Duration::from_millis(300)).await;
@@ -211,7 +213,7 @@ async fn a_directory_in_use_is_refused_once_the_time_is_over(runtime: ArcRuntime
     _ = fs::remove_dir_all(path);
 }
 
-/// Three nodes with the lines 0 to 9 each. The first has a checkpoint and a log.
+/// Starts three nodes that all have the lines 0 to 9. The first node has both a checkpoint and a log on disk.
 async fn group(runtime: &ArcRuntime) -> ([NodeHandle<Ledger>; 3], PathBuf) {
     let first = path();
     let second = ledger(runtime, &[], &path()).await.unwrap();
@@ -228,25 +230,27 @@ async fn group(runtime: &ArcRuntime) -> ([NodeHandle<Ledger>; 3], PathBuf) {
     ([node, second, third], first)
 }
 
-async fn a_damaged_directory_is_refused_or_completed_by_others(runtime: ArcRuntime) {
+async fn corrupted_directory_is_refused_or_repaired_from_peers(runtime: ArcRuntime) {
     let ([node, second, third], path) = group(&runtime).await;
-    let whole = files(&runtime, &path);
-    assert_eq!(whole.len(), 2, "a checkpoint and a log");
+    let intact = files(&runtime, &path);
+    assert_eq!(intact.len(), 2, "a checkpoint and a log");
     node.stop().await.unwrap();
-    let (mut refusals, mut joins) = (0, 0);
-    for (at, third, torn) in (0..12).map(|case| (case / 6, case % 3, case % 6 < 3)) {
-        let mut files = whole.clone();
-        let (name, content) = &mut files[at];
-        let (name, place) = (name.clone(), content.len() * (2 * third + 1) / 6);
+    let mut refusals = 0;
+    let mut joins = 0;
+    for (index, third, torn) in (0..12).map(|case| (case / 6, case % 3, case % 6 < 3)) {
+        let mut files = intact.clone();
+        let (name, content) = &mut files[index];
+        let name = name.clone();
+        let offset = content.len() * (2 * third + 1) / 6;
         match torn {
-            true => content.truncate(place),
-            false => content[place] ^= 1,
+            true => content.truncate(offset),
+            false => content[offset] ^= 1,
         }
         let path = directory(&runtime, &files);
         match ledger(&runtime, &[second.address()], &path).await {
             Ok(node) => {
                 joins += 1;
-                assert_eq!(lines(&node).await, (0..10).collect(), "{name}, byte {place}");
+                assert_eq!(lines(&node).await, (0..10).collect(), "{name}, byte {offset}");
                 node.stop().await.unwrap();
             }
             joined => {
@@ -262,7 +266,7 @@ async fn a_damaged_directory_is_refused_or_completed_by_others(runtime: ArcRunti
     third.stop().await.unwrap();
 }
 
-async fn an_older_copy_is_replaced_by_the_state_of_others(runtime: ArcRuntime) {
+async fn outdated_backup_is_replaced_by_the_state_of_peers(runtime: ArcRuntime) {
     let ([node, second, third], path) = group(&runtime).await;
     let copy = directory(&runtime, &files(&runtime, &path));
     book(&node, 10..20).await;
@@ -277,7 +281,7 @@ async fn an_older_copy_is_replaced_by_the_state_of_others(runtime: ArcRuntime) {
     }
 }
 
-async fn older_and_newer_copies_complete_each_other(runtime: ArcRuntime) {
+async fn diverged_backups_of_one_node_are_merged(runtime: ArcRuntime) {
     let ([node, second, third], path) = group(&runtime).await;
     let old = directory(&runtime, &files(&runtime, &path));
     book(&node, 10..20).await;
@@ -285,7 +289,8 @@ async fn older_and_newer_copies_complete_each_other(runtime: ArcRuntime) {
     for node in [node, second, third] {
         node.stop().await.unwrap();
     }
-    // Both belong to one node, so they never run together. Another node passes on what the old one had.
+    // Both backups have the same node id, so they cannot run together. A third node carries the older
+    // backup's events over.
     let old = ledger(&runtime, &[], &old).await.unwrap();
     assert_eq!(lines(&old).await, (0..10).collect());
     book(&old, 30..35).await;
@@ -299,10 +304,11 @@ async fn older_and_newer_copies_complete_each_other(runtime: ArcRuntime) {
     }
 }
 
-/// Opens a journal after each possible change of one byte and each possible end of a file. Only an end can be that of a write which a power loss has
-/// interrupted. All else may have been acknowledged.
+/// Opens a journal after flipping a bit in each byte, and after truncating each file at each offset. Only a
+/// truncated log can be a torn write from a power loss. Any other damage may affect acknowledged data and
+/// must be refused.
 #[test]
-fn a_journal_with_a_changed_byte_is_refused_and_a_short_one_ends_earlier() {
+fn journal_refuses_corruption_but_tolerates_a_truncated_log() {
     let world = World::new(1);
     let runtime: ArcRuntime = Arc::new(world.machine("n1"));
     let owner = Owner { cluster: "shop".into(), kind: "ledger".into(), node: None };
@@ -316,33 +322,34 @@ fn a_journal_with_a_changed_byte_is_refused_and_a_short_one_ends_earlier() {
         journal.commit().unwrap();
     }
     drop(journal);
-    let whole = files(&runtime, &pristine);
-    for (at, (name, content)) in whole.iter().enumerate() {
-        for (place, torn) in (0..content.len()).flat_map(|place| [(place, false), (place, true)]) {
-            let mut files = whole.clone();
+    let intact = files(&runtime, &pristine);
+    for (index, (name, content)) in intact.iter().enumerate() {
+        for (offset, torn) in (0..content.len()).flat_map(|offset| [(offset, false), (offset, true)]) {
+            let mut files = intact.clone();
             match torn {
-                true => files[at].1.truncate(place),
-                false => files[at].1[place] ^= 1,
+                true => files[index].1.truncate(offset),
+                false => files[index].1[offset] ^= 1,
             }
             match open(&directory(&runtime, &files)) {
                 Ok((_, found)) => {
-                    assert!(torn && name.starts_with("log-"), "{name} is damaged at byte {place}");
+                    assert!(torn && name.starts_with("log-"), "{name} is damaged at byte {offset}");
                     assert_eq!(found.state.as_deref(), Some(b"the state".as_slice()));
                     let records = ["one", "two", "three"];
                     assert!(found.commits.iter().zip(records).all(|(found, record)| *found == record));
                     assert!(found.commits.len() <= records.len());
                 }
                 Err(DataError::Damaged { file, .. }) => assert_eq!(file, *name),
-                Err(DataError::Newer { .. }) => assert!(place < 8, "{name}, byte {place}"),
-                Err(error) => panic!("{name}, byte {place}: {error}"),
+                Err(DataError::Newer { .. }) => assert!(offset < 8, "{name}, byte {offset}"),
+                Err(error) => panic!("{name}, byte {offset}: {error}"),
             }
         }
     }
 }
 
-/// The last segment ends with an unfinished write, which an accepted journal leaves out.
+/// The last segment ends with a torn write. Opening the journal normally truncates it, but a refused journal
+/// must not be modified.
 #[test]
-fn data_of_a_later_version_stays_as_it_is() {
+fn data_from_a_newer_version_is_refused_and_left_unmodified() {
     let world = World::new(1);
     let runtime: ArcRuntime = Arc::new(world.machine("n1"));
     let owner = Owner { cluster: String::new(), kind: "ledger".into(), node: None };
@@ -355,26 +362,26 @@ fn data_of_a_later_version_stays_as_it_is() {
     let mut before = files(&runtime, &path);
     before[0].1.extend([7; 5]);
     let path = directory(&runtime, &before);
-    let ended = world.block_on(async {
+    let outcome = world.block_on(async {
         let text = refused(ledger(&runtime, &[], &path).await, &path);
         assert!(text.starts_with("the data has format 1, with records of a later version"), "{text}");
     });
-    ended.unwrap();
+    outcome.unwrap();
     assert_eq!(files(&runtime, &path), before);
 }
 
 #[test]
-fn a_path_without_a_directory_is_refused() {
+fn path_that_is_not_a_directory_is_refused() {
     let path = path();
     fs::write(&path, "a file").unwrap();
     for path in [path.clone(), path.join("below")] {
-        let text = refused(join_here(&path), &path);
+        let text = refused(start_and_stop(&path), &path);
         assert!(text.starts_with("the path leads to a file: give that of a directory: "), "{text}");
     }
     assert_eq!(fs::read(&path).unwrap(), b"a file");
     fs::remove_file(&path).unwrap();
 
-    let empty = join_here(Path::new("")).map(drop).unwrap_err();
+    let empty = start_and_stop(Path::new("")).map(drop).unwrap_err();
     assert_eq!(empty.to_string(), "`data` must be the path of a directory, and it is empty");
 }
 
@@ -386,10 +393,10 @@ fn a_directory_without_permission_is_refused() {
     fs::create_dir(&path).unwrap();
     fs::set_permissions(&path, fs::Permissions::from_mode(0o500)).unwrap();
     if fs::write(path.join("probe"), "").is_ok() {
-        eprintln!("skipped: the user of this test may write everywhere");
+        eprintln!("skipped: the user of this test bypasses file permissions");
     } else {
         for (path, file) in [(path.clone(), "`lock`"), (path.join("below"), "the directory")] {
-            let text = refused(join_here(&path), &path);
+            let text = refused(start_and_stop(&path), &path);
             let expected = format!(
                 "cannot write {file}: let the user of this process write there, or use another directory: "
             );
@@ -399,8 +406,8 @@ fn a_directory_without_permission_is_refused() {
     fs::remove_dir_all(path).unwrap();
 }
 
-/// Joins on real files, and stops again.
-fn join_here(path: &Path) -> Result<(), JoinError> {
+/// Starts a node on the real file system and stops it again.
+fn start_and_stop(path: &Path) -> Result<(), JoinError> {
     let joined = devts::block_on(async {
         let joined = devts::join((), Ledger::default()).data(path).await;
         if let Ok(node) = &joined {
@@ -411,15 +418,15 @@ fn join_here(path: &Path) -> Result<(), JoinError> {
     joined.unwrap()
 }
 
-/// Files of others in the directory are neither read nor changed.
+/// Unrelated files are neither read nor modified, even if their names resemble those of the journal.
 #[test]
-fn other_files_in_the_directory_stay() {
+fn unrelated_files_in_the_directory_are_left_alone() {
     let path = path();
     fs::create_dir(&path).unwrap();
     let others = ["log-01", "log-+2", "state-of-affairs", "settings.new", "log-x.new"];
     others.iter().for_each(|name| fs::write(path.join(name), name).unwrap());
     for _ in 0..2 {
-        join_here(&path).unwrap();
+        start_and_stop(&path).unwrap();
     }
     others.iter().for_each(|name| assert_eq!(fs::read(path.join(name)).unwrap(), name.as_bytes()));
     fs::remove_dir_all(path).unwrap();

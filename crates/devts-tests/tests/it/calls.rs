@@ -1,4 +1,4 @@
-//! `send` and `request`: order, replies and errors.
+//! Tests `send` and `request`: ordering, responses and errors.
 
 use crate::common::{ArcRuntime, Count, Fail, Note, ledger, ledgers, life, stop, until};
 use devts::{
@@ -13,9 +13,9 @@ on_every_runtime!(
     sends_arrive_in_order,
     sends_and_requests_share_one_order,
     calls_to_nonmembers_return_the_event,
-    requests_end_with_a_reply_or_a_reason,
+    request_returns_a_reply_or_a_typed_error,
     deferred_replies_reach_the_caller,
-    abandoned_requests_do_not_count,
+    timed_out_requests_do_not_count_against_the_limit,
     a_node_can_send_to_itself_and_request_from_itself,
     deadlocks_are_reported,
     a_reply_that_cannot_be_encoded_is_reported,
@@ -24,7 +24,7 @@ on_every_runtime!(
 in_virtual_time!(
     a_request_times_out_at_its_deadline,
     a_slow_handler_delays_only_its_own_node,
-    requests_that_arrive_together_are_handled_as_if_they_came_alone,
+    batched_requests_behave_like_individual_ones,
 );
 
 async fn sends_arrive_in_order(runtime: ArcRuntime) {
@@ -54,14 +54,14 @@ async fn sends_and_requests_share_one_order(runtime: ArcRuntime) {
 
 async fn calls_to_nonmembers_return_the_event(runtime: ArcRuntime) {
     let nodes = ledgers(&runtime, 1).await;
-    let nobody = NodeId::new(1).unwrap();
-    let error = nodes[0].send(nobody, Note(1)).await.unwrap_err();
-    assert!(matches!(error, SendError::NotMember { to, .. } if to == nobody), "{error}");
+    let unknown_id = NodeId::new(1).unwrap();
+    let error = nodes[0].send(unknown_id, Note(1)).await.unwrap_err();
+    assert!(matches!(error, SendError::NotMember { to, .. } if to == unknown_id), "{error}");
     assert_eq!(error.into_event(), Some(Note(1)));
-    let error = nodes[0].request(nobody, Count).await.unwrap_err();
-    assert_eq!((error.peer(), error.is_retryable()), (Some(nobody), true));
-    let error = nodes[0].open::<_, u8, u8>(nobody, Note(1)).await.unwrap_err();
-    assert_eq!(error, ChannelError::NotMember { to: nobody });
+    let error = nodes[0].request(unknown_id, Count).await.unwrap_err();
+    assert_eq!((error.peer(), error.is_retryable()), (Some(unknown_id), true));
+    let error = nodes[0].open::<_, u8, u8>(unknown_id, Note(1)).await.unwrap_err();
+    assert_eq!(error, ChannelError::NotMember { to: unknown_id });
     stop(nodes).await;
 }
 
@@ -69,7 +69,7 @@ async fn calls_to_nonmembers_return_the_event(runtime: ArcRuntime) {
 #[event("test.unhandled", reply = String)]
 struct Unhandled;
 
-async fn requests_end_with_a_reply_or_a_reason(runtime: ArcRuntime) {
+async fn request_returns_a_reply_or_a_typed_error(runtime: ArcRuntime) {
     let nodes = ledgers(&runtime, 2).await;
     let to = nodes[1].id();
     assert_eq!(nodes[0].request(to, Count).await, Ok(0));
@@ -83,12 +83,12 @@ async fn requests_end_with_a_reply_or_a_reason(runtime: ArcRuntime) {
     stop(nodes).await;
 }
 
-/// Replies after this time, or after a request to another node.
+/// Makes the handler sleep for `millis` or send a request to another node before it replies.
 #[derive(Serialize, Deserialize, Event)]
 #[event("test.wait", reply = u32)]
 struct Wait {
     millis: u32,
-    /// The node to which the handler makes a request, unless it is 0.
+    /// The id of the node to which the handler sends a request, or 0 for none.
     ask: u64,
 }
 
@@ -98,7 +98,7 @@ fn wait(millis: u32) -> Wait {
 
 struct Waiter {
     runtime: ArcRuntime,
-    /// Tokens of requests that are never answered.
+    /// The reply handles of requests that are never answered.
     kept: Vec<Reply<u32>>,
 }
 
@@ -160,12 +160,13 @@ async fn waiters(runtime: &ArcRuntime, count: usize) -> Vec<NodeHandle<Waiter>> 
 
 async fn a_request_times_out_at_its_deadline(runtime: ArcRuntime) {
     let nodes = waiters(&runtime, 2).await;
-    let (me, to) = (nodes[0].id(), nodes[1].id());
+    let me = nodes[0].id();
+    let to = nodes[1].id();
     for to in [to, me] {
         let error = nodes[0].request(to, wait(400)).timeout(Duration::from_millis(20)).await.unwrap_err();
         assert!(error.is_timeout() && error.to_string().contains("test.wait"), "{error}");
     }
-    // A request whose deadline passes in the mailbox does not run.
+    // A request whose deadline expires while it is in the mailbox is not executed.
     assert_eq!(nodes[0].request(to, wait(1)).await, Ok(1));
     stop(nodes).await;
 }
@@ -192,7 +193,7 @@ enum Mixed {
     Defer(u32),
     Fail,
     Panic,
-    /// Begins to follow these requests.
+    /// Subscribes to `Mixed` events.
     Follow,
     Sleep,
 }
@@ -234,17 +235,18 @@ impl Node for Mixer {
     }
 }
 
-/// They share turns. The last ones time out while the one before them sleeps, and do not run.
-async fn requests_that_arrive_together_are_handled_as_if_they_came_alone(runtime: ArcRuntime) {
+/// Requests that arrive together are handled in shared turns. The last two time out while `Sleep` runs, and
+/// are never executed.
+async fn batched_requests_behave_like_individual_ones(runtime: ArcRuntime) {
     use Mixed::{Answer, Defer, Fail, Follow, Panic, Sleep};
     let mixer = Mixer { runtime: runtime.clone(), followed: None };
     let mixer = devts::join((), mixer).runtime(runtime.clone()).on_panic(OnPanic::Continue).await.unwrap();
-    let asker = ledger(&runtime, mixer.address()).await.unwrap();
+    let caller = ledger(&runtime, mixer.address()).await.unwrap();
     let to = mixer.id();
-    let ask = |event| asker.request(to, event).timeout(Duration::from_millis(500));
+    let request = |event| caller.request(to, event).timeout(Duration::from_millis(500));
     let first = [Answer(1), Fail, Defer(2), Answer(3), Panic, Answer(4), Defer(5), Follow];
     let later = [Answer(6), Fail, Answer(7), Sleep, Answer(8), Answer(9)];
-    let answers = join_all(first.into_iter().chain(later).map(ask)).await;
+    let answers = join_all(first.into_iter().chain(later).map(request)).await;
     let remote = |text: &str| Err(RequestError::Remote { to, text: text.into() });
     let late = Err(RequestError::Timeout { to, name: "test.mixed", after: Duration::from_millis(500) });
     let expected = [
@@ -270,17 +272,19 @@ async fn requests_that_arrive_together_are_handled_as_if_they_came_alone(runtime
     for event in handled {
         assert_eq!(followed.next().await, Some(Fed::Item(event)));
     }
-    stop([asker]).await;
+    stop([caller]).await;
     stop([mixer]).await;
 }
 
-/// More requests than a peer may have pending. Nobody waits for them after their timeout.
-async fn abandoned_requests_do_not_count(runtime: ArcRuntime) {
+/// Sends more requests in total than a peer may have pending. Requests that have timed out must release their
+/// slots.
+async fn timed_out_requests_do_not_count_against_the_limit(runtime: ArcRuntime) {
     let nodes = waiters(&runtime, 2).await;
     let to = nodes[1].id();
     for _ in 0..2 {
-        let asked = (0..250).map(|_| nodes[0].request(to, Later::Never).timeout(Duration::from_millis(300)));
-        for error in join_all(asked).await {
+        let requests =
+            (0..250).map(|_| nodes[0].request(to, Later::Never).timeout(Duration::from_millis(300)));
+        for error in join_all(requests).await {
             assert!(error.as_ref().is_err_and(RequestError::is_timeout), "{error:?}");
         }
         let is_abandoned = |node: &mut Waiter| !node.kept.iter().any(Reply::is_awaited);
@@ -305,11 +309,12 @@ async fn a_node_can_send_to_itself_and_request_from_itself(runtime: ArcRuntime) 
 
 async fn deadlocks_are_reported(runtime: ArcRuntime) {
     let nodes = waiters(&runtime, 2).await;
-    let (a, b) = (nodes[0].id(), nodes[1].id());
+    let a = nodes[0].id();
+    let b = nodes[1].id();
     let to_itself = Wait { millis: 1, ask: b.get() };
     let error = nodes[0].request(b, to_itself).timeout(Duration::from_secs(30)).await.unwrap_err();
     assert!(matches!(&error, RequestError::Remote { text, .. } if text.contains("deadlock")), "{error}");
-    // The turn of b makes a request to a, whose turn makes one to b.
+    // A cycle: the handler on `b` sends a request to `a`, whose handler sends one back to `b`.
     let in_a_cycle = Wait { millis: 1, ask: a.get() };
     let error = nodes[0].request(b, in_a_cycle).timeout(Duration::from_secs(30)).await.unwrap_err();
     assert!(matches!(&error, RequestError::Remote { text, .. } if text.contains("deadlock")), "{error}");
@@ -326,7 +331,8 @@ async fn deadlocks_are_reported(runtime: ArcRuntime) {
 
 async fn a_slow_handler_delays_only_its_own_node(runtime: ArcRuntime) {
     let nodes = waiters(&runtime, 3).await;
-    let (slow, quick) = (nodes[1].id(), nodes[2].id());
+    let slow = nodes[1].id();
+    let quick = nodes[2].id();
     let blocked = nodes[0].request(slow, wait(1500));
     let others = async {
         for _ in 0..100 {
@@ -367,7 +373,7 @@ impl Node for Replier {
     }
 }
 
-/// More requests than a peer may have pending: failed ones must not count.
+/// Sends more requests than a peer may have pending, to check that failed requests release their slots.
 async fn a_reply_that_cannot_be_encoded_is_reported(runtime: ArcRuntime) {
     let node = devts::join((), Replier).runtime(runtime.clone()).on_panic(OnPanic::Continue).await.unwrap();
     let other = ledger(&runtime, node.address()).must_join().await.unwrap();

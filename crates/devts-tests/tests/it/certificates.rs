@@ -1,4 +1,4 @@
-//! Links that certificates secure: the errors at both ends, the forms of files, and their renewal while nodes run.
+//! Tests TLS with certificates: the errors at both ends, the accepted file formats, and renewal at run time.
 
 use crate::common::pki::{Authority, Files, expired, new_key, node};
 use crate::common::{ArcRuntime, Ledger, Note, ledger, life, stop, tokio, until};
@@ -13,9 +13,9 @@ use std::time::Duration;
 
 on_every_runtime!(
     nodes_with_certificates_share_a_cluster,
-    a_certificate_of_another_authority_is_named,
-    an_expired_certificate_is_named_at_both_ends,
-    nodes_without_certificates_are_named,
+    certificate_from_an_unknown_ca_is_reported,
+    expired_certificate_is_reported_at_both_ends,
+    mismatched_security_modes_are_reported,
 );
 
 async fn nodes_with_certificates_share_a_cluster(runtime: ArcRuntime) {
@@ -33,7 +33,7 @@ async fn nodes_with_certificates_share_a_cluster(runtime: ArcRuntime) {
     stop([second, first]).await;
 }
 
-async fn a_certificate_of_another_authority_is_named(runtime: ArcRuntime) {
+async fn certificate_from_an_unknown_ca_is_reported(runtime: ArcRuntime) {
     let authority = Authority::new("test");
     let first = ledger(&runtime, ()).security(authority.certificates(&node(&[]))).await.unwrap();
     for other in [Authority::new("other"), Authority::new("test")] {
@@ -42,7 +42,7 @@ async fn a_certificate_of_another_authority_is_named(runtime: ArcRuntime) {
         let error = join().await.unwrap_err();
         assert!(matches!(&error, JoinError::Untrusted { address, .. } if *address == first.address()));
         assert!(error.to_string().contains("of an authority (CA) that this node does not know"), "{error}");
-        // It accepts the first node's certificate, but the first node refuses its own.
+        // Now the joiner trusts the first node's CA, but the first node still does not trust the joiner's.
         files.write("ca.pem", other.pem() + &authority.pem());
         let error = join().must_join().await.unwrap_err().to_string();
         assert!(error.contains("does not know the authority (CA) of this node's certificate"), "{error}");
@@ -51,7 +51,7 @@ async fn a_certificate_of_another_authority_is_named(runtime: ArcRuntime) {
     first.stop().await.unwrap();
 }
 
-async fn an_expired_certificate_is_named_at_both_ends(runtime: ArcRuntime) {
+async fn expired_certificate_is_reported_at_both_ends(runtime: ArcRuntime) {
     let authority = Authority::new("test");
     let valid = ledger(&runtime, ()).security(authority.certificates(&node(&[]))).await.unwrap();
     let outdated = ledger(&runtime, ()).security(authority.certificates(&expired())).await.unwrap();
@@ -65,7 +65,7 @@ async fn an_expired_certificate_is_named_at_both_ends(runtime: ArcRuntime) {
     stop([valid, outdated]).await;
 }
 
-async fn nodes_without_certificates_are_named(runtime: ArcRuntime) {
+async fn mismatched_security_modes_are_reported(runtime: ArcRuntime) {
     let authority = Authority::new("test");
     let certificates = || authority.certificates(&node(&[]));
     let keys: Keyring = Keyring::generate().unwrap().parse().unwrap();
@@ -89,22 +89,26 @@ async fn nodes_without_certificates_are_named(runtime: ArcRuntime) {
     stop([certified, keyed, open]).await;
 }
 
-/// The certificate gives the node its id, and no other can be chosen.
+/// A certificate with a node URN determines the node id, and configuring a different id is an error.
 #[test]
-fn a_certificate_can_be_for_one_node_only() {
+fn certificate_can_pin_the_node_id() {
     tokio(|runtime| {
         Box::pin(async move {
             let id = |number| NodeId::new(number).unwrap();
             let urn = |number| format!("urn:devts:node:{}", id(number));
             let authority = Authority::new("test");
-            let own = authority.certificates(&node(&[&urn(5)]));
-            let error = ledger(&runtime, ()).node_id(id(6)).security(own.clone()).await.unwrap_err();
+            let certificate = authority.certificates(&node(&[&urn(5)]));
+            let error = ledger(&runtime, ()).node_id(id(6)).security(certificate.clone()).await.unwrap_err();
             assert!(matches!(error, JoinError::Config(_)), "{error}");
             assert!(error.to_string().contains("`node_id` must be"), "{error}");
-            let first = ledger(&runtime, ()).security(own.clone()).await.unwrap();
+            let first = ledger(&runtime, ()).security(certificate.clone()).await.unwrap();
             assert_eq!(first.id(), id(5));
-            let guest =
-                ledger(&runtime, first.address()).security(own).guest().await.unwrap_err().to_string();
+            let guest = ledger(&runtime, first.address())
+                .security(certificate)
+                .guest()
+                .await
+                .unwrap_err()
+                .to_string();
             assert!(guest.contains("for a guest") && guest.contains("urn:devts:node"), "{guest}");
             let several = authority.certificates(&node(&[&urn(6), &urn(7)]));
             ledger(&runtime, ()).security(several.clone()).await.unwrap_err();
@@ -116,9 +120,9 @@ fn a_certificate_can_be_for_one_node_only() {
     });
 }
 
-// ---- files ---------------------------------------------------------------------------------------------------------
+// ---- files ----
 
-/// The content of the first element whose tag and content follow the header of a DER element.
+/// Splits off the first DER element. Returns its tag, its content and the remaining bytes.
 fn der(bytes: &[u8]) -> (u8, &[u8], &[u8]) {
     let (long, start) = match bytes[1] {
         len @ 0x81.. => (usize::from(len & 0x7F), 2 + usize::from(len & 0x7F)),
@@ -131,14 +135,14 @@ fn der(bytes: &[u8]) -> (u8, &[u8], &[u8]) {
     (bytes[0], &bytes[start..start + len], &bytes[start + len..])
 }
 
-/// The older form of a key, which is inside of PKCS #8.
+/// Extracts the traditional key format (PKCS #1 or SEC 1) from a PKCS #8 key, as PEM.
 fn inner_key(key: &KeyPair, label: &str) -> String {
     const DIGITS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
     let (_, version, _) = der(key.serialized_der());
     let (_, _, algorithm) = der(version);
     let (_, _, inner) = der(algorithm);
     let (tag, inner, _) = der(inner);
-    assert_eq!(tag, 4, "it is an octet string");
+    assert_eq!(tag, 4, "expected an octet string");
     let mut text = String::new();
     for (index, bytes) in inner.chunks(3).enumerate() {
         let bits = (0..3).fold(0, |bits, at| bits << 8 | u32::from(*bytes.get(at).unwrap_or(&0)));
@@ -151,9 +155,9 @@ fn inner_key(key: &KeyPair, label: &str) -> String {
 }
 
 #[test]
-fn all_usual_forms_of_files_are_read() {
+fn common_pem_formats_and_encodings_are_accepted() {
     let root = Authority::new("root");
-    let between = root.below("between");
+    let intermediate = root.below("between");
     let files = Files::new();
     let ecdsa = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).unwrap();
     let rsa = KeyPair::generate_for(&PKCS_RSA_SHA256).unwrap();
@@ -171,13 +175,15 @@ fn all_usual_forms_of_files_are_read() {
         |text| text.lines().flat_map(|line| format!("  {line} \n").into_bytes()).collect(),
     ];
     for (key, text) in keys {
-        let own = between.sign_key(&node(&[]), key);
+        let certificate = intermediate.sign_key(&node(&[]), key);
         for form in forms {
             files.write("ca.pem", form(&(Authority::new("another").pem() + &root.pem())));
             files.write("node.key", form(&text));
-            for chain in
-                [own.clone() + &between.pem(), between.pem() + &own, own.clone() + &between.pem() + &text]
-            {
+            for chain in [
+                certificate.clone() + &intermediate.pem(),
+                intermediate.pem() + &certificate,
+                certificate.clone() + &intermediate.pem() + &text,
+            ] {
                 files.write("node.pem", form(&chain));
                 files.load().unwrap();
             }
@@ -185,7 +191,7 @@ fn all_usual_forms_of_files_are_read() {
     }
 }
 
-/// A certificate of X.509 version 1, which `openssl x509 -req` makes by default.
+/// An X.509 version 1 certificate, which `openssl x509 -req` creates by default.
 const VERSION_1: &str = "-----BEGIN CERTIFICATE-----
 MIHbMIGOAhR7jyBiQtT7QAJg3XLLKNWYOznbcTAFBgMrZXAwEzERMA8GA1UEAwwI
 c3RvcmUgQ0EwIBcNMjYxMjIyMDcwNDI3WhgPMjEyNjExMjgwNzA0MjdaMAwxCjAI
@@ -195,7 +201,7 @@ WWi4xEcWnElgrGVUyBcDz5E4P2cIbYBJPEuX4p8A
 -----END CERTIFICATE-----
 ";
 
-/// Keys of kinds that no node can use.
+/// Keys for unsupported algorithms.
 const SECP256K1: &str = "MIGEAgEAMBAGByqGSM49AgEGBSuBBAAKBG0wawIBAQQg+eX/ad87Fe4MNg8ci2eB1PG5hMI9d9YJyBxPZFbakTehRANCAAQzst/UQgCuBbF0++yS7\
     OO0VVGKywDtpZOgsybLGK1BWuGj12MUuz049rDeO0edQEuVYOq0rB9inkifSCLiN0YA";
 const ED448: &str =
@@ -210,7 +216,7 @@ fn unusable_files_are_refused_with_their_cause() {
     let authority = Authority::new("test");
     let files = authority.files(&node(&[]));
     files.load().unwrap();
-    let (own, key) = authority.sign(&node(&[]));
+    let (certificate, key) = authority.sign(&node(&[]));
     let mut for_servers = node(&[]);
     for_servers.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
     let encrypted = key.replace("PRIVATE", "ENCRYPTED PRIVATE");
@@ -219,9 +225,13 @@ fn unusable_files_are_refused_with_their_cause() {
         ("node.pem", String::new(), "there is no certificate in it"),
         ("node.pem", key.clone(), "there is no certificate in it"),
         ("node.pem", VERSION_1.into(), "outdated version"),
-        ("node.pem", own.replace("-----END", "END"), "it is cut off"),
-        ("node.pem", own.replacen("CERTIFICATE-----", "CERTIFICATE", 1), "`-----BEGIN ..` is incomplete"),
-        ("node.pem", own.replacen('M', "!", 1), "it is damaged"),
+        ("node.pem", certificate.replace("-----END", "END"), "it is cut off"),
+        (
+            "node.pem",
+            certificate.replacen("CERTIFICATE-----", "CERTIFICATE", 1),
+            "`-----BEGIN ..` is incomplete",
+        ),
+        ("node.pem", certificate.replacen('M', "!", 1), "it is damaged"),
         ("node.pem", authority.sign(&node(&[])).0, "belongs to the key in"),
         (
             "node.pem",
@@ -232,7 +242,7 @@ fn unusable_files_are_refused_with_their_cause() {
         ("node.pem", sign(&node(&["urn:devts:node:7"])), "16 hexadecimal digits"),
         ("ca.pem", key.clone(), "there is no certificate in it"),
         ("ca.pem", Authority::new("other").pem(), "has signed it"),
-        ("node.key", own.clone(), "there is no private key in it"),
+        ("node.key", certificate.clone(), "there is no private key in it"),
         ("node.key", encrypted, "openssl pkey"),
         ("node.key", new_key().serialize_pem(), "belongs to the key in"),
         ("node.key", pem_key("MBwCAQAwDQYJKoZIhvcNAQEBBQAECDAGAgEAAgED"), "does not have 2048 to 8192 bits"),
@@ -241,7 +251,7 @@ fn unusable_files_are_refused_with_their_cause() {
     ];
     for (name, content, expected) in cases {
         files.write("ca.pem", authority.pem());
-        files.write_node((own.clone(), key.clone()));
+        files.write_node((certificate.clone(), key.clone()));
         files.load().unwrap();
         files.write(name, content);
         let error = files.load().unwrap_err().to_string();
@@ -253,22 +263,24 @@ fn unusable_files_are_refused_with_their_cause() {
     assert!(missing.to_string().contains("/no/ca.pem: it cannot be read"), "{missing}");
 }
 
-// ---- renewal -------------------------------------------------------------------------------------------------------
+// ---- renewal ----
 
-/// Four simulated nodes, and their files.
-fn four(authority: &Authority) -> (World, SimCluster<Ledger>, Arc<Vec<Files>>) {
+/// Creates four simulated nodes, each with its own certificate files.
+fn four_nodes(authority: &Authority) -> (World, SimCluster<Ledger>, Arc<Vec<Files>>) {
     let files: Arc<Vec<Files>> = Arc::new((0..4).map(|_| authority.files(&node(&[]))).collect());
-    let (world, own) = (World::new(1), files.clone());
+    let world = World::new(1);
+    let node_files = files.clone();
     let cluster = SimCluster::new(&world, 4, move |place| {
-        devts::join(place.seeds(), Ledger::default()).security(own[place.node()].load().unwrap())
+        devts::join(place.seeds(), Ledger::default()).security(node_files[place.node()].load().unwrap())
     });
     (world, cluster, files)
 }
 
 #[test]
-fn authorities_are_replaced_while_nodes_run() {
-    let (old, new) = (Authority::new("old"), Authority::new("new"));
-    let (world, cluster, files) = four(&old);
+fn certificate_authority_can_be_rotated_at_run_time() {
+    let old = Authority::new("old");
+    let new = Authority::new("new");
+    let (world, cluster, files) = four_nodes(&old);
     let seen = world.block_on(async {
         for node in 0..3 {
             cluster.start(node).unwrap();
@@ -284,7 +296,7 @@ fn authorities_are_replaced_while_nodes_run() {
             }
             world.sleep(Duration::from_secs(65)).await;
         }
-        cluster.start(3).unwrap(); // it has a certificate of the old authority
+        cluster.start(3).unwrap(); // still has a certificate from the old CA
         world.sleep(Duration::from_secs(5)).await;
         let refused = cluster.running().iter().filter(|node| node.view().len() == 1).count();
         files[3].write("ca.pem", new.pem());
@@ -298,17 +310,17 @@ fn authorities_are_replaced_while_nodes_run() {
 }
 
 #[test]
-fn a_damaged_renewal_changes_nothing() {
+fn invalid_renewal_keeps_the_previous_certificate() {
     let authority = Authority::new("test");
-    let (world, cluster, files) = four(&authority);
+    let (world, cluster, files) = four_nodes(&authority);
     let seen = world.block_on(async {
         for node in 0..3 {
             cluster.start(node).unwrap();
             world.sleep(Duration::from_secs(5)).await;
         }
         files[0].write("node.pem", "");
-        files[1].write("ca.pem", Authority::new("other").pem()); // it has not signed the certificate
-        files[2].write_node(authority.sign(&node(&["urn:devts:node:000000000000beef"]))); // another node's
+        files[1].write("ca.pem", Authority::new("other").pem()); // not the certificate's issuer
+        files[2].write_node(authority.sign(&node(&["urn:devts:node:000000000000beef"]))); // wrong id
         world.sleep(Duration::from_secs(65)).await;
         cluster.start(3).unwrap();
         world.sleep(Duration::from_secs(5)).await;
@@ -322,9 +334,9 @@ fn a_damaged_renewal_changes_nothing() {
 }
 
 #[test]
-fn links_outlive_their_certificates_when_an_authority_is_added() {
+fn adding_a_ca_keeps_links_whose_certificates_have_expired() {
     let authority = Authority::new("test");
-    let (world, cluster, files) = four(&authority);
+    let (world, cluster, files) = four_nodes(&authority);
     let mut short = node(&[]);
     short.not_after = rcgen::date_time_ymd(2026, 1, 1) + Duration::from_secs(60);
     let seen = world.block_on(async {
@@ -347,8 +359,8 @@ fn links_outlive_their_certificates_when_an_authority_is_added() {
     assert_eq!(seen.unwrap(), [(3, 0, 0); 3]);
 }
 
-/// A certificate that is valid between these seconds after the start of the simulated clocks.
-fn between(start: u64, end: u64) -> CertificateParams {
+/// Returns a certificate that is valid from `start` to `end`, in seconds since the simulation started.
+fn valid_between(start: u64, end: u64) -> CertificateParams {
     let at = |second| date_time_ymd(2026, 1, 1) + Duration::from_secs(second);
     let mut params = node(&[]);
     (params.not_before, params.not_after) = (at(start), at(end));
@@ -356,13 +368,13 @@ fn between(start: u64, end: u64) -> CertificateParams {
 }
 
 #[test]
-fn a_certificate_that_others_would_refuse_does_not_replace_a_valid_one() {
+fn expired_or_premature_renewal_does_not_replace_a_valid_certificate() {
     let authority = Authority::new("test");
     let ended = authority.below_until("ended", (2025, 6, 1));
     for renewed in
-        [authority.sign(&expired()), authority.sign(&between(3600, 7200)), ended.sign_chain(&node(&[]))]
+        [authority.sign(&expired()), authority.sign(&valid_between(3600, 7200)), ended.sign_chain(&node(&[]))]
     {
-        let (world, cluster, files) = four(&authority);
+        let (world, cluster, files) = four_nodes(&authority);
         let seen = world.block_on(async {
             cluster.start(0).unwrap();
             world.sleep(Duration::from_secs(5)).await;
@@ -377,16 +389,17 @@ fn a_certificate_that_others_would_refuse_does_not_replace_a_valid_one() {
     }
 }
 
-/// The new certificate begins 100 s after it was written, and the old one ends 100 s later.
+/// The new certificate becomes valid 100 s after it is written, and the old one expires about 100 s after
+/// that.
 #[test]
-fn a_certificate_of_tomorrow_is_used_from_tomorrow_on() {
+fn future_dated_certificate_is_used_once_it_becomes_valid() {
     let authority = Authority::new("test");
-    let (world, cluster, files) = four(&authority);
+    let (world, cluster, files) = four_nodes(&authority);
     let seen = world.block_on(async {
-        files[0].write_node(authority.sign(&between(0, 200)));
+        files[0].write_node(authority.sign(&valid_between(0, 200)));
         cluster.start(0).unwrap();
         world.sleep(Duration::from_secs(5)).await;
-        files[0].write_node(authority.sign(&between(105, 7200)));
+        files[0].write_node(authority.sign(&valid_between(105, 7200)));
         world.sleep(Duration::from_secs(295)).await;
         cluster.start(1).unwrap();
         world.sleep(Duration::from_secs(5)).await;
@@ -395,18 +408,20 @@ fn a_certificate_of_tomorrow_is_used_from_tomorrow_on() {
     assert_eq!(seen.unwrap(), [(2, 0); 2]);
 }
 
-/// Two nodes share files, whose new certificate is for one of them. Simulated nodes have the ids 1, 2 and so on.
+/// Two nodes share certificate files, and the renewed certificate is only valid for one of them. Simulated
+/// nodes have the ids 1, 2 and so on.
 #[test]
-fn each_node_checks_whether_a_new_certificate_is_its_own() {
+fn renewed_certificate_is_checked_against_each_node_id() {
     let authority = Authority::new("test");
     let id = |node: usize| NodeId::new(1 + node as u64).unwrap();
     let urns = [0, 1].map(|node| format!("urn:devts:node:{}", id(node)));
     let files = authority.files(&node(&[&urns[0], &urns[1]]));
-    let (shared, other) = (files.load().unwrap(), authority.certificates(&node(&[])));
+    let shared = files.load().unwrap();
+    let other = authority.certificates(&node(&[]));
     let world = World::new(1);
     let cluster = SimCluster::new(&world, 3, move |place| {
-        let own = if place.node() < 2 { &shared } else { &other };
-        devts::join(place.seeds(), Ledger::default()).security(own.clone())
+        let certificates = if place.node() < 2 { &shared } else { &other };
+        devts::join(place.seeds(), Ledger::default()).security(certificates.clone())
     });
     let seen = world.block_on(async {
         for node in 0..2 {

@@ -1,4 +1,4 @@
-//! Channels: messages in both directions, backpressure, and how a channel ends.
+//! Tests channels: bidirectional messages, backpressure and closing.
 
 use crate::common::{ArcRuntime, Ledger, ledger, until};
 use devts::{Channel, ChannelError, Config, Context, Event, Node, NodeHandle};
@@ -10,11 +10,11 @@ on_every_runtime!(
     channels_carry_messages_in_both_directions,
     messages_sent_before_a_channel_is_open_arrive,
     messages_sent_before_a_channel_is_dropped_arrive,
-    the_last_message_of_a_receiver_arrives,
-    a_channel_ends_despite_concurrent_messages,
-    a_channel_with_full_windows_ends_when_dropped,
-    channels_end_with_a_reason,
-    a_channel_beyond_the_limit_names_it,
+    final_message_arrives_when_receiver_drops_the_channel,
+    both_ends_can_close_a_channel_concurrently,
+    dropping_a_channel_with_full_windows_frees_it,
+    channel_errors_report_why_it_closed,
+    opening_too_many_channels_fails_with_busy,
 );
 
 #[derive(Serialize, Deserialize, Event)]
@@ -27,7 +27,7 @@ struct Echo {
     accept: bool,
 }
 
-/// Opens a channel that sends this many numbers.
+/// Opens a channel on which the receiver sends `count` numbers.
 #[derive(Serialize, Deserialize, Event)]
 #[event("test.numbers")]
 struct Numbers {
@@ -35,7 +35,7 @@ struct Numbers {
     close: bool,
 }
 
-/// Opens a channel whose other end reads one message and refuses the others.
+/// Opens a channel on which the receiver reads one message, responds, and drops the channel.
 #[derive(Serialize, Deserialize, Event)]
 #[event("test.upload")]
 struct Upload;
@@ -46,9 +46,10 @@ struct Echoes;
 impl Node for Echoes {
     #[on]
     fn upload(&mut self, _: Upload, cx: &mut Context<Self>) -> devts::Result {
-        let (channel, clock) = (cx.accept::<String, Vec<u8>>()?, cx.handle());
+        let channel = cx.accept::<String, Vec<u8>>()?;
+        let clock = cx.handle();
         cx.spawn(async move {
-            clock.sleep(Duration::from_millis(100)).await; // until the sender waits
+            clock.sleep(Duration::from_millis(100)).await; // let the sender fill the window
             channel.recv().await.unwrap();
             channel.send("it is full".into()).await.unwrap();
         });
@@ -95,7 +96,7 @@ async fn channels_carry_messages_in_both_directions(runtime: ArcRuntime) {
     let (echoes, node) = echoes(&runtime).await;
     let channel: Channel<String, usize> = node.open(echoes.id(), Echo { accept: true }).await.unwrap();
     assert_eq!(channel.peer(), echoes.id());
-    // More than a window's worth each way, so that credit is needed.
+    // Send more than one flow control window, so that the receiver has to return credit.
     let texts: Vec<usize> = (0..400).map(|number| number * 10).collect();
     let sending = async {
         for len in &texts {
@@ -121,7 +122,7 @@ async fn channels_carry_messages_in_both_directions(runtime: ArcRuntime) {
 #[event("test.bulk")]
 struct Bulk(Vec<u8>);
 
-/// The call that opens the channel waits behind other calls in the outgoing buffer.
+/// The call that opens the channel is queued behind other calls in the outgoing buffer.
 async fn messages_sent_before_a_channel_is_open_arrive(runtime: ArcRuntime) {
     let echoes = devts::join((), Echoes).runtime(runtime.clone()).await.unwrap();
     let mut config = Config::local();
@@ -159,7 +160,7 @@ async fn messages_sent_before_a_channel_is_dropped_arrive(runtime: ArcRuntime) {
     echoes.stop().await.unwrap();
 }
 
-async fn the_last_message_of_a_receiver_arrives(runtime: ArcRuntime) {
+async fn final_message_arrives_when_receiver_drops_the_channel(runtime: ArcRuntime) {
     let (echoes, node) = echoes(&runtime).await;
     let peer = echoes.id();
     for _ in 0..5 {
@@ -173,7 +174,7 @@ async fn the_last_message_of_a_receiver_arrives(runtime: ArcRuntime) {
     echoes.stop().await.unwrap();
 }
 
-async fn a_channel_ends_despite_concurrent_messages(runtime: ArcRuntime) {
+async fn both_ends_can_close_a_channel_concurrently(runtime: ArcRuntime) {
     let (echoes, node) = echoes(&runtime).await;
     for _ in 0..1000 {
         let channel: Channel<(), u64> =
@@ -185,10 +186,10 @@ async fn a_channel_ends_despite_concurrent_messages(runtime: ArcRuntime) {
     echoes.stop().await.unwrap();
 }
 
-async fn a_channel_with_full_windows_ends_when_dropped(runtime: ArcRuntime) {
+async fn dropping_a_channel_with_full_windows_frees_it(runtime: ArcRuntime) {
     let (echoes, node) = echoes(&runtime).await;
     let channel: Channel<String, usize> = node.open(echoes.id(), Echo { accept: true }).await.unwrap();
-    // The peer reads until its replies fill the window of this node, which does not read.
+    // The peer keeps reading until its responses fill this node's window, because this node never reads.
     let filling = async {
         loop {
             channel.send("x".into()).await.unwrap();
@@ -207,7 +208,7 @@ async fn a_channel_with_full_windows_ends_when_dropped(runtime: ArcRuntime) {
     echoes.stop().await.unwrap();
 }
 
-async fn a_channel_beyond_the_limit_names_it(runtime: ArcRuntime) {
+async fn opening_too_many_channels_fails_with_busy(runtime: ArcRuntime) {
     let (echoes, node) = echoes(&runtime).await;
     let mut channels: Vec<Channel<String, usize>> = Vec::new();
     for _ in 0..1024 {
@@ -225,7 +226,7 @@ async fn a_channel_beyond_the_limit_names_it(runtime: ArcRuntime) {
     echoes.stop().await.unwrap();
 }
 
-async fn channels_end_with_a_reason(runtime: ArcRuntime) {
+async fn channel_errors_report_why_it_closed(runtime: ArcRuntime) {
     let (echoes, node) = echoes(&runtime).await;
     let peer = echoes.id();
     let unhandled: Channel<String, usize> = node.open(peer, Echo { accept: false }).await.unwrap();

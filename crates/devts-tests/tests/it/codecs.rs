@@ -1,4 +1,4 @@
-//! Events in CBOR, with definitions that differ between the nodes of a cluster.
+//! Tests CBOR events whose schemas differ between the nodes of a cluster.
 
 #![allow(clippy::needless_update, reason = "only one of the generated reply types has more fields")]
 
@@ -8,31 +8,31 @@ use devts::{
     RequestError, State,
 };
 use futures_util::FutureExt;
-use lacking::{Line, Sum};
 use serde::de::IntoDeserializer;
 use serde::de::value::Error;
 use serde::{Deserialize, Serialize};
+use skipping::{Line, Sum};
 use std::cell::RefCell;
 use std::fmt;
 use std::net::IpAddr;
 
 on_every_runtime!(
-    different_definitions_in_cbor_are_compatible,
+    cbor_schemas_with_optional_differences_are_compatible,
     a_missing_required_field_is_reported,
     a_newer_version_may_have_another_codec,
     one_version_with_two_codecs_is_reported_as_incompatible,
-    a_cbor_state_is_transferred_between_old_and_new_programs,
-    events_that_would_be_misread_are_not_sent,
-    values_that_others_can_read_are_sent_and_no_others,
-    values_that_lack_a_required_field_are_not_sent,
-    a_default_may_emit,
+    cbor_state_is_transferred_between_old_and_new_binaries,
+    events_that_do_not_round_trip_are_not_sent,
+    only_decodable_values_are_sent,
+    values_that_omit_a_required_field_are_not_sent,
+    serde_default_can_emit_during_the_round_trip_check,
     cbor_inside_of_postcard_is_readable_or_refused,
-    a_state_without_a_required_field_is_refused_by_its_name,
+    restore_error_names_the_missing_required_field,
 );
 
-/// Several programs, each with its own definition of the same event.
-macro_rules! programs {
-    ($($program:ident $event:ident, $codec:literal $body:tt $reply:ident $answer:tt)+) => {$(
+/// Defines several application versions, each with its own schema for the same event.
+macro_rules! app_versions {
+    ($($node_type:ident $event:ident, $codec:literal $body:tt $reply:ident $answer:tt)+) => {$(
         #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, Event)]
         #[event("test.order", reply = $reply, codec = $codec)]
         struct $event $body
@@ -41,13 +41,13 @@ macro_rules! programs {
         struct $reply $answer
 
         #[derive(Default)]
-        struct $program {
+        struct $node_type {
             orders: Vec<$event>,
             reports: Vec<String>,
         }
 
         #[devts::node("shop")]
-        impl Node for $program {
+        impl Node for $node_type {
             #[on]
             fn order(&mut self, order: $event) -> $reply {
                 self.orders.push(order);
@@ -67,7 +67,7 @@ macro_rules! programs {
     )+};
 }
 
-programs! {
+app_versions! {
     Old OldOrder, "cbor" { what: String, count: u8 } OldReply { orders: usize }
     New NewOrder, "cbor" {
         #[serde(default)] note: Option<String>,
@@ -94,7 +94,7 @@ async fn two<A: Node, B: Node>(runtime: &ArcRuntime, one: A, two: B) -> (NodeHan
     (one, two)
 }
 
-async fn different_definitions_in_cbor_are_compatible(runtime: ArcRuntime) {
+async fn cbor_schemas_with_optional_differences_are_compatible(runtime: ArcRuntime) {
     let (before, now) = two(&runtime, Old::default(), New::default()).await;
     before.emit(old("tea")).await.unwrap();
     now.emit(new("rice")).await.unwrap();
@@ -130,7 +130,7 @@ async fn a_missing_required_field_is_reported(runtime: ArcRuntime) {
     stop([before]).await;
 }
 
-/// Version 1, from before the program used CBOR.
+/// Version 1, which is encoded with postcard.
 #[derive(Debug, PartialEq, Serialize, Deserialize, Event)]
 #[event("test.note", reply = (u8, String))]
 struct Note1(u8);
@@ -147,7 +147,7 @@ impl From<Note1> for Note {
     }
 }
 
-/// Each reply has the codec of its request.
+/// A reply is encoded with the same codec as its request.
 async fn a_newer_version_may_have_another_codec(runtime: ArcRuntime) {
     let notes = async |mut all: State<Vec<u8>>, Note { number }: Note, _: Cx| {
         all.push(number);
@@ -167,7 +167,7 @@ async fn a_newer_version_may_have_another_codec(runtime: ArcRuntime) {
 async fn one_version_with_two_codecs_is_reported_as_incompatible(runtime: ArcRuntime) {
     let (named, positional) = two(&runtime, Old::default(), InPostcard::default()).await;
     named.emit(old("tea")).await.unwrap();
-    // Each node gets a report of the other definition.
+    // Both nodes are notified of the incompatible schema.
     until(&runtime, async || positional.with(|node, _| node.reports.len()).await.unwrap() == 1).await;
     until(&runtime, async || named.with(|node, _| node.reports.len()).await.unwrap() == 1).await;
     let refused = positional.request(named.id(), PostcardOrder::default()).await.unwrap_err();
@@ -181,7 +181,7 @@ async fn one_version_with_two_codecs_is_reported_as_incompatible(runtime: ArcRun
     stop([named]).await;
 }
 
-/// Several programs, each with its own definition of the state.
+/// Defines several application versions, each with its own schema for the state.
 macro_rules! stocks {
     ($($node:ident $stock:ident $body:tt)+) => {$(
         #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -211,7 +211,7 @@ stocks! {
     LongShop LongStock { tea: u32, open: bool, by: u64 }
 }
 
-async fn a_state_without_a_required_field_is_refused_by_its_name(runtime: ArcRuntime) {
+async fn restore_error_names_the_missing_required_field(runtime: ArcRuntime) {
     let old = devts::join((), OldShop::default()).runtime(runtime.clone()).await.unwrap();
     let long = devts::join(old.address(), LongShop::default()).runtime(runtime.clone()).must_join().await;
     match long {
@@ -223,7 +223,7 @@ async fn a_state_without_a_required_field_is_refused_by_its_name(runtime: ArcRun
     stop([old]).await;
 }
 
-async fn a_cbor_state_is_transferred_between_old_and_new_programs(runtime: ArcRuntime) {
+async fn cbor_state_is_transferred_between_old_and_new_binaries(runtime: ArcRuntime) {
     let first = OldShop(OldStock { tea: 300, open: true });
     let first = devts::join((), first).runtime(runtime.clone()).await.unwrap();
     let seed = first.address();
@@ -260,8 +260,8 @@ struct Area {
     area: i128,
 }
 
-/// The sender gets an error. Otherwise the receivers would get a wrong event.
-async fn events_that_would_be_misread_are_not_sent(runtime: ArcRuntime) {
+/// The sender must get an error, because the receivers would otherwise decode a different value.
+async fn events_that_do_not_round_trip_are_not_sent(runtime: ArcRuntime) {
     let steps = devts::app("steps").state(0u8).on(async |mut steps: State<u8>, _: Step, _: Cx| *steps += 1);
     let steps = steps.join(()).runtime(runtime.clone()).await.unwrap();
     let other =
@@ -310,7 +310,7 @@ enum Seen {
 #[event("test.tree")]
 struct Tree(Vec<Tree>);
 
-/// Opens a channel that returns its messages.
+/// Opens a channel that echoes its messages.
 #[derive(Debug, Serialize, Deserialize, Event)]
 #[event("test.watch")]
 struct Watch;
@@ -360,8 +360,9 @@ impl Node for Watcher {
     }
 }
 
-/// Also the second value of a type, a reply, and a state.
-async fn values_that_others_can_read_are_sent_and_no_others(runtime: ArcRuntime) {
+/// The round-trip check covers every value, not only the first of each type. Replies and states are exercised
+/// too.
+async fn only_decodable_values_are_sent(runtime: ArcRuntime) {
     let (one, other) = two(&runtime, Watcher::default(), Watcher::default()).await;
     let node = Seen::Node { id: one.id(), ip: [10, 0, 0, 7].into() };
     one.emit(Seen::Nothing).await.unwrap();
@@ -383,8 +384,9 @@ async fn values_that_others_can_read_are_sent_and_no_others(runtime: ArcRuntime)
     stop([one, other, third]).await;
 }
 
-/// These structs leave out a field without a default, or with another one.
-mod lacking {
+/// Structs that skip serializing a field which has no default, or whose default differs from the skipped
+/// value.
+mod skipping {
     use super::{Deserialize, Event, Serialize};
 
     #[derive(Debug, PartialEq, Serialize, Deserialize, Event)]
@@ -411,7 +413,7 @@ mod lacking {
     }
 }
 
-async fn values_that_lack_a_required_field_are_not_sent(runtime: ArcRuntime) {
+async fn values_that_omit_a_required_field_are_not_sent(runtime: ArcRuntime) {
     let lines = devts::app("lines")
         .state(())
         .on(async |_: State<()>, line: Line, _: Cx| Line { note: line.note.replace('x', ""), ..line });
@@ -435,7 +437,7 @@ async fn values_that_lack_a_required_field_are_not_sent(runtime: ArcRuntime) {
 }
 
 thread_local! {
-    /// Emits each time that a [`Late`] is read without its field.
+    /// The node that emits an event whenever a [`Late`] is deserialized without its field.
     static EMITTER: RefCell<Option<NodeHandle<Watcher>>> = const { RefCell::new(None) };
 }
 
@@ -448,16 +450,16 @@ struct Late {
 
 fn emitted() -> Option<u8> {
     let node = EMITTER.with_borrow(Clone::clone)?;
-    node.emit(Seen::Nothing).now_or_never().expect("there is room").expect("it runs");
+    node.emit(Seen::Nothing).now_or_never().expect("there is capacity").expect("the node is running");
     None
 }
 
-/// A value is read back before it is sent. That must not hold up other emitters.
-async fn a_default_may_emit(runtime: ArcRuntime) {
+/// The round-trip check runs user code such as serde defaults, so it must not hold a lock that `emit` needs.
+async fn serde_default_can_emit_during_the_round_trip_check(runtime: ArcRuntime) {
     let (one, other) = two(&runtime, Watcher::default(), Watcher::default()).await;
     EMITTER.set(Some(one.clone()));
     for by in [Some(1), None, None] {
-        one.emit(Late { by }).now_or_never().expect("there is room").unwrap();
+        one.emit(Late { by }).now_or_never().expect("there is capacity").unwrap();
     }
     EMITTER.take();
     until(&runtime, async || !other.with(|watcher, _| watcher.0.is_empty()).await.unwrap()).await;
@@ -482,7 +484,7 @@ async fn cbor_inside_of_postcard_is_readable_or_refused(runtime: ArcRuntime) {
     stop([one, other]).await;
 }
 
-/// A value as serde writes it for people.
+/// Displays a value in serde's human-readable form.
 struct Readable<T>(T);
 
 impl<T: Serialize> fmt::Display for Readable<T> {
@@ -492,7 +494,7 @@ impl<T: Serialize> fmt::Display for Readable<T> {
 }
 
 #[test]
-fn a_node_id_is_text_for_people_and_else_a_number() {
+fn node_id_serializes_as_hex_if_human_readable_and_as_integer_otherwise() {
     let id = NodeId::new(42).unwrap();
     assert_eq!(Readable(id).to_string(), "000000000000002a");
     let read = |text: &str| NodeId::deserialize(IntoDeserializer::<Error>::into_deserializer(text));

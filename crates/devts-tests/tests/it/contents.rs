@@ -1,4 +1,5 @@
-//! Which state a node continues with after it was away, and which events it still gets. In virtual time, with short days.
+//! Tests which state a node continues with after an absence, and which missed events it still receives. Runs
+//! in virtual time with a shortened `forget_after`.
 
 use crate::common::with_day;
 use crate::data::{Booked, Scanned};
@@ -9,7 +10,7 @@ use std::time::Duration;
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// Notes each event, so it notices those that come twice. Nobody can merge two of them.
+/// Records every event in a list, so duplicates are visible. It has no `merge` hook.
 #[derive(Default)]
 struct Notes {
     lines: Vec<u64>,
@@ -39,7 +40,7 @@ impl Node for Notes {
     }
 }
 
-/// It has no state that others could give it.
+/// A node without snapshots, so it cannot recover missed events by state transfer.
 #[derive(Default)]
 struct Reader {
     lines: Vec<u64>,
@@ -57,7 +58,7 @@ impl Node for Reader {
     }
 }
 
-/// Nodes that forget a life when it has been over for 20 s.
+/// Returns a config in which an incarnation is forgotten 20 s after it stops.
 fn config() -> Config {
     with_day(10 * SECOND)
 }
@@ -65,11 +66,11 @@ fn config() -> Config {
 async fn start(cluster: &SimCluster<Notes>, node: usize) -> NodeHandle<Notes> {
     cluster.start(node).unwrap();
     cluster.world().sleep(5 * SECOND).await;
-    cluster.node(node).expect("it has started")
+    cluster.node(node).expect("the node has started")
 }
 
 async fn stop(cluster: &SimCluster<Notes>, node: usize) {
-    cluster.node(node).expect("it runs").stop().await.unwrap();
+    cluster.node(node).expect("the node is running").stop().await.unwrap();
 }
 
 async fn book(node: &NodeHandle<Notes>, lines: std::ops::Range<u64>) {
@@ -78,26 +79,27 @@ async fn book(node: &NodeHandle<Notes>, lines: std::ops::Range<u64>) {
     }
 }
 
-/// The lines of a node in ascending order, and the number of events that it has missed.
+/// Returns the sorted lines of a node, and the number of events that were reported to it as gaps.
 async fn seen(node: &NodeHandle<Notes>) -> (Vec<u64>, u64) {
     let (mut lines, missed) = node.with(|notes, _| (notes.lines.clone(), notes.missed)).await.unwrap();
     lines.sort_unstable();
     (lines, missed)
 }
 
-/// All emitters of its events had been forgotten before it stopped, and those of the later ones before it returned.
+/// The origins of the node's events are forgotten before it stops, and the origins of the newer events are
+/// forgotten before it returns.
 #[test]
-fn a_node_that_shares_no_emitter_with_the_members_gets_the_new_state() {
+fn returning_node_gets_the_new_state_after_all_origins_were_forgotten() {
     let world = World::new(1);
     let cluster = SimCluster::new(&world, 3, |place| {
         devts::join(place.seeds(), Notes::default()).config(config()).data("notes")
     });
-    let ended = world.block_on(async {
+    let outcome = world.block_on(async {
         for node in 0..3 {
             start(&cluster, node).await;
         }
         for lines in [0..1, 1..2] {
-            book(&cluster.node(0).expect("it runs"), lines.clone()).await;
+            book(&cluster.node(0).expect("the node is running"), lines.clone()).await;
             for node in 0..2 {
                 stop(&cluster, node).await;
                 start(&cluster, node).await;
@@ -109,42 +111,44 @@ fn a_node_that_shares_no_emitter_with_the_members_gets_the_new_state() {
         }
         assert_eq!(seen(&start(&cluster, 2).await).await, (vec![0, 1], 0));
     });
-    ended.unwrap();
+    outcome.unwrap();
 }
 
-/// The process whose event it lacks is forgotten. The one whose event it has still runs.
+/// The origin of the missed event is forgotten, while the origin of the event that the node has is still
+/// running.
 #[test]
-fn a_node_that_was_away_gets_the_new_state_although_all_its_emitters_still_run() {
+fn returning_node_gets_the_new_state_while_its_known_origins_still_run() {
     let world = World::new(1);
     let cluster = SimCluster::new(&world, 3, |place| {
         devts::join(place.seeds(), Notes::default()).config(config()).data("notes")
     });
-    let ended = world.block_on(async {
+    let outcome = world.block_on(async {
         for node in 0..3 {
             start(&cluster, node).await;
         }
-        book(&cluster.node(0).expect("it runs"), 0..1).await;
+        book(&cluster.node(0).expect("the node is running"), 0..1).await;
         world.sleep(SECOND).await;
         stop(&cluster, 2).await;
-        book(&cluster.node(1).expect("it runs"), 1..2).await;
+        book(&cluster.node(1).expect("the node is running"), 1..2).await;
         stop(&cluster, 1).await;
         start(&cluster, 1).await;
         world.sleep(120 * SECOND).await;
         assert_eq!(seen(&start(&cluster, 2).await).await, (vec![0, 1], 0));
     });
-    ended.unwrap();
+    outcome.unwrap();
 }
 
-/// All that saw the emitter end have left since. Those that are there know of it from them.
+/// All members that saw the origin stop have left since. The remaining member only learned of the origin from
+/// them.
 #[test]
-fn a_node_that_was_cut_off_hears_of_a_process_whose_end_nobody_saw() {
+fn partitioned_node_gets_events_of_an_origin_that_no_current_member_met() {
     let world = World::new(1);
     let cluster = SimCluster::new(&world, 5, |_| devts::join(SEEDS, Notes::default()));
-    let ended = world.block_on(async {
+    let outcome = world.block_on(async {
         for node in 0..3 {
             start(&cluster, node).await;
         }
-        let cut_off = cluster.node(0).expect("it runs");
+        let cut_off = cluster.node(0).expect("the node is running");
         cluster.apply(&Fault::partition(MachineId(0), [1, 2, 3, 4].map(MachineId))).unwrap();
         world.sleep(10 * SECOND).await;
         book(&start(&cluster, 3).await, 0..1).await;
@@ -157,16 +161,17 @@ fn a_node_that_was_cut_off_hears_of_a_process_whose_end_nobody_saw() {
         world.sleep(120 * SECOND).await;
         assert_eq!([seen(&cut_off).await, seen(&last).await], [(vec![0], 0), (vec![0], 0)]);
     });
-    ended.unwrap();
+    outcome.unwrap();
 }
 
-/// The process that emitted has been over for a day and a half, or is forgotten. The node may not have noticed that it was away.
+/// The origin has either expired (1.5 times `forget_after`) or been forgotten. A paused node may not even
+/// notice its absence.
 #[test]
-fn a_running_node_that_was_away_for_days_gets_the_new_state() {
+fn running_node_gets_the_new_state_after_a_long_partition_or_pause() {
     for (away, is_paused) in [(15, false), (120, false), (15, true), (120, true)] {
         let world = World::new(1);
         let cluster = SimCluster::new(&world, 3, |_| devts::join(SEEDS, Notes::default()).config(config()));
-        let ended = world.block_on(async {
+        let outcome = world.block_on(async {
             let [first, emitter, last] =
                 [start(&cluster, 0).await, start(&cluster, 1).await, start(&cluster, 2).await];
             let fault = match is_paused {
@@ -183,18 +188,19 @@ fn a_running_node_that_was_away_for_days_gets_the_new_state() {
             let all = (vec![0], 0);
             assert_eq!([seen(&first).await, seen(&last).await], [all.clone(), all], "{away} s, {is_paused}");
         });
-        ended.unwrap();
+        outcome.unwrap();
     }
 }
 
-/// The emitter was forgotten before the node with the state stopped, so only its disk names it.
+/// The origin was forgotten before the node with the state stopped, so only that node's disk still mentions
+/// it.
 #[test]
-fn a_founder_with_a_new_disk_gets_a_state_that_has_not_changed_for_days() {
+fn founder_with_empty_disk_gets_a_state_whose_origins_were_forgotten() {
     let world = World::new(1);
     let cluster = SimCluster::new(&world, 2, |_| {
         devts::join(&SEEDS[..2], Notes::default()).config(config()).data("notes")
     });
-    let ended = world.block_on(async {
+    let outcome = world.block_on(async {
         book(&start(&cluster, 0).await, 0..5).await;
         stop(&cluster, 0).await;
         start(&cluster, 0).await;
@@ -206,24 +212,24 @@ fn a_founder_with_a_new_disk_gets_a_state_that_has_not_changed_for_days() {
         let all = ((0..5).collect(), 0);
         assert_eq!([seen(&first).await, seen(&founder).await], [all.clone(), all]);
     });
-    ended.unwrap();
+    outcome.unwrap();
 }
 
-/// Each has the events of processes that the other one has never heard of.
+/// Each node has events from incarnations that the other node has never heard of.
 #[test]
-fn nodes_that_diverged_for_days_keep_their_states_and_have_gaps() {
+fn long_diverged_nodes_without_merge_keep_their_states_and_report_gaps() {
     let world = World::new(1);
     let cluster = SimCluster::new(&world, 2, |_| {
         let config = with_day(100 * SECOND);
         devts::join(&SEEDS[..2], Notes::default()).config(config).data("notes")
     });
-    let ended = world.block_on(async {
+    let outcome = world.block_on(async {
         for node in 0..2 {
             start(&cluster, node).await;
         }
         cluster.apply(&Fault::isolate(MachineId(0), 2)).unwrap();
         for (line, node) in (0..).zip([0, 1, 1, 1, 1]) {
-            book(&cluster.node(node).expect("it runs"), line..line + 1).await;
+            book(&cluster.node(node).expect("the node is running"), line..line + 1).await;
             stop(&cluster, node).await;
             start(&cluster, node).await;
             world.sleep(30 * SECOND).await;
@@ -231,20 +237,21 @@ fn nodes_that_diverged_for_days_keep_their_states_and_have_gaps() {
         world.sleep(300 * SECOND).await;
         cluster.heal();
         world.sleep(300 * SECOND).await;
-        let [first, second] = [0, 1].map(|node| cluster.node(node).expect("it runs"));
+        let [first, second] = [0, 1].map(|node| cluster.node(node).expect("the node is running"));
         assert_eq!([seen(&first).await, seen(&second).await], [(vec![0], 4), (vec![1, 2, 3, 4], 1)]);
     });
-    ended.unwrap();
+    outcome.unwrap();
 }
 
-/// The members have given its event up, and forgotten the emitter since. Nodes that start later do not hear of that gap.
+/// The members reported the node's event as a gap and have since forgotten its origin. Nodes that start later
+/// do not learn of that gap.
 #[test]
-fn a_node_that_returns_after_days_keeps_events_that_the_members_lack() {
+fn returning_node_keeps_events_that_the_members_are_missing() {
     let world = World::new(1);
     let cluster = SimCluster::new(&world, 3, |_| {
         devts::join("worker:4000", Notes::default()).config(config()).data("notes")
     });
-    let ended = world.block_on(async {
+    let outcome = world.block_on(async {
         let worker = worker_with(&world, config()).await;
         book(&start(&cluster, 0).await, 0..1).await;
         stop(&cluster, 0).await;
@@ -257,12 +264,12 @@ fn a_node_that_returns_after_days_keeps_events_that_the_members_lack() {
         stop(&cluster, 1).await;
         assert_eq!(seen(&start(&cluster, 0).await).await, (vec![0], 1));
     });
-    ended.unwrap();
+    outcome.unwrap();
 }
 
-/// The events before a node's join are no gap, however old they are.
+/// Events that were emitted before a node joined are never reported as a gap, regardless of their age.
 #[test]
-fn a_node_without_a_state_that_was_away_for_days_gets_a_gap() {
+fn stateless_node_gets_a_gap_after_a_long_partition() {
     let world = World::new(1);
     let cluster = SimCluster::new(&world, 2, |_| devts::join(&SEEDS[..2], Notes::default()).config(config()));
     let reader = async |name| {
@@ -275,7 +282,7 @@ fn a_node_without_a_state_that_was_away_for_days_gets_a_gap() {
             .await
             .unwrap()
     };
-    let ended = world.block_on(async {
+    let outcome = world.block_on(async {
         let [_, emitter] = [start(&cluster, 0).await, start(&cluster, 1).await];
         let early = reader("early").await;
         book(&emitter, 0..2).await;
@@ -295,17 +302,18 @@ fn a_node_without_a_state_that_was_away_for_days_gets_a_gap() {
             );
         }
     });
-    ended.unwrap();
+    outcome.unwrap();
 }
 
-/// It emitted the last ones while it was cut off from a node of another kind, which can take no state.
+/// The writer emits its last events while it is partitioned from the reader, which is stateless and cannot
+/// use a snapshot.
 #[test]
-fn the_last_events_of_a_node_arrive_after_its_next_start_however_it_ended() {
+fn unsent_events_are_delivered_after_restart_from_stop_or_crash() {
     for stops in [false, true] {
         let world = World::new(1);
         let cluster =
             SimCluster::new(&world, 1, |_| devts::join("reader:4000", Notes::default()).data("notes"));
-        let ended = world.block_on(async {
+        let outcome = world.block_on(async {
             let machine = world.machine("reader");
             let address = format!("{}:4000", machine.ip());
             let reader = devts::join((), Reader::default()).runtime(machine).bind(address).await.unwrap();
@@ -325,11 +333,12 @@ fn the_last_events_of_a_node_arrive_after_its_next_start_however_it_ended() {
             let lines = reader.with(|reader, _| reader.lines.clone()).await.unwrap();
             assert_eq!(lines, (0..11).collect::<Vec<_>>(), "stops: {stops}");
         });
-        ended.unwrap();
+        outcome.unwrap();
     }
 }
 
-/// The founder has a new disk, or its data are older. The other one returns at once, or after days.
+/// The founder's disk is either empty or outdated. The other node returns either immediately or after it was
+/// forgotten.
 #[test]
 fn a_founder_gets_the_newer_state_of_a_node_that_returns() {
     for (is_new, days) in [(false, false), (false, true), (true, false), (true, true)] {
@@ -338,7 +347,7 @@ fn a_founder_gets_the_newer_state_of_a_node_that_returns() {
             let disk = if is_new && (place.node(), place.start()) == (1, 2) { "new" } else { "notes" };
             devts::join(&SEEDS[..2], Notes::default()).config(config()).data(disk)
         });
-        let ended = world.block_on(async {
+        let outcome = world.block_on(async {
             let [first, _] = [start(&cluster, 0).await, start(&cluster, 1).await];
             book(&first, 0..5).await;
             world.sleep(SECOND).await;
@@ -352,18 +361,19 @@ fn a_founder_gets_the_newer_state_of_a_node_that_returns() {
             let all = ((0..10).collect(), 0);
             assert_eq!([seen(&first).await, seen(&founder).await], [all.clone(), all], "{is_new}, {days}");
         });
-        ended.unwrap();
+        outcome.unwrap();
     }
 }
 
-/// The only node of its kind. Others emit more than a history holds for members that are there, among them one that joins meanwhile.
+/// The node is the only one of its kind. While it is down, two workers emit more than the event history
+/// normally holds, and one of them joins only after the node went down.
 #[test]
-fn a_node_with_data_gets_what_it_has_missed_however_it_ended() {
+fn persistent_node_gets_missed_events_after_stop_or_crash() {
     for stops in [false, true] {
         let world = World::new(1);
         let cluster =
             SimCluster::new(&world, 1, |_| devts::join("worker:4000", Notes::default()).data("notes"));
-        let ended = world.block_on(async {
+        let outcome = world.block_on(async {
             let worker = worker(&world).await;
             start(&cluster, 0).await;
             match stops {
@@ -380,9 +390,9 @@ fn a_node_with_data_gets_what_it_has_missed_however_it_ended() {
             world.sleep(60 * SECOND).await;
             start(&cluster, 0).await;
             world.sleep(30 * SECOND).await;
-            let node = cluster.node(0).expect("it runs");
+            let node = cluster.node(0).expect("the node is running");
             assert_eq!(seen(&node).await, ((0..60).collect(), 0), "stops: {stops}");
         });
-        ended.unwrap();
+        outcome.unwrap();
     }
 }

@@ -1,4 +1,4 @@
-//! What a node with data on disk has after its process was killed: each event once, and each change.
+//! Tests crash recovery of a persistent node: every event is applied exactly once, and every change survives.
 
 use crate::common::with_day;
 use devts::sim::{Fault, MachineId, SimCluster, World};
@@ -12,7 +12,7 @@ const SECOND: Duration = Duration::from_secs(1);
 #[event("total.add")]
 struct Add(u64);
 
-/// Adding takes time.
+/// Like `Add`, but the handler takes 100 ms.
 #[derive(Serialize, Deserialize, Event)]
 #[event("total.add-slowly")]
 struct AddSlowly(u64);
@@ -21,10 +21,10 @@ struct AddSlowly(u64);
 #[event("total.set")]
 struct Set(u64);
 
-/// Applying an event twice changes its state.
+/// A node whose handlers are not idempotent, so applying an event twice is detectable.
 struct Total {
     sum: u64,
-    /// Changes without an event.
+    /// A value that is changed directly, without an event.
     note: u64,
     world: World,
 }
@@ -69,10 +69,10 @@ fn alone(world: &World) -> SimCluster<Total> {
 async fn start(cluster: &SimCluster<Total>, node: usize) -> NodeHandle<Total> {
     cluster.start(node).unwrap();
     cluster.world().sleep(5 * SECOND).await;
-    cluster.node(node).expect("it has started")
+    cluster.node(node).expect("the node has started")
 }
 
-/// Kills the process of a node, and starts another one.
+/// Kills a node and restarts it.
 async fn restart(cluster: &SimCluster<Total>, node: usize) -> NodeHandle<Total> {
     cluster.apply(&Fault::kill(MachineId(node))).unwrap();
     start(cluster, node).await
@@ -90,7 +90,7 @@ fn the_events_of_a_forgotten_node_are_applied_once() {
     let cluster = SimCluster::new(&world, 2, move |place| {
         devts::join(place.seeds(), Total::new(&clock)).config(config.clone()).data("total")
     });
-    let ended = world.block_on(async {
+    let outcome = world.block_on(async {
         let [emitter, node] = [start(&cluster, 0).await, start(&cluster, 1).await];
         for _ in 0..50 {
             emitter.emit(Add(1)).await.unwrap();
@@ -103,7 +103,7 @@ fn the_events_of_a_forgotten_node_are_applied_once() {
         assert_eq!(state(&node).await, (50, 1));
         assert_eq!(state(&restart(&cluster, 1).await).await, (50, 1));
     });
-    ended.unwrap();
+    outcome.unwrap();
 }
 
 struct Gateway;
@@ -118,7 +118,7 @@ fn the_first_node_of_a_kind_has_all_events_since_it_joined() {
     let cluster = SimCluster::new(&world, 1, move |_| {
         devts::join("gateway:4000", Total::new(&clock)).must_join().data("total")
     });
-    let ended = world.block_on(async {
+    let outcome = world.block_on(async {
         let machine = world.machine("gateway");
         let address = format!("{}:4000", machine.ip());
         let gateway = devts::join((), Gateway).runtime(machine).bind(address).await.unwrap();
@@ -133,14 +133,14 @@ fn the_first_node_of_a_kind_has_all_events_since_it_joined() {
         assert_eq!(state(&node).await, (200, 0));
         assert_eq!(state(&restart(&cluster, 0).await).await, (200, 0));
     });
-    ended.unwrap();
+    outcome.unwrap();
 }
 
 #[test]
-fn a_change_beside_an_event_is_stored_within_a_second() {
+fn direct_change_in_an_emitting_turn_is_persisted_within_a_second() {
     let world = World::new(1);
     let cluster = alone(&world);
-    let ended = world.block_on(async {
+    let outcome = world.block_on(async {
         let node = start(&cluster, 0).await;
         let changed = node.with(|total, cx: &mut Context<Total>| {
             total.note = 7;
@@ -151,14 +151,14 @@ fn a_change_beside_an_event_is_stored_within_a_second() {
         world.sleep(SECOND * 3 / 2).await;
         assert_eq!(state(&restart(&cluster, 0).await).await, (1, 7));
     });
-    ended.unwrap();
+    outcome.unwrap();
 }
 
 #[test]
-fn a_change_back_to_the_stored_state_is_stored() {
+fn change_that_reverts_to_the_checkpointed_state_is_persisted() {
     let world = World::new(1);
     let cluster = alone(&world);
-    let ended = world.block_on(async {
+    let outcome = world.block_on(async {
         let node = start(&cluster, 0).await;
         node.with(|total, _| total.sum = 5).await.unwrap();
         world.sleep(2 * SECOND).await;
@@ -171,14 +171,14 @@ fn a_change_back_to_the_stored_state_is_stored() {
         world.sleep(2 * SECOND).await;
         assert_eq!(state(&restart(&cluster, 0).await).await, (5, 0));
     });
-    ended.unwrap();
+    outcome.unwrap();
 }
 
 #[test]
-fn a_node_joins_however_long_it_repeats_its_log() {
+fn slow_log_replay_does_not_time_out_the_join() {
     let world = World::new(1);
     let cluster = alone(&world);
-    let ended = world.block_on(async {
+    let outcome = world.block_on(async {
         let node = start(&cluster, 0).await;
         let emitted = node.with(|total, cx: &mut Context<Total>| {
             total.sum += 1000;
@@ -188,22 +188,22 @@ fn a_node_joins_however_long_it_repeats_its_log() {
         cluster.apply(&Fault::kill(MachineId(0))).unwrap();
         cluster.start(0).unwrap();
         world.sleep(110 * SECOND).await;
-        let node = cluster.node(0).expect("it has joined after 100 s");
+        let node = cluster.node(0).expect("the node has joined after 100 s of replay");
         assert_eq!(state(&node).await, (1000, 0));
     });
-    ended.unwrap();
+    outcome.unwrap();
 }
 
 #[test]
-fn a_node_joins_however_long_it_opens_its_directory() {
+fn slow_opening_of_the_data_directory_does_not_time_out_the_join() {
     let world = World::new(1);
     let cluster = alone(&world);
-    let ended = world.block_on(async {
+    let outcome = world.block_on(async {
         let node = start(&cluster, 0).await;
         node.emit(Padding(vec![7; 50_000].into())).await.unwrap();
         cluster.apply(&Fault::kill(MachineId(0))).unwrap();
-        // A start writes the end of the log again, here for 50 s.
-        let disk = cluster.machine(0).expect("it is one of the machines").disk();
+        // Recovery rewrites the tail of the log, which takes 50 s at this speed.
+        let disk = cluster.machine(0).expect("the machine exists").disk();
         disk.set_speed(Some(1000));
         cluster.start(0).unwrap();
         world.sleep(10 * SECOND).await;
@@ -211,20 +211,20 @@ fn a_node_joins_however_long_it_opens_its_directory() {
         world.sleep(50 * SECOND).await;
         assert!(cluster.node(0).is_some());
     });
-    ended.unwrap();
+    outcome.unwrap();
 }
 
-/// The handler ignores it.
+/// An event without a handler, used to fill the log.
 #[derive(Serialize, Deserialize, Event)]
 #[event("total.padding")]
 struct Padding(Bytes);
 
 #[test]
-fn crashes_do_not_make_the_log_longer() {
+fn repeated_crashes_do_not_grow_the_log() {
     let world = World::new(1);
     let cluster = alone(&world);
-    let ended = world.block_on(async {
-        let disk = cluster.machine(0).expect("it is one of the machines").disk();
+    let outcome = world.block_on(async {
+        let disk = cluster.machine(0).expect("the machine exists").disk();
         let mut node = start(&cluster, 0).await;
         for round in 1..=6 {
             for _ in 0..100 {
@@ -235,5 +235,5 @@ fn crashes_do_not_make_the_log_longer() {
             assert!(used < 16 + 6 + 4 + 1, "{used} MiB after {round} crashes");
         }
     });
-    ended.unwrap();
+    outcome.unwrap();
 }

@@ -1,4 +1,4 @@
-//! Nodes that keep their state on disk, in virtual time.
+//! Tests nodes that persist their state with `.data(..)`. Runs in virtual time.
 
 use crate::restarts::worker;
 use devts::sim::{Fault, Faults, MachineId, Run, Sim, SimCluster, World};
@@ -19,12 +19,12 @@ pub(crate) struct Booked(pub(crate) u64);
 #[event("ledger.book", reply = bool)]
 pub(crate) struct Book(pub(crate) u64);
 
-/// Emits, and then waits for another node.
+/// Makes the handler emit an event and then await a request to another node.
 #[derive(Serialize, Deserialize, Event)]
 #[event("ledger.copy", reply = bool)]
 struct Copy(u64, NodeId);
 
-/// A line with a scan of its receipt.
+/// A ledger line with a payload of arbitrary size.
 #[derive(Clone, Serialize, Deserialize, Event)]
 #[event("ledger.scanned")]
 pub(crate) struct Scanned(pub(crate) u64, pub(crate) Bytes);
@@ -68,7 +68,7 @@ impl Node for Ledger {
 }
 
 impl Ledger {
-    /// Books a line with so many scans of this length.
+    /// Books a line by emitting `scans` events of `len` bytes each.
     fn scan(&mut self, line: u64, (scans, len): (u32, usize), cx: &mut Context<Self>) -> Result {
         for _ in 0..scans {
             cx.emit(Scanned(line, vec![7; len].into()))?;
@@ -78,22 +78,22 @@ impl Ledger {
     }
 }
 
-/// More events in one turn than a frame between nodes holds, and an event that is longer than one.
+/// Two ways to exceed a wire frame: many small events in one turn, and a single large event.
 const SCANS: [(u32, usize); 2] = [(1000, 100), (1, 70_000)];
 
 const SECOND: Duration = Duration::from_secs(1);
 
 #[test]
-fn a_node_alone_has_its_state_after_a_power_loss() {
+fn single_node_recovers_its_state_after_a_power_loss() {
     for seed in crate::common::seeds() {
         let world = World::new(seed);
         let cluster = SimCluster::new(&world, 1, |_| devts::join((), Ledger::default()).data("ledger"));
-        let ended = world.block_on(async {
+        let outcome = world.block_on(async {
             let mut lines = BTreeSet::new();
             for line in 0..10 {
                 cluster.start(0).unwrap();
                 world.sleep(SECOND).await;
-                let node = cluster.node(0).expect("it has started");
+                let node = cluster.node(0).expect("the node has started");
                 assert_eq!(node.with(|ledger, _| ledger.0.clone()).await.unwrap(), lines, "seed {seed}");
                 node.request(node.id(), Book(line)).await.unwrap();
                 lines.insert(line);
@@ -105,7 +105,7 @@ fn a_node_alone_has_its_state_after_a_power_loss() {
                 cluster.apply(&Fault::power_off(MachineId(0))).unwrap();
             }
         });
-        ended.unwrap();
+        outcome.unwrap();
     }
 }
 
@@ -138,12 +138,12 @@ fn ledger(sim: &mut Sim<Ledger>) {
         Ok(())
     });
     let _ = run;
-    sim.eventually("all have what was acknowledged", 5 * SECOND, move || {
+    sim.eventually("all nodes have all acknowledged writes", 5 * SECOND, move || {
         let acknowledged = acknowledged.lock().unwrap().clone();
         for (node, ledger) in ledgers.values() {
             let missing: Vec<_> = acknowledged.difference(&ledger).collect();
             if !missing.is_empty() {
-                return Err(format!("n{} lacks {missing:?}", node + 1));
+                return Err(format!("n{} is missing {missing:?}", node + 1));
             }
         }
         ledgers.all_equal()
@@ -151,21 +151,21 @@ fn ledger(sim: &mut Sim<Ledger>) {
 }
 
 #[test]
-fn what_was_acknowledged_survives_power_losses_of_all() {
+fn acknowledged_writes_survive_power_loss_of_all_nodes() {
     devts::sim::seeds(5).check(ledger);
 }
 
 #[test]
-fn what_a_killed_node_had_emitted_alone_reaches_the_others() {
+fn events_persisted_but_unsent_before_a_crash_reach_peers_after_restart() {
     for scans in SCANS {
         let world = World::new(1);
         let cluster =
             SimCluster::new(&world, 2, |place| devts::join(place.seeds(), Ledger::default()).data("ledger"));
-        let ended = world.block_on(async {
+        let outcome = world.block_on(async {
             (0..2).for_each(|node| cluster.start(node).unwrap());
             world.sleep(5 * SECOND).await;
             cluster.apply(&Fault::partition(MachineId(0), MachineId(1))).unwrap();
-            let node = cluster.node(0).expect("it has started");
+            let node = cluster.node(0).expect("the node has started");
             for (line, scans) in [(1, scans), (2, (1, 1))] {
                 node.with(move |ledger, cx| ledger.scan(line, scans, cx)).await.unwrap().unwrap();
             }
@@ -173,27 +173,27 @@ fn what_a_killed_node_had_emitted_alone_reaches_the_others() {
             cluster.heal();
             cluster.start(0).unwrap();
             world.sleep(10 * SECOND).await;
-            let other = cluster.node(1).expect("it runs");
+            let other = cluster.node(1).expect("the node is running");
             assert_eq!(other.with(|ledger, _| ledger.0.clone()).await.unwrap(), [1, 2].into(), "{scans:?}");
         });
-        ended.unwrap();
+        outcome.unwrap();
     }
 }
 
-/// The state contains the first of them, and the log has the others after it.
+/// The checkpoint contains the earlier events, and the log has the later ones.
 #[test]
-fn events_of_others_around_a_stored_state_survive_a_crash() {
+fn received_events_before_and_after_a_checkpoint_survive_a_crash() {
     let world = World::new(1);
     let cluster =
         SimCluster::new(&world, 1, |_| devts::join("worker:4000", Ledger::default()).data("ledger"));
-    let ended = world.block_on(async {
+    let outcome = world.block_on(async {
         let worker = worker(&world).await;
         cluster.start(0).unwrap();
         world.sleep(10 * SECOND).await;
         for line in 0..5 {
             worker.emit(Booked(line)).await.unwrap();
             world.sleep(SECOND).await;
-            let node = cluster.node(0).expect("it runs");
+            let node = cluster.node(0).expect("the node is running");
             node.with(move |ledger, _| ledger.0.insert(100 + line)).await.unwrap();
             world.sleep(3 * SECOND).await;
         }
@@ -202,29 +202,29 @@ fn events_of_others_around_a_stored_state_survive_a_crash() {
         cluster.apply(&Fault::kill(MachineId(0))).unwrap();
         cluster.start(0).unwrap();
         world.sleep(10 * SECOND).await;
-        let node = cluster.node(0).expect("it runs");
+        let node = cluster.node(0).expect("the node is running");
         let lines = node.with(|ledger, _| ledger.0.clone()).await.unwrap();
         assert_eq!(lines, (0..6).chain(100..105).collect());
     });
-    ended.unwrap();
+    outcome.unwrap();
 }
 
 #[test]
-fn a_turn_may_wait_for_a_node_that_hears_of_its_event() {
+fn turn_can_await_a_request_after_emitting_a_persisted_event() {
     let world = World::new(1);
     let cluster =
         SimCluster::new(&world, 2, |place| devts::join(place.seeds(), Ledger::default()).data("ledger"));
-    let ended = world.block_on(async {
+    let outcome = world.block_on(async {
         (0..2).for_each(|node| cluster.start(node).unwrap());
         world.sleep(5 * SECOND).await;
-        let [a, b] = [0, 1].map(|node| cluster.node(node).expect("it has started"));
+        let [a, b] = [0, 1].map(|node| cluster.node(node).expect("the node has started"));
         assert!(a.request(a.id(), Copy(1, b.id())).await.unwrap());
         assert_eq!(a.with(|ledger, _| ledger.0.len()).await.unwrap(), 2);
     });
-    ended.unwrap();
+    outcome.unwrap();
 }
 
-/// Books a line at a random node. Returns whether it was acknowledged.
+/// Books a line on one of the running nodes. Returns whether the write was acknowledged.
 async fn book(cluster: &SimCluster<Ledger>, line: u64) -> bool {
     let running = cluster.running();
     let Some(node) = running.get(line as usize % running.len().max(1)) else { return false };
@@ -232,17 +232,18 @@ async fn book(cluster: &SimCluster<Ledger>, line: u64) -> bool {
 }
 
 #[test]
-fn after_a_power_cut_of_all_each_node_joins_with_everything() {
+fn every_node_recovers_all_writes_after_a_cluster_wide_power_loss() {
     for seed in crate::common::seeds() {
         let world = World::new(seed);
         let seeds = ["n1:4000", "n2:4000", "n3:4000"];
         let cluster = SimCluster::new(&world, 3, move |_| {
             devts::join(seeds, Ledger::default()).expect(3).data("ledger")
         });
-        let ended = world.block_on(async {
+        let outcome = world.block_on(async {
             let mut lines = BTreeSet::new();
             for round in 0..4 {
-                // In each order, some seconds apart. In odd rounds one node is missing.
+                // Start the nodes in varying order and with varying delays. In odd rounds, one node stays
+                // down.
                 let order = [0, 1, 2].map(|node| (node + seed as usize + round) % 3);
                 for node in &order[..3 - round % 2] {
                     cluster.start(*node).unwrap();
@@ -254,10 +255,10 @@ fn after_a_power_cut_of_all_each_node_joins_with_everything() {
                     for node in (0..3).filter(|node| !checked.contains(node)).collect::<Vec<_>>() {
                         let Some(joined) = cluster.node(node) else { continue };
                         let has = joined.with(|ledger, _| ledger.0.clone()).await.unwrap();
-                        let lacks: Vec<_> = lines.difference(&has).collect();
+                        let missing: Vec<_> = lines.difference(&has).collect();
                         assert!(
-                            lacks.is_empty(),
-                            "seed {seed}, round {round}: n{} lacks {lacks:?}",
+                            missing.is_empty(),
+                            "seed {seed}, round {round}: n{} is missing {missing:?}",
                             node + 1
                         );
                         checked.insert(node);
@@ -268,19 +269,19 @@ fn after_a_power_cut_of_all_each_node_joins_with_everything() {
                         lines.insert(line);
                     }
                 }
-                world.sleep(SECOND).await; // the others have written it, too
+                world.sleep(SECOND).await; // let the other nodes persist the events too
                 let all = (0..3).map(|node| Fault::power_off(MachineId(node)));
                 all.for_each(|fault| _ = cluster.apply(&fault));
                 world.sleep(SECOND).await;
             }
             assert!(lines.len() > 100);
         });
-        ended.unwrap();
+        outcome.unwrap();
     }
 }
 
 #[test]
-fn a_returned_disk_completes_the_nodes_that_had_given_up_its_events() {
+fn returning_node_fills_gaps_that_its_peers_had_reported() {
     let mut given_up = 0;
     for pause in 0..20 {
         let world = World::new(pause);
@@ -288,19 +289,19 @@ fn a_returned_disk_completes_the_nodes_that_had_given_up_its_events() {
         let cluster = SimCluster::new(&world, 3, move |_| {
             devts::join(seeds, Ledger::default()).expect(3).data("ledger")
         });
-        let ended = world.block_on(async {
+        let outcome = world.block_on(async {
             let lines = async |node| {
-                let node = cluster.node(node).expect("it has started");
+                let node = cluster.node(node).expect("the node has started");
                 node.with(|ledger: &mut Ledger, _| ledger.0.len()).await.unwrap()
             };
             (0..3).for_each(|node| cluster.start(node).unwrap());
             world.sleep(5 * SECOND).await;
             (0..2).for_each(|node| cluster.apply(&Fault::kill(MachineId(node))).unwrap());
-            let last = cluster.node(2).expect("it has started");
+            let last = cluster.node(2).expect("the node has started");
             for line in 0..50 {
                 last.request(last.id(), Book(line)).await.unwrap();
             }
-            // Only the disk of the last node has the lines. It ends while the first one joins it.
+            // Only the last node's disk has the lines. Kill that node while the first node is joining it.
             cluster.start(0).unwrap();
             world.sleep(Duration::from_millis(pause)).await;
             cluster.apply(&Fault::kill(MachineId(2))).unwrap();
@@ -313,7 +314,7 @@ fn a_returned_disk_completes_the_nodes_that_had_given_up_its_events() {
                 assert_eq!(lines(node).await, 50, "n{} after a pause of {pause} ms", node + 1);
             }
         });
-        ended.unwrap();
+        outcome.unwrap();
     }
     assert!(given_up > 0);
 }
@@ -322,36 +323,36 @@ fn a_returned_disk_completes_the_nodes_that_had_given_up_its_events() {
 async fn first(cluster: &SimCluster<Ledger>) -> NodeHandle<Ledger> {
     cluster.start(0).unwrap();
     cluster.world().sleep(SECOND).await;
-    cluster.node(0).expect("it has started")
+    cluster.node(0).expect("the node has started")
 }
 
 #[test]
-fn a_failed_sync_stops_the_node_and_acknowledges_nothing() {
+fn failed_fsync_stops_the_node_and_acknowledges_nothing() {
     let world = World::new(1);
     let cluster = SimCluster::new(&world, 1, |_| devts::join((), Ledger::default()).data("ledger"));
-    let ended = world.block_on(async {
+    let outcome = world.block_on(async {
         let node = first(&cluster).await;
-        cluster.machine(0).expect("it is one of the machines").disk().fail_next_sync();
+        cluster.machine(0).expect("the machine exists").disk().fail_next_sync();
         let booked = node.with(|_, cx| cx.emit(Booked(2)).is_ok());
-        let asked = node.request(node.id(), Book(3));
-        let (emitted, booked, asked) = join3(node.emit(Booked(1)), booked, asked).await;
-        // The disk may have them.
+        let requested = node.request(node.id(), Book(3));
+        let (emitted, booked, requested) = join3(node.emit(Booked(1)), booked, requested).await;
+        // The outcome is unknown: the writes may have reached the disk.
         assert!(matches!(emitted, Err(EmitError::Unacknowledged(_))), "{emitted:?}");
         assert_eq!(booked, Err(TurnError::Unacknowledged));
-        assert!(asked.is_err());
+        assert!(requested.is_err());
         assert!(matches!(node.stopped().await, Err(StopError::Data { .. })));
     });
-    ended.unwrap();
+    outcome.unwrap();
 }
 
-/// A segment of the log and a state need new files.
+/// Both a new log segment and a checkpoint need a new file descriptor.
 #[test]
-fn a_process_without_descriptors_keeps_its_events() {
+fn file_descriptor_exhaustion_loses_no_events() {
     let world = World::new(1);
     let cluster = SimCluster::new(&world, 1, |_| devts::join((), Ledger::default()).data("ledger"));
-    let ended = world.block_on(async {
+    let outcome = world.block_on(async {
         let node = first(&cluster).await;
-        let disk = cluster.machine(0).expect("it is one of the machines").disk();
+        let disk = cluster.machine(0).expect("the machine exists").disk();
         disk.set_exhausted(true);
         for line in 0..40 {
             node.emit(Scanned(line, vec![7; 1 << 20].into())).include_self().await.unwrap();
@@ -366,49 +367,50 @@ fn a_process_without_descriptors_keeps_its_events() {
         let node = first(&cluster).await;
         assert_eq!(node.with(|ledger, _| ledger.0.clone()).await.unwrap(), (0..=40).collect());
     });
-    ended.unwrap();
+    outcome.unwrap();
 }
 
 #[test]
-fn a_full_disk_refuses_events_until_there_is_room() {
+fn full_disk_refuses_events_until_space_is_freed() {
     for (is_quota, is_late) in [(false, false), (true, false), (false, true)] {
         let world = World::new(1);
         let cluster = SimCluster::new(&world, 1, |_| devts::join((), Ledger::default()).data("ledger"));
-        let ended = world.block_on(async {
+        let outcome = world.block_on(async {
             let node = first(&cluster).await;
-            let disk = cluster.machine(0).expect("it is one of the machines").disk();
+            let disk = cluster.machine(0).expect("the machine exists").disk();
             disk.set_quota(is_quota);
             disk.set_late(is_late);
             disk.set_full(true);
-            node.emit(Booked(1)).await.expect("there is a reserve for what was accepted");
+            node.emit(Booked(1)).await.expect("the reserve covers accepted events");
             world.sleep(SECOND).await;
             assert!(matches!(node.emit(Booked(2)).await, Err(EmitError::StorageFull(_))));
-            assert_eq!(node.with(|ledger, _| ledger.0.len()).await.unwrap(), 0, "it still answers");
+            assert_eq!(node.with(|ledger, _| ledger.0.len()).await.unwrap(), 0, "reads still work");
             disk.set_full(false);
             world.sleep(3 * SECOND).await;
-            node.emit(Booked(3)).await.expect("there is room again");
+            node.emit(Booked(3)).await.expect("the disk has space again");
         });
-        ended.unwrap();
+        outcome.unwrap();
     }
 }
 
 #[test]
-fn a_node_starts_on_a_full_disk_with_all_that_it_had() {
+fn node_restarts_on_a_full_disk_without_losing_data() {
     for is_quota in [false, true] {
         let world = World::new(1);
         let cluster = SimCluster::new(&world, 1, |_| devts::join((), Ledger::default()).data("ledger"));
-        let ended = world.block_on(async {
+        let outcome = world.block_on(async {
             let node = first(&cluster).await;
             node.request(node.id(), Book(0)).await.unwrap();
-            let (mut lines, mut refused) = (BTreeSet::from([0]), 0);
-            let disk = cluster.machine(0).expect("it is one of the machines").disk();
+            let mut lines = BTreeSet::from([0]);
+            let mut refused = 0;
+            let disk = cluster.machine(0).expect("the machine exists").disk();
             disk.set_quota(is_quota);
             disk.set_full(true);
             for line in 1..5 {
                 cluster.apply(&Fault::kill(MachineId(0))).unwrap();
                 cluster.start(0).unwrap();
                 world.sleep(SECOND).await;
-                let node = cluster.node(0).expect("it starts from the reserve");
+                let node = cluster.node(0).expect("the node starts by using the reserve");
                 assert_eq!(node.with(|ledger, _| ledger.0.clone()).await.unwrap(), lines);
                 match node.request(node.id(), Book(line)).await {
                     Ok(_) => _ = lines.insert(line),
@@ -418,15 +420,21 @@ fn a_node_starts_on_a_full_disk_with_all_that_it_had() {
             assert!(refused > 0, "the reserve is used up");
             disk.set_full(false);
             world.sleep(3 * SECOND).await;
-            cluster.node(0).expect("it runs").emit(Booked(6)).await.expect("there is room again");
+            cluster
+                .node(0)
+                .expect("the node is running")
+                .emit(Booked(6))
+                .await
+                .expect("the disk has space again");
         });
-        ended.unwrap();
+        outcome.unwrap();
     }
 }
 
-/// What each format looks like on disk: `tests/data/format-N`. A new one is written with `DEVTS_WRITE=format-N`.
+/// Opens the sample of each on-disk format in `tests/data/format-N`. Set `DEVTS_WRITE=format-N` to write a
+/// new sample.
 #[test]
-fn data_of_every_format_opens_whole() {
+fn samples_of_all_disk_formats_can_be_opened() {
     let formats = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data");
     if let Ok(new) = std::env::var("DEVTS_WRITE") {
         write_format(&formats.join(new));
@@ -435,32 +443,32 @@ fn data_of_every_format_opens_whole() {
     for format in fs::read_dir(formats).unwrap().map(|entry| entry.unwrap().path()) {
         let world = World::new(1);
         let cluster = SimCluster::new(&world, 1, |_| devts::join((), Ledger::default()).data("ledger"));
-        let disk = cluster.machine(0).expect("it is one of the machines").disk();
+        let disk = cluster.machine(0).expect("the machine exists").disk();
         for file in fs::read_dir(&format).unwrap().map(|entry| entry.unwrap()) {
             let name = format!("ledger/{}", file.file_name().to_string_lossy());
             disk.open(&name).unwrap().append(&fs::read(file.path()).unwrap()).unwrap();
         }
-        let ended = world.block_on(async {
+        let outcome = world.block_on(async {
             cluster.start(0).unwrap();
             world.sleep(SECOND).await;
-            let node = cluster.node(0).expect("it has started");
+            let node = cluster.node(0).expect("the node has started");
             assert_eq!(node.with(|ledger, _| ledger.0.clone()).await.unwrap(), (0..10).collect());
         });
-        ended.unwrap();
+        outcome.unwrap();
         opened += 1;
     }
     assert!(opened >= 1);
 }
 
-/// Five lines in a checkpoint, and five in the log after it.
+/// Writes a sample with five lines in the checkpoint and five more in the log.
 fn write_format(directory: &Path) {
     let world = World::new(1);
     let cluster = SimCluster::new(&world, 1, |_| devts::join((), Ledger::default()).data("ledger"));
-    let ended = world.block_on(async {
+    let outcome = world.block_on(async {
         for lines in [0..5, 5..10] {
             cluster.start(0).unwrap();
             world.sleep(SECOND).await;
-            let node = cluster.node(0).expect("it has started");
+            let node = cluster.node(0).expect("the node has started");
             for line in lines.clone() {
                 node.request(node.id(), Book(line)).await.unwrap();
             }
@@ -470,8 +478,8 @@ fn write_format(directory: &Path) {
             cluster.apply(&Fault::kill(MachineId(0))).unwrap();
         }
     });
-    ended.unwrap();
-    let disk = cluster.machine(0).expect("it is one of the machines").disk();
+    outcome.unwrap();
+    let disk = cluster.machine(0).expect("the machine exists").disk();
     fs::create_dir_all(directory).unwrap();
     for name in disk.list().iter().filter(|name| name.contains('-')) {
         let file = disk.open(name).unwrap();

@@ -13,7 +13,7 @@ const MANIFEST: &str = "devts.manifest";
 
 in_virtual_time!(
     node_refuses_a_directory_that_has_lost_its_log,
-    copy_of_a_running_nodes_directory_is_named_and_not_retried,
+    copy_of_a_running_nodes_directory_is_reported_and_not_retryable,
     second_kind_of_node_in_one_directory_fails_without_waiting,
 );
 
@@ -98,7 +98,7 @@ fn readme_of_the_user_does_not_prevent_a_first_start() {
     open(&runtime, &path).unwrap();
 }
 
-/// The copied segments form a consistent journal. Only the manifest shows that it continued.
+/// The copied segments form a consistent journal. Only the manifest reveals that a later segment is missing.
 #[test]
 fn copy_without_the_newest_segment_is_refused() {
     let runtime = machine();
@@ -145,7 +145,7 @@ fn manifest_format_is_stable() {
     assert!(matches!(&error, DataError::Incomplete { file } if file == "log-1"), "{error}");
 }
 
-async fn copy_of_a_running_nodes_directory_is_named_and_not_retried(runtime: ArcRuntime) {
+async fn copy_of_a_running_nodes_directory_is_reported_and_not_retryable(runtime: ArcRuntime) {
     let other = ledger(&runtime, &[], &path()).await.unwrap();
     let seeds = [other.address()];
     let original = path();
@@ -161,7 +161,8 @@ async fn copy_of_a_running_nodes_directory_is_named_and_not_retried(runtime: Arc
     assert!(!error.is_retryable() && error.to_string().contains("is a copy"), "{error}");
     assert_eq!(lines(&node).await, (0..5).collect());
 
-    // With a configured id, the running process may be a predecessor with a disk of its own.
+    // With an explicitly configured id, the running process could be a predecessor with its own disk, so the
+    // error is retryable.
     let successor = ledger(&runtime, &seeds, &path()).node_id(node.id()).timeout(Duration::from_secs(5));
     let error = successor.await.map(drop).unwrap_err();
     assert!(matches!(error, JoinError::IdInUse { .. }) && error.is_retryable(), "{error}");

@@ -1,4 +1,5 @@
-//! How much a node writes to its disk, in virtual time: as much as is new, and never less than was acknowledged.
+//! Tests write amplification: a node writes roughly as much as has changed, yet persists every acknowledged
+//! change. Runs in virtual time.
 
 use devts::sim::{Fault, Machine, World};
 use devts::{Context, Event, Node, NodeHandle, Result};
@@ -21,12 +22,12 @@ struct Last;
 #[event("house.name", reply = ())]
 struct Name(String);
 
-/// Emits an event, and makes its change.
+/// Makes the handler emit a `Temperature` and apply it to its own state.
 #[derive(Serialize, Deserialize, Event)]
 #[event("house.correct", reply = ())]
 struct Correct(u32);
 
-/// Its state is much longer than an event.
+/// A node whose state is much larger than one event.
 struct House {
     name: String,
     all: VecDeque<u32>,
@@ -68,7 +69,7 @@ struct Porch;
 #[devts::node("porch")]
 impl Node for Porch {}
 
-/// The length of the state.
+/// The size of the state in bytes.
 const STATE: u64 = 100_000;
 
 async fn house(machine: &Machine) -> NodeHandle<House> {
@@ -76,15 +77,17 @@ async fn house(machine: &Machine) -> NodeHandle<House> {
     devts::join("porch:4000", house).runtime(machine.clone()).bind(4000).data("house").await.unwrap()
 }
 
-/// What the house writes in five minutes, while events arrive and `turn` runs, each every two seconds.
+/// Returns the number of bytes that the house writes in five minutes. Every two seconds it receives an event
+/// and `turn` runs.
 fn written(turn: impl AsyncFn(&NodeHandle<House>, &NodeHandle<Porch>, u32)) -> u64 {
     let world = World::new(1);
     let [house, porch] = ["house", "porch"].map(|name| world.machine(name));
-    let ended = world.block_on(async {
+    let outcome = world.block_on(async {
         let node = self::house(&house).await;
         let porch = devts::join("house:4000", Porch).runtime(porch).bind(4000).must_join().await.unwrap();
-        world.sleep(5 * SECOND).await; // the first state is stored
-        // No state replaces the log here, so all that is written makes it longer.
+        world.sleep(5 * SECOND).await; // wait for the initial checkpoint
+        // No checkpoint truncates the log during this test, so the growth in disk usage equals the bytes
+        // written.
         let before = house.disk().used();
         for value in 0..150 {
             porch.emit(Temperature(value)).await.unwrap();
@@ -94,34 +97,34 @@ fn written(turn: impl AsyncFn(&NodeHandle<House>, &NodeHandle<Porch>, u32)) -> u
         }
         house.disk().used() - before
     });
-    ended.unwrap()
+    outcome.unwrap()
 }
 
 #[test]
-fn turns_that_only_read_write_nothing() {
+fn read_only_turns_write_nothing() {
     let events = written(async |_, _, _| ());
     assert!(events < 50_000, "{events} B for the events alone");
-    let asked = written(async |house, porch, value| {
+    let with_reads = written(async |house, porch, value| {
         assert_eq!(porch.request(house.id(), Last).await.unwrap(), value);
         assert_eq!(house.with(|house, _| house.all.len()).await.unwrap() as u64, STATE / 5);
     });
-    assert!(asked < events + 100, "{asked} B, with the names of the requests");
+    assert!(with_reads < events + 100, "{with_reads} B, with the names of the requests");
 }
 
 #[test]
-fn a_turn_that_emits_its_change_seldom_writes_the_state() {
+fn turns_that_emit_their_change_rarely_write_the_full_state() {
     let written = written(async |house, porch, value| {
         porch.request(house.id(), Correct(value)).await.unwrap();
     });
     assert!(written < 15 * STATE, "{written} B for 150 changes");
 }
 
-/// Also if reading turns, events, and turns that emit precede and follow them at once.
+/// This must also hold if the change is directly surrounded by events, read-only turns and turns that emit.
 #[test]
-fn changes_without_events_are_on_disk_soon_between_events() {
+fn direct_changes_between_events_are_persisted_promptly() {
     let world = World::new(1);
     let [machine, porch] = ["house", "porch"].map(|name| world.machine(name));
-    let ended = world.block_on(async {
+    let outcome = world.block_on(async {
         let mut node = house(&machine).await;
         let porch = devts::join("house:4000", Porch).runtime(porch).bind(4000).must_join().await.unwrap();
         world.sleep(5 * SECOND).await;
@@ -149,5 +152,5 @@ fn changes_without_events_are_on_disk_soon_between_events() {
             world.sleep(5 * SECOND).await;
         }
     });
-    ended.unwrap();
+    outcome.unwrap();
 }

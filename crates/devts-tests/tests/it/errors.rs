@@ -1,4 +1,4 @@
-//! Errors of other crates in handlers, in `main` and in the state.
+//! Tests that handlers, snapshot hooks and `main` can return the error types of other crates.
 
 use crate::common::{ArcRuntime, stop};
 use anyhow::Context as _;
@@ -24,17 +24,17 @@ struct ParseBoxed(String);
 #[event("test.parse-own", reply = i64)]
 struct ParseOwn(String);
 
-/// The reply is a result itself.
+/// A request whose reply type is itself a `Result`.
 #[derive(Serialize, Deserialize, Event)]
 #[event("test.try", reply = Result<i64, String>)]
 struct Try(String);
 
-/// No `std::error::Error`.
-struct Own;
+/// An error type that does not implement `std::error::Error`.
+struct CustomError;
 
-impl From<Own> for devts::Error {
-    fn from(_: Own) -> devts::Error {
-        devts::Error::msg("an error of its own")
+impl From<CustomError> for devts::Error {
+    fn from(_: CustomError) -> devts::Error {
+        devts::Error::msg("a custom error")
     }
 }
 
@@ -62,8 +62,8 @@ impl Node for Parser {
     }
 
     #[on]
-    fn own(&mut self, ParseOwn(text): ParseOwn) -> Result<i64, Own> {
-        text.parse().map_err(|_| Own)
+    fn custom(&mut self, ParseOwn(text): ParseOwn) -> Result<i64, CustomError> {
+        text.parse().map_err(|_| CustomError)
     }
 
     #[on]
@@ -94,7 +94,7 @@ async fn handlers_return_the_errors_of_other_crates(runtime: ArcRuntime) {
     assert_eq!(node.request(to, ParseLater("7".into())).await, Ok(7));
     assert_eq!(node.request(to, ParseLater("x".into())).await, failed(invalid));
     assert_eq!(node.request(to, ParseBoxed("x".into())).await, failed(invalid));
-    assert_eq!(node.request(to, ParseOwn("x".into())).await, failed("an error of its own"));
+    assert_eq!(node.request(to, ParseOwn("x".into())).await, failed("a custom error"));
     assert_eq!(node.request(to, Try("x".into())).await, Ok(Err("x".into())));
     let other = devts::join(node.address(), Parser(0)).runtime(runtime.clone()).must_join().await.unwrap();
     assert_eq!(other.with(|parser, _| parser.0).await, Ok(2));

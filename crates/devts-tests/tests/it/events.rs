@@ -1,4 +1,4 @@
-//! `emit`: delivery, order and errors.
+//! Tests `emit`: delivery, ordering and errors.
 
 use crate::common::{ArcRuntime, Ledger, Note, ledgers, life, stop, until};
 use devts::{Bytes, Context, EmitError, Event, Events, Node, Rejected};
@@ -12,7 +12,7 @@ on_every_runtime!(
     an_event_above_the_size_limit_is_returned,
     an_event_without_a_handler_is_reported_once,
     an_undecodable_event_is_reported_and_later_ones_arrive,
-    different_definitions_of_an_event_are_reported_and_others_arrive,
+    conflicting_event_schema_is_reported_and_other_events_still_arrive,
     a_failing_handler_is_reported_to_its_own_node,
 );
 
@@ -20,15 +20,15 @@ in_virtual_time!(emit_returns_full_in_a_turn_and_waits_elsewhere);
 
 const MANY: u64 = 2000;
 
-/// A generic event must compile without bounds on `T` besides those of serde.
+/// A generic event must compile with no bounds on `T` other than serde's.
 #[derive(Serialize, Deserialize, Event)]
 #[event("test.held", reply = T)]
-#[expect(dead_code, reason = "the test is that it compiles")]
+#[expect(dead_code, reason = "a compile-only test")]
 struct Held<T> {
     value: T,
 }
 
-#[allow(dead_code, reason = "the test is that it compiles")]
+#[allow(dead_code, reason = "a compile-only test")]
 /// A node may choose its `#[snapshot]` method with `#[cfg]`.
 mod conditional_snapshot {
     use devts::Node;
@@ -135,7 +135,7 @@ async fn emit_returns_full_in_a_turn_and_waits_elsewhere(runtime: ArcRuntime) {
     assert!(matches!(refused, EmitError::Full(_)) && refused.is_retryable());
     assert!((32..64).contains(&accepted), "{accepted} x 65 kB is about 2 MiB");
     assert!(refused.into_event() == blob(65_000));
-    // A single node waits for no acknowledgement. There is room after the driver's next round.
+    // A single node needs no acknowledgements, so the buffer drains as soon as the driver runs.
     nodes[0].emit(blob(65_000)).await.unwrap();
     stop(nodes).await;
 }
@@ -165,7 +165,7 @@ async fn an_event_without_a_handler_is_reported_once(runtime: ArcRuntime) {
     stop(nodes).await;
 }
 
-/// Only even numbers can be decoded.
+/// An event that only deserializes if its number is even.
 #[derive(Serialize, Deserialize, Event)]
 #[event("test.even")]
 #[serde(try_from = "u64")]
@@ -214,7 +214,7 @@ async fn an_undecodable_event_is_reported_and_later_ones_arrive(runtime: ArcRunt
     }
 }
 
-/// Another definition of `test.note`.
+/// A conflicting schema for `test.note`.
 #[derive(Serialize, Deserialize, Event)]
 #[event("test.note")]
 struct OtherNote(String);
@@ -231,7 +231,7 @@ impl Node for OtherDefinition {
     }
 }
 
-async fn different_definitions_of_an_event_are_reported_and_others_arrive(runtime: ArcRuntime) {
+async fn conflicting_event_schema_is_reported_and_other_events_still_arrive(runtime: ArcRuntime) {
     let nodes = ledgers(&runtime, 2).await;
     let other =
         devts::join(nodes[0].address(), OtherDefinition).runtime(runtime.clone()).must_join().await.unwrap();
@@ -264,7 +264,7 @@ async fn a_failing_handler_is_reported_to_its_own_node(runtime: ArcRuntime) {
 }
 
 #[test]
-fn a_joiner_without_a_state_gets_only_later_events() {
+fn stateless_joiner_only_receives_events_emitted_after_its_join() {
     crate::common::smol(|runtime| {
         Box::pin(async move {
             let first = devts::join((), Sizes::default()).runtime(runtime.clone()).await.unwrap();

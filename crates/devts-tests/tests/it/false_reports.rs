@@ -1,4 +1,4 @@
-//! A peer that completes the handshake and then sends false reports.
+//! Tests a peer that completes the handshake and then sends false membership reports.
 
 use crate::common::{ArcRuntime, ledger};
 use crate::local_node::{encoded, greeting};
@@ -12,16 +12,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 #[test]
-fn a_node_that_can_no_longer_refute_reports_stops() {
+fn node_stops_when_its_incarnation_counter_is_exhausted() {
     let world = World::new(1);
     let [runtime, liar] = ["n1", "liar"].map(|name| Arc::new(world.machine(name)) as ArcRuntime);
-    let ended = world.block_on(async {
+    let outcome = world.block_on(async {
         let node = ledger(&runtime, ()).await.unwrap();
         let mut stream = liar.transport().connect(node.address()).await.unwrap();
         stream.write_all(&greeting(99).iter().flat_map(encoded).collect::<Vec<u8>>()).await.unwrap();
         let mut decoder = Decoder::new(crc32c);
         decoder.greeted();
-        // Returns the node's own claim with another incarnation.
+        // Find the node's claim about itself, to send it back with the maximum incarnation counter.
         let itself = loop {
             let mut bytes = vec![0; 4096];
             let count = stream.read(&mut bytes).await.unwrap();
@@ -40,5 +40,5 @@ fn a_node_that_can_no_longer_refute_reports_stops() {
         runtime.sleep(Duration::from_secs(1)).await;
         node.stopped().await
     });
-    assert_eq!(ended.unwrap(), Err(StopError::Exhausted));
+    assert_eq!(outcome.unwrap(), Err(StopError::Exhausted));
 }

@@ -1,4 +1,4 @@
-//! `follow`: events as a stream for any task.
+//! Tests `follow`, which subscribes a task to a stream of events.
 
 use crate::common::{ArcRuntime, Ledger, Note, ledger, ledgers, stop, until};
 use devts::{Context, Event, Fed, Feed, Node, NodeHandle, Rejected};
@@ -6,15 +6,15 @@ use futures_util::FutureExt;
 use serde::{Deserialize, Serialize};
 
 on_every_runtime!(
-    a_follower_gets_what_the_handler_gets_once_it_has_run,
-    events_that_tasks_follow_need_no_handler,
-    a_follower_begins_after_the_state_that_its_turn_sees,
-    a_slow_follower_learns_how_many_events_it_has_missed,
-    a_feed_ends_when_the_node_stops,
-    a_follower_gets_earlier_versions_and_learns_of_undecodable_events,
+    subscriber_receives_each_event_after_its_handler_ran,
+    subscribed_events_need_no_handler,
+    subscription_starts_exactly_after_the_state_seen_in_the_same_turn,
+    slow_subscriber_is_told_how_many_events_it_missed,
+    feed_closes_when_the_node_stops,
+    subscriber_gets_upgraded_old_versions_and_lags_on_undecodable_events,
 );
 
-/// The next `count` events. None may be missing.
+/// Reads the next `count` events, and panics if the feed lags or closes.
 async fn next<E: Event>(feed: &mut Feed<E>, count: usize) -> Vec<E> {
     let mut events = Vec::new();
     while events.len() < count {
@@ -27,7 +27,7 @@ async fn next<E: Event>(feed: &mut Feed<E>, count: usize) -> Vec<E> {
     events
 }
 
-async fn a_follower_gets_what_the_handler_gets_once_it_has_run(runtime: ArcRuntime) {
+async fn subscriber_receives_each_event_after_its_handler_ran(runtime: ArcRuntime) {
     let nodes = ledgers(&runtime, 2).await;
     let mut feeds = [(); 3].map(|()| nodes[0].follow::<Note>());
     nodes[0].emit(Note(0)).await.unwrap(); // only to the other node
@@ -41,13 +41,13 @@ async fn a_follower_gets_what_the_handler_gets_once_it_has_run(runtime: ArcRunti
     let mut seen = next(&mut feeds[0], 998).await;
     let handled = nodes[0].with(|ledger, _| ledger.total()).await.unwrap();
     assert_eq!(handled, 1000, "each event comes after its handler");
-    seen.retain(|note| *note != Note(1000)); // a send and events have no common order
+    seen.retain(|note| *note != Note(1000)); // sends are not ordered relative to emitted events
     assert!(seen.into_iter().map(|note| note.0).eq(3..1000));
-    assert_eq!(next(&mut feeds[1], 1000).await.len(), 1000, "each follower gets all");
+    assert_eq!(next(&mut feeds[1], 1000).await.len(), 1000, "every subscriber gets every event");
     stop(nodes).await;
 }
 
-/// It has no handler, and notes what it rejects.
+/// A node without handlers that records rejected events.
 #[derive(Default)]
 struct Web(Vec<String>);
 
@@ -62,7 +62,7 @@ async fn web(runtime: &ArcRuntime, seed: &NodeHandle<Ledger>) -> NodeHandle<Web>
     devts::join(seed.address(), Web::default()).runtime(runtime.clone()).must_join().await.unwrap()
 }
 
-async fn events_that_tasks_follow_need_no_handler(runtime: ArcRuntime) {
+async fn subscribed_events_need_no_handler(runtime: ArcRuntime) {
     let first = ledger(&runtime, ()).await.unwrap();
     let node = web(&runtime, &first).await;
     let mut notes = node.follow::<Note>();
@@ -71,17 +71,17 @@ async fn events_that_tasks_follow_need_no_handler(runtime: ArcRuntime) {
     next(&mut notes, 2).await;
     drop(notes);
     first.send(node.id(), Note(3)).delivered().await.unwrap();
-    assert!(node.with(|web, _| web.0.is_empty()).await.unwrap(), "the last follower may come back");
+    assert!(node.with(|web, _| web.0.is_empty()).await.unwrap(), "the type stays known after unsubscribing");
     assert_eq!(node.counted().unknown, 0);
     let mut notes = node.follow::<Note>();
-    assert!(first.request(node.id(), Note(4)).await.is_err(), "nobody answers");
+    assert!(first.request(node.id(), Note(4)).await.is_err(), "a subscriber cannot reply");
     assert!(notes.next().now_or_never().is_none());
     stop([node]).await;
     stop([first]).await;
 }
 
-/// While another node emits, so that events wait for their turns.
-async fn a_follower_begins_after_the_state_that_its_turn_sees(runtime: ArcRuntime) {
+/// Subscribes while another node is emitting, so that events are already queued in the mailbox.
+async fn subscription_starts_exactly_after_the_state_seen_in_the_same_turn(runtime: ArcRuntime) {
     let nodes = ledgers(&runtime, 2).await;
     let emitter = nodes[1].clone();
     nodes[1].spawn(async move {
@@ -105,12 +105,12 @@ async fn a_follower_begins_after_the_state_that_its_turn_sees(runtime: ArcRuntim
     stop(nodes).await;
 }
 
-/// 1 MiB.
+/// An event of 1 MiB.
 #[derive(Serialize, Deserialize, Event)]
 #[event("test.large")]
 struct Large(u64, devts::Bytes);
 
-async fn a_slow_follower_learns_how_many_events_it_has_missed(runtime: ArcRuntime) {
+async fn slow_subscriber_is_told_how_many_events_it_missed(runtime: ArcRuntime) {
     let node = ledger(&runtime, ()).await.unwrap();
     let mut feed = node.follow::<Large>();
     for number in 0..10 {
@@ -119,11 +119,11 @@ async fn a_slow_follower_learns_how_many_events_it_has_missed(runtime: ArcRuntim
     let dropped = async || node.stats().await.unwrap().queue("followed").unwrap().dropped;
     until(&runtime, async || dropped().await == 7).await;
     assert!(matches!(feed.next().await, Some(Fed::Lagged(7))));
-    assert_eq!(next(&mut feed, 3).await.into_iter().map(|of| of.0).collect::<Vec<_>>(), [7, 8, 9]);
+    assert_eq!(next(&mut feed, 3).await.into_iter().map(|event| event.0).collect::<Vec<_>>(), [7, 8, 9]);
     stop([node]).await;
 }
 
-async fn a_feed_ends_when_the_node_stops(runtime: ArcRuntime) {
+async fn feed_closes_when_the_node_stops(runtime: ArcRuntime) {
     let node = ledger(&runtime, ()).await.unwrap();
     let mut feed = node.follow::<Note>();
     node.emit(Note(1)).include_self().await.unwrap();
@@ -148,14 +148,14 @@ impl From<Said1> for Said {
     }
 }
 
-/// The same event with a number in place of the text.
+/// The same event and version, but with an integer instead of a string.
 #[derive(Serialize, Deserialize, Event)]
 #[event("test.said", version = 2, codec = "cbor")]
 struct Numbered {
     text: u64,
 }
 
-async fn a_follower_gets_earlier_versions_and_learns_of_undecodable_events(runtime: ArcRuntime) {
+async fn subscriber_gets_upgraded_old_versions_and_lags_on_undecodable_events(runtime: ArcRuntime) {
     let node = ledger(&runtime, ()).await.unwrap();
     let mut feed = node.follow::<Said>();
     node.send(node.id(), Said1("a".into())).await.unwrap();

@@ -1,4 +1,5 @@
-//! `follow` while an event type changes: subscribers get the same reports as handlers. In virtual time.
+//! Tests `follow` across schema changes: a node with subscribers gets the same reports as one with handlers.
+//! Runs in virtual time.
 
 use devts::sim::World;
 use devts::{Context, Event, Fed, Feed, Node, PeerEvent, Rejected};
@@ -10,7 +11,7 @@ use std::time::Duration;
 #[event("chat.said")]
 struct First(String);
 
-/// A new schema without a new version.
+/// A changed schema without a version bump.
 #[derive(Default, Serialize, Deserialize, Event)]
 #[event("chat.said")]
 struct Changed(String, u32);
@@ -25,7 +26,7 @@ impl From<First> for Second {
     }
 }
 
-/// Records its reports, and has no handler.
+/// A node without handlers that records incompatible and rejected events.
 #[derive(Default)]
 struct Chat(Vec<&'static str>);
 
@@ -47,16 +48,17 @@ impl Node for Handling {
     fn said(&mut self, _: Second) {}
 }
 
-/// The entries of a feed: `None` for an event, or the number of missed ones.
+/// Drains a feed. Returns `None` for each event, and `Some(count)` for each lag notice.
 fn drain<E>(feed: &mut Feed<E>) -> Vec<Option<u64>> {
     let missed = |fed| if let Fed::Lagged(count) = fed { Some(count) } else { None };
     std::iter::from_fn(|| feed.next().now_or_never().flatten()).map(missed).collect()
 }
 
-/// A subscriber of `Followed` gets three events of the type `Emitted` between two of its own node's.
+/// Asserts that a subscriber to `Followed` lags by three when a peer sends three `Emitted` events, and that
+/// the node gets `report`.
 fn assert_lags<Followed: Event + Default, Emitted: Event + Default>(report: &str) {
     let world = World::new(1);
-    let ran = world.block_on(async {
+    let outcome = world.block_on(async {
         let node = devts::join((), Chat::default()).runtime(world.machine("a")).await.unwrap();
         let mut feed = node.follow::<Followed>();
         let emitter = devts::join(node.address(), Chat::default()).runtime(world.machine("b")).await.unwrap();
@@ -71,28 +73,28 @@ fn assert_lags<Followed: Event + Default, Emitted: Event + Default>(report: &str
         assert_eq!(drain(&mut feed), [None, Some(3), None]);
         assert_eq!(node.counted().unknown, 3);
     });
-    ran.unwrap();
+    outcome.unwrap();
 }
 
 #[test]
-fn a_subscriber_lags_by_the_events_of_a_newer_version() {
+fn subscriber_sees_events_of_a_newer_version_as_lag() {
     assert_lags::<First, Second>("unknown");
 }
 
 #[test]
-fn a_subscriber_lags_by_the_events_with_another_schema() {
+fn subscriber_sees_events_with_a_conflicting_schema_as_lag() {
     assert_lags::<First, Changed>("incompatible");
 }
 
 #[test]
-fn a_subscriber_lags_by_the_events_of_an_older_version_with_another_schema() {
+fn subscriber_sees_older_version_with_a_conflicting_schema_as_lag() {
     assert_lags::<Second, Changed>("incompatible");
 }
 
 #[test]
-fn a_subscriber_lags_although_a_handler_and_another_subscriber_can_read_the_events() {
+fn outdated_subscriber_lags_while_up_to_date_ones_receive_the_event() {
     let world = World::new(1);
-    let ran = world.block_on(async {
+    let outcome = world.block_on(async {
         let node = devts::join((), Handling).runtime(world.machine("a")).await.unwrap();
         let mut old = node.follow::<First>();
         let mut new = node.follow::<Second>();
@@ -101,5 +103,5 @@ fn a_subscriber_lags_although_a_handler_and_another_subscriber_can_read_the_even
         world.sleep(Duration::from_secs(1)).await;
         assert_eq!([drain(&mut old), drain(&mut new)], [[Some(1), None], [None, None]]);
     });
-    ran.unwrap();
+    outcome.unwrap();
 }

@@ -1,4 +1,4 @@
-//! Connections to the cluster port that do not come from nodes.
+//! Tests connections to the cluster port from clients that are not devts nodes.
 
 use crate::common::{ArcRuntime, Count, ledger, stop};
 use devts::Config;
@@ -11,7 +11,7 @@ use std::pin::Pin;
 
 on_every_runtime!(foreign_connections_do_not_disturb_members,);
 
-in_virtual_time!(the_oldest_silent_connection_is_closed_at_the_limit);
+in_virtual_time!(oldest_idle_connection_is_evicted_at_the_handshake_limit);
 
 type Connection = Box<dyn Stream>;
 
@@ -19,13 +19,13 @@ async fn connect(runtime: &ArcRuntime, address: SocketAddr) -> Connection {
     runtime.transport().connect(address).await.unwrap()
 }
 
-/// Waits until the other end has closed.
+/// Waits until the peer closes the connection.
 async fn wait_closed(stream: &mut Connection) {
     let mut scratch = [0; 4096];
     while poll_fn(|cx| Pin::new(&mut *stream).poll_read(cx, &mut scratch)).await.is_ok_and(|len| len > 0) {}
 }
 
-async fn the_oldest_silent_connection_is_closed_at_the_limit(runtime: ArcRuntime) {
+async fn oldest_idle_connection_is_evicted_at_the_handshake_limit(runtime: ArcRuntime) {
     let mut config = Config::local();
     config.ungreeted = 16;
     let node = ledger(&runtime, ()).config(config).await.unwrap();

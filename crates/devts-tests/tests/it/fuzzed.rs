@@ -1,4 +1,4 @@
-//! The body of the fuzz target `files` in `fuzz/`, and the files on which it has failed.
+//! The body of the fuzz target `files` in `fuzz/`, and regression inputs on which it once failed.
 #![allow(unreachable_pub, reason = "the fuzz target is in another crate")]
 
 use devts::testing::assert_events_locked;
@@ -19,7 +19,7 @@ impl Node for Notes {
     fn note(&mut self, _: Note) {}
 }
 
-/// Reads a file as keys and as a lock of events.
+/// Parses `data` both as a key file and as an event lock file.
 pub fn play(data: &[u8]) {
     let path = std::env::temp_dir().join(format!("devts-fuzzed-{}", std::process::id()));
     std::fs::write(&path, data).expect("the directory for temporary files can be written");
@@ -28,27 +28,27 @@ pub fn play(data: &[u8]) {
         Err(error) => assert!(error.to_string().contains("devts-fuzzed")),
     }
     if locked(&path) {
-        let complete = std::fs::read(&path).expect("it was just written");
-        assert!(locked(&path), "the lock that was written is not read");
-        assert_eq!(std::fs::read(&path).expect("it was just written"), complete);
+        let complete = std::fs::read(&path).expect("the file exists");
+        assert!(locked(&path), "the updated lock file must be accepted");
+        assert_eq!(std::fs::read(&path).expect("the file exists"), complete);
     }
-    std::fs::remove_file(&path).expect("it was just written");
+    std::fs::remove_file(&path).expect("the file exists");
 }
 
-/// Whether the events fit the lock. The panic that says why they do not is for the user of a test.
+/// Returns whether the events match the lock file. Suppresses the panic output of a mismatch.
 fn locked(path: &Path) -> bool {
     let before = panic::take_hook();
     panic::set_hook(Box::new(|_| {}));
     let result = panic::catch_unwind(|| assert_events_locked::<Notes>(path));
     panic::set_hook(before);
     let Err(panic) = result else { return true };
-    let text = panic.downcast::<String>().expect("a text");
+    let text = panic.downcast::<String>().expect("the panic payload is a string");
     assert!(text.contains("devts-fuzzed"), "{text}");
     false
 }
 
 #[test]
-fn random_files_are_read_or_refused() {
+fn malformed_key_and_lock_files_are_parsed_or_rejected() {
     play(b"");
     play(b"# name version shape\nnote 1 0123456789abcdef\n");
     play(b"\xFF\xFEa\0 \x001\0 \x002\0");

@@ -1,4 +1,4 @@
-//! A node that was excluded as too slow restores a snapshot, or gets gaps.
+//! Tests a node that is excluded as a slow receiver: it either restores a snapshot or reports gaps.
 
 use crate::common::{ArcRuntime, Ledger, Note, Page, ledger, life, stop, until};
 use devts::{Config, Context, Event, Fed, Feed, Gap, Node, NodeHandle};
@@ -12,13 +12,13 @@ use std::time::Duration;
 in_virtual_time!(
     a_node_that_was_excluded_as_slow_restores_a_snapshot,
     two_nodes_with_the_same_gap_both_restore_a_snapshot,
-    own_events_that_a_restored_snapshot_contains_are_applied_once,
-    an_excluded_node_without_a_state_gets_gaps,
-    calls_that_wait_for_a_snapshot_run_before_the_node_stops,
+    own_events_contained_in_a_restored_snapshot_are_applied_once,
+    excluded_stateless_node_reports_gaps,
+    calls_held_during_a_state_transfer_run_before_the_node_stops,
 );
 
-/// Small buffers and short timeouts, so that a slow node is excluded quickly.
-fn impatient() -> Config {
+/// Returns a config with small buffers and short timeouts, so that a slow node is excluded quickly.
+fn small_buffers() -> Config {
     let mut config = Config::local();
     config.engine.history = 1 << 20;
     config.engine.receive_window = 128 << 10;
@@ -26,15 +26,15 @@ fn impatient() -> Config {
     config
 }
 
-/// More pages than a history and all windows hold.
+/// More pages than the event history and all receive windows can hold.
 const MANY: u64 = 800;
 
-/// Emits far more events than the history holds while a turn of one node blocks it, so that the node is excluded.
+/// Gets `behind` excluded by blocking it in a turn while `emitter` overflows the event history.
 async fn exclude<N: Node>(runtime: &ArcRuntime, emitter: &NodeHandle<Ledger>, behind: &NodeHandle<N>) {
     exclude_while(runtime, emitter, behind, async || ()).await;
 }
 
-/// The same as `exclude`, with an action before the turn ends.
+/// Like `exclude`, but runs `last` before the blocked turn is released.
 async fn exclude_while<N: Node>(
     runtime: &ArcRuntime,
     emitter: &NodeHandle<Ledger>,
@@ -54,7 +54,7 @@ async fn exclude_while<N: Node>(
     join(blocked, emitting).await.0.unwrap();
 }
 
-/// A future, and the closure that completes it.
+/// Returns a closure and a future that completes when the closure is called.
 pub(crate) fn gate() -> (impl FnOnce(), impl Future<Output = ()> + Send) {
     let (abort, registration) = futures_util::future::AbortHandle::new_pair();
     let pending = futures_util::future::Abortable::new(std::future::pending::<()>(), registration);
@@ -63,17 +63,18 @@ pub(crate) fn gate() -> (impl FnOnce(), impl Future<Output = ()> + Send) {
     })
 }
 
-async fn three(runtime: &ArcRuntime) -> [NodeHandle<Ledger>; 3] {
-    let first = ledger(runtime, ()).config(impatient()).await.unwrap();
+async fn three_nodes(runtime: &ArcRuntime) -> [NodeHandle<Ledger>; 3] {
+    let first = ledger(runtime, ()).config(small_buffers()).await.unwrap();
     let seed = first.address();
-    let second = ledger(runtime, seed).config(impatient()).must_join().await.unwrap();
-    let third = ledger(runtime, seed).config(impatient()).must_join().await.unwrap();
+    let second = ledger(runtime, seed).config(small_buffers()).must_join().await.unwrap();
+    let third = ledger(runtime, seed).config(small_buffers()).must_join().await.unwrap();
     [first, second, third]
 }
 
-/// How many pages a task has got, and how many it knows to be missing.
+/// Drains the feed, and returns the numbers of received and missed pages.
 fn followed(mut pages: Feed<Page>) -> (u64, u64) {
-    let (mut seen, mut missed) = (0, 0);
+    let mut seen = 0;
+    let mut missed = 0;
     while let Some(Some(next)) = pages.next().now_or_never() {
         match next {
             Fed::Item(page) => {
@@ -87,8 +88,9 @@ fn followed(mut pages: Feed<Page>) -> (u64, u64) {
 }
 
 async fn a_node_that_was_excluded_as_slow_restores_a_snapshot(runtime: ArcRuntime) {
-    let [first, second, behind] = three(&runtime).await;
-    let (origin, pages) = (life(&first), behind.follow::<Page>());
+    let [first, second, behind] = three_nodes(&runtime).await;
+    let origin = life(&first);
+    let pages = behind.follow::<Page>();
     exclude(&runtime, &first, &behind).await;
     until(&runtime, async || {
         behind.with(move |ledger, _| ledger.of(origin).last().copied()).await.unwrap() == Some(MANY - 1)
@@ -104,14 +106,16 @@ async fn a_node_that_was_excluded_as_slow_restores_a_snapshot(runtime: ArcRuntim
     assert!(restored && gaps.is_empty() && complete, "restored: {restored}, {gaps:?}, complete: {complete}");
     assert_eq!(behind.counted().missed, 0);
     let (seen, missed) = followed(pages);
-    assert!(missed > 0 && seen + missed == MANY, "the state has {missed}, and a task got {seen}");
+    assert!(missed > 0 && seen + missed == MANY, "{missed} missed, {seen} received");
     stop([behind, second, first]).await;
 }
 
-/// The restored snapshot contains events that this node also emitted to itself, but has not handled yet.
-async fn own_events_that_a_restored_snapshot_contains_are_applied_once(runtime: ArcRuntime) {
-    let [first, second, behind] = three(&runtime).await;
-    let (origin, own) = (life(&first), life(&behind));
+/// The restored snapshot already contains events that this node emitted with `include_self` but has not
+/// handled yet.
+async fn own_events_contained_in_a_restored_snapshot_are_applied_once(runtime: ArcRuntime) {
+    let [first, second, behind] = three_nodes(&runtime).await;
+    let origin = life(&first);
+    let behind_origin = life(&behind);
     exclude_while(&runtime, &first, &behind, async || {
         until(&runtime, async || behind.counted().engine.events_missed > 0).await;
         for number in 0..10 {
@@ -120,16 +124,19 @@ async fn own_events_that_a_restored_snapshot_contains_are_applied_once(runtime: 
     })
     .await;
     behind.emit(Note(10)).include_self().await.unwrap();
-    let last = async |of| behind.with(move |ledger, _| ledger.of(of).last().copied()).await.unwrap();
-    until(&runtime, async || last(origin).await == Some(MANY - 1) && last(own).await == Some(10)).await;
-    let (restored, notes) = behind.with(move |ledger, _| (ledger.restored, ledger.of(own))).await.unwrap();
+    let last =
+        async |origin| behind.with(move |ledger, _| ledger.origin(origin).last().copied()).await.unwrap();
+    until(&runtime, async || last(origin).await == Some(MANY - 1) && last(behind_origin).await == Some(10))
+        .await;
+    let (restored, notes) =
+        behind.with(move |ledger, _| (ledger.restored, ledger.of(behind_origin))).await.unwrap();
     assert!(restored && notes == (0..=10).collect::<Vec<_>>(), "restored: {restored}, {notes:?}");
     stop([behind, second, first]).await;
 }
 
-/// Neither may restore the snapshot of the other, which lacks the same events.
+/// Neither node may restore the other's snapshot, which is missing the same events.
 async fn two_nodes_with_the_same_gap_both_restore_a_snapshot(runtime: ArcRuntime) {
-    let [first, one, other] = three(&runtime).await;
+    let [first, one, other] = three_nodes(&runtime).await;
     let origin = life(&first);
     let (release, released) = gate();
     let blocked = other.call(move |_, _| Box::pin(released));
@@ -154,7 +161,7 @@ async fn two_nodes_with_the_same_gap_both_restore_a_snapshot(runtime: ArcRuntime
     stop([other, one, first]).await;
 }
 
-/// A node without a state. Checks that events and gaps together are complete.
+/// A stateless node that checks that events and gaps together cover every sequence number.
 #[derive(Default)]
 struct Listener {
     handled: u64,
@@ -179,10 +186,10 @@ impl Node for Listener {
     }
 }
 
-async fn an_excluded_node_without_a_state_gets_gaps(runtime: ArcRuntime) {
-    let first = ledger(&runtime, ()).config(impatient()).await.unwrap();
+async fn excluded_stateless_node_reports_gaps(runtime: ArcRuntime) {
+    let first = ledger(&runtime, ()).config(small_buffers()).await.unwrap();
     let behind =
-        devts::join(first.address(), Listener::default()).runtime(runtime.clone()).config(impatient());
+        devts::join(first.address(), Listener::default()).runtime(runtime.clone()).config(small_buffers());
     let behind = behind.must_join().await.unwrap();
     let pages = behind.follow::<Page>();
     exclude(&runtime, &first, &behind).await;
@@ -222,16 +229,17 @@ impl Node for Shop {
     fn restore(&mut self, _: u64) {}
 }
 
-/// The node waits for a snapshot of a donor whose turn does not end.
-async fn calls_that_wait_for_a_snapshot_run_before_the_node_stops(runtime: ArcRuntime) {
-    let first = ledger(&runtime, ()).config(impatient()).await.unwrap();
-    let mut patient = impatient();
-    patient.donor_timeout = Duration::from_secs(3600);
+/// The node is waiting for a snapshot from a donor that is blocked in a turn.
+async fn calls_held_during_a_state_transfer_run_before_the_node_stops(runtime: ArcRuntime) {
+    let first = ledger(&runtime, ()).config(small_buffers()).await.unwrap();
+    let mut long_timeout = small_buffers();
+    long_timeout.donor_timeout = Duration::from_secs(3600);
     let shop = |shop| {
-        devts::join(first.address(), shop).runtime(runtime.clone()).config(patient.clone()).must_join()
+        devts::join(first.address(), shop).runtime(runtime.clone()).config(long_timeout.clone()).must_join()
     };
     let paid = Arc::new(AtomicU64::new(0));
-    let (donor, behind) = (shop(Shop::default()).await.unwrap(), shop(Shop(paid.clone())).await.unwrap());
+    let donor = shop(Shop::default()).await.unwrap();
+    let behind = shop(Shop(paid.clone())).await.unwrap();
     let (release, released) = gate();
     let blocked = donor.call(move |_, _| Box::pin(released));
     join(blocked, async {
@@ -239,10 +247,10 @@ async fn calls_that_wait_for_a_snapshot_run_before_the_node_stops(runtime: ArcRu
             until(&runtime, async || behind.counted().engine.events_missed > 0).await;
         })
         .await;
-        // A call may overtake events, but runs only after the state is complete again.
+        // A call may overtake events, but is held back until the state transfer completes.
         until(&runtime, async || behind.stats().await.unwrap().snapshot.is_some()).await;
         first.send(behind.id(), Pay).delivered().await.unwrap();
-        assert_eq!(paid.load(Relaxed), 0, "it still waits");
+        assert_eq!(paid.load(Relaxed), 0, "the call is still held back");
         behind.stop().await.unwrap();
         assert_eq!(paid.load(Relaxed), 1);
         release();

@@ -1,4 +1,4 @@
-//! A member's state reaches a joiner, or the joiner learns why it does not.
+//! Tests that a joiner either receives a member's snapshot or gets an error that explains why not.
 
 use crate::bad_data::path;
 use crate::common::ArcRuntime;
@@ -9,9 +9,12 @@ use std::net::SocketAddr;
 
 on_every_runtime!(a_state_may_be_nested_deeper_than_a_message);
 
-in_virtual_time!(a_joiner_learns_that_a_state_is_nested_too_deep, a_joiner_learns_that_the_only_donor_panics,);
+in_virtual_time!(
+    join_error_reports_a_state_that_is_nested_too_deeply,
+    join_error_reports_a_panic_in_the_only_donors_snapshot,
+);
 
-/// Each comment has two levels: itself and the list of its replies.
+/// Each comment adds two levels of nesting: the struct and its list of replies.
 #[derive(Clone, Default, Serialize, Deserialize)]
 struct Comment(Vec<Comment>);
 
@@ -51,7 +54,7 @@ fn joiner(runtime: &ArcRuntime, seed: SocketAddr) -> Builder<Forum> {
     devts::join(seed, Forum::default()).runtime(runtime.clone()).must_join()
 }
 
-/// On the way to a joiner, and on the disk.
+/// Covers both state transfer and checkpoints.
 async fn a_state_may_be_nested_deeper_than_a_message(runtime: ArcRuntime) {
     let path = path();
     let first = devts::join((), Forum::with(400)).runtime(runtime.clone()).data(&path).await.unwrap();
@@ -65,16 +68,16 @@ async fn a_state_may_be_nested_deeper_than_a_message(runtime: ArcRuntime) {
     _ = fs::remove_dir_all(path);
 }
 
-/// Returns what the error of a joiner says of the only member with a state.
+/// Attempts a join that must fail, and returns the reason that the error gives for the only donor.
 async fn refusal(runtime: &ArcRuntime, first: &NodeHandle<Forum>) -> String {
     let error = joiner(runtime, first.address()).await.unwrap_err();
     assert!(matches!(error, JoinError::NoState { .. }) && error.is_timeout(), "{error}");
     let text = error.to_string();
-    let (_, why) = text.split_once(&format!("node {}: ", first.id())).expect("it names the member");
+    let (_, why) = text.split_once(&format!("node {}: ", first.id())).expect("the error names the donor");
     why.to_owned()
 }
 
-async fn a_joiner_learns_that_a_state_is_nested_too_deep(runtime: ArcRuntime) {
+async fn join_error_reports_a_state_that_is_nested_too_deeply(runtime: ArcRuntime) {
     let first = devts::join((), Forum::with(600)).runtime(runtime.clone()).await.unwrap();
     let why = refusal(&runtime, &first).await;
     assert!(why.starts_with("cannot take a snapshot: ") && why.contains("values are nested"), "{why}");
@@ -84,7 +87,7 @@ async fn a_joiner_learns_that_a_state_is_nested_too_deep(runtime: ArcRuntime) {
     first.stop().await.unwrap();
 }
 
-async fn a_joiner_learns_that_the_only_donor_panics(runtime: ArcRuntime) {
+async fn join_error_reports_a_panic_in_the_only_donors_snapshot(runtime: ArcRuntime) {
     let forum = Forum { panics: true, ..Forum::default() };
     let first = devts::join((), forum).runtime(runtime.clone()).on_panic(OnPanic::Continue).await.unwrap();
     assert_eq!(refusal(&runtime, &first).await, "cannot take a snapshot: `snapshot` panicked");

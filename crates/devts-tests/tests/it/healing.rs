@@ -1,4 +1,5 @@
-//! Gaps that close again when a member with the events appears, and what it costs while none does.
+//! Tests that a gap is filled once a member with the missing events appears, and that it costs no snapshots
+//! until then.
 
 use crate::bad_data::path;
 use crate::common::{ArcRuntime, until, with_day};
@@ -10,7 +11,7 @@ use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-on_every_runtime!(an_empty_founder_gets_the_state_on_the_disk_of_a_joiner);
+on_every_runtime!(empty_founder_adopts_the_persisted_state_of_a_joiner);
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -47,12 +48,12 @@ impl Node for Notes {
     }
 }
 
-/// Nodes that forget a member after 100 s.
+/// Returns a config in which members are forgotten after 100 s.
 fn config() -> Config {
     with_day(100 * SECOND)
 }
 
-/// Three nodes. The first one has a new disk from its second start on.
+/// Creates three nodes. The first node loses its disk after its first start.
 fn nodes(world: &World, seeds: &'static [&str]) -> SimCluster<Notes> {
     SimCluster::new(world, 3, move |place| {
         let disk = if place.node() == 0 && place.start() > 1 { "new" } else { "notes" };
@@ -60,11 +61,11 @@ fn nodes(world: &World, seeds: &'static [&str]) -> SimCluster<Notes> {
     })
 }
 
-/// All start, the first one books a line, and all stop.
+/// Starts all nodes, emits one line from the first node, and stops all nodes.
 async fn book_and_stop(cluster: &SimCluster<Notes>) {
     cluster.heal();
     cluster.world().sleep(5 * SECOND).await;
-    cluster.node(0).expect("it runs").emit(Booked(7)).include_self().await.unwrap();
+    cluster.node(0).expect("the node is running").emit(Booked(7)).include_self().await.unwrap();
     for node in cluster.running() {
         cluster.world().sleep(SECOND).await;
         node.stop().await.unwrap();
@@ -76,56 +77,57 @@ async fn start(cluster: &SimCluster<Notes>, node: usize) {
     cluster.world().sleep(20 * SECOND).await;
 }
 
-/// How many lines a node has, how many events it has missed, and how many states it has merged.
+/// Returns the numbers of lines, missed events and merges of a node.
 async fn seen(cluster: &SimCluster<Notes>, node: usize) -> (usize, u64, u64) {
-    let node = cluster.node(node).expect("it runs");
+    let node = cluster.node(node).expect("the node is running");
     node.with(|notes, _| (notes.lines.len(), notes.missed, notes.merges)).await.unwrap()
 }
 
-/// The joiner has got the event with a snapshot, so no history holds it.
-async fn an_empty_founder_gets_the_state_on_the_disk_of_a_joiner(runtime: ArcRuntime) {
+/// The joiner received the event as part of a snapshot, so it is not in any event history.
+async fn empty_founder_adopts_the_persisted_state_of_a_joiner(runtime: ArcRuntime) {
     let path = path();
     let found = async || devts::join((), Notes::default()).runtime(runtime.clone()).await.unwrap();
     let join = async |seed| {
         devts::join(seed, Notes::default()).runtime(runtime.clone()).must_join().data(&path).await.unwrap()
     };
-    let has_it =
+    let has_line =
         async |node: &NodeHandle<Notes>| node.with(|notes, _| notes.lines.contains(&7)).await.unwrap();
     let emitter = found().await;
     emitter.emit(Booked(7)).include_self().await.unwrap();
-    until(&runtime, || has_it(&emitter)).await;
+    until(&runtime, || has_line(&emitter)).await;
     join(emitter.address()).await.stop().await.unwrap();
     emitter.stop().await.unwrap();
     let founder = found().await;
     let joiner = join(founder.address()).await;
-    until(&runtime, || has_it(&founder)).await;
+    until(&runtime, || has_line(&founder)).await;
     joiner.stop().await.unwrap();
     _ = std::fs::remove_dir_all(path);
 }
 
-/// The joiner announces the event before it is ready.
+/// The joiner announces its position for the event before it is ready to serve a snapshot.
 #[test]
-fn a_founder_with_a_new_disk_takes_the_state_of_a_joiner() {
+fn founder_that_lost_its_disk_restores_the_state_of_a_joiner() {
     for seed in 0..10 {
         let world = World::new(seed);
         let cluster = nodes(&world, &SEEDS);
-        let ended = world.block_on(async {
+        let outcome = world.block_on(async {
             book_and_stop(&cluster).await;
             start(&cluster, 0).await;
             start(&cluster, 1).await;
             assert_eq!(seen(&cluster, 0).await, (1, 0, 0), "seed {seed}");
         });
-        ended.unwrap();
+        outcome.unwrap();
     }
 }
 
-/// The emitter's own disk is lost. The members have forgotten its node, or even its process, before the other one returns.
+/// The emitter loses its disk. In some cases the members forget the emitter's node, or even its incarnation,
+/// before a node with the event returns.
 #[test]
 fn a_gap_closes_when_any_member_has_the_events() {
     for (before, after) in [(0, 0), (150, 0), (0, 400)] {
         let world = World::new(1);
         let cluster = nodes(&world, &["worker:4000"]);
-        let ended = world.block_on(async {
+        let outcome = world.block_on(async {
             let _worker = worker_with(&world, config()).await;
             book_and_stop(&cluster).await;
             world.sleep(before * SECOND).await;
@@ -135,17 +137,17 @@ fn a_gap_closes_when_any_member_has_the_events() {
             start(&cluster, 1).await;
             assert_eq!(seen(&cluster, 0).await, (1, 1, 1), "after {before} s and {after} s");
         });
-        ended.unwrap();
+        outcome.unwrap();
     }
 }
 
-/// No disk has the event. Each joiner takes one snapshot.
+/// The event is lost for good. Only the two joins may cause a snapshot.
 #[test]
 fn no_snapshot_is_taken_for_a_gap_that_all_members_have() {
     let world = World::new(1);
     let cluster =
         SimCluster::new(&world, 3, |_| devts::join("worker:4000", Notes::default()).config(config()));
-    let ended = world.block_on(async {
+    let outcome = world.block_on(async {
         let _worker = worker_with(&world, config()).await;
         book_and_stop(&cluster).await;
         for node in 0..3 {
@@ -158,5 +160,5 @@ fn no_snapshot_is_taken_for_a_gap_that_all_members_have() {
         }
         assert_eq!(snapshots, 2);
     });
-    ended.unwrap();
+    outcome.unwrap();
 }

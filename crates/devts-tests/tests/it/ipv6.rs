@@ -1,4 +1,5 @@
-//! Nodes on machines with IPv6, alone or beside IPv4. Simulated machines have IPv4 only.
+//! Tests clusters that mix IPv6 and IPv4 addresses. These need real sockets, because the simulator only has
+//! IPv4.
 
 use crate::common::{self, ArcRuntime, ledger, stop, until};
 use devts::stats::Way;

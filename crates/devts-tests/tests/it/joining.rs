@@ -1,4 +1,4 @@
-//! Joining: first nodes, seed addresses, node ids, and the errors of invalid settings.
+//! Tests joining: founding a cluster, seed addresses, node ids, and errors for invalid settings.
 
 use crate::common::{ArcRuntime, Ledger, free_address, ledger, ledgers, stop, until};
 use devts::sim::{Fault, MachineId};
@@ -25,11 +25,11 @@ on_every_runtime!(
 in_virtual_time!(
     nodes_that_started_alone_merge,
     nodes_that_expect_each_other_form_one_cluster,
-    must_join_fails_and_names_the_seeds_that_did_not_answer,
-    errors_name_the_invalid_setting_of_the_builder,
-    a_running_process_keeps_its_node_id,
+    must_join_error_lists_the_unresponsive_seeds,
+    builder_errors_name_the_invalid_setting,
+    duplicate_node_id_is_refused_while_the_first_process_runs,
     a_second_process_with_the_same_id_starts_once_the_first_has_stopped,
-    a_node_waits_for_its_majority_for_longer_than_usual,
+    join_without_a_timeout_waits_for_a_late_majority,
 );
 
 async fn a_node_without_seeds_starts_a_cluster(runtime: ArcRuntime) {
@@ -52,7 +52,8 @@ async fn a_node_joins_through_any_member(runtime: ArcRuntime) {
 
 async fn nodes_that_started_alone_merge(runtime: ArcRuntime) {
     // Another process could take these ports in the meantime, which is unlikely.
-    let (a, b) = (free_address(&runtime).await, free_address(&runtime).await);
+    let a = free_address(&runtime).await;
+    let b = free_address(&runtime).await;
     let first = ledger(&runtime, b).bind(a).await.unwrap();
     let second = ledger(&runtime, a).bind(b).await.unwrap();
     for node in [&first, &second] {
@@ -66,7 +67,7 @@ async fn nodes_that_expect_each_other_form_one_cluster(runtime: ArcRuntime) {
     for _ in 0..3 {
         seeds.push(free_address(&runtime).await);
     }
-    let join = |at: usize| ledger(&runtime, &seeds).bind(seeds[at]).must_join().expect(3).into_future();
+    let join = |index: usize| ledger(&runtime, &seeds).bind(seeds[index]).must_join().expect(3).into_future();
     let (first, second, third) = futures_util::future::join3(join(0), join(1), join(2)).await;
     let nodes = [first.unwrap(), second.unwrap(), third.unwrap()];
     for node in &nodes {
@@ -79,24 +80,25 @@ async fn a_node_can_join_without_a_timeout(runtime: ArcRuntime) {
     majority_after(Duration::ZERO, runtime).await;
 }
 
-async fn a_node_waits_for_its_majority_for_longer_than_usual(runtime: ArcRuntime) {
+async fn join_without_a_timeout_waits_for_a_late_majority(runtime: ArcRuntime) {
     majority_after(Duration::from_secs(40), runtime).await;
 }
 
-/// The second of two expected nodes starts after this pause.
-async fn majority_after(pause: Duration, runtime: ArcRuntime) {
+/// Starts two nodes that expect each other, the second one after `delay`.
+async fn majority_after(delay: Duration, runtime: ArcRuntime) {
     let seeds = [free_address(&runtime).await, free_address(&runtime).await];
-    let join =
-        |at: usize| ledger(&runtime, seeds).bind(seeds[at]).expect(2).timeout(Duration::MAX).into_future();
+    let join = |index: usize| {
+        ledger(&runtime, seeds).bind(seeds[index]).expect(2).timeout(Duration::MAX).into_future()
+    };
     let late = async {
-        runtime.sleep(pause).await;
+        runtime.sleep(delay).await;
         join(1).await
     };
     let (first, second) = futures_util::future::join(join(0), late).await;
     stop([first.unwrap(), second.unwrap()]).await;
 }
 
-async fn must_join_fails_and_names_the_seeds_that_did_not_answer(runtime: ArcRuntime) {
+async fn must_join_error_lists_the_unresponsive_seeds(runtime: ArcRuntime) {
     let seed = free_address(&runtime).await;
     let error = ledger(&runtime, seed).must_join().timeout(Duration::from_millis(300)).await.unwrap_err();
     assert!(matches!(&error, JoinError::NobodyAnswered { seeds, .. } if seeds[0] == seed.to_string()));
@@ -142,7 +144,7 @@ impl devts::Handler<crate::common::Note> for Twice {
     }
 }
 
-async fn errors_name_the_invalid_setting_of_the_builder(runtime: ArcRuntime) {
+async fn builder_errors_name_the_invalid_setting(runtime: ArcRuntime) {
     let error = ledger(&runtime, "nowhere").await.unwrap_err();
     assert!(matches!(error, JoinError::Address { what: "seeds", .. }), "{error}");
     let error = ledger(&runtime, ()).bind("no such host:1").await.unwrap_err();
@@ -171,7 +173,7 @@ async fn a_port_in_use_is_reported(runtime: ArcRuntime) {
     let error = ledger(&runtime, ()).bind(taken.address()).await.unwrap_err();
     assert!(matches!(error, JoinError::Bind { .. }) && error.to_string().contains("in use"), "{error}");
     taken.stop().await.unwrap();
-    // Also if the name has another address, at which the port is free.
+    // This must also fail if the name resolves to a second address on which the port is free.
     let taken = ledger(&runtime, ()).bind("localhost:0").await.unwrap();
     let again = format!("localhost:{}", taken.address().port());
     let error = ledger(&runtime, ()).bind(again).await.unwrap_err();
@@ -233,7 +235,7 @@ async fn a_full_cluster_refuses_joiners(runtime: ArcRuntime) {
     stop([third, first]).await;
 }
 
-async fn a_running_process_keeps_its_node_id(runtime: ArcRuntime) {
+async fn duplicate_node_id_is_refused_while_the_first_process_runs(runtime: ArcRuntime) {
     let first = ledger(&runtime, ()).await.unwrap();
     let id = NodeId::new(7).unwrap();
     let running = ledger(&runtime, first.address()).node_id(id).must_join().await.unwrap();
@@ -248,7 +250,7 @@ async fn a_running_process_keeps_its_node_id(runtime: ArcRuntime) {
     stop([second.unwrap(), first]).await;
 }
 
-/// No third node can sponsor the second process, so it starts a new cluster.
+/// There is no third node to sponsor the second process, so it founds a new cluster.
 async fn a_second_process_with_the_same_id_starts_once_the_first_has_stopped(runtime: ArcRuntime) {
     let id = NodeId::new(7).unwrap();
     let running = ledger(&runtime, ()).node_id(id).await.unwrap();
@@ -262,18 +264,20 @@ async fn a_second_process_with_the_same_id_starts_once_the_first_has_stopped(run
     stop([second.unwrap()]).await;
 }
 
-/// A node without a majority runs, and a new process with its id waits for its end. Then the new one lacks a majority.
+/// A new process waits for the running process with its id to stop. It then finds no majority, and must
+/// report that instead of the duplicate id.
 #[test]
-fn a_join_that_waited_for_a_process_with_its_id_fails_for_its_own_reason() {
+fn join_reports_no_majority_after_a_duplicate_id_is_released() {
     let world = World::new(1);
     let machines = ["n1", "n2", "n3"].map(|name| Arc::new(world.machine(name)) as ArcRuntime);
     let error = world.block_on(async {
-        let start = |at: usize, id| {
-            let node = ledger(&machines[at], ["127.0.0.1:7000", "127.0.0.2:7000"]).expect(3);
-            node.bind(format!("127.0.0.{}:7000", at + 1)).node_id(NodeId::new(id).unwrap())
+        let start = |index: usize, id| {
+            let node = ledger(&machines[index], ["127.0.0.1:7000", "127.0.0.2:7000"]).expect(3);
+            node.bind(format!("127.0.0.{}:7000", index + 1)).node_id(NodeId::new(id).unwrap())
         };
         let first = join(start(0, 1).into_future(), start(1, 2).into_future()).await;
-        let (other, running) = (first.0.unwrap(), first.1.unwrap());
+        let other = first.0.unwrap();
+        let running = first.1.unwrap();
         other.stop().await.unwrap();
         let stopped = async {
             machines[1].sleep(Duration::from_secs(5)).await;
@@ -284,9 +288,9 @@ fn a_join_that_waited_for_a_process_with_its_id_fails_for_its_own_reason() {
     assert!(matches!(error, Ok(JoinError::NoMajority { expected: 3, .. })), "{error:?}");
 }
 
-/// A node that starts alone cannot find out whether its id is in use.
+/// A node that starts in isolation cannot detect that its id is already in use.
 #[test]
-fn of_two_members_with_one_id_the_newer_stays() {
+fn older_of_two_members_with_the_same_id_stops() {
     let world = World::new(1);
     let machines = ["n1", "n2", "n3"].map(|name| Arc::new(world.machine(name)) as ArcRuntime);
     let peer_events = world.block_on(async {
@@ -304,13 +308,13 @@ fn of_two_members_with_one_id_the_newer_stays() {
     assert!(peer_events.unwrap().iter().any(|peer| peer.starts_with("DuplicateId")));
 }
 
-/// Its previous process had a greater boot number. The error must name the clock, not a duplicate id.
+/// The previous incarnation had a higher boot number. The error must blame the clock, not a duplicate id.
 #[test]
 fn a_node_restarted_alone_with_its_clock_set_back_stops_with_an_error() {
     let world = World::new(1);
     let [runtime, _] = ["n1", "n2"].map(|name| Arc::new(world.machine(name)) as ArcRuntime);
     let node = MachineId(1);
-    let ended = world.block_on(async {
+    let outcome = world.block_on(async {
         let first = ledger(&runtime, ()).await.unwrap();
         let second = async || {
             let runtime: ArcRuntime = Arc::new(world.at(1).unwrap());
@@ -328,14 +332,14 @@ fn a_node_restarted_alone_with_its_clock_set_back_stops_with_an_error() {
         drop(killed);
         let again = second().await;
         world.apply(&Fault::Heal).unwrap();
-        let ended = again.stopped().await;
+        let outcome = again.stopped().await;
         stop([first]).await;
-        ended
+        outcome
     });
-    assert_eq!(ended.unwrap(), Err(StopError::ClockSetBack));
+    assert_eq!(outcome.unwrap(), Err(StopError::ClockSetBack));
 }
 
-/// A name may have many outdated addresses, which come first.
+/// A name can resolve to many stale addresses before the live one.
 #[test]
 fn stale_addresses_of_a_seed_name_do_not_prevent_a_join() {
     let world = World::new(1);
@@ -352,9 +356,9 @@ fn stale_addresses_of_a_seed_name_do_not_prevent_a_join() {
     assert_eq!(joined.unwrap(), 2);
 }
 
-/// A service name resolves to all running nodes, and on most systems to the joiner itself first.
+/// A service name resolves to all running nodes, and most resolvers list the joiner's own address first.
 #[test]
-fn a_seed_name_that_includes_the_joiner_leads_to_the_others() {
+fn joiner_skips_its_own_address_behind_a_seed_name() {
     let world = World::new(1);
     let machines = ["n1", "n2"].map(|name| Arc::new(world.machine(name)) as ArcRuntime);
     let [one, other] = [1, 2].map(|last| IpAddr::from([127, 0, 0, last]));

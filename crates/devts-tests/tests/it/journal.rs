@@ -1,4 +1,5 @@
-//! The journal on simulated disks: whatever a commit has returned for is found after crashes, power losses, full disks and failed syncs.
+//! Tests the journal on simulated disks: every successful commit survives crashes, power losses, full disks
+//! and failed fsyncs.
 
 use devts::NodeId;
 use devts::data::{Checkpoint, DataError, Found, Identity, Journal, Owner};
@@ -17,7 +18,8 @@ fn owner() -> Owner {
 
 type Files = BTreeMap<String, Vec<u8>>;
 
-/// What a directory holds, without its lock and the file for people.
+/// Reads the log segments and checkpoints of a directory, skipping other files such as the lock and the
+/// README.
 fn files(runtime: &impl Runtime, directory: &str) -> Files {
     let disk = runtime.disk(Path::new(directory)).unwrap();
     let names = disk.list().unwrap().into_iter().filter(|name| name.contains('-'));
@@ -41,13 +43,14 @@ fn open(runtime: &impl Runtime, disk: &Disk) -> (Journal, Found) {
             Err(DataError::Io { source, .. }) if source.kind() == ErrorKind::StorageFull => {
                 disk.set_full(false)
             }
-            Err(DataError::Io { .. }) => {} // a failed sync: the process starts again
+            Err(DataError::Io { .. }) => {} // a failed fsync: retry, as a restart would
             Err(error) => panic!("{error}"),
         }
     }
 }
 
-/// Records are consecutive numbers, and a state is the last one that it contains. Returns the last number of all.
+/// Returns the highest recovered record number, and asserts that there are no holes. Records are consecutive
+/// numbers, and a checkpoint stores the last number that it covers.
 fn last(found: &Found) -> u64 {
     let number = |bytes: &[u8]| u64::from_le_bytes(bytes[..8].try_into().unwrap());
     let state = found.state.as_ref().map_or(0, |state| number(state));
@@ -57,7 +60,8 @@ fn last(found: &Found) -> u64 {
     })
 }
 
-/// One process. `last` is the last number that the journal holds, and `durable` the last for which a commit has returned.
+/// A process that writes to the journal. `next` is the next record number, and `durable` is the last
+/// committed one.
 struct Process {
     journal: Journal,
     next: u64,
@@ -86,7 +90,7 @@ impl Process {
                 if let Some((checkpoint, last)) = self.checkpoint.take() {
                     let mut state = vec![0; 8 + rng.below(3000) as usize];
                     state[..8].copy_from_slice(&last.to_le_bytes());
-                    _ = checkpoint.store(&state); // the journal continues after an error, too
+                    _ = checkpoint.store(&state); // a failed checkpoint does not fail the journal
                 }
             }
             90..93 => {
@@ -131,9 +135,10 @@ fn acknowledged_records_survive_power_losses_full_disks_and_failed_syncs() {
     }
 }
 
-/// Two nights of a backup that keeps the files of the night before.
+/// Simulates two incremental backups into one directory, where the second does not delete the files of the
+/// first.
 #[test]
-fn a_copy_over_an_earlier_one_opens_with_the_newest_state() {
+fn backup_copied_over_an_older_backup_opens_with_the_newest_state() {
     let machine = World::new(1).machine("n1");
     let mut copy = BTreeMap::new();
     for state in [b"A", b"B"] {
@@ -150,19 +155,21 @@ fn a_copy_over_an_earlier_one_opens_with_the_newest_state() {
     }
 }
 
-/// Copies each file at another moment, as `cp -r` does. A copy that opens has every record that was
-/// durable when copying started.
+/// Copies each file at a different moment, as `cp -r` does. If the copy opens, it must contain every record
+/// that was durable when copying started.
 #[test]
-fn a_copy_of_a_running_node_opens_whole_or_says_what_it_is() {
-    let (mut opened, mut refused) = (0, 0);
+fn copy_of_a_live_journal_is_complete_or_reported_as_incomplete() {
+    let mut opened = 0;
+    let mut refused = 0;
     for seed in 0..SEEDS {
-        let (mut rng, world) = (Rng::new(seed), World::new(seed));
+        let mut rng = Rng::new(seed);
+        let world = World::new(seed);
         let [machine, other] = ["n1", "n2"].map(|name| world.machine(name));
         let (journal, _) = try_open(&machine).unwrap();
         let mut process = Process { journal, next: 1, durable: 0, checkpoint: None };
         let mut run = |steps| {
             for _ in 0..steps {
-                // A short segment, as after 16 MiB.
+                // Start a new segment early, as the journal does after 16 MiB.
                 match rng.below(8) {
                     0 => drop(process.journal.checkpoint().unwrap()),
                     _ => process.step(&Disk::new(), &mut rng).unwrap(),
@@ -177,7 +184,7 @@ fn a_copy_of_a_running_node_opens_whole_or_says_what_it_is() {
         let mut names = source.list().unwrap();
         names.sort_by_cached_key(|_| rng_order.below(1000)); // file systems list in any order
         for name in names {
-            copy.extend(source.read(&name).ok().map(|content| (name, content))); // it may be gone
+            copy.extend(source.read(&name).ok().map(|content| (name, content))); // may have been deleted
             run(5);
         }
         put(&other, "data", &copy);
@@ -196,9 +203,9 @@ fn a_copy_of_a_running_node_opens_whole_or_says_what_it_is() {
     assert!(opened > 0 && refused > 0, "{opened}, {refused}");
 }
 
-/// Some file systems compress files, and store equal blocks once.
+/// Some file systems compress or deduplicate blocks, which would shrink the reserved space.
 #[test]
-fn the_reserve_has_nothing_to_compress() {
+fn reserve_file_is_incompressible() {
     let machine = World::new(1).machine("n1");
     let (mut journal, _) = try_open(&machine).unwrap();
     journal.set_reserve(1 << 20);
@@ -209,26 +216,27 @@ fn the_reserve_has_nothing_to_compress() {
 }
 
 #[test]
-fn files_of_two_directories_are_refused() {
+fn mix_of_files_from_two_journals_is_refused() {
     let machine = World::new(1).machine("n1");
     let open = |directory: &str, disk| {
         let new = Identity { node: NodeId::new(1).unwrap(), disk };
         Journal::open(Runtime::disk(&machine, Path::new(directory)).unwrap(), &owner(), new)
     };
-    // The node lost its disk after a backup, and began anew.
+    // The node lost its disk after a backup and started with an empty one.
     for (directory, checkpoints) in [("lost", 2), ("new", 1)] {
         let (mut journal, _) = open(directory, checkpoints).unwrap();
         (0..checkpoints).for_each(|_| journal.checkpoint().unwrap().store(b"state").unwrap());
     }
-    let (lost, new) = (files(&machine, "lost"), files(&machine, "new"));
+    let lost = files(&machine, "lost");
+    let new = files(&machine, "new");
     put(&machine, "lost", &new);
-    let Err(DataError::Mixed { file, other }) = open("lost", 3) else { panic!("it opens") };
+    let Err(DataError::Mixed { file, other }) = open("lost", 3) else { panic!("the journal was accepted") };
     assert_eq!((&*file, &*other), ("log-1", "log-2"));
     assert_eq!(files(&machine, "lost"), new.into_iter().chain(lost).collect());
 }
 
 #[test]
-fn a_failed_journal_says_why() {
+fn failed_journal_repeats_the_original_error() {
     let world = World::new(1);
     let machine = world.machine("n1");
     let (mut journal, _) = try_open(&machine).unwrap();
@@ -253,9 +261,9 @@ fn a_long_segment_opens_on_a_full_disk() {
     assert_eq!(try_open(&machine).unwrap().1.commits, [&record[..]]);
 }
 
-/// Else the next process could read files that this one removes.
+/// Otherwise the next process could read files that the pending checkpoint is about to delete.
 #[test]
-fn a_checkpoint_that_is_not_stored_yet_keeps_the_directory() {
+fn pending_checkpoint_keeps_the_directory_locked() {
     let machine = World::new(1).machine("n1");
     let (mut journal, _) = try_open(&machine).unwrap();
     let checkpoint = journal.checkpoint().unwrap();
@@ -265,7 +273,8 @@ fn a_checkpoint_that_is_not_stored_yet_keeps_the_directory() {
     assert!(try_open(&machine).is_ok());
 }
 
-/// A disk with another checkpoint that always removes a file first.
+/// A disk on which every file is already gone when it is removed, as if a concurrent checkpoint had deleted
+/// it.
 #[derive(Debug)]
 struct Shared(Arc<dyn rt::Disk>);
 
@@ -292,7 +301,7 @@ impl rt::Disk for Shared {
 }
 
 #[test]
-fn two_checkpoints_may_remove_the_same_files() {
+fn concurrent_checkpoints_can_delete_the_same_files() {
     let machine = World::new(1).machine("n1");
     let disk = Shared(Runtime::disk(&machine, Path::new("data")).unwrap());
     let new = Identity { node: NodeId::new(1).unwrap(), disk: 1 };

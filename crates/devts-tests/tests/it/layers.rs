@@ -1,10 +1,10 @@
-//! The files of `devts/src` form layers. A file uses only its own layer and those below it.
+//! Enforces the module layering of `devts/src`: a file may only import from its own layer and lower ones.
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// The folders and files of `src`, the lowest first.
+/// The top-level modules of `src`, lowest layer first.
 const LAYERS: [&str; 30] = [
     "macros",
     "address",
@@ -48,7 +48,7 @@ fn sources(folder: &Path, found: &mut Vec<PathBuf>) {
     }
 }
 
-/// The code without comments and tests.
+/// Returns the source of a file without comments and unit tests.
 fn code(path: &Path) -> String {
     let text = fs::read_to_string(path).unwrap();
     let code = text.split("#[cfg(test)]").next().unwrap();
@@ -59,7 +59,7 @@ fn first_word(text: &str) -> &str {
     text.trim_start().split(|letter: char| !letter.is_alphanumeric() && letter != '_').next().unwrap()
 }
 
-/// The names directly after each `path`, which can be a list in braces.
+/// Returns the identifier after each occurrence of `path`, expanding lists in braces.
 fn names_after<'a>(code: &'a str, path: &str) -> Vec<&'a str> {
     let after = code.split(path).skip(1);
     let names = after.flat_map(|rest| match rest.strip_prefix('{') {
@@ -72,8 +72,9 @@ fn names_after<'a>(code: &'a str, path: &str) -> Vec<&'a str> {
 #[test]
 fn no_file_uses_a_layer_above_it() {
     let src = Path::new(env!("CARGO_MANIFEST_DIR")).join("../devts/src");
-    let (root, mut files) = (code(&src.join("lib.rs")), Vec::new());
-    // The layers of the names that `lib.rs` exports, which files import from the crate's root.
+    let root = code(&src.join("lib.rs"));
+    let mut files = Vec::new();
+    // Files also import through the crate root, so map each name that `lib.rs` re-exports to its layer.
     let mut layers: BTreeMap<&str, usize> = LAYERS.iter().enumerate().map(|(at, name)| (*name, at)).collect();
     for export in root.split("pub use ").skip(1) {
         let path = export.split(';').next().unwrap();
@@ -85,13 +86,14 @@ fn no_file_uses_a_layer_above_it() {
     let mut seen = 0;
     for path in files.iter().filter(|path| !path.ends_with("src/lib.rs")) {
         let file = path.strip_prefix(&src).unwrap().with_extension("");
-        let own = file.iter().next().unwrap().to_str().unwrap();
-        let own = *layers.get(own).unwrap_or_else(|| panic!("`{own}` has no place in `LAYERS`"));
+        let own_layer = file.iter().next().unwrap().to_str().unwrap();
+        let own_layer =
+            *layers.get(own_layer).unwrap_or_else(|| panic!("`{own_layer}` has no place in `LAYERS`"));
         for name in names_after(&code(path), "crate::") {
             let Some(layer) = layers.get(name) else { continue };
             seen += 1;
             assert!(
-                *layer <= own,
+                *layer <= own_layer,
                 "{} uses `{name}` of `{}`, which is above it",
                 file.display(),
                 LAYERS[*layer]

@@ -1,15 +1,15 @@
-//! The page of limits lists every setting with its default.
+//! Checks that the limits page of the manual lists every setting with its default.
 
 use devts::Config;
 
-/// The forms in which the page can write a value: a text, a time, a number of bytes or a count.
+/// Returns the ways in which the page may write a value: as a string, a duration, a byte size or a count.
 fn spellings(value: &str) -> Vec<String> {
     if value.starts_with('"') {
         return vec![value.into()];
     }
     let (digits, unit) =
         value.split_at(value.find(|letter: char| !letter.is_numeric()).unwrap_or(value.len()));
-    let number: u64 = digits.parse().unwrap_or_else(|_| panic!("{value} is no number"));
+    let number: u64 = digits.parse().unwrap_or_else(|_| panic!("{value} is not a number"));
     match unit {
         "s" if number >= 3600 => vec![format!("{} h", number / 3600)],
         "" if number >= 1 << 20 => vec![format!("{} MiB", number >> 20)],
@@ -24,9 +24,10 @@ fn spellings(value: &str) -> Vec<String> {
 fn the_limits_page_lists_each_setting_with_its_default() {
     let page = include_str!("../../../../docs/reference/limits.md");
     let config = Config::lan();
-    let (engine, own) = (format!("{:?}", config.engine), format!("{config:?}"));
-    let own = own.replace(&engine, "0");
-    for (text, prefix) in [(engine, "engine."), (own, "")] {
+    let engine = format!("{:?}", config.engine);
+    let top_level = format!("{config:?}");
+    let top_level = top_level.replace(&engine, "0");
+    for (text, prefix) in [(engine, "engine."), (top_level, "")] {
         let (_, fields) = text.split_once("{ ").expect("a struct has fields");
         for field in fields.replace(['(', ')', '}'], "").split(", ") {
             let Some((name, value)) = field.split_once(": ") else { continue };
@@ -35,7 +36,7 @@ fn the_limits_page_lists_each_setting_with_its_default() {
                 row.contains(&setting) && spellings(value.trim()).iter().any(|text| row.contains(text.trim()))
             };
             let exempt = ["engine", "checksum", "encrypted"].contains(&name);
-            assert!(exempt || page.lines().any(is_there), "the page has no row of {setting} with {value}");
+            assert!(exempt || page.lines().any(is_there), "the page has no row for {setting} with {value}");
         }
     }
 }

@@ -1,5 +1,5 @@
-//! Nodes with data that were away for longer than lives are remembered, and nodes that restart every day. In virtual time, with short
-//! days.
+//! Tests persistent nodes that are away for longer than their peers remember incarnations, and nodes that
+//! restart daily. Runs in virtual time, where a "day" is a shortened `forget_after`.
 
 use crate::common::with_day;
 use crate::restarts::worker;
@@ -14,12 +14,12 @@ const SECOND: Duration = Duration::from_secs(1);
 #[event("sum.add")]
 struct Add(u64);
 
-/// Applying an event twice changes its state, and nobody can merge two.
+/// A node whose handler is not idempotent and which has no `merge` hook.
 struct Sum {
     total: u64,
-    /// The events that it was told to have missed.
+    /// The number of events that were reported as gaps.
     missed: u64,
-    /// All its changes follow from events, so its state is rarely stored.
+    /// Whether the node declares that all changes come from events, which makes checkpoints rare.
     is_event_sourced: bool,
 }
 
@@ -52,7 +52,7 @@ fn sums(world: &World, count: usize, day: Duration) -> SimCluster<Sum> {
     nodes(world, count, day, false)
 }
 
-/// Nodes that forget a life when it has been over for two days.
+/// Creates nodes that forget an incarnation `2 * day` after it stops.
 fn nodes(world: &World, count: usize, day: Duration, is_event_sourced: bool) -> SimCluster<Sum> {
     let config = with_day(day);
     SimCluster::new(world, count, move |place| {
@@ -64,12 +64,12 @@ fn nodes(world: &World, count: usize, day: Duration, is_event_sourced: bool) -> 
 async fn start(cluster: &SimCluster<Sum>, node: usize) -> NodeHandle<Sum> {
     cluster.start(node).unwrap();
     cluster.world().sleep(5 * SECOND).await;
-    cluster.node(node).expect("it has started")
+    cluster.node(node).expect("the node has started")
 }
 
-/// Stops a node in order, and starts it again.
+/// Stops a node gracefully and restarts it.
 async fn restart(cluster: &SimCluster<Sum>, node: usize) -> NodeHandle<Sum> {
-    cluster.node(node).expect("it runs").stop().await.unwrap();
+    cluster.node(node).expect("the node is running").stop().await.unwrap();
     cluster.apply(&Fault::kill(MachineId(node))).unwrap();
     start(cluster, node).await
 }
@@ -77,29 +77,30 @@ async fn restart(cluster: &SimCluster<Sum>, node: usize) -> NodeHandle<Sum> {
 async fn all(cluster: &SimCluster<Sum>, count: usize) -> Vec<u64> {
     let mut sums = Vec::new();
     for node in 0..count {
-        let node = cluster.node(node).expect("it runs");
+        let node = cluster.node(node).expect("the node is running");
         sums.push(node.with(|sum, _| sum.total).await.unwrap());
     }
     sums
 }
 
-/// The sum of a node, and the number of events that it has missed.
+/// Returns a node's sum and the number of events that it missed.
 async fn seen(cluster: &SimCluster<Sum>, node: usize) -> (u64, u64) {
-    let node = cluster.node(node).expect("it runs");
+    let node = cluster.node(node).expect("the node is running");
     node.with(|sum, _| (sum.total, sum.missed)).await.unwrap()
 }
 
-/// The others have forgotten the lives of which it has events, and have restarted since then. They know its own events, and do not apply them again.
+/// The peers have restarted and forgotten the origins of the returning node's events. They must not apply
+/// those events a second time.
 #[test]
 fn a_node_that_was_away_for_days_gets_the_new_state() {
     let world = World::new(1);
     let cluster = sums(&world, 3, 10 * SECOND);
-    let ended = world.block_on(async {
+    let outcome = world.block_on(async {
         for node in 0..3 {
             start(&cluster, node).await;
         }
         for node in 0..3 {
-            cluster.node(node).expect("it runs").emit(Add(1)).include_self().await.unwrap();
+            cluster.node(node).expect("the node is running").emit(Add(1)).include_self().await.unwrap();
         }
         world.sleep(SECOND).await;
         assert_eq!(all(&cluster, 3).await, [3, 3, 3]);
@@ -110,31 +111,31 @@ fn a_node_that_was_away_for_days_gets_the_new_state() {
             }
             world.sleep(120 * SECOND).await;
         }
-        cluster.node(0).expect("it runs").emit(Add(10)).include_self().await.unwrap();
+        cluster.node(0).expect("the node is running").emit(Add(10)).include_self().await.unwrap();
         start(&cluster, 2).await;
         world.sleep(60 * SECOND).await;
         assert_eq!(all(&cluster, 3).await, [13, 13, 13]);
     });
-    ended.unwrap();
+    outcome.unwrap();
 }
 
-/// The others have changed their state and restarted, so nobody lists the process that emitted the change. The one that was away may never have heard of
-/// it.
+/// The peers changed their state and then restarted, so no member lists the origin of the change any more.
+/// With `is_unknown`, the absent node has never heard of that origin.
 #[test]
-fn a_node_that_was_away_for_days_gets_the_new_state_from_silent_nodes() {
+fn long_absent_node_gets_the_new_state_from_idle_peers() {
     for (restarts, is_unknown) in [(1, false), (2, false), (1, true), (2, true)] {
         let world = World::new(1);
         let cluster = sums(&world, 3, 10 * SECOND);
-        let ended = world.block_on(async {
+        let outcome = world.block_on(async {
             for node in 0..3 {
                 start(&cluster, node).await.emit(Add(1)).include_self().await.unwrap();
             }
             world.sleep(SECOND).await;
-            cluster.node(2).expect("it runs").stop().await.unwrap();
+            cluster.node(2).expect("the node is running").stop().await.unwrap();
             if is_unknown {
                 restart(&cluster, 0).await;
             }
-            cluster.node(0).expect("it runs").emit(Add(10)).include_self().await.unwrap();
+            cluster.node(0).expect("the node is running").emit(Add(10)).include_self().await.unwrap();
             for _ in 0..restarts {
                 for node in 0..2 {
                     restart(&cluster, node).await;
@@ -146,19 +147,20 @@ fn a_node_that_was_away_for_days_gets_the_new_state_from_silent_nodes() {
             assert_eq!(all(&cluster, 3).await, [13, 13, 13], "{restarts} restarts, {is_unknown}");
             assert_eq!(seen(&cluster, 2).await, (13, 0));
         });
-        ended.unwrap();
+        outcome.unwrap();
     }
 }
 
-/// All that saw the end of the emitter have been replaced since. The last one knows of its events from them.
+/// All members that saw the emitter fail have since been replaced. The remaining member only got the
+/// emitter's events from them.
 #[test]
-fn a_node_that_was_cut_off_gets_the_state_from_a_later_one() {
+fn partitioned_node_gets_the_state_from_a_member_that_joined_later() {
     let world = World::new(1);
     let cluster = SimCluster::new(&world, 4, |_| {
         let sum = Sum { total: 0, missed: 0, is_event_sourced: false };
         devts::join("n1:4000,n2:4000", sum).data("sum")
     });
-    let ended = world.block_on(async {
+    let outcome = world.block_on(async {
         for node in 0..3 {
             start(&cluster, node).await.emit(Add(1)).include_self().await.unwrap();
         }
@@ -166,26 +168,26 @@ fn a_node_that_was_cut_off_gets_the_state_from_a_later_one() {
         let others = [0, 1, 3].map(MachineId);
         cluster.apply(&Fault::partition(MachineId(2), others)).unwrap();
         world.sleep(10 * SECOND).await;
-        cluster.node(0).expect("it runs").emit(Add(10)).include_self().await.unwrap();
+        cluster.node(0).expect("the node is running").emit(Add(10)).include_self().await.unwrap();
         world.sleep(SECOND).await;
         cluster.apply(&Fault::kill(MachineId(0))).unwrap();
         world.sleep(20 * SECOND).await;
         start(&cluster, 3).await;
-        cluster.node(1).expect("it runs").stop().await.unwrap();
+        cluster.node(1).expect("the node is running").stop().await.unwrap();
         world.sleep(20 * SECOND).await;
         cluster.apply(&Fault::Heal).unwrap();
         world.sleep(120 * SECOND).await;
         assert_eq!([seen(&cluster, 2).await, seen(&cluster, 3).await], [(13, 0), (13, 0)]);
     });
-    ended.unwrap();
+    outcome.unwrap();
 }
 
-/// A node with a new disk has got its state from the others, and gives it to one that was away.
+/// A new node gets its state by state transfer, and later acts as the donor for a node that was away.
 #[test]
-fn a_new_node_can_give_its_state_to_one_that_was_away_for_days() {
+fn new_node_can_be_the_donor_for_a_long_absent_node() {
     let world = World::new(1);
     let cluster = sums(&world, 3, 10 * SECOND);
-    let ended = world.block_on(async {
+    let outcome = world.block_on(async {
         for node in 0..2 {
             start(&cluster, node).await.emit(Add(1)).include_self().await.unwrap();
         }
@@ -194,24 +196,25 @@ fn a_new_node_can_give_its_state_to_one_that_was_away_for_days() {
         restart(&cluster, 0).await;
         world.sleep(120 * SECOND).await;
         start(&cluster, 2).await;
-        cluster.node(0).expect("it runs").stop().await.unwrap();
+        cluster.node(0).expect("the node is running").stop().await.unwrap();
         cluster.apply(&Fault::kill(MachineId(0))).unwrap();
-        cluster.node(2).expect("it runs").emit(Add(10)).include_self().await.unwrap();
+        cluster.node(2).expect("the node is running").emit(Add(10)).include_self().await.unwrap();
         start(&cluster, 1).await;
         world.sleep(60 * SECOND).await;
         start(&cluster, 0).await;
         world.sleep(60 * SECOND).await;
         assert_eq!(all(&cluster, 3).await, [12, 12, 12]);
     });
-    ended.unwrap();
+    outcome.unwrap();
 }
 
-/// How often the last stored state names a process of this node.
-fn lives_on_disk(cluster: &SimCluster<Sum>, node: &NodeHandle<Sum>) -> usize {
-    let disk = cluster.machine(0).expect("it is one of the machines").disk();
+/// Counts how many incarnations of `node` the latest checkpoint mentions.
+fn incarnations_on_disk(cluster: &SimCluster<Sum>, node: &NodeHandle<Sum>) -> usize {
+    let disk = cluster.machine(0).expect("the machine exists").disk();
     let states = disk.list().into_iter().filter(|name| name.starts_with("sum/state-"));
-    let file =
-        disk.open(&states.max_by_key(|name| (name.len(), name.clone())).expect("there is one")).unwrap();
+    let file = disk
+        .open(&states.max_by_key(|name| (name.len(), name.clone())).expect("a checkpoint exists"))
+        .unwrap();
     let mut content = vec![0; file.len().unwrap() as usize];
     file.read_exact_at(0, &mut content).unwrap();
     let id = node.id().get().to_le_bytes();
@@ -219,56 +222,57 @@ fn lives_on_disk(cluster: &SimCluster<Sum>, node: &NodeHandle<Sum>) -> usize {
 }
 
 #[test]
-fn a_node_that_restarts_every_day_forgets_its_earlier_processes() {
+fn daily_restarts_do_not_accumulate_incarnations_in_the_checkpoint() {
     let world = World::new(1);
     let cluster = sums(&world, 1, 60 * SECOND);
-    let ended = world.block_on(async {
+    let outcome = world.block_on(async {
         let mut node = start(&cluster, 0).await;
-        let mut lives = Vec::new();
+        let mut incarnations = Vec::new();
         for _ in 0..12 {
             node.emit(Add(1)).include_self().await.unwrap();
             world.sleep(45 * SECOND).await;
             node = restart(&cluster, 0).await;
-            lives.push(lives_on_disk(&cluster, &node));
+            incarnations.push(incarnations_on_disk(&cluster, &node));
         }
-        assert!(lives[11] <= lives[5], "{lives:?}");
+        assert!(incarnations[11] <= incarnations[5], "{incarnations:?}");
         assert_eq!(all(&cluster, 1).await, [12]);
     });
-    ended.unwrap();
+    outcome.unwrap();
 }
 
-/// A founder that has restarted since, and never met the node that was away, has a newer state. Nobody can merge the two.
+/// A founder that never met the absent node, and has restarted since, has a newer state. There is no `merge`
+/// hook.
 #[test]
-fn an_old_state_replaces_no_newer_one() {
+fn old_state_does_not_overwrite_a_newer_one() {
     let world = World::new(1);
     let config = with_day(10 * SECOND);
     let cluster = SimCluster::new(&world, 2, move |_| {
         let sum = Sum { total: 0, missed: 0, is_event_sourced: false };
         devts::join("n1:4000,n2:4000", sum).config(config.clone()).data("sum")
     });
-    let ended = world.block_on(async {
+    let outcome = world.block_on(async {
         start(&cluster, 0).await.emit(Add(1)).include_self().await.unwrap();
-        cluster.node(0).expect("it runs").stop().await.unwrap();
+        cluster.node(0).expect("the node is running").stop().await.unwrap();
         start(&cluster, 1).await.emit(Add(20)).include_self().await.unwrap();
         restart(&cluster, 1).await;
         world.sleep(120 * SECOND).await;
         start(&cluster, 0).await;
         world.sleep(60 * SECOND).await;
-        assert_eq!(seen(&cluster, 1).await, (21, 0), "it gets the event of the other one");
+        assert_eq!(seen(&cluster, 1).await, (21, 0), "n2 also gets the event from n1");
     });
-    ended.unwrap();
+    outcome.unwrap();
 }
 
-/// The earlier process is forgotten, but its event is only on the disk.
+/// The previous incarnation is forgotten, but its event exists only in the log and must still be replayed.
 #[test]
-fn events_of_a_forgotten_process_are_repeated() {
+fn events_of_a_forgotten_incarnation_are_replayed() {
     let world = World::new(1);
     let cluster = nodes(&world, 1, 10 * SECOND, true);
-    let ended = world.block_on(async {
+    let outcome = world.block_on(async {
         for start in 0..3 {
             cluster.start(0).unwrap();
             world.sleep(5 * SECOND).await;
-            let node = cluster.node(0).expect("it has started");
+            let node = cluster.node(0).expect("the node has started");
             if start == 0 {
                 node.emit(Add(1)).include_self().await.unwrap();
             }
@@ -277,11 +281,12 @@ fn events_of_a_forgotten_process_are_repeated() {
             cluster.apply(&Fault::kill(MachineId(0))).unwrap();
         }
     });
-    ended.unwrap();
+    outcome.unwrap();
 }
 
-/// Two nodes. The first one has forgotten the other, which was cut off, and then handled its next event.
-async fn returned(cluster: &SimCluster<Sum>) -> NodeHandle<Sum> {
+/// Partitions two nodes until the first has forgotten the second, heals the partition, and lets the second
+/// emit again. Returns the second node.
+async fn forget_and_rejoin(cluster: &SimCluster<Sum>) -> NodeHandle<Sum> {
     start(cluster, 0).await;
     let other = start(cluster, 1).await;
     other.emit(Add(1)).include_self().await.unwrap();
@@ -297,11 +302,11 @@ async fn returned(cluster: &SimCluster<Sum>) -> NodeHandle<Sum> {
 }
 
 #[test]
-fn events_of_a_process_that_returned_after_days_are_repeated() {
+fn events_of_a_forgotten_and_returned_origin_are_replayed() {
     let world = World::new(1);
     let cluster = nodes(&world, 2, 10 * SECOND, true);
-    let ended = world.block_on(async {
-        let other = returned(&cluster).await;
+    let outcome = world.block_on(async {
+        let other = forget_and_rejoin(&cluster).await;
         cluster.apply(&Fault::kill(MachineId(0))).unwrap();
         start(&cluster, 0).await;
         assert_eq!(seen(&cluster, 0).await, (11, 0));
@@ -309,15 +314,16 @@ fn events_of_a_process_that_returned_after_days_are_repeated() {
         world.sleep(SECOND).await;
         assert_eq!(all(&cluster, 2).await, [111, 111]);
     });
-    ended.unwrap();
+    outcome.unwrap();
 }
 
-/// The node has restarted since it forgot the emitter, so only its disk tells which events it has.
+/// The node restarted after it forgot the emitter, so only its disk records which of the emitter's events it
+/// has.
 #[test]
-fn the_simulator_misses_no_event_of_a_process_that_returns_after_days() {
+fn delivery_checker_accepts_an_origin_that_returns_after_being_forgotten() {
     let world = World::new(1);
     let cluster = sums(&world, 2, 10 * SECOND);
-    let ended = world.block_on(async {
+    let outcome = world.block_on(async {
         start(&cluster, 0).await;
         let other = start(&cluster, 1).await;
         other.emit(Add(1)).include_self().await.unwrap();
@@ -331,12 +337,13 @@ fn the_simulator_misses_no_event_of_a_process_that_returns_after_days() {
         world.sleep(SECOND).await;
         assert_eq!((all(&cluster, 2).await, cluster.broken()), (vec![11, 11], None));
     });
-    ended.unwrap();
+    outcome.unwrap();
 }
 
-/// Its join takes so long that it forgets the other one again, which emits while the first one waits for its state.
+/// The join takes so long that the joiner forgets its peer again. The peer keeps emitting while the joiner
+/// waits for the snapshot.
 #[test]
-fn events_of_a_process_that_returns_during_a_long_join_are_handled() {
+fn events_of_an_origin_that_returns_during_a_long_join_are_handled() {
     let world = World::new(1);
     let config = with_day(10 * SECOND);
     let cluster = SimCluster::new(&world, 2, move |place| {
@@ -344,8 +351,8 @@ fn events_of_a_process_that_returns_during_a_long_join_are_handled() {
         let sum = devts::join(place.seeds(), sum).config(config.clone()).data("sum");
         if place.start() > 1 { sum.must_join().timeout(600 * SECOND) } else { sum }
     });
-    let ended = world.block_on(async {
-        let other = returned(&cluster).await;
+    let outcome = world.block_on(async {
+        let other = forget_and_rejoin(&cluster).await;
         cluster.apply(&Fault::kill(MachineId(0))).unwrap();
         cluster.apply(&Fault::partition(MachineId(0), MachineId(1))).unwrap();
         other.emit(Add(100)).include_self().await.unwrap();
@@ -360,12 +367,13 @@ fn events_of_a_process_that_returns_during_a_long_join_are_handled() {
         world.sleep(5 * SECOND).await;
         assert_eq!(all(&cluster, 2).await, [1111, 1111]);
     });
-    ended.unwrap();
+    outcome.unwrap();
 }
 
-/// It joins through a worker, so no member has its state, and it waits for that of the other one.
+/// The node joins through a worker, so no member has a state of its kind, and it waits for the other expected
+/// node.
 #[test]
-fn events_of_a_process_that_returns_during_an_exchange_are_handled() {
+fn events_of_an_origin_that_returns_during_the_initial_state_exchange_are_handled() {
     let world = World::new(1);
     let config = with_day(10 * SECOND);
     let cluster = SimCluster::new(&world, 2, move |place| {
@@ -374,8 +382,8 @@ fn events_of_a_process_that_returns_during_an_exchange_are_handled() {
         let sum = devts::join(seeds, sum).config(config.clone()).data("sum");
         if place.start() > 1 { sum.expect(2).must_join().timeout(600 * SECOND) } else { sum }
     });
-    let ended = world.block_on(async {
-        let other = returned(&cluster).await;
+    let outcome = world.block_on(async {
+        let other = forget_and_rejoin(&cluster).await;
         cluster.apply(&Fault::kill(MachineId(0))).unwrap();
         cluster.apply(&Fault::partition(MachineId(0), MachineId(1))).unwrap();
         other.emit(Add(100)).include_self().await.unwrap();
@@ -391,19 +399,19 @@ fn events_of_a_process_that_returns_during_an_exchange_are_handled() {
         world.sleep(5 * SECOND).await;
         assert_eq!(all(&cluster, 2).await, [1111, 1111]);
     });
-    ended.unwrap();
+    outcome.unwrap();
 }
 
-/// A node forgets another one, and then restores a state that has later events of it.
+/// A node forgets an origin and then restores a snapshot that contains newer events from that origin.
 #[test]
-fn a_state_may_contain_events_of_a_life_that_was_forgotten() {
+fn snapshot_can_contain_events_of_a_forgotten_origin() {
     let world = World::new(1);
     let cluster = nodes(&world, 3, 10 * SECOND, true);
-    let ended = world.block_on(async {
+    let outcome = world.block_on(async {
         for node in 0..3 {
             start(&cluster, node).await;
         }
-        let emitter = cluster.node(2).expect("it runs");
+        let emitter = cluster.node(2).expect("the node is running");
         let emit = async |count| {
             for _ in 0..count {
                 emitter.emit(Add(1)).include_self().await.unwrap();
@@ -424,5 +432,5 @@ fn a_state_may_contain_events_of_a_life_that_was_forgotten() {
         world.sleep(60 * SECOND).await;
         assert_eq!(seen(&cluster, 0).await, (28, 0));
     });
-    ended.unwrap();
+    outcome.unwrap();
 }

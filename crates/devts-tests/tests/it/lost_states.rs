@@ -1,4 +1,5 @@
-//! Nodes that join while no member has their state, although a disk or a node that is cut off has it. In virtual time.
+//! Tests nodes that join while no reachable member has a state of their kind, although a stopped or
+//! partitioned node does. Runs in virtual time.
 
 use crate::common::with_day;
 use crate::data::{Booked, Ledger};
@@ -11,13 +12,13 @@ use std::time::Duration;
 const SECOND: Duration = Duration::from_secs(1);
 
 #[test]
-fn a_node_without_a_state_replaces_none_on_other_disks() {
+fn empty_node_does_not_overwrite_the_state_of_stopped_nodes() {
     for expected in [0, 3] {
         let world = World::new(1);
         let cluster = SimCluster::new(&world, 3, move |_| {
             devts::join("worker:4000", Ledger::default()).expect(expected).data("ledger")
         });
-        let ended = world.block_on(async {
+        let outcome = world.block_on(async {
             let _worker = worker(&world).await;
             (0..2).for_each(|node| cluster.start(node).unwrap());
             world.sleep(20 * SECOND).await;
@@ -36,18 +37,18 @@ fn a_node_without_a_state_replaces_none_on_other_disks() {
                 assert_eq!(lines(&cluster, node).await, (0..11).collect(), "n{}, {expected}", node + 1);
             }
         });
-        ended.unwrap();
+        outcome.unwrap();
     }
 }
 
-/// A worker that joined after the others had left knows of their events, but not of them.
+/// A worker that joined after the ledger node left knows that its events exist, but does not know the node.
 #[test]
-fn a_node_without_a_state_replaces_none_of_nodes_that_are_forgotten() {
+fn empty_node_does_not_overwrite_the_state_of_a_node_unknown_to_the_members() {
     let world = World::new(1);
     let cluster = SimCluster::new(&world, 2, move |_| {
         devts::join("worker:4000,later:4000", Ledger::default()).data("ledger")
     });
-    let ended = world.block_on(async {
+    let outcome = world.block_on(async {
         let worker = worker(&world).await;
         cluster.start(0).unwrap();
         world.sleep(10 * SECOND).await;
@@ -65,20 +66,20 @@ fn a_node_without_a_state_replaces_none_of_nodes_that_are_forgotten() {
             assert_eq!(lines(&cluster, node).await, (0..11).collect(), "n{}", node + 1);
         }
     });
-    ended.unwrap();
+    outcome.unwrap();
 }
 
-/// The members have forgotten the node, but know that it had events.
+/// The members have forgotten the node, but still know that it emitted events.
 #[test]
-fn a_node_without_a_state_replaces_none_of_a_node_that_ended_long_ago() {
+fn empty_node_does_not_overwrite_the_state_of_a_long_stopped_node() {
     let world = World::new(1);
     let config = with_day(20 * SECOND);
-    let of_worker = config.clone();
+    let worker_config = config.clone();
     let cluster = SimCluster::new(&world, 2, move |_| {
         devts::join("worker:4000", Ledger::default()).config(config.clone()).data("ledger")
     });
-    let ended = world.block_on(async {
-        let _worker = worker_with(&world, of_worker).await;
+    let outcome = world.block_on(async {
+        let _worker = worker_with(&world, worker_config).await;
         cluster.start(0).unwrap();
         world.sleep(10 * SECOND).await;
         book(&cluster, 0, 0..10).await;
@@ -94,18 +95,18 @@ fn a_node_without_a_state_replaces_none_of_a_node_that_ended_long_ago() {
             assert_eq!(lines(&cluster, node).await, (0..11).collect(), "n{}", node + 1);
         }
     });
-    ended.unwrap();
+    outcome.unwrap();
 }
 
 #[test]
-fn a_founder_with_a_new_disk_begins_with_the_state_of_the_others() {
+fn founder_with_an_empty_disk_starts_with_the_state_of_its_peers() {
     for seed in crate::common::seeds() {
         let world = World::new(seed);
         let cluster = SimCluster::new(&world, 3, |place| {
             let disk = if (place.node(), place.start()) == (0, 2) { "new" } else { "ledger" };
             devts::join(SEEDS, Ledger::default()).expect(3).data(disk)
         });
-        let ended = world.block_on(async {
+        let outcome = world.block_on(async {
             (0..3).for_each(|node| cluster.start(node).unwrap());
             world.sleep(10 * SECOND).await;
             book(&cluster, 1, 0..10).await;
@@ -121,16 +122,16 @@ fn a_founder_with_a_new_disk_begins_with_the_state_of_the_others() {
                 }
             }
         });
-        ended.unwrap();
+        outcome.unwrap();
     }
 }
 
-/// A ledger that cannot merge. It notes the events that it has missed.
+/// A ledger without a `merge` hook that records its gaps.
 #[derive(Default)]
 struct Notes {
     lines: BTreeSet<u64>,
     gaps: Vec<(u64, u64, u64)>,
-    /// Its `joined` hook takes half a minute in this world.
+    /// If set, the `joined` hook sleeps for 30 s on this world's clock.
     slow_in: Option<World>,
 }
 
@@ -159,21 +160,21 @@ impl Node for Notes {
     }
 }
 
-/// The number of lines that a node has, and the events that it has missed.
+/// Returns a node's number of lines and its gaps.
 async fn seen(cluster: &SimCluster<Notes>, node: usize) -> (usize, Vec<(u64, u64, u64)>) {
-    let node = cluster.node(node).expect("it has joined");
+    let node = cluster.node(node).expect("the node has joined");
     node.with(|notes, _| (notes.lines.len(), notes.gaps.clone())).await.unwrap()
 }
 
 #[test]
-fn a_node_that_joins_while_its_kind_is_cut_off_reports_the_events_before() {
+fn node_that_joins_while_its_donors_are_partitioned_reports_earlier_events_as_a_gap() {
     let world = World::new(1);
     let cluster = SimCluster::new(&world, 2, |_| devts::join("worker:4000", Notes::default()));
-    let ended = world.block_on(async {
+    let outcome = world.block_on(async {
         let worker = worker(&world).await;
         cluster.start(0).unwrap();
         world.sleep(10 * SECOND).await;
-        let first = cluster.node(0).expect("it has joined");
+        let first = cluster.node(0).expect("the node has joined");
         assert_eq!(seen(&cluster, 0).await, (0, vec![]), "no state has existed before");
         for line in 0..10 {
             first.emit(Booked(line)).include_self().await.unwrap();
@@ -193,20 +194,20 @@ fn a_node_that_joins_while_its_kind_is_cut_off_reports_the_events_before() {
         assert_eq!(seen(&cluster, 0).await, (12, vec![]));
         assert_eq!(seen(&cluster, 1).await, (12, vec![(first.id().get(), 1, 10)]), "the gap has closed");
     });
-    ended.unwrap();
+    outcome.unwrap();
 }
 
-/// Nobody knew of the first node when the second one founded its cluster.
+/// The second node founds its cluster without knowing that the first node exists.
 #[test]
-fn a_founder_without_a_state_gets_it_from_a_node_that_returns() {
+fn empty_founder_gets_the_state_from_a_returning_node() {
     for stops in [true, false] {
         let world = World::new(1);
         let cluster =
             SimCluster::new(&world, 2, |_| devts::join(&SEEDS[..2], Notes::default()).data("notes"));
-        let ended = world.block_on(async {
+        let outcome = world.block_on(async {
             cluster.start(0).unwrap();
             world.sleep(10 * SECOND).await;
-            let first = cluster.node(0).expect("it has joined");
+            let first = cluster.node(0).expect("the node has joined");
             for line in 0..10 {
                 first.emit(Booked(line)).include_self().await.unwrap();
             }
@@ -220,19 +221,19 @@ fn a_founder_without_a_state_gets_it_from_a_node_that_returns() {
             world.sleep(10 * SECOND).await;
             assert_eq!([seen(&cluster, 0).await, seen(&cluster, 1).await], [(10, vec![]), (10, vec![])]);
         });
-        ended.unwrap();
+        outcome.unwrap();
     }
 }
 
-/// The founder has a state too, but stopped before the other one.
+/// The founder also has a state, but it stopped earlier than the other node.
 #[test]
-fn a_founder_with_an_older_state_gets_that_of_a_node_that_returns() {
+fn outdated_founder_gets_the_newer_state_from_a_returning_node() {
     for seed in crate::common::seeds() {
         let world = World::new(seed);
         let cluster =
             SimCluster::new(&world, 2, |_| devts::join(&SEEDS[..2], Notes::default()).data("notes"));
-        let ended = world.block_on(async {
-            let node = |node| cluster.node(node).expect("it has joined");
+        let outcome = world.block_on(async {
+            let node = |node| cluster.node(node).expect("the node has joined");
             for other in 0..2 {
                 cluster.start(other).unwrap();
                 world.sleep(5 * SECOND).await;
@@ -251,11 +252,13 @@ fn a_founder_with_an_older_state_gets_that_of_a_node_that_returns() {
             }
             assert_eq!([seen(&cluster, 0).await, seen(&cluster, 1).await], [(20, vec![]), (20, vec![])]);
         });
-        ended.unwrap();
+        outcome.unwrap();
     }
 }
 
-/// A node with data returns, and lacks the last events of a worker, which go on. Nobody can give it a state: `other` says why.
+/// Restarts a persistent node that has missed events from a worker, which keeps emitting. No donor is
+/// available: `other`, if given, is a node of the same kind that is not ready yet. Returns the numbers of
+/// lines and missed events.
 async fn returns_without_donor(
     world: &World,
     cluster: &SimCluster<Notes>,
@@ -268,7 +271,7 @@ async fn returns_without_donor(
         worker.emit(Booked(line)).await.unwrap();
     }
     world.sleep(SECOND).await;
-    cluster.node(0).expect("it has joined").stop().await.unwrap();
+    cluster.node(0).expect("the node has joined").stop().await.unwrap();
     for line in 50..100 {
         worker.emit(Booked(line)).await.unwrap();
     }
@@ -286,7 +289,7 @@ async fn returns_without_donor(
 }
 
 #[test]
-fn missed_events_are_reported_if_the_only_donor_does_not_get_ready() {
+fn missed_events_are_reported_if_the_only_donor_is_not_ready() {
     let world = World::new(1);
     let slow_in = world.clone();
     let cluster = SimCluster::new(&world, 2, move |place| {
@@ -298,7 +301,7 @@ fn missed_events_are_reported_if_the_only_donor_does_not_get_ready() {
 }
 
 #[test]
-fn missed_events_arrive_during_the_exchange() {
+fn missed_events_arrive_while_waiting_for_expected_nodes() {
     let world = World::new(1);
     let cluster =
         SimCluster::new(&world, 1, |_| devts::join("worker:4000", Notes::default()).expect(3).data("notes"));
@@ -309,7 +312,7 @@ fn missed_events_arrive_during_the_exchange() {
 fn the_first_node_of_its_kind_has_all_later_events_after_a_crash() {
     let world = World::new(1);
     let cluster = SimCluster::new(&world, 1, |_| devts::join("worker:4000", Notes::default()).data("notes"));
-    let ended = world.block_on(async {
+    let outcome = world.block_on(async {
         let worker = worker(&world).await;
         for line in 0..20 {
             if line == 10 {
@@ -325,18 +328,18 @@ fn the_first_node_of_its_kind_has_all_later_events_after_a_crash() {
         world.sleep(10 * SECOND).await;
         assert_eq!(seen(&cluster, 0).await, (10, vec![]));
     });
-    ended.unwrap();
+    outcome.unwrap();
 }
 
-/// The only node of its kind, which keeps its state on disk, restarts after it was killed or stopped. Some of the events came from a worker that
-/// it never met.
+/// The only node of its kind restarts after a crash or a graceful stop. Some of the missed events come from a
+/// worker that it has never met.
 #[test]
-fn a_restarted_node_gets_the_events_that_the_others_hold() {
+fn restarted_node_gets_missed_events_from_the_histories_of_peers() {
     for stops in [false, true] {
         let world = World::new(1);
         let cluster =
             SimCluster::new(&world, 1, |_| devts::join("worker:4000", Notes::default()).data("notes"));
-        let ended = world.block_on(async {
+        let outcome = world.block_on(async {
             let worker = worker(&world).await;
             cluster.start(0).unwrap();
             world.sleep(10 * SECOND).await;
@@ -344,7 +347,7 @@ fn a_restarted_node_gets_the_events_that_the_others_hold() {
                 if line == 10 {
                     world.sleep(SECOND).await;
                     match stops {
-                        true => cluster.node(0).expect("it has joined").stop().await.unwrap(),
+                        true => cluster.node(0).expect("the node has joined").stop().await.unwrap(),
                         false => cluster.apply(&Fault::kill(MachineId(0))).unwrap(),
                     }
                 }
@@ -357,17 +360,17 @@ fn a_restarted_node_gets_the_events_that_the_others_hold() {
             world.sleep(10 * SECOND).await;
             assert_eq!(seen(&cluster, 0).await, (21, vec![]), "stops: {stops}");
         });
-        ended.unwrap();
+        outcome.unwrap();
     }
 }
 
-/// The later worker has joined after these events.
+/// The only remaining worker joined after the missed event, so it cannot resend it.
 #[test]
-fn a_restarted_node_reports_the_events_that_nobody_holds() {
+fn restarted_node_reports_events_that_no_peer_can_resend() {
     let world = World::new(1);
     let cluster =
         SimCluster::new(&world, 1, |_| devts::join("worker:4000,later:4000", Notes::default()).data("notes"));
-    let ended = world.block_on(async {
+    let outcome = world.block_on(async {
         let worker = worker(&world).await;
         cluster.start(0).unwrap();
         world.sleep(10 * SECOND).await;
@@ -382,10 +385,10 @@ fn a_restarted_node_reports_the_events_that_nobody_holds() {
         world.sleep(30 * SECOND).await;
         assert_eq!(seen(&cluster, 0).await, (2, vec![(worker.id().get(), 2, 2)]));
     });
-    ended.unwrap();
+    outcome.unwrap();
 }
 
-/// The same kind of node in another version, which has another state.
+/// Another version of the same kind of node, with an incompatible state type.
 struct OtherNotes;
 
 #[devts::node("notes")]
@@ -398,13 +401,13 @@ impl Node for OtherNotes {
     fn restore(&mut self, _: String) {}
 }
 
-/// Its disk lacks an event, which no member has, and else nothing.
+/// The node's persisted state is complete except for one event, which no member has either.
 #[test]
-fn a_node_with_an_old_gap_restarts_among_nodes_with_another_state() {
+fn node_with_an_old_gap_restarts_next_to_an_incompatible_donor() {
     let world = World::new(1);
     let cluster =
         SimCluster::new(&world, 1, |_| devts::join("worker:4000,later:4000", Notes::default()).data("notes"));
-    let ended = world.block_on(async {
+    let outcome = world.block_on(async {
         let worker = worker(&world).await;
         cluster.start(0).unwrap();
         world.sleep(10 * SECOND).await;
@@ -418,7 +421,7 @@ fn a_node_with_an_old_gap_restarts_among_nodes_with_another_state() {
         world.sleep(30 * SECOND).await;
         let gaps = vec![(worker.id().get(), 2, 2)];
         assert_eq!(seen(&cluster, 0).await, (1, gaps.clone()));
-        cluster.node(0).expect("it has joined").stop().await.unwrap();
+        cluster.node(0).expect("the node has joined").stop().await.unwrap();
         let machine = world.machine("other");
         let address = format!("{}:4000", machine.ip());
         let other = devts::join(later.address(), OtherNotes).must_join().runtime(machine).bind(address);
@@ -428,5 +431,5 @@ fn a_node_with_an_old_gap_restarts_among_nodes_with_another_state() {
         world.sleep(30 * SECOND).await;
         assert_eq!(seen(&cluster, 0).await, (1, gaps));
     });
-    ended.unwrap();
+    outcome.unwrap();
 }

@@ -1,4 +1,4 @@
-//! Input that the macros accept beyond the examples in their docs.
+//! Tests macro input that the documentation examples do not cover.
 
 use devts::{Context, Deferred, Event, Handler, Node, PeerEvent, Result};
 use serde::de::DeserializeOwned;
@@ -43,7 +43,7 @@ impl<T> Node for Register<T>
 where
     T: Value,
 {
-    /// A pattern, and a `Result` of another error.
+    /// A handler with a destructuring pattern and a foreign error type.
     #[on]
     pub(crate) fn set(&mut self, Set { value }: Set<T>) -> std::result::Result<T, std::fmt::Error> {
         Ok(std::mem::replace(&mut self.value, value))
@@ -59,7 +59,7 @@ where
     #[on]
     fn pair(&self, _: Pair<T, 2>) {}
 
-    /// Not there in any build: neither is what would be written for it.
+    /// Disabled in every build, so the macro must not generate code for it either.
     #[cfg(any())]
     #[on]
     fn never(&mut self, event: NoSuchType) {}
@@ -90,7 +90,7 @@ struct Empty;
 #[devts::node("empty")]
 impl Node for Empty {}
 
-/// In a macro of the user's, where types come as one token.
+/// Uses the macros inside a `macro_rules!` macro, where a type arrives as a single token tree.
 macro_rules! counter {
     ($node:ident $event:ty) => {
         struct $node(usize);
@@ -112,7 +112,7 @@ fn handles<N: Handler<E>, E: Event>() -> (&'static str, &'static str, u16) {
 }
 
 #[test]
-fn impls_are_written_for_each_event() {
+fn handler_impls_are_generated_for_each_event() {
     assert_eq!(handles::<Register<i64>, Set<i64>>(), ("register", "set", 1));
     assert_eq!(handles::<Register<String>, Get>(), ("register", "get", 3));
     assert_eq!(handles::<Register<String>, Pair<String, 2>>(), ("register", "pair", 1));
@@ -121,7 +121,7 @@ fn impls_are_written_for_each_event() {
 }
 
 #[test]
-fn marked_methods_can_be_called() {
+fn annotated_methods_remain_callable() {
     let mut register = Register { value: 1 };
     assert_eq!(register.set(Set { value: 2 }), Ok(1));
     register.take(register.give().expect("a value") + 1).expect("taken");

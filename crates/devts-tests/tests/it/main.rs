@@ -1,7 +1,7 @@
-//! The integration tests of `devts`, in one program: a module for each topic. Most bodies run on each runtime and in the
-//! simulator (`common::on_every_runtime!`).
+//! The integration tests of `devts`, built as one binary with a module per topic. Most tests run on every
+//! runtime and in the simulator (see `common::on_every_runtime!`).
 
-#![allow(clippy::unwrap_used, reason = "a test that panics has failed")]
+#![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
 #[macro_use]
 mod common;

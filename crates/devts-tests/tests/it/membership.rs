@@ -1,4 +1,4 @@
-//! Views, searches, the stream of changes, infos and leaves.
+//! Tests membership: views, member lookup, the change stream, member info and graceful leaves.
 
 use crate::common::cut::Cable;
 use crate::common::{ArcRuntime, Ledger, ledger, ledgers, stop, until};
@@ -13,7 +13,7 @@ on_every_runtime!(
     view_and_find_node_return_the_members,
     the_membership_stream_reports_every_change,
     info_reaches_all_members,
-    an_info_is_not_read_as_another_type,
+    member_info_cannot_be_read_as_an_incompatible_type,
     a_changed_address_reaches_all_members_without_a_failure,
     a_leave_is_not_reported_as_a_failure,
     the_peer_hook_reports_only_later_joiners,
@@ -71,14 +71,14 @@ async fn the_membership_stream_reports_every_change(runtime: ArcRuntime) {
     }
 }
 
-async fn an_info_is_not_read_as_another_type(runtime: ArcRuntime) {
+async fn member_info_cannot_be_read_as_an_incompatible_type(runtime: ArcRuntime) {
     let first = ledger(&runtime, ()).info(&64i64).await.unwrap();
     let mut changes = first.membership();
     let second = ledger(&runtime, first.address()).info(&("x", 7i32)).must_join().await.unwrap();
     let member = second.view().member(first.id()).cloned().unwrap();
     assert_eq!(member.info::<i128>(), Ok(64));
     assert!(member.info::<u32>().unwrap_err().to_string().contains("i64 is read as u32"));
-    // Also at the first moment.
+    // The type check must already work in the `Joined` event.
     let joined = loop {
         if let Some(MembershipEvent::Changed { event: PeerEvent::Joined(member), .. }) = changes.next().await
         {
@@ -106,7 +106,8 @@ async fn info_reaches_all_members(runtime: ArcRuntime) {
 
 async fn a_changed_address_reaches_all_members_without_a_failure(runtime: ArcRuntime) {
     let nodes = ledgers(&runtime, 3).await;
-    let (moved, here) = (&nodes[2], nodes[2].address());
+    let moved = &nodes[2];
+    let here = nodes[2].address();
     let there = SocketAddr::new(here.ip(), here.port() ^ 1);
     assert_eq!(moved.set_address(([0; 4], 1).into()), Err(InfoError::Address(([0; 4], 1).into())));
     moved.set_address(there).unwrap();
@@ -143,7 +144,7 @@ async fn the_peer_hook_reports_only_later_joiners(runtime: ArcRuntime) {
     })
     .await;
     let peers = nodes[1].with(|ledger, _| ledger.peers.clone()).await.unwrap();
-    assert!(!peers.contains(&"Joined".to_string()), "the first was there before: {peers:?}");
+    assert!(!peers.contains(&"Joined".to_string()), "n1 was already a member: {peers:?}");
     stop(nodes).await;
 }
 
@@ -162,12 +163,12 @@ async fn why_names_the_observers_of_a_failure_and_shows_the_return(runtime: ArcR
     assert!(matches!(down.state, Standing::Down(_)), "{down}");
     assert_eq!((down.node, down.address), (lost.id(), Some(lost.address())));
     assert!(down.facts.is_sorted_by(|earlier, later| earlier.ago >= later.ago), "{down}");
-    let whats: Vec<&What> = down.facts.iter().map(|fact| &fact.what).collect();
-    let Some(What::Down(_, votes)) = whats.last() else { panic!("{down}") };
-    assert!(whats[0] == &What::In && votes.observers == 2 && votes.heard.is_empty(), "{down}");
+    let changes: Vec<&What> = down.facts.iter().map(|fact| &fact.what).collect();
+    let Some(What::Down(_, votes)) = changes.last() else { panic!("{down}") };
+    assert!(changes[0] == &What::In && votes.observers == 2 && votes.heard.is_empty(), "{down}");
     assert!(votes.lost.contains(&nodes[0].id()), "{down}");
-    let told = nodes[0].counted().engine;
-    assert!(told.failed == 1 && told.reports_told >= 1 && told.rejoined == 0, "{told:?}");
+    let counters = nodes[0].counted().engine;
+    assert!(counters.failed == 1 && counters.reports_told >= 1 && counters.rejoined == 0, "{counters:?}");
     cable.set_cut(false);
     until(&runtime, async || nodes[0].view().len() == 3).await;
     let back = why().await;
@@ -184,7 +185,8 @@ async fn why_names_the_observers_of_a_failure_and_shows_the_return(runtime: ArcR
 async fn why_explains_members_that_left_and_unknown_nodes(runtime: ArcRuntime) {
     let mut nodes = ledgers(&runtime, 3).await;
     let leaver = nodes.pop().unwrap();
-    let (id, nobody) = (leaver.id(), NodeId::new(u64::MAX).unwrap());
+    let id = leaver.id();
+    let unknown_id = NodeId::new(u64::MAX).unwrap();
     let itself = leaver.why(id).await.unwrap();
     assert_eq!((itself.state, itself.address), (Standing::Member, Some(leaver.address())));
     leaver.stop().await.unwrap();
@@ -194,22 +196,28 @@ async fn why_explains_members_that_left_and_unknown_nodes(runtime: ArcRuntime) {
     let left = left.unwrap();
     assert!(matches!(left.state, Standing::Left(_)), "{left}");
     assert_eq!(left.facts.last().map(|fact| &fact.what), Some(&What::Left));
-    let unknown = nodes[0].why(nobody).await.unwrap();
+    let unknown = nodes[0].why(unknown_id).await.unwrap();
     assert!(unknown.state == Standing::Unknown && unknown.facts.is_empty() && unknown.life.is_none());
     stop(nodes).await;
 }
 
-/// The node that starts again has another id, so nobody tells the guest that the first one has failed.
+/// The restarted node has a new id, so no member ever reports the first node's failure to the guest.
 #[test]
-fn a_guest_finds_the_cluster_that_follows_the_end_of_all_members() {
+fn guest_joins_the_new_cluster_after_all_members_died() {
     let world = World::new(1);
     let [host, other] = ["host", "other"].map(|name| world.machine(name));
     let address = format!("{}:4000", host.ip());
-    let ended = world.block_on(async {
+    let outcome = world.block_on(async {
         let first = devts::join((), Worker).runtime(host.clone()).bind(&address).await.unwrap();
         let guest = devts::join(&*address, Worker).guest().runtime(other).await.unwrap();
-        let members =
-            || guest.view().iter().filter(|member| !member.is_guest()).map(|of| of.id).collect::<Vec<_>>();
+        let members = || {
+            guest
+                .view()
+                .iter()
+                .filter(|member| !member.is_guest())
+                .map(|member| member.id)
+                .collect::<Vec<_>>()
+        };
         assert_eq!(members(), [first.id()]);
         world.apply(&Fault::kill(host.id())).unwrap();
         world.sleep(Duration::from_secs(30)).await;
@@ -218,5 +226,5 @@ fn a_guest_finds_the_cluster_that_follows_the_end_of_all_members() {
         world.sleep(Duration::from_secs(30)).await;
         assert_eq!(members(), [second.id()]);
     });
-    ended.unwrap();
+    outcome.unwrap();
 }

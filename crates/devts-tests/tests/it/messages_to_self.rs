@@ -1,4 +1,4 @@
-//! Handlers that send messages to their own node.
+//! Tests handlers that send messages to their own node.
 
 use crate::common::{ArcRuntime, Count, stop, until};
 use devts::{Context, Cx, Event, Node, State};
@@ -8,10 +8,10 @@ use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::time::Duration;
 
 on_every_runtime!(
-    concurrent_turns_never_wait_for_room,
+    concurrent_turns_get_an_error_instead_of_waiting_for_capacity,
     ; not in a simulation:
-    a_node_that_keeps_sending_to_itself_lets_other_tasks_run: "virtual time does not pass while a task is always ready",
-    a_timer_without_a_pause_ends_with_its_node: "virtual time does not pass while a task is always ready",
+    node_that_keeps_sending_to_itself_does_not_starve_other_tasks: "virtual time does not pass while a task is always ready",
+    timer_with_zero_interval_does_not_block_shutdown: "virtual time does not pass while a task is always ready",
 );
 
 #[derive(Serialize, Deserialize, Event)]
@@ -41,25 +41,25 @@ impl Node for Stepping {
     }
 }
 
-async fn a_node_that_keeps_sending_to_itself_lets_other_tasks_run(runtime: ArcRuntime) {
+async fn node_that_keeps_sending_to_itself_does_not_starve_other_tasks(runtime: ArcRuntime) {
     let stepping = devts::join((), Stepping { steps: 0 }).runtime(runtime.clone()).await.unwrap();
     stepping.send(stepping.id(), Step(0)).await.unwrap();
     runtime.sleep(Duration::from_millis(20)).await;
-    // It also answers requests for its snapshot.
+    // The busy node must also serve snapshot requests.
     let seed = stepping.address();
     let late = devts::join(seed, Stepping { steps: 0 }).runtime(runtime.clone()).must_join().await.unwrap();
     assert!(late.with(|node, _| node.steps).await.unwrap() > 0);
     stop([late, stepping]).await;
 }
 
-async fn a_timer_without_a_pause_ends_with_its_node(runtime: ArcRuntime) {
+async fn timer_with_zero_interval_does_not_block_shutdown(runtime: ArcRuntime) {
     let stepping = devts::join((), Stepping { steps: 0 }).runtime(runtime.clone()).await.unwrap();
     let begun = stepping.with(|_, cx| cx.every(Duration::ZERO, |node, _| node.steps += 1)).await;
     begun.unwrap();
     until(&runtime, async || stepping.with(|node, _| node.steps).await.unwrap() > 10).await;
     let other = devts::join(stepping.address(), Stepping { steps: 0 }).runtime(runtime.clone()).must_join();
     let other = other.await.unwrap();
-    stepping.emit(More(vec![0; 1000])).await.unwrap(); // the stop waits for its acknowledgement
+    stepping.emit(More(vec![0; 1000])).await.unwrap(); // `stop` waits for the acknowledgement
     stop([stepping, other]).await;
 }
 
@@ -67,7 +67,7 @@ async fn a_timer_without_a_pause_ends_with_its_node(runtime: ArcRuntime) {
 #[event("test.more")]
 struct More(Vec<u8>);
 
-async fn concurrent_turns_never_wait_for_room(runtime: ArcRuntime) {
+async fn concurrent_turns_get_an_error_instead_of_waiting_for_capacity(runtime: ArcRuntime) {
     let refused = Arc::new(AtomicUsize::new(0));
     let app = devts::app("more")
         .state(refused.clone())
@@ -86,7 +86,7 @@ async fn concurrent_turns_never_wait_for_room(runtime: ArcRuntime) {
         .unwrap();
     app.send(app.id(), More(vec![0; 64 << 10])).await.unwrap();
     until(&runtime, async || refused.load(SeqCst) >= 100).await;
-    let count = app.request(app.id(), Count).timeout(Duration::from_secs(60)); // after all that the buffer holds
+    let count = app.request(app.id(), Count).timeout(Duration::from_secs(60)); // queued last
     assert_eq!(count.await, Ok(1));
     app.stop().await.unwrap();
 }

@@ -1,4 +1,5 @@
-//! The published metrics of two simulated nodes, one of which starts again in the same process; and the pages that list them.
+//! Tests the metrics that simulated nodes publish, including across a restart within one process, and checks
+//! the manual's list of metrics.
 
 use crate::common::{ArcRuntime, Note, ledger};
 use devts::{JoinError, NodeId};
@@ -11,10 +12,10 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-/// Longer than the interval at which nodes publish.
+/// Longer than the interval at which nodes publish their metrics.
 const PUBLISHED: Duration = Duration::from_secs(7);
 
-/// Keeps everything that is published in this thread.
+/// A recorder that stores all metrics published on this thread.
 #[derive(Default)]
 struct Published {
     texts: Mutex<BTreeMap<String, String>>,
@@ -65,7 +66,7 @@ impl Recorder for Published {
     }
 }
 
-/// Runs a test on a simulated machine, in this thread.
+/// Runs a test on a simulated machine with a thread-local recorder, and returns the recorder.
 fn recorded(test: impl AsyncFnOnce(ArcRuntime, &Published)) -> Published {
     let published = Published::default();
     let world = World::new(1);
@@ -95,7 +96,7 @@ fn metrics_are_per_node_and_continue_after_a_restart() {
         assert_eq!([held("devts_queue_items"), held("devts_queue_held")], [2.0, 2.0]);
         guest.stop().await.unwrap();
 
-        // What a node did since it last published is counted when it stops.
+        // A node publishes its counters one last time when it stops.
         second.emit(Note(3)).await.unwrap();
         second.stop().await.unwrap();
         assert_eq!((emitted(2), members(2)), (4, 0.0));
@@ -111,7 +112,7 @@ fn metrics_are_per_node_and_continue_after_a_restart() {
 }
 
 #[test]
-fn gauges_that_a_node_sets_are_published() {
+fn custom_gauges_are_published() {
     let published = recorded(async |runtime, published| {
         let node = ledger(&runtime, ()).node_id(NodeId::new(1).unwrap()).await.unwrap();
         for open in [5, 3] {
@@ -142,12 +143,12 @@ fn the_manual_lists_exactly_the_published_metrics() {
     let texts = published.texts.into_inner().unwrap();
     let page = include_str!("../../../../docs/reference/metrics.md");
     let listed: Vec<&str> = page.lines().filter(|line| line.starts_with("| `devts_")).collect();
-    // A test of `devts-nodes` has those of `Store`.
-    let (of_stores, listed): (Vec<&str>, Vec<&str>) =
+    // The `Store` metrics are checked by a test in `devts-nodes`.
+    let (store_rows, listed): (Vec<&str>, Vec<&str>) =
         listed.into_iter().partition(|line| line.starts_with("| `devts_store_"));
     for (name, text) in &texts {
         let row = format!("| `{name}` | {text} |");
-        assert!(listed.contains(&row.as_str()), "docs/reference/metrics.md lacks this row:\n{row}");
+        assert!(listed.contains(&row.as_str()), "docs/reference/metrics.md is missing this row:\n{row}");
     }
     assert_eq!(listed.len(), texts.len(), "docs/reference/metrics.md lists metrics that are not published");
     let alerts = include_str!("../../../../docs/troubleshooting.md");
@@ -155,6 +156,6 @@ fn the_manual_lists_exactly_the_published_metrics() {
     let names: Vec<&str> = named.map(|text| text.split(['{', ' ']).next().unwrap()).collect();
     assert!(names.len() > 5, "the alerts name metrics");
     let is_listed =
-        |name: &str| of_stores.iter().chain(&listed).any(|line| line.starts_with(&format!("| `{name}` |")));
+        |name: &str| store_rows.iter().chain(&listed).any(|line| line.starts_with(&format!("| `{name}` |")));
     names.iter().for_each(|name| assert!(is_listed(name), "docs/troubleshooting.md names {name}"));
 }

@@ -1,4 +1,4 @@
-//! Two sides of a partition: errors for callers, and how the sides merge.
+//! Tests network partitions: the errors that callers get, and how the two sides merge afterwards.
 
 use crate::common::cut::Cable;
 use crate::common::{ArcRuntime, Ledger, Note, Page, ledger, life, until};
@@ -11,14 +11,14 @@ use std::time::Duration;
 
 in_virtual_time!(
     missed_events_arrive_after_a_partition_heals,
-    a_returning_member_has_the_events_of_all_processes_that_came_and_went,
+    returning_member_gets_the_events_of_many_short_lived_processes,
     states_that_diverged_in_a_partition_are_merged,
-    a_merge_keeps_the_order_of_messages_to_the_own_node,
-    a_closure_may_wait_for_another_caller_during_a_merge,
+    messages_to_self_keep_their_order_during_a_merge,
+    closure_can_wait_for_another_emitter_during_a_merge,
     undeliverable_calls_to_failed_members_are_reported,
 );
 
-/// Detects failures quickly, and forgets members quickly.
+/// Returns a config with fast failure detection, fast redials and a small event history.
 fn quick() -> Config {
     let mut config = Config::local();
     config.engine.heartbeat = Duration::from_millis(100);
@@ -45,7 +45,8 @@ async fn pair(runtime: &ArcRuntime) -> (NodeHandle<Ledger>, NodeHandle<Ledger>, 
 
 async fn missed_events_arrive_after_a_partition_heals(runtime: ArcRuntime) {
     let (first, second, cable) = pair(&runtime).await;
-    let (a, b) = (life(&first), life(&second));
+    let a = life(&first);
+    let b = life(&second);
     first.emit(Note(0)).await.unwrap();
     second.emit(Note(0)).await.unwrap();
     cable.set_cut(true);
@@ -72,8 +73,9 @@ async fn missed_events_arrive_after_a_partition_heals(runtime: ArcRuntime) {
     first.stop().await.unwrap();
 }
 
-/// The others keep the events of the last ones alone. The state of another member has the rest.
-async fn a_returning_member_has_the_events_of_all_processes_that_came_and_went(runtime: ArcRuntime) {
+/// Only the most recent origins' events stay in the event history. The rest must come from another member's
+/// snapshot.
+async fn returning_member_gets_the_events_of_many_short_lived_processes(runtime: ArcRuntime) {
     let (first, second, cable) = pair(&runtime).await;
     cable.set_cut(true);
     separated(&runtime, [&first, &second]).await;
@@ -89,11 +91,11 @@ async fn a_returning_member_has_the_events_of_all_processes_that_came_and_went(r
     first.stop().await.unwrap();
 }
 
-/// A set that only grows, so a merge is the union.
+/// A grow-only set, which merges by union.
 #[derive(Default)]
 struct GrowingSet {
     numbers: BTreeSet<u64>,
-    /// Not a part of the state that others get.
+    /// Local only: not part of the snapshot.
     notes: Vec<u64>,
     merges: usize,
     gaps: usize,
@@ -132,10 +134,10 @@ impl Node for GrowingSet {
     }
 }
 
-/// More pages than a history holds.
+/// More pages than the event history holds.
 const MANY: u64 = 500;
 
-/// Two nodes that have emitted more than their histories hold, while they were separated. The cable is still cut.
+/// Returns two partitioned nodes that have both overflowed their event histories. The cable is still cut.
 async fn diverged(runtime: &ArcRuntime) -> (NodeHandle<GrowingSet>, NodeHandle<GrowingSet>, Cable) {
     let cable = Cable::new(runtime.transport());
     let joining = || devts::join((), GrowingSet::default()).runtime(runtime.clone()).config(quick());
@@ -164,12 +166,12 @@ async fn states_that_diverged_in_a_partition_are_merged(runtime: ArcRuntime) {
     first.stop().await.unwrap();
 }
 
-async fn a_merge_keeps_the_order_of_messages_to_the_own_node(runtime: ArcRuntime) {
+async fn messages_to_self_keep_their_order_during_a_merge(runtime: ArcRuntime) {
     let (first, second, cable) = diverged(&runtime).await;
     let (release, released) = gate();
     let blocked = second.call(move |_, _| Box::pin(released));
     cable.set_cut(false);
-    // They queue behind the gap.
+    // These messages are queued behind the gap.
     let messages = async {
         until(&runtime, async || second.counted().engine.events_missed > 0).await;
         second.send(second.id(), Note(1)).await.unwrap();
@@ -188,7 +190,7 @@ async fn a_merge_keeps_the_order_of_messages_to_the_own_node(runtime: ArcRuntime
     first.stop().await.unwrap();
 }
 
-async fn a_closure_may_wait_for_another_caller_during_a_merge(runtime: ArcRuntime) {
+async fn closure_can_wait_for_another_emitter_during_a_merge(runtime: ArcRuntime) {
     let (first, second, cable) = diverged(&runtime).await;
     let (release, released) = gate();
     let blocked = second.call(move |_, _| Box::pin(released));
@@ -210,7 +212,7 @@ async fn a_closure_may_wait_for_another_caller_during_a_merge(runtime: ArcRuntim
     };
     let both = Box::pin(join(blocked, closure));
     let late = Box::pin(runtime.sleep(Duration::from_secs(60)));
-    assert!(matches!(select(both, late).await, Either::Left(_)), "the closure does not end");
+    assert!(matches!(select(both, late).await, Either::Left(_)), "the closure deadlocked");
     for node in [&first, &second] {
         let count = async || node.with(|node, _| node.numbers.len()).await.unwrap();
         until(&runtime, async || count().await == 2 * MANY as usize + 1).await;
@@ -225,10 +227,10 @@ async fn undeliverable_calls_to_failed_members_are_reported(runtime: ArcRuntime)
     cable.set_cut(true);
     first.send(to, Note(1)).await.unwrap();
     let confirmed = first.send(to, Note(2)).delivered();
-    let asked = first.request(to, crate::common::Count).timeout(Duration::from_secs(20));
-    let (confirmed, asked) = futures_util::future::join(confirmed, asked).await;
+    let response = first.request(to, crate::common::Count).timeout(Duration::from_secs(20));
+    let (confirmed, response) = futures_util::future::join(confirmed, response).await;
     assert!(matches!(confirmed, Err(devts::SendError::Undeliverable { .. })), "{confirmed:?}");
-    assert_eq!(asked, Err(RequestError::PeerDown { to }));
+    assert_eq!(response, Err(RequestError::PeerDown { to }));
     separated(&runtime, [&first, &second]).await;
     until(&runtime, async || {
         let rejected = first.with(|ledger, _| ledger.rejected.clone()).await.unwrap();
@@ -239,7 +241,7 @@ async fn undeliverable_calls_to_failed_members_are_reported(runtime: ArcRuntime)
     first.stop().await.unwrap();
 }
 
-/// How much each node has counted. As the guide says, the greater total of each node is the right one.
+/// A grow-only counter with one total per node, which merges by taking the maximum.
 #[derive(Default)]
 struct Totals(BTreeMap<NodeId, u64>);
 
@@ -272,7 +274,8 @@ impl Totals {
     }
 }
 
-/// In one turn, emits two events: one to this node too, and one that it counts at once. Returns how many were accepted.
+/// Emits two events in one turn: one with `include_self`, and one that the turn applies directly. Returns how
+/// many were accepted.
 async fn count(node: &NodeHandle<Totals>) -> u64 {
     let turn = node.call(|totals, cx| {
         Box::pin(async move {
@@ -288,15 +291,15 @@ async fn count(node: &NodeHandle<Totals>) -> u64 {
 }
 
 #[test]
-fn merged_states_have_each_event_once() {
+fn merged_states_count_each_event_once() {
     for seed in crate::common::seeds() {
         let world = World::new(seed);
         let cluster =
             SimCluster::new(&world, 3, |place| devts::join(place.seeds(), Totals::default()).config(quick()));
-        let ended = world.block_on(async {
+        let outcome = world.block_on(async {
             (0..3).for_each(|node| cluster.start(node).unwrap());
             world.sleep(Duration::from_secs(5)).await;
-            let nodes = [0, 1, 2].map(|node| cluster.node(node).expect("it has started"));
+            let nodes = [0, 1, 2].map(|node| cluster.node(node).expect("the node has started"));
             cluster.apply(&Fault::partition(MachineId(0), MachineId(1))).unwrap();
             cluster.apply(&Fault::partition(MachineId(0), MachineId(2))).unwrap();
             cluster.apply(&Fault::partition(MachineId(1), MachineId(2))).unwrap();
@@ -319,6 +322,6 @@ fn merged_states_have_each_event_once() {
                 assert_eq!(totals, counted, "random seed {seed}");
             }
         });
-        ended.unwrap();
+        outcome.unwrap();
     }
 }

@@ -1,4 +1,5 @@
-//! `pick_node`: even shares, and only members that serve requests. In virtual time.
+//! Tests that `pick_node` distributes picks evenly and prefers members that can serve requests. Runs in
+//! virtual time.
 
 use devts::sim::{Machine, World};
 use devts::{Builder, Context, Event, Node, NodeHandle, NodeId, Result};
@@ -13,7 +14,7 @@ const SECOND: Duration = Duration::from_secs(1);
 #[event("service.tick")]
 struct Tick;
 
-/// Its `joined` and `stopping` hooks take this long.
+/// A node whose `joined` and `stopping` hooks take the given time.
 struct Service(Duration);
 
 #[devts::node("service")]
@@ -48,7 +49,7 @@ async fn services(world: &World, count: usize) -> Vec<NodeHandle<Service>> {
     nodes
 }
 
-/// How often each of the picked members was picked.
+/// Counts how often each member was picked.
 fn shares(picks: impl IntoIterator<Item = NodeId>) -> Vec<usize> {
     let mut shares = BTreeMap::new();
     picks.into_iter().for_each(|id| *shares.entry(id).or_default() += 1);
@@ -58,7 +59,7 @@ fn shares(picks: impl IntoIterator<Item = NodeId>) -> Vec<usize> {
 #[test]
 fn interleaved_picks_each_rotate_through_their_own_members() {
     let world = World::new(1);
-    let ran = world.block_on(async {
+    let outcome = world.block_on(async {
         let nodes = services(&world, 4).await;
         let ids: Vec<NodeId> = nodes.iter().map(|node| node.id()).collect();
         let pick = |among: &[NodeId]| nodes[0].pick_node(|member| among.contains(&member.id)).unwrap().id;
@@ -69,14 +70,15 @@ fn interleaved_picks_each_rotate_through_their_own_members() {
         assert_eq!(shares, [vec![50; 2], vec![50; 2], vec![25; 4], vec![50; 2]]);
         assert_eq!(nodes[0].pick_node(|_| false), None);
     });
-    ran.unwrap();
+    outcome.unwrap();
 }
 
-/// In its second start the node has a stored state, which makes it a ready donor before `joined` has run.
+/// On its second start the node has a persisted state, so it is a ready donor before its `joined` hook has
+/// run.
 #[test]
-fn members_that_start_or_stop_are_picked_only_if_no_other_matches() {
+fn starting_or_stopping_members_are_picked_only_as_a_last_resort() {
     let world = World::new(1);
-    let ran = world.block_on(async {
+    let outcome = world.block_on(async {
         let nodes = services(&world, 2).await;
         let machine = world.machine("slow");
         let picked = || shares((0..6).map(|_| nodes[0].pick_node(|_| true).unwrap().id));
@@ -94,5 +96,5 @@ fn members_that_start_or_stop_are_picked_only_if_no_other_matches() {
             join(slow.stop(), assert_skipped()).await.0.unwrap();
         }
     });
-    ran.unwrap();
+    outcome.unwrap();
 }

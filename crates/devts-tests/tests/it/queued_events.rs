@@ -1,4 +1,5 @@
-//! Events that wait in a node's queue survive a donor's state that is missing them. In virtual time.
+//! Tests that events queued on a node are not lost when it restores a snapshot that is missing them. Runs in
+//! virtual time.
 
 use devts::sim::{Fault, MachineId, World};
 use devts::{Bytes, Config, Context, Event, Gap, Node, NodeHandle};
@@ -12,7 +13,7 @@ const SECOND: Duration = Duration::from_secs(1);
 const RECEIVER: MachineId = MachineId(0);
 const DONOR: MachineId = MachineId(1);
 const EMITTERS: [MachineId; 2] = [MachineId(2), MachineId(3)];
-/// Twenty lines of this length exceed a history.
+/// Twenty lines of this length overflow the event history.
 const SHORT: usize = 60_000;
 
 #[derive(Serialize, Deserialize, Event)]
@@ -61,7 +62,7 @@ async fn start<N: Node>(world: &World, name: &str, node: N) -> NodeHandle<N> {
     devts::join("receiver:4000", node).config(config).runtime(world.machine(name)).bind(4000).await.unwrap()
 }
 
-/// Emits lines of `len` bytes while a machine is cut off.
+/// Emits lines of `len` bytes while the machine `absent` is isolated.
 async fn emit_without(
     world: &World,
     absent: MachineId,
@@ -80,11 +81,11 @@ async fn emit_without(
 }
 
 /// While a long turn blocks the receiver, it misses the lines `0..30` of emitter 0. Then the donor misses
-/// `lines` of `emitter`, which the receiver queues behind its own gap. Checks that both end up with all lines,
-/// and returns how many events the receiver has reported as missing.
+/// `lines` of `emitter`, which the receiver queues behind its own gap. Checks that both end up with all
+/// lines, and returns how many events the receiver has reported as missing.
 fn missed_by_receiver(emitter: usize, lines: Range<u64>, len: usize) -> u64 {
     let world = World::new(1);
-    let ran = world.block_on(async {
+    let outcome = world.block_on(async {
         let receiver = start(&world, "receiver", Lines::default()).await;
         let donor = start(&world, "donor", Lines::default()).await;
         let emitters = [start(&world, "first", Emitter).await, start(&world, "second", Emitter).await];
@@ -113,17 +114,18 @@ fn missed_by_receiver(emitter: usize, lines: Range<u64>, len: usize) -> u64 {
         }
         missed
     });
-    ran.unwrap()
+    outcome.unwrap()
 }
 
 #[test]
-fn queued_events_of_another_emitter_are_handled_before_a_state_that_is_missing_them() {
+fn queued_events_of_another_emitter_survive_a_snapshot_that_is_missing_them() {
     assert_eq!(missed_by_receiver(1, 100..130, SHORT), 0);
 }
 
-/// No history keeps an event that is this long, so the donor gets no event after its gap.
+/// The event is too large for any event history, so the donor's gap is at the very end of the emitter's
+/// events.
 #[test]
-fn queued_events_are_handled_after_a_state_that_ends_with_a_gap_for_them() {
+fn queued_events_survive_a_snapshot_with_a_trailing_gap() {
     assert_eq!(missed_by_receiver(0, 30..31, 2 << 20), 0);
 }
 
@@ -138,7 +140,7 @@ fn queued_events_behind_a_gap_of_their_emitter_are_not_lost() {
 fn the_last_events_of_an_idle_emitter_arrive_after_a_gap() {
     for seed in 0..6 {
         let world = World::new(seed);
-        let ran = world.block_on(async {
+        let outcome = world.block_on(async {
             let _seed = start(&world, "receiver", Emitter).await;
             let node = start(&world, "node", Lines::default()).await;
             let emitters = [start(&world, "first", Emitter).await, start(&world, "second", Emitter).await];
@@ -149,6 +151,6 @@ fn the_last_events_of_an_idle_emitter_arrive_after_a_gap() {
             let accounted = node.with(|node, _| node.lines.len() as u64 + node.missed).await.unwrap();
             assert_eq!(accounted, 60, "seed {seed}");
         });
-        ran.unwrap();
+        outcome.unwrap();
     }
 }

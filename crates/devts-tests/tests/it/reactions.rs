@@ -1,4 +1,5 @@
-//! Handlers that react to an event with a change and another event. After a crash each change is there once. In virtual time.
+//! Tests handlers that react to an event by changing their state and emitting another event. After a crash,
+//! each change must be applied exactly once. Runs in virtual time.
 
 use devts::sim::{Fault, MachineId, SimCluster, World};
 use devts::{Context, Event, Node, NodeHandle, Result};
@@ -7,7 +8,7 @@ use std::time::Duration;
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// An order, which the shop handles in so many milliseconds.
+/// An order whose handler takes the given number of milliseconds.
 #[derive(Serialize, Deserialize, Event)]
 #[event("shop.placed")]
 struct Placed(u64);
@@ -20,30 +21,30 @@ struct Taken;
 #[event("shop.take", reply = ())]
 struct Take;
 
-/// The shop answers with an event, and waits for its acknowledgement.
+/// Makes the shop send an event back and wait for its delivery.
 #[derive(Serialize, Deserialize, Event)]
 #[event("shop.asked")]
 struct Asked;
 
-/// Handling takes a millisecond. So many steps follow, each of which the node sends to itself.
+/// An event whose handler takes a millisecond and sends the node the given number of further steps.
 #[derive(Serialize, Deserialize, Event)]
 #[event("shop.step")]
 struct Step(u64);
 
-/// The shop also handles the event with which it answers.
+/// Makes the shop emit a `Taken` that it also handles itself.
 #[derive(Serialize, Deserialize, Event)]
 #[event("shop.ordered")]
 struct Ordered;
 
-/// Its handler panics in the first minute.
+/// An event whose handler panics during the first minute of the simulation.
 #[derive(Serialize, Deserialize, Event)]
 #[event("shop.broken")]
 struct Broken;
 
-/// Counts what was taken. No other node has its state.
+/// Counts the items taken. It is the only node of its kind, so it can only recover from its own disk.
 struct Shop {
     taken: u64,
-    /// Make the state as long as a test needs it.
+    /// Padding that gives the state the size that a test needs.
     receipts: Vec<u8>,
     world: World,
 }
@@ -111,7 +112,7 @@ impl Shop {
     }
 }
 
-/// Counts the same events, and never ends.
+/// Counts the same events as the shop, and never restarts.
 #[derive(Default)]
 struct Audit(u64);
 
@@ -138,14 +139,14 @@ fn shop(world: &World) -> SimCluster<Shop> {
     })
 }
 
-/// Starts the shop, after its process was killed if it runs.
+/// Starts the shop, killing it first if it is running.
 async fn restart(cluster: &SimCluster<Shop>) -> NodeHandle<Shop> {
     if cluster.node(0).is_some() {
         cluster.apply(&Fault::kill(MachineId(0))).unwrap();
     }
     cluster.start(0).unwrap();
     cluster.world().sleep(5 * SECOND).await;
-    cluster.node(0).expect("it has started")
+    cluster.node(0).expect("the node has started")
 }
 
 async fn counts(shop: &NodeHandle<Shop>, audit: &NodeHandle<Audit>) -> [u64; 2] {
@@ -153,10 +154,10 @@ async fn counts(shop: &NodeHandle<Shop>, audit: &NodeHandle<Audit>) -> [u64; 2] 
 }
 
 #[test]
-fn a_change_is_repeated_once_whatever_turn_has_made_it() {
+fn changes_from_every_type_of_turn_are_recovered_exactly_once() {
     let world = World::new(1);
     let cluster = shop(&world);
-    let ended = world.block_on(async {
+    let outcome = world.block_on(async {
         let audit = audit(&world).await;
         let mut shop = restart(&cluster).await;
         for round in 1..=3 {
@@ -175,15 +176,15 @@ fn a_change_is_repeated_once_whatever_turn_has_made_it() {
             assert_eq!(counts(&shop, &audit).await, [round * 70; 2], "after the crash");
         }
     });
-    ended.unwrap();
+    outcome.unwrap();
 }
 
 #[test]
-fn a_node_that_was_killed_in_a_reaction_has_what_the_others_have() {
+fn node_killed_during_a_reaction_recovers_consistently_with_its_peers() {
     for seed in crate::common::seeds() {
         let world = World::new(seed);
         let cluster = shop(&world);
-        let ended = world.block_on(async {
+        let outcome = world.block_on(async {
             let audit = audit(&world).await;
             for round in 1..=4 {
                 let shop = restart(&cluster).await;
@@ -193,7 +194,8 @@ fn a_node_that_was_killed_in_a_reaction_has_what_the_others_have() {
                 for _ in 0..20 {
                     audit.emit(Placed(world.random() % 50)).await.unwrap();
                 }
-                let (clock, taking) = (world.clone(), shop.clone());
+                let clock = world.clone();
+                let taking = shop.clone();
                 world.spawn(async move {
                     while taking.request(taking.id(), Take).await.is_ok() {
                         clock.sleep(Duration::from_millis(7)).await;
@@ -202,75 +204,77 @@ fn a_node_that_was_killed_in_a_reaction_has_what_the_others_have() {
                 world.sleep(Duration::from_millis(world.random() % 600)).await;
             }
         });
-        ended.unwrap();
+        outcome.unwrap();
     }
 }
 
 #[test]
-fn a_change_before_a_panic_is_there_once() {
-    is_there_once(Placed(0));
-    is_there_once(Ordered);
+fn change_before_a_panic_is_applied_exactly_once() {
+    assert_applied_once(Placed(0));
+    assert_applied_once(Ordered);
 }
 
-/// The event and one that breaks the shop arrive together. Each process gets the second one again, and panics.
-fn is_there_once(event: impl Event) {
+/// Delivers `event` together with one that makes the shop panic. Every restart receives the second event
+/// again and panics again, but must not repeat the reaction to `event`.
+fn assert_applied_once(event: impl Event) {
     let world = World::new(1);
     let cluster = shop(&world);
-    let ended = world.block_on(async {
+    let outcome = world.block_on(async {
         let audit = audit(&world).await;
         restart(&cluster).await;
-        audit.emit(event).await.map_err(|_| "it is refused").unwrap();
+        audit.emit(event).await.map_err(|_| "emit failed").unwrap();
         audit.emit(Broken).await.unwrap();
         for _ in 0..4 {
             world.sleep(5 * SECOND).await;
-            assert!(cluster.node(0).is_none(), "it has panicked");
+            assert!(cluster.node(0).is_none(), "the shop should have panicked");
             assert_eq!(audit.with(|audit, _| audit.0).await.unwrap(), 1);
             cluster.start(0).unwrap();
         }
         world.sleep(60 * SECOND).await;
         assert_eq!(counts(&restart(&cluster).await, &audit).await, [1, 1]);
     });
-    ended.unwrap();
+    outcome.unwrap();
 }
 
-/// The disk lacks some of the events after which this node has reacted to another one.
+/// The log is missing some events, which arrived while the disk was full, but contains a later reaction.
 #[test]
-fn a_node_that_was_killed_after_its_disk_was_full_has_what_the_others_have() {
+fn node_killed_after_a_full_disk_recovers_consistently_with_its_peers() {
     let world = World::new(1);
     let cluster = shop(&world);
-    let ended = world.block_on(async {
+    let outcome = world.block_on(async {
         let audit = audit(&world).await;
         let shop = restart(&cluster).await;
-        let disk = cluster.machine(0).expect("it is one of the machines").disk();
+        let disk = cluster.machine(0).expect("the machine exists").disk();
         shop.with(|shop, _| shop.receipts = vec![7; 8 << 20]).await.unwrap();
         disk.set_full(true);
-        shop.with(|shop, cx| shop.take(cx)).await.unwrap().expect("there is a reserve for what was accepted");
+        shop.with(|shop, cx| shop.take(cx)).await.unwrap().expect("the reserve covers accepted events");
         world.sleep(2 * SECOND).await;
         for _ in 0..3 {
             audit.emit(Placed(1)).await.unwrap();
         }
         world.sleep(SECOND).await;
-        assert_eq!(counts(&shop, &audit).await, [1, 1], "the disk has no room for reactions");
+        assert_eq!(counts(&shop, &audit).await, [1, 1], "reactions fail while the disk is full");
         disk.set_full(false);
-        disk.set_capacity(Some(disk.used() + (6 << 20))); // enough for the reserve and for events, not for the state
+        disk.set_capacity(Some(disk.used() + (6 << 20))); // fits the reserve and events, but no checkpoint
         world.sleep(3 * SECOND).await;
         audit.emit(Placed(1)).await.unwrap();
         world.sleep(SECOND).await;
         assert_eq!(counts(&shop, &audit).await, [2, 2]);
-        // The next process gets the four events again, and reacts to each. The one after it finds the last of them twice on the disk.
+        // The next process receives the four events again and reacts to each. The process after that finds
+        // the last event twice in the log.
         for process in 2..=3 {
             let shop = restart(&cluster).await;
             assert_eq!(counts(&shop, &audit).await, [6, 6], "process {process}");
         }
     });
-    ended.unwrap();
+    outcome.unwrap();
 }
 
 #[test]
-fn a_stop_runs_what_queued_handlers_send_to_their_own_node() {
+fn stop_also_runs_messages_that_queued_handlers_send_to_self() {
     let world = World::new(1);
     let cluster = shop(&world);
-    let ended = world.block_on(async {
+    let outcome = world.block_on(async {
         let audit = audit(&world).await;
         let shop = restart(&cluster).await;
         for _ in 0..100 {
@@ -281,5 +285,5 @@ fn a_stop_runs_what_queued_handlers_send_to_their_own_node() {
         let shop = restart(&cluster).await;
         assert_eq!(counts(&shop, &audit).await, [400, 0]);
     });
-    ended.unwrap();
+    outcome.unwrap();
 }

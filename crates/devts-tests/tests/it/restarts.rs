@@ -1,4 +1,5 @@
-//! Nodes with data that start one by one after all were down, or return after others have given up their events. In virtual time.
+//! Tests persistent nodes that start one by one after a full outage, or that return after their peers have
+//! reported their events as gaps. Runs in virtual time.
 
 use crate::data::{Book, Ledger};
 use devts::sim::{Fault, MachineId, Nodes, SimCluster, World};
@@ -15,7 +16,7 @@ use std::time::Duration;
 const SECOND: Duration = Duration::from_secs(1);
 pub(crate) const SEEDS: [&str; 3] = ["n1:4000", "n2:4000", "n3:4000"];
 
-/// Three nodes that found a cluster together.
+/// Creates three nodes that bootstrap a cluster together.
 fn ledgers(world: &World) -> SimCluster<Ledger> {
     SimCluster::new(world, 3, |_| devts::join(SEEDS, Ledger::default()).expect(3).data("ledger"))
 }
@@ -35,7 +36,7 @@ pub(crate) async fn lines(cluster: &SimCluster<Ledger>, node: usize) -> BTreeSet
     running(cluster, node).with(|ledger, _| ledger.0.clone()).await.unwrap()
 }
 
-/// Stops a node in order.
+/// Stops a node gracefully.
 pub(crate) async fn stop(cluster: &SimCluster<Ledger>, node: usize) {
     running(cluster, node).stop().await.unwrap();
 }
@@ -45,7 +46,7 @@ pub(crate) struct Worker;
 #[devts::node("worker")]
 impl Node for Worker {}
 
-/// A node of another kind, and the address to which its own machine is bound.
+/// Starts a stateless node of another kind at `worker:4000`.
 pub(crate) async fn worker(world: &World) -> NodeHandle<Worker> {
     worker_with(world, Config::lan()).await
 }
@@ -56,12 +57,12 @@ pub(crate) async fn worker_with(world: &World, config: Config) -> NodeHandle<Wor
     devts::join((), Worker).config(config).runtime(machine).bind(address).await.unwrap()
 }
 
-/// A worker that joins through another one, and holds none of the events before.
+/// Starts a second worker that joins through `worker`, and therefore has no earlier events in its history.
 pub(crate) async fn later_worker(world: &World, worker: &NodeHandle<Worker>) -> NodeHandle<Worker> {
     next_worker(world, "later", worker).await
 }
 
-/// The same on a machine with this name.
+/// Like `later_worker`, on a machine with the given name.
 pub(crate) async fn next_worker(
     world: &World,
     name: &str,
@@ -72,23 +73,23 @@ pub(crate) async fn next_worker(
     devts::join(worker.address(), Worker).must_join().runtime(machine).bind(address).await.unwrap()
 }
 
-/// As in a rolling restart. The end wakes this test and the simulator in any order.
+/// As in a rolling restart. When the node stops, this test and the simulator may be woken in either order.
 #[test]
-fn a_node_starts_again_right_after_its_end() {
+fn node_can_restart_immediately_after_it_stopped() {
     for seed in crate::common::seeds() {
         let world = World::new(seed);
         let cluster = SimCluster::new(&world, 1, |_| devts::join((), Worker));
-        let ended = world.block_on(async {
+        let outcome = world.block_on(async {
             cluster.start(0).unwrap();
             for _ in 0..3 {
                 world.sleep(SECOND).await;
-                let node = cluster.node(0).unwrap_or_else(|| panic!("random seed {seed}: it is down"));
+                let node = cluster.node(0).unwrap_or_else(|| panic!("random seed {seed}: the node is down"));
                 node.stop().await.unwrap();
                 assert!(cluster.node(0).is_none() && cluster.running().is_empty());
                 cluster.start(0).unwrap();
             }
         });
-        ended.unwrap();
+        outcome.unwrap();
     }
 }
 
@@ -98,7 +99,7 @@ fn a_node_with_data_joins_through_a_node_of_another_kind() {
     let cluster = SimCluster::new(&world, 3, |_| {
         devts::join("worker:4000", Ledger::default()).expect(3).data("ledger")
     });
-    let ended = world.block_on(async {
+    let outcome = world.block_on(async {
         let _worker = worker(&world).await;
         (0..3).for_each(|node| cluster.start(node).unwrap());
         world.sleep(20 * SECOND).await;
@@ -121,16 +122,16 @@ fn a_node_with_data_joins_through_a_node_of_another_kind() {
             assert_eq!(lines(&cluster, node).await, (0..6).collect(), "n{}", node + 1);
         }
     });
-    ended.unwrap();
+    outcome.unwrap();
 }
 
 #[test]
-fn a_snapshot_replaces_no_event_that_came_during_the_exchange() {
-    // The third one joins while the first one waits for the snapshot of the second.
+fn snapshot_does_not_overwrite_events_received_during_the_transfer() {
+    // The third node joins while the first is waiting for the second's snapshot.
     for delay in (5000..5700).step_by(50) {
         let world = World::new(delay);
         let cluster = ledgers(&world);
-        let ended = world.block_on(async {
+        let outcome = world.block_on(async {
             (0..3).for_each(|node| cluster.start(node).unwrap());
             world.sleep(5 * SECOND).await;
             stop(&cluster, 0).await;
@@ -140,7 +141,8 @@ fn a_snapshot_replaces_no_event_that_came_during_the_exchange() {
             cluster.start(2).unwrap();
             world.sleep(5 * SECOND).await;
             stop(&cluster, 1).await;
-            // No log has the events of the second node any more, and only the disk of the third has its own.
+            // The second node's events are no longer in any log, and the third node's events exist only on
+            // its own disk.
             book(&cluster, 2, 10..20).await;
             cluster.apply(&Fault::power_off(MachineId(2))).unwrap();
             let slow = Fault::Slow {
@@ -161,11 +163,11 @@ fn a_snapshot_replaces_no_event_that_came_during_the_exchange() {
                 assert_eq!(lines(&cluster, node).await, (0..20).collect(), "n{}, {delay} ms", node + 1);
             }
         });
-        ended.unwrap();
+        outcome.unwrap();
     }
 }
 
-/// A turn that takes a minute.
+/// An event whose handler takes a minute.
 #[derive(Serialize, Deserialize, Event)]
 #[event("diary.think")]
 struct Think;
@@ -174,21 +176,21 @@ struct Think;
 #[event("diary.noted")]
 struct Noted(u64);
 
-/// Where a diary notes what goes on beside it.
+/// State that the test shares with its `Diary` nodes.
 #[derive(Clone)]
-struct Beside {
+struct Probe {
     world: World,
-    /// Whether a node begins a long turn as soon as it has joined.
+    /// Whether a node starts a long turn as soon as it has joined.
     thinks: Arc<AtomicBool>,
-    /// How often another task ran since the first event that was repeated.
+    /// How often a background task has been polled since the replay started.
     steps: Arc<AtomicU64>,
-    /// What that was at the last event.
+    /// The value of `steps` when the last event was handled.
     at_last: Arc<AtomicU64>,
 }
 
 struct Diary {
     notes: BTreeSet<u64>,
-    beside: Beside,
+    probe: Probe,
 }
 
 #[devts::node("diary")]
@@ -196,8 +198,8 @@ impl Node for Diary {
     #[on]
     fn noted(&mut self, Noted(line): Noted, cx: &mut Context<Self>) {
         if cx.is_replay() && self.notes.is_empty() {
-            let steps = self.beside.steps.clone();
-            self.beside.world.spawn(async move {
+            let steps = self.probe.steps.clone();
+            self.probe.world.spawn(async move {
                 for _ in 0..1000 {
                     steps.fetch_add(1, Relaxed);
                     let mut paused = false;
@@ -209,12 +211,12 @@ impl Node for Diary {
                 }
             });
         }
-        self.beside.at_last.store(self.beside.steps.load(Relaxed), Relaxed);
+        self.probe.at_last.store(self.probe.steps.load(Relaxed), Relaxed);
         self.notes.insert(line);
     }
     #[on]
     async fn think(&mut self, _: Think) {
-        self.beside.world.sleep(60 * SECOND).await;
+        self.probe.world.sleep(60 * SECOND).await;
     }
     #[snapshot]
     fn snapshot(&self) -> BTreeSet<u64> {
@@ -229,25 +231,27 @@ impl Node for Diary {
         self.notes.extend(notes);
     }
     async fn joined(&mut self, cx: &mut Context<Self>) -> devts::Result {
-        if self.beside.thinks.load(Relaxed) {
+        if self.probe.thinks.load(Relaxed) {
             cx.send(cx.id(), Think)?;
         }
         Ok(())
     }
 }
 
-fn diaries(world: &World, nodes: usize) -> (SimCluster<Diary>, Beside) {
-    let (thinks, steps, at_last) = (Arc::default(), Arc::default(), Arc::default());
-    let beside = Beside { world: world.clone(), thinks, steps, at_last };
-    let known = beside.clone();
+fn diaries(world: &World, nodes: usize) -> (SimCluster<Diary>, Probe) {
+    let thinks = Arc::default();
+    let steps = Arc::default();
+    let at_last = Arc::default();
+    let probe = Probe { world: world.clone(), thinks, steps, at_last };
+    let shared = probe.clone();
     let cluster = SimCluster::new(world, nodes, move |_| {
-        let diary = Diary { notes: BTreeSet::new(), beside: known.clone() };
+        let diary = Diary { notes: BTreeSet::new(), probe: shared.clone() };
         devts::join("worker:4000,later:4000", diary).data("diary")
     });
-    (cluster, beside)
+    (cluster, probe)
 }
 
-/// Notes so many lines, each in a record of its own.
+/// Emits each line in a separate turn, so that each gets its own log record.
 async fn note(node: &NodeHandle<Diary>, lines: Range<u64>) {
     for line in lines {
         let noted =
@@ -257,67 +261,68 @@ async fn note(node: &NodeHandle<Diary>, lines: Range<u64>) {
 }
 
 #[test]
-fn other_tasks_run_while_a_node_repeats_its_events() {
+fn log_replay_does_not_starve_other_tasks() {
     let world = World::new(1);
-    let (cluster, beside) = diaries(&world, 1);
-    let ended = world.block_on(async {
+    let (cluster, probe) = diaries(&world, 1);
+    let outcome = world.block_on(async {
         let _worker = worker(&world).await;
         cluster.start(0).unwrap();
-        world.sleep(3 * SECOND).await; // its first state is stored, and has none of the notes
-        note(&cluster.node(0).expect("it has started"), 0..500).await;
+        world.sleep(3 * SECOND).await; // the initial checkpoint is written, without any notes
+        note(&cluster.node(0).expect("the node has started"), 0..500).await;
         cluster.apply(&Fault::kill(MachineId(0))).unwrap();
         cluster.start(0).unwrap();
         world.sleep(SECOND).await;
-        let node = cluster.node(0).expect("it has started");
+        let node = cluster.node(0).expect("the node has started");
         assert_eq!(node.with(|diary, _| diary.notes.len()).await.unwrap(), 500);
     });
-    ended.unwrap();
-    let steps = beside.at_last.load(Relaxed);
-    assert!(steps > 0, "no other task ran"); // how often depends on the random order of ready tasks
+    outcome.unwrap();
+    let steps = probe.at_last.load(Relaxed);
+    assert!(steps > 0, "no other task ran"); // the exact count depends on the random scheduling order
 }
 
 #[test]
-fn a_returned_node_with_a_long_turn_does_not_delay_the_turns_of_others() {
+fn busy_returning_donor_does_not_delay_the_turns_of_its_peers() {
     let world = World::new(1);
-    let (cluster, beside) = diaries(&world, 2);
-    let ended = world.block_on(async {
+    let (cluster, probe) = diaries(&world, 2);
+    let outcome = world.block_on(async {
         let worker = worker(&world).await;
-        let node = |node| cluster.node(node).expect("it has started");
+        let node = |node| cluster.node(node).expect("the node has started");
         let notes = async |other| node(other).with(|diary, _| diary.notes.len()).await.unwrap();
         (0..2).for_each(|node| cluster.start(node).unwrap());
         world.sleep(5 * SECOND).await;
         node(0).stop().await.unwrap();
         note(&node(1), 0..50).await;
         node(1).stop().await.unwrap();
-        // The later worker knows of the events, but no node holds them or has a state with them.
+        // The later worker knows that the events exist, but no running node has them in its history or state.
         let _later = later_worker(&world, &worker).await;
         worker.stop().await.unwrap();
         cluster.start(0).unwrap();
         world.sleep(20 * SECOND).await;
         assert_eq!(notes(0).await, 0);
-        beside.thinks.store(true, Relaxed);
+        probe.thinks.store(true, Relaxed);
         cluster.start(1).unwrap();
         for second in 0..50 {
-            let began = world.now();
-            assert_eq!(notes(0).await, 0, "the other one has not given its state yet");
-            let took = world.now() - began;
+            let started_at = world.now();
+            assert_eq!(notes(0).await, 0, "the donor has not sent its snapshot yet");
+            let took = world.now() - started_at;
             assert!(took < SECOND, "after {second} s a turn has waited for {took:?}");
             world.sleep(SECOND).await;
         }
         world.sleep(30 * SECOND).await;
         assert_eq!([notes(0).await, notes(1).await], [50; 2]);
     });
-    ended.unwrap();
+    outcome.unwrap();
 }
 
-/// Both return with events that only their disks hold. One of them has a long turn, so its state comes later.
+/// Two nodes return with events that exist only on their disks. One of them is busy in a long turn, so its
+/// snapshot arrives later.
 #[test]
 fn a_merged_state_survives_a_crash_while_another_returned_member_is_busy() {
     let world = World::new(1);
-    let (cluster, beside) = diaries(&world, 3);
-    let ended = world.block_on(async {
+    let (cluster, probe) = diaries(&world, 3);
+    let outcome = world.block_on(async {
         let worker = worker(&world).await;
-        let node = |node| cluster.node(node).expect("it has started");
+        let node = |node| cluster.node(node).expect("the node has started");
         let notes = async || node(0).with(|diary, _| diary.notes.clone()).await.unwrap();
         (0..3).for_each(|node| cluster.start(node).unwrap());
         world.sleep(5 * SECOND).await;
@@ -332,7 +337,7 @@ fn a_merged_state_survives_a_crash_while_another_returned_member_is_busy() {
         world.sleep(20 * SECOND).await;
         assert_eq!(notes().await, BTreeSet::new());
         for (returned, thinks) in [(2, true), (1, false)] {
-            beside.thinks.store(thinks, Relaxed);
+            probe.thinks.store(thinks, Relaxed);
             cluster.start(returned).unwrap();
             world.sleep(3 * SECOND).await;
         }
@@ -340,23 +345,23 @@ fn a_merged_state_survives_a_crash_while_another_returned_member_is_busy() {
         later.emit(Noted(100)).await.unwrap();
         world.sleep(SECOND).await;
         let all = (0..50).chain([100]).collect();
-        assert_eq!(notes().await, all, "one of them has given its state");
+        assert_eq!(notes().await, all, "one donor has sent its snapshot");
         (0..3).for_each(|node| cluster.apply(&Fault::kill(MachineId(node))).unwrap());
         cluster.start(0).unwrap();
         world.sleep(20 * SECOND).await;
         assert_eq!(notes().await, all);
     });
-    ended.unwrap();
+    outcome.unwrap();
 }
 
-/// The emitter does not return.
+/// The emitter itself never returns.
 #[test]
-fn a_gap_closes_at_the_next_start_once_another_member_has_returned_with_the_events() {
+fn restart_closes_a_gap_once_a_member_with_the_events_has_returned() {
     let world = World::new(1);
     let (cluster, _) = diaries(&world, 3);
-    let ended = world.block_on(async {
+    let outcome = world.block_on(async {
         let worker = worker(&world).await;
-        let node = |node| cluster.node(node).expect("it has started");
+        let node = |node| cluster.node(node).expect("the node has started");
         let notes = async |other| node(other).with(|diary, _| diary.notes.len()).await.unwrap();
         (0..3).for_each(|node| cluster.start(node).unwrap());
         world.sleep(5 * SECOND).await;
@@ -377,5 +382,5 @@ fn a_gap_closes_at_the_next_start_once_another_member_has_returned_with_the_even
         world.sleep(5 * SECOND).await;
         assert_eq!([notes(0).await, notes(2).await], [50; 2]);
     });
-    ended.unwrap();
+    outcome.unwrap();
 }

@@ -1,4 +1,5 @@
-//! A runtime ends while a node runs on it. Callers of this node on other runtimes get an error and do not wait forever.
+//! Tests shutting down a runtime while a node is running on it. Callers on other runtimes must get an error
+//! instead of hanging.
 
 use crate::common::ArcRuntime;
 use devts::{
@@ -19,12 +20,12 @@ use std::time::Duration;
 #[event("test.open")]
 struct Open;
 
-/// A request without a reply.
+/// A request that is never answered.
 #[derive(Serialize, Deserialize, Event)]
 #[event("test.ask", reply = u64)]
 struct Ask(Vec<u8>);
 
-/// A node that never replies. Its `alive` is shared until the node is dropped.
+/// A node that never replies. The reference count of `alive` shows whether the node has been dropped.
 #[derive(Default)]
 struct Silent {
     alive: Arc<()>,
@@ -64,12 +65,12 @@ fn output_of<'a, T: Debug>(name: &'a str, future: impl Future<Output = T> + 'a) 
     Box::pin(async move { format!("{name}: {:?}", future.await) })
 }
 
-/// A request so large that a few fill every queue.
+/// Returns a request large enough that a few of them fill every queue.
 fn large() -> Ask {
     Ask(vec![0; 16 * 1024])
 }
 
-/// One future of each kind that can wait for the node, except joins.
+/// Returns one future for each operation that can wait for the node, except joining.
 fn waiting<'a>(
     node: &'a NodeHandle<Silent>,
     to: NodeId,
@@ -90,7 +91,7 @@ fn waiting<'a>(
         output_of("emit", async { while node.emit(large()).await.is_ok() {} }),
         output_of("send", async move { while node.send(to, large()).await.is_ok() {} }),
         output_of("own send", async { while node.send(node.id(), large()).await.is_ok() {} }),
-        output_of("request without room", node.request(to, large())),
+        output_of("request under backpressure", node.request(to, large())),
     ]
 }
 
@@ -113,22 +114,23 @@ fn expected_errors(to: NodeId) -> Vec<String> {
         line("emit", &()),
         line("send", &()),
         line("own send", &()),
-        line("request without room", &request),
+        line("request under backpressure", &request),
     ]
 }
 
-/// A runtime, and the function that runs a future on it. The runtime's tasks run only during this call.
+/// A runtime and its `block_on` function. The runtime's tasks only make progress during calls to `run`.
 struct Driven<'a> {
     runtime: ArcRuntime,
     run: &'a dyn Fn(Waiting<'_>) -> String,
 }
 
-/// Checks the errors of all waiting callers. `end` ends the runtime `ending`.
+/// Asserts that every waiting caller gets the expected error after `end` shuts down the runtime `ending`.
 fn all_callers_get_an_error(ending: &Driven<'_>, surviving: &Driven<'_>, end: impl FnOnce()) {
     let join = |at: &Driven<'_>, seeds: Vec<String>, node| {
         devts::join(seeds, node).runtime(at.runtime.clone()).profile(Profile::Local).into_future()
     };
-    let (mut other, mut started) = (None, None);
+    let mut other = None;
+    let mut started = None;
     (surviving.run)(output_of("join", async {
         other = Some(join(surviving, vec![], Silent::default()).await.unwrap());
     }));
@@ -142,8 +144,9 @@ fn all_callers_get_an_error(ending: &Driven<'_>, surviving: &Driven<'_>, end: im
         started = Some((node, channel));
     }));
     let (handle, opened) = started.unwrap();
-    let (to, joining) = (other.id(), join(ending, vec![], Silent::default()));
-    // The runtime runs no tasks from here on, so all of these futures wait.
+    let to = other.id();
+    let joining = join(ending, vec![], Silent::default());
+    // The runtime is no longer driven, so all of these futures stay pending.
     let last = output_of("all", async {
         let channels = [opened, handle.open::<_, u64, u64>(to, Open).await.unwrap()];
         let mut waiting = waiting(&handle, to, &channels);
@@ -152,7 +155,7 @@ fn all_callers_get_an_error(ending: &Driven<'_>, surviving: &Driven<'_>, end: im
             assert_eq!(poll_immediate(future).await, None);
         }
         end();
-        let mut outputs = limited(&surviving.runtime, join_all(waiting)).await;
+        let mut outputs = with_timeout(&surviving.runtime, join_all(waiting)).await;
         let join = outputs.pop().unwrap();
         assert_eq!(join, format!("join: Err({:?})", JoinError::Stopped));
         assert_eq!(outputs, expected_errors(to));
@@ -164,14 +167,14 @@ fn all_callers_get_an_error(ending: &Driven<'_>, surviving: &Driven<'_>, end: im
     (surviving.run)(last);
 }
 
-async fn limited<T>(runtime: &ArcRuntime, future: impl Future<Output = T>) -> T {
+async fn with_timeout<T>(runtime: &ArcRuntime, future: impl Future<Output = T>) -> T {
     match select(pin!(future), runtime.sleep(Duration::from_secs(300))).await {
         Either::Left((output, _)) => output,
-        Either::Right(_) => panic!("a caller still waits although the runtime has ended"),
+        Either::Right(_) => panic!("a caller still waits after the runtime shut down"),
     }
 }
 
-/// Runs the other node on smol, which has its own thread.
+/// Runs the check with the surviving node on smol, which has its own thread.
 fn all_callers_on_smol_get_an_error(ending: &Driven<'_>, end: impl FnOnce()) {
     let smol = Smol::with_threads(1).unwrap();
     let surviving = Driven { runtime: Arc::new(smol.clone()), run: &|future| smol.block_on(future) };
@@ -210,7 +213,7 @@ fn all_callers_get_an_error_when_the_machine_is_killed() {
 }
 
 #[test]
-fn stop_returns_an_error_when_the_runtime_ends_first() {
+fn stop_returns_an_error_if_the_runtime_shuts_down_first() {
     let executor = Arc::new(async_executor::Executor::new());
     let driven = Smol::with_executor(executor.clone()).unwrap();
     let node = devts::join((), Silent::default()).runtime(driven.clone()).profile(Profile::Local);

@@ -1,4 +1,5 @@
-//! Encrypted links, the errors at both ends if keys differ, and the replacement of keys while nodes run.
+//! Tests encryption with a cluster key: the errors at both ends if the keys differ, and key rotation at run
+//! time.
 
 use crate::common::{ArcRuntime, Ledger, Note, ledger, life, stop, until};
 use devts::sim::{SimCluster, World};
@@ -7,11 +8,11 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 on_every_runtime!(
-    nodes_with_one_key_share_a_cluster,
-    a_joiner_with_another_key_gets_an_error_that_says_so,
-    a_joiner_without_a_key_gets_an_error_that_says_so,
+    nodes_with_the_same_key_form_a_cluster,
+    joiner_with_the_wrong_key_gets_a_descriptive_error,
+    joiner_without_a_key_gets_a_descriptive_error,
     clusters_with_different_names_and_one_key_do_not_merge,
-    keys_are_replaced_under_load,
+    keys_are_rotated_under_load,
 );
 
 fn key(number: u8) -> String {
@@ -29,11 +30,11 @@ async fn notes_of(node: &NodeHandle<Ledger>, origin: &NodeHandle<Ledger>) -> Vec
     node.with(move |ledger, _| ledger.of(life)).await.unwrap()
 }
 
-async fn nodes_with_one_key_share_a_cluster(runtime: ArcRuntime) {
+async fn nodes_with_the_same_key_form_a_cluster(runtime: ArcRuntime) {
     let join = |seeds: Option<SocketAddr>| ledger(&runtime, seeds).security(keys(&key(1)));
     let first = join(None).await.unwrap();
     let second = join(Some(first.address())).must_join().await.unwrap();
-    // More than one write or read.
+    // Enough data to need many socket reads and writes.
     for number in 0..50_000 {
         first.emit(Note(number)).await.unwrap();
     }
@@ -44,25 +45,26 @@ async fn nodes_with_one_key_share_a_cluster(runtime: ArcRuntime) {
     stop([second, first]).await;
 }
 
-async fn a_joiner_with_another_key_gets_an_error_that_says_so(runtime: ArcRuntime) {
+async fn joiner_with_the_wrong_key_gets_a_descriptive_error(runtime: ArcRuntime) {
     let first = ledger(&runtime, ()).security(keys(&key(1))).await.unwrap();
     let joining = || ledger(&runtime, first.address()).security(keys(&key(2)));
-    for stranger in [joining(), joining().must_join()] {
-        let error = stranger.await.unwrap_err();
+    for joiner in [joining(), joining().must_join()] {
+        let error = joiner.await.unwrap_err();
         assert!(
             matches!(&error, JoinError::Untrusted { address, .. } if *address == first.address()),
             "{error}"
         );
         assert!(error.to_string().contains("it has another cluster key"), "{error}");
     }
-    // It accepts the first node's key, but the first node refuses the key that it proves.
+    // The joiner accepts the first node's key, but authenticates with a key that the first node does not
+    // accept.
     let error =
         ledger(&runtime, first.address()).security(keys(&[key(2), key(1)].join(","))).await.unwrap_err();
     assert!(error.to_string().contains("it refuses this node's cluster key"), "{error}");
     first.stop().await.unwrap();
 }
 
-async fn a_joiner_without_a_key_gets_an_error_that_says_so(runtime: ArcRuntime) {
+async fn joiner_without_a_key_gets_a_descriptive_error(runtime: ArcRuntime) {
     let secured = ledger(&runtime, ()).security(keys(&key(1))).await.unwrap();
     let error = ledger(&runtime, secured.address()).await.unwrap_err();
     assert!(matches!(error, JoinError::Refused { refusal: Refusal::NotThatNode, .. }), "{error}");
@@ -84,8 +86,9 @@ async fn clusters_with_different_names_and_one_key_do_not_merge(runtime: ArcRunt
     orders.stop().await.unwrap();
 }
 
-async fn keys_are_replaced_under_load(runtime: ArcRuntime) {
-    let (old, new) = (key(1), key(2));
+async fn keys_are_rotated_under_load(runtime: ArcRuntime) {
+    let old = key(1);
+    let new = key(2);
     let rings: Vec<Keyring> = (0..3).map(|_| keys(&old)).collect();
     let mut nodes = vec![ledger(&runtime, ()).security(rings[0].clone()).await.unwrap()];
     for ring in &rings[1..] {
@@ -106,20 +109,21 @@ async fn keys_are_replaced_under_load(runtime: ArcRuntime) {
     for node in &nodes[1..] {
         until(&runtime, async || notes_of(node, &nodes[0]).await.len() as u64 == emitted).await;
         assert!(notes_of(node, &nodes[0]).await.into_iter().eq(0..emitted), "in order, each once");
-        let told = node.with(|ledger, _| (ledger.gaps.clone(), ledger.peers.clone())).await.unwrap();
-        assert!(told.0.is_empty() && !told.1.iter().any(|peer| peer == "Failed"), "{told:?}");
+        let reported = node.with(|ledger, _| (ledger.gaps.clone(), ledger.peers.clone())).await.unwrap();
+        assert!(reported.0.is_empty() && !reported.1.iter().any(|peer| peer == "Failed"), "{reported:?}");
     }
-    assert!(nodes[0].counted().engine.links_up >= 4, "links that the old key had opened are closed");
+    assert!(nodes[0].counted().engine.links_up >= 4, "links that used the old key are replaced");
     let late = |key: &str| ledger(&runtime, nodes[1].address()).security(keys(key)).must_join();
     let error = late(&old).await.unwrap_err();
-    assert!(matches!(error, JoinError::Untrusted { .. }), "the old key is void: {error}");
+    assert!(matches!(error, JoinError::Untrusted { .. }), "the old key is revoked: {error}");
     nodes.push(late(&new).await.unwrap());
     stop(nodes).await;
 }
 
-/// All links of a cluster are closed within a second, and no member is declared failed.
+/// Removing a key closes all links of the cluster within a second. No member may be declared failed because
+/// of that.
 #[test]
-fn a_removed_key_makes_no_member_fail() {
+fn removing_a_key_causes_no_member_failure() {
     let world = World::new(1);
     let ring = keys(&key(1));
     let joining = ring.clone();
@@ -141,7 +145,7 @@ fn a_removed_key_makes_no_member_fail() {
 }
 
 #[test]
-fn a_key_file_is_read_again_while_nodes_run() {
+fn key_file_is_reloaded_at_run_time() {
     let path = std::env::temp_dir().join(format!("devts-cluster-keys-{}", std::process::id()));
     let file = path.clone();
     std::fs::write(&path, key(1)).unwrap();
@@ -158,7 +162,7 @@ fn a_key_file_is_read_again_while_nodes_run() {
             std::fs::write(&path, keys).unwrap();
             world.sleep(Duration::from_secs(61)).await;
         }
-        cluster.start(2).unwrap(); // it has never seen the old key
+        cluster.start(2).unwrap(); // this node only knows the new key
         world.sleep(Duration::from_secs(5)).await;
         cluster.running().iter().map(|node| node.view().len()).collect::<Vec<_>>()
     });

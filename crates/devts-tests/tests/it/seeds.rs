@@ -1,4 +1,5 @@
-//! Joining with seed addresses in all common forms, slow name services and wrong advertised addresses, in virtual time.
+//! Tests joining with seed addresses in all common formats, slow DNS, and wrong advertised addresses. Runs in
+//! virtual time.
 
 use crate::common::{ArcRuntime, ledger, stop, until};
 use devts::JoinError;
@@ -12,7 +13,7 @@ use std::time::Duration;
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// A world with two machines, in which a name lookup takes this long.
+/// Creates a world with two machines, in which a DNS lookup takes `lookup`.
 fn world(lookup: Duration) -> (World, [ArcRuntime; 2]) {
     let mut settings = Settings::default();
     settings.lookup = lookup;
@@ -38,7 +39,7 @@ fn seed_addresses_are_accepted_in_all_common_forms() {
         "N1:7000",
         "[::ffff:127.0.0.1]:7000,n1:7000",
     ];
-    let ended = world.block_on(async {
+    let outcome = world.block_on(async {
         let first = ledger(&one, ()).bind("127.0.0.1:7000").await.unwrap();
         for text in table {
             let joined = ledger(&other, text).bind("127.0.0.2:7000").must_join().timeout(5 * SECOND).await;
@@ -58,34 +59,37 @@ fn seed_addresses_are_accepted_in_all_common_forms() {
         }
         for none in ["", " "] {
             let founder = ledger(&other, none).await.unwrap();
-            assert_eq!(founder.view().len(), 1, "{none:?} is no address, as `()`");
+            assert_eq!(founder.view().len(), 1, "{none:?} means no seeds, like `()`");
             founder.stop().await.unwrap();
             let error = ledger(&other, none).must_join().await.unwrap_err();
-            assert!(matches!(error, JoinError::Address { what: "seeds", .. }), "it has to join: {error}");
+            assert!(
+                matches!(error, JoinError::Address { what: "seeds", .. }),
+                "`must_join` needs a seed: {error}"
+            );
         }
         stop([first]).await;
     });
-    ended.unwrap();
+    outcome.unwrap();
 }
 
-/// The first name server does not answer, and the resolver asks the second after 5 s.
+/// Models a resolver whose first name server is down, so that it falls back to the second after 5 s.
 #[test]
-fn a_slow_name_service_does_not_prevent_a_join() {
+fn slow_dns_does_not_prevent_a_join() {
     let (world, [one, other]) = world(5 * SECOND);
-    let ended = world.block_on(async {
+    let outcome = world.block_on(async {
         let first = ledger(&one, ()).bind("127.0.0.1:7000").await.unwrap();
         let second = ledger(&other, "n1:7000").bind("127.0.0.2:7000").await.unwrap();
-        assert_eq!(second.view().len(), 2, "it joins and starts no cluster of its own");
+        assert_eq!(second.view().len(), 2, "the node must join instead of founding a cluster");
         assert!(world.now() < 6 * SECOND);
         stop([second, first]).await;
     });
-    ended.unwrap();
+    outcome.unwrap();
 }
 
 #[test]
-fn two_founders_with_a_slow_name_service_merge_within_ten_seconds() {
+fn two_founders_with_slow_dns_merge_within_ten_seconds() {
     let (world, [one, other]) = world(5 * SECOND);
-    let ended = world.block_on(async {
+    let outcome = world.block_on(async {
         let first = ledger(&one, "n2:7000").bind("127.0.0.1:7000").into_future();
         let second = ledger(&other, "n1:7000").bind("127.0.0.2:7000").into_future();
         let (first, second) = futures_util::future::join(first, second).await;
@@ -96,29 +100,29 @@ fn two_founders_with_a_slow_name_service_merge_within_ten_seconds() {
         assert!(world.now() < 10 * SECOND, "{:?}", world.now());
         stop(nodes).await;
     });
-    ended.unwrap();
+    outcome.unwrap();
 }
 
-/// As while pods start. The resolver answers at once that there is no such name.
+/// While pods are starting, the resolver immediately responds that their names do not exist.
 #[test]
-fn a_node_waits_for_seed_names_that_are_unknown_for_seconds() {
+fn joiner_retries_seed_names_that_do_not_resolve_yet() {
     let (world, [one, other]) = world(Duration::ZERO);
     let publisher = world.clone();
     world.spawn(async move {
         publisher.sleep(3 * SECOND).await;
         publisher.set_name("late", vec![ip(1)]);
     });
-    let ended = world.block_on(async {
+    let outcome = world.block_on(async {
         let first = ledger(&one, ()).bind("127.0.0.1:7000").await.unwrap();
         let seeds = (0..20).map(|number| format!("unknown-{number}:7000")).chain(["late:7000".into()]);
         let second = ledger(&other, seeds.collect::<Vec<_>>()).bind("127.0.0.2:7000").await.unwrap();
-        assert_eq!(second.view().len(), 2, "it joins and founds no cluster of its own");
+        assert_eq!(second.view().len(), 2, "the node must join instead of founding a cluster");
         assert!(world.now() < 6 * SECOND, "{:?}", world.now());
         let alone = ledger(&other, "unknown:7000").bind("127.0.0.2:7001").await.unwrap();
-        assert!((9 * SECOND..20 * SECOND).contains(&world.now()), "it founds one in the end");
+        assert!((9 * SECOND..20 * SECOND).contains(&world.now()), "the node eventually founds a cluster");
         stop([alone, second, first]).await;
     });
-    ended.unwrap();
+    outcome.unwrap();
 }
 
 #[test]
@@ -144,10 +148,12 @@ fn must_join_fails_with_the_reason_for_each_unresolved_seed() {
 }
 
 #[test]
-fn must_join_fails_with_what_answered_at_a_seed() {
+fn must_join_error_reports_seeds_that_are_still_joining() {
     let (world, [one, other]) = world(Duration::ZERO);
-    let join = |at, seed, own| ledger(at, seed).bind(own).must_join().timeout(10 * SECOND).into_future();
-    let ended = world.block_on(async {
+    let join = |at, seed, bind_address| {
+        ledger(at, seed).bind(bind_address).must_join().timeout(10 * SECOND).into_future()
+    };
+    let outcome = world.block_on(async {
         let first = join(&one, "n2:7000", "127.0.0.1:7000");
         let second = join(&other, "n1:7000", "127.0.0.2:7000");
         let (first, second) = futures_util::future::join(first, second).await;
@@ -155,14 +161,14 @@ fn must_join_fails_with_what_answered_at_a_seed() {
             assert!(error.to_string().contains(":7000 (a node that is joining or leaving)"), "{error}");
         }
     });
-    ended.unwrap();
+    outcome.unwrap();
 }
 
 #[test]
-fn the_addresses_of_a_seed_are_dialled_while_its_name_does_not_resolve() {
+fn last_known_seed_addresses_are_dialled_while_dns_fails() {
     let (world, [one, other]) = world(Duration::ZERO);
     world.set_name("seed", vec![ip(1)]);
-    let ended = world.block_on(async {
+    let outcome = world.block_on(async {
         let second = ledger(&other, "seed:7000").bind("127.0.0.2:7000").await.unwrap();
         world.set_name("seed", Vec::new());
         world.sleep(30 * SECOND).await;
@@ -170,14 +176,15 @@ fn the_addresses_of_a_seed_are_dialled_while_its_name_does_not_resolve() {
         until(&one, async || first.view().len() == 2).await;
         stop([second, first]).await;
     });
-    ended.unwrap();
+    outcome.unwrap();
 }
 
-/// A plain join founds a cluster after 10 s. The clusters merge when the name resolves.
+/// Without `must_join`, the node founds its own cluster after 10 s. The clusters merge once the name
+/// resolves.
 #[test]
 fn clusters_merge_once_a_slow_seed_name_resolves() {
     let (world, [one, other]) = world(25 * SECOND);
-    let ended = world.block_on(async {
+    let outcome = world.block_on(async {
         let first = ledger(&one, ()).bind("127.0.0.1:7000").await.unwrap();
         let second = ledger(&other, "n1:7000").bind("127.0.0.2:7000").await.unwrap();
         assert!((second.view().len(), world.now() < 11 * SECOND) == (1, true), "{:?}", world.now());
@@ -185,10 +192,10 @@ fn clusters_merge_once_a_slow_seed_name_resolves() {
         assert!(world.now() < 31 * SECOND, "{:?}", world.now());
         stop([second, first]).await;
     });
-    ended.unwrap();
+    outcome.unwrap();
 }
 
-/// Accepts connections and closes them at once, like a proxy without a server.
+/// Accepts connections and closes them immediately, like a proxy without a backend.
 fn closing(runtime: &ArcRuntime, port: u16) {
     let at = runtime.clone();
     runtime.spawn(Box::pin(async move {
@@ -197,11 +204,12 @@ fn closing(runtime: &ArcRuntime, port: u16) {
     }));
 }
 
-/// Accepts connections after `pause` and sends nothing, like an unrelated service.
-fn silent(runtime: &ArcRuntime, port: u16, pause: Duration) {
+/// Starts listening after `delay`, and then accepts connections but never sends anything, like an unrelated
+/// service.
+fn silent(runtime: &ArcRuntime, port: u16, delay: Duration) {
     let at = runtime.clone();
     runtime.spawn(Box::pin(async move {
-        at.sleep(pause).await;
+        at.sleep(delay).await;
         let listener = at.transport().listen(([127, 0, 0, 1], port).into()).await.unwrap();
         let mut open = Vec::new();
         loop {
@@ -213,14 +221,14 @@ fn silent(runtime: &ArcRuntime, port: u16, pause: Duration) {
 #[test]
 fn silent_services_at_seed_addresses_do_not_prevent_a_start() {
     let (world, [one, other]) = world(Duration::ZERO);
-    let ended = world.block_on(async {
+    let outcome = world.block_on(async {
         silent(&one, 9, Duration::ZERO);
         silent(&one, 10, 2 * SECOND);
         let node = ledger(&other, "n1:9,n1:10").bind("127.0.0.2:7000").await.unwrap();
         assert!(world.now() < 6 * SECOND, "{:?}", world.now());
         node.stop().await.unwrap();
     });
-    ended.unwrap();
+    outcome.unwrap();
 }
 
 #[test]
@@ -231,20 +239,16 @@ fn an_advertised_name_may_be_published_later() {
         publisher.sleep(5 * SECOND).await;
         publisher.set_name("late", vec!["::1".parse().unwrap(), ip(9), ip(1)]);
     });
-    let ended = world.block_on(async {
+    let outcome = world.block_on(async {
         let node = ledger(&one, ()).bind("127.0.0.1:7000").advertise("late:7000").await.unwrap();
-        assert_eq!(
-            node.address(),
-            (ip(1), 7000).into(),
-            "of the addresses of the name, the one on which the node listens"
-        );
+        assert_eq!(node.address(), (ip(1), 7000).into(), "the node picks the address that it listens on");
         node.stop().await.unwrap();
     });
-    ended.unwrap();
+    outcome.unwrap();
 }
 
 #[test]
-fn an_advertised_name_that_never_resolves_ends_with_the_join_timeout() {
+fn advertised_name_that_never_resolves_fails_at_the_join_timeout() {
     for lookup in [Duration::ZERO, 3600 * SECOND] {
         let (world, [one, _]) = world(lookup);
         let joining = ledger(&one, ()).bind("127.0.0.1:7000").advertise("never:7000").timeout(20 * SECOND);
@@ -255,12 +259,12 @@ fn an_advertised_name_that_never_resolves_ends_with_the_join_timeout() {
     }
 }
 
-/// The name stands for a node of another cluster and for a member.
+/// The seed name resolves to both a node of another cluster and a member.
 #[test]
-fn a_stranger_behind_a_seed_name_does_not_prevent_a_join() {
+fn foreign_node_behind_a_seed_name_does_not_prevent_a_join() {
     for must_join in [false, true] {
         let (world, [one, other]) = world(Duration::ZERO);
-        let ended = world.block_on(async {
+        let outcome = world.block_on(async {
             let stranger = ledger(&one, ()).bind("127.0.0.1:7000").cluster("other").await.unwrap();
             let member = ledger(&other, ()).bind("127.0.0.2:7000").await.unwrap();
             world.set_name("all", vec![ip(1), ip(2)]);
@@ -269,16 +273,16 @@ fn a_stranger_behind_a_seed_name_does_not_prevent_a_join() {
             assert_eq!(joined.view().len(), 2);
             stop([joined, member, stranger]).await;
         });
-        ended.unwrap();
+        outcome.unwrap();
     }
 }
 
-/// The name stands for a node that is frozen, or for a service that closes connections, and for a member.
+/// The seed name resolves to a member, and also to a frozen node or a service that closes all connections.
 #[test]
 fn a_broken_service_behind_a_seed_name_does_not_prevent_a_join() {
     for is_silent in [false, true] {
         let (world, [one, other]) = world(Duration::ZERO);
-        let ended = world.block_on(async {
+        let outcome = world.block_on(async {
             match is_silent {
                 true => silent(&one, 7000, Duration::ZERO),
                 false => closing(&one, 7000),
@@ -286,35 +290,35 @@ fn a_broken_service_behind_a_seed_name_does_not_prevent_a_join() {
             let member = ledger(&other, ()).bind("127.0.0.2:7000").await.unwrap();
             world.set_name("all", vec![ip(1), ip(2)]);
             let joined = ledger(&other, "all:7000").bind("127.0.0.2:7001").await.unwrap();
-            assert_eq!(joined.view().len(), 2, "it founds no cluster of its own, silent: {is_silent}");
+            assert_eq!(joined.view().len(), 2, "the node must not found a cluster, silent: {is_silent}");
             stop([joined, member]).await;
         });
-        ended.unwrap();
+        outcome.unwrap();
     }
 }
 
-/// The name stands for a node that is joining itself, for one that is down, and for a member.
+/// The seed name resolves to a node that is down, a node that is still joining, and a member.
 #[test]
 fn another_joiner_behind_a_seed_name_does_not_prevent_a_join() {
     let (world, [one, other]) = world(Duration::ZERO);
-    let ended = world.block_on(async {
+    let outcome = world.block_on(async {
         let member = ledger(&other, ()).bind("127.0.0.2:7000").await.unwrap();
         world.set_name("all", [9, 1, 2].map(ip).into());
         let waiting = ledger(&one, "127.0.0.9:7000").bind("127.0.0.1:7000").must_join();
         let joining = async {
             world.sleep(SECOND).await;
             let joined = ledger(&other, "all:7000").bind("127.0.0.2:7001").await.unwrap();
-            assert_eq!(joined.view().len(), 2, "it founds no cluster of its own");
+            assert_eq!(joined.view().len(), 2, "the node must not found a cluster");
             joined
         };
         let (waited, joined) =
             futures_util::future::join(waiting.timeout(10 * SECOND).into_future(), joining).await;
         stop([joined, member, waited.unwrap()]).await;
     });
-    ended.unwrap();
+    outcome.unwrap();
 }
 
-/// A transport in which one address leads to several others, to each in turn.
+/// A transport with a round-robin load balancer at `address`.
 #[derive(Debug)]
 struct Balanced {
     transport: Arc<dyn Transport>,
@@ -341,11 +345,11 @@ impl Transport for Balanced {
     }
 }
 
-/// The load balancer leads to a node that is joining itself, and then to a member.
+/// The load balancer routes the first connection to a node that is still joining, and the second to a member.
 #[test]
 fn another_joiner_behind_a_load_balancer_does_not_prevent_a_join() {
     let (world, [one, other]) = world(Duration::ZERO);
-    let ended = world.block_on(async {
+    let outcome = world.block_on(async {
         let member = ledger(&other, ()).bind("127.0.0.2:7000").await.unwrap();
         let waiting = ledger(&one, "127.0.0.9:7000").bind("127.0.0.1:7000").must_join();
         let joining = async {
@@ -358,14 +362,14 @@ fn another_joiner_behind_a_load_balancer_does_not_prevent_a_join() {
             };
             let joining = ledger(&other, "127.0.0.8:7000").bind("127.0.0.2:7001").transport(transport);
             let joined = joining.await.unwrap();
-            assert_eq!(joined.view().len(), 2, "it founds no cluster of its own");
+            assert_eq!(joined.view().len(), 2, "the node must not found a cluster");
             joined
         };
         let (waited, joined) =
             futures_util::future::join(waiting.timeout(10 * SECOND).into_future(), joining).await;
         stop([joined, member, waited.unwrap()]).await;
     });
-    ended.unwrap();
+    outcome.unwrap();
 }
 
 #[test]
@@ -379,19 +383,19 @@ fn an_undialable_address_is_not_advertised() {
     }
 }
 
-/// Packets to the first addresses of the name are dropped.
+/// Packets to the first three addresses of the name are dropped.
 #[test]
-fn silent_addresses_do_not_prevent_a_join() {
+fn blackholed_seed_addresses_do_not_prevent_a_join() {
     let (world, [one, other]) = world(Duration::ZERO);
     world.set_name("all", [11, 12, 13, 1].map(ip).into());
-    let ended = world.block_on(async {
+    let outcome = world.block_on(async {
         let first = ledger(&one, ()).bind("127.0.0.1:7000").await.unwrap();
         let begun = world.now();
         let second = ledger(&other, "all:7000").bind("127.0.0.2:7000").must_join().await.unwrap();
         assert!(world.now() - begun < SECOND, "{:?}", world.now() - begun);
         stop([second, first]).await;
     });
-    ended.unwrap();
+    outcome.unwrap();
 }
 
 #[test]
@@ -403,7 +407,7 @@ fn an_unreachable_advertised_address_is_reported() {
     ];
     for (advertise, address, why) in table {
         let (world, [one, other]) = world(Duration::ZERO);
-        let ended = world.block_on(async {
+        let outcome = world.block_on(async {
             let first = ledger(&one, ()).bind("127.0.0.1:7000").await.unwrap();
             let joining = || ledger(&other, "n1:7000").bind("127.0.0.2:7000").advertise(advertise);
             let error = joining().must_join().await.unwrap_err();
@@ -415,11 +419,11 @@ fn an_unreachable_advertised_address_is_reported() {
             assert_eq!(second.view().len(), 2, "without `must_join` the node joins");
             stop([second, first]).await;
         });
-        ended.unwrap();
+        outcome.unwrap();
     }
 }
 
-/// A transport whose dials all fail.
+/// A transport on which all outgoing connections fail.
 #[derive(Debug)]
 struct NoDials(Arc<dyn Transport>);
 
@@ -437,11 +441,11 @@ impl Transport for NoDials {
     }
 }
 
-/// A node behind address translation can dial the members, but they cannot dial it.
+/// A node behind NAT can dial the members, but they cannot dial it.
 #[test]
-fn only_an_advertised_address_must_be_reachable() {
+fn reachability_is_only_required_for_an_explicitly_advertised_address() {
     let (world, [one, other]) = world(Duration::ZERO);
-    let ended = world.block_on(async {
+    let outcome = world.block_on(async {
         let transport = NoDials(one.transport());
         let first = ledger(&one, ()).bind("127.0.0.1:7000").transport(transport).await.unwrap();
         let joining = || ledger(&other, "n1:7000").bind("127.0.0.2:7000").must_join();
@@ -452,16 +456,16 @@ fn only_an_advertised_address_must_be_reachable() {
         assert_eq!(second.view().len(), 2);
         stop([second, first]).await;
     });
-    ended.unwrap();
+    outcome.unwrap();
 }
 
-/// Three machines were replaced one by one, and the names of the last two still stand for the old ones.
+/// Three hosts were replaced one by one, and the DNS names of the last two still point to the old addresses.
 #[test]
-fn members_with_outdated_names_keep_each_other_when_the_third_leaves() {
+fn members_with_stale_dns_names_stay_connected_when_the_third_leaves() {
     let (world, [one, two]) = world(Duration::ZERO);
     let three = Arc::new(world.machine("n3")) as ArcRuntime;
     ["two", "three"].into_iter().for_each(|name| world.set_name(name, vec![ip(9)]));
-    let ended = world.block_on(async {
+    let outcome = world.block_on(async {
         let first = ledger(&one, ()).bind("127.0.0.1:7000").await.unwrap();
         let second = ledger(&two, "n1:7000").bind("127.0.0.2:7000").advertise("two:7000").await.unwrap();
         let third = ledger(&three, "n1:7000").bind("127.0.0.3:7000").advertise("three:7000").await.unwrap();
@@ -482,5 +486,5 @@ fn members_with_outdated_names_keep_each_other_when_the_third_leaves() {
         }
         stop([second, third]).await;
     });
-    ended.unwrap();
+    outcome.unwrap();
 }

@@ -1,13 +1,13 @@
-//! Several nodes in one program.
+//! Tests running several nodes in one process.
 
 use crate::common::{ArcRuntime, Ledger, ledger, stop, until};
 use devts::{Context, Node, NodeHandle, run_until};
 use std::future::ready;
 use std::sync::{Arc, Mutex};
 
-on_every_runtime!(all_nodes_of_a_program_leave_in_order, all_nodes_of_a_program_stop_with_the_first_one,);
+on_every_runtime!(run_until_stops_nodes_in_the_given_order, run_until_stops_all_nodes_when_one_fails,);
 
-/// Notes its name when it stops.
+/// A node that records its name when it stops.
 struct Part(&'static str, Arc<Mutex<Vec<&'static str>>>);
 
 #[devts::node("part")]
@@ -19,31 +19,33 @@ impl Node for Part {
 
 type Stopped = Arc<Mutex<Vec<&'static str>>>;
 
-/// Two nodes of a program, one of another program, and the names of those that have stopped.
-async fn program(runtime: &ArcRuntime) -> ([NodeHandle<Part>; 2], NodeHandle<Ledger>, Stopped) {
-    let (other, stopped) = (ledger(runtime, ()).await.unwrap(), Stopped::default());
+/// Starts two nodes that are stopped together and one independent node. Also returns the list in which the
+/// two record their stop.
+async fn start_nodes(runtime: &ArcRuntime) -> ([NodeHandle<Part>; 2], NodeHandle<Ledger>, Stopped) {
+    let other = ledger(runtime, ()).await.unwrap();
+    let stopped = Stopped::default();
     let part = |name| devts::join(other.address(), Part(name, stopped.clone())).runtime(runtime.clone());
     let parts = [part("first").must_join().await.unwrap(), part("second").must_join().await.unwrap()];
     until(runtime, async || other.view().len() == 3).await;
     (parts, other, stopped)
 }
 
-async fn all_nodes_of_a_program_leave_in_order(runtime: ArcRuntime) {
-    let ([first, second], other, stopped) = program(&runtime).await;
+async fn run_until_stops_nodes_in_the_given_order(runtime: ArcRuntime) {
+    let ([first, second], other, stopped) = start_nodes(&runtime).await;
     run_until(ready(()), [&second, &first]).await.unwrap();
     assert_eq!(*stopped.lock().unwrap(), ["second", "first"]);
-    let ends = async || {
+    let departures = async || {
         let mut changes = other.with(|ledger, _| ledger.peers.clone()).await.unwrap();
         changes.retain(|change| change != "Joined" && change != "Updated");
         changes
     };
-    until(&runtime, async || ends().await.len() == 2).await;
-    assert_eq!(ends().await, ["Left", "Left"]);
+    until(&runtime, async || departures().await.len() == 2).await;
+    assert_eq!(departures().await, ["Left", "Left"]);
     stop([other]).await;
 }
 
-async fn all_nodes_of_a_program_stop_with_the_first_one(runtime: ArcRuntime) {
-    let ([first, second], other, stopped) = program(&runtime).await;
+async fn run_until_stops_all_nodes_when_one_fails(runtime: ArcRuntime) {
+    let ([first, second], other, stopped) = start_nodes(&runtime).await;
     _ = first.with(|_, _| panic!("on purpose")).await;
     let error = run_until(std::future::pending::<()>(), [&second, &first]).await.unwrap_err();
     assert!(error.to_string().contains("on purpose"), "{error}");

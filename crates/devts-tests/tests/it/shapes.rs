@@ -1,4 +1,5 @@
-//! Donors with another state type: a node restores only snapshots that it decodes correctly.
+//! Tests schema checks for snapshots and channel messages: a node only accepts data that it can decode
+//! correctly.
 
 use crate::common::{ArcRuntime, stop};
 use devts::{Channel, ChannelError, Context, Event, Events, JoinError, Node};
@@ -12,14 +13,14 @@ use std::time::Duration;
 
 on_every_runtime!(
     a_state_of_another_type_is_refused,
-    a_donor_with_the_same_type_is_asked_next,
+    joiner_falls_back_to_a_donor_with_a_matching_schema,
     a_state_of_another_type_with_the_same_encoding_is_accepted,
     channel_messages_of_another_type_are_refused,
     ; not in a simulation:
-    no_message_of_a_channel_overtakes_its_shape: "it needs two threads",
+    channel_message_never_overtakes_its_schema: "it needs two threads",
 );
 
-/// One kind of node for each type of state.
+/// Defines one node type per state type, all of the same kind.
 macro_rules! shops {
     ($($shop:ident $state:ty;)*) => {$(
         #[derive(Default)]
@@ -62,16 +63,16 @@ shops! {
     RenamedBank Renamed;
 }
 
-/// A node that gives snapshots and restores none.
-struct Giver(BTreeMap<String, i64>);
+/// A node that serves snapshots but never restores one.
+struct Donor(BTreeMap<String, i64>);
 
-impl Node for Giver {
+impl Node for Donor {
     fn kind() -> &'static str {
         "shop"
     }
 
-    fn events(events: &mut Events<Giver>) {
-        events.snapshot(|giver| Ok(giver.0.clone()));
+    fn events(events: &mut Events<Donor>) {
+        events.snapshot(|donor| Ok(donor.0.clone()));
     }
 }
 
@@ -92,15 +93,15 @@ async fn refusal<A: Node, B: Node>(runtime: &ArcRuntime, donor: A, joiner: B) ->
 async fn a_state_of_another_type_is_refused(runtime: ArcRuntime) {
     let text = refusal(&runtime, Unsigned(stock()), Signed::default()).await;
     assert!(["[str=u32]", "[str=i64]", "devts::Cbor"].iter().all(|word| text.contains(word)), "{text}");
-    let text = refusal(&runtime, Giver(stock()), Unsigned::default()).await;
+    let text = refusal(&runtime, Donor(stock()), Unsigned::default()).await;
     assert!(["[(str,i64)]", "[str=u32]"].iter().all(|word| text.contains(word)), "{text}");
     let text = refusal(&runtime, Bank(Account { balance: 5, limit: 100 }), SwappedBank::default()).await;
     assert!(text.contains("field `balance` is read as `limit`"), "{text}");
 }
 
-async fn a_donor_with_the_same_type_is_asked_next(runtime: ArcRuntime) {
+async fn joiner_falls_back_to_a_donor_with_a_matching_schema(runtime: ArcRuntime) {
     let unsigned = devts::join((), Unsigned(stock())).runtime(runtime.clone()).await.unwrap();
-    let signed = Giver(BTreeMap::from([("oil".into(), -1)]));
+    let signed = Donor(BTreeMap::from([("oil".into(), -1)]));
     let signed = devts::join(unsigned.address(), signed).runtime(runtime.clone()).must_join().await.unwrap();
     let joiner = devts::join(unsigned.address(), Signed::default()).runtime(runtime.clone());
     let joiner = joiner.must_join().await.unwrap();
@@ -135,7 +136,7 @@ struct Numbers;
 #[event("test.signed")]
 struct SignedNumbers;
 
-/// Returns received messages as another type.
+/// Echoes channel messages, converting them to another type.
 struct Echo;
 
 #[devts::node("echo")]
@@ -184,21 +185,21 @@ async fn channel_messages_of_another_type_are_refused(runtime: ArcRuntime) {
     stop([echo]).await;
 }
 
-/// A number that takes its time whenever it is serialized: until another thread has sent a message, if that is possible.
+/// A number whose serialization blocks until another thread has sent a message, or for at most 200 ms.
 struct Slow(u32, Option<(Sender<()>, Receiver<()>)>);
 
 impl Serialize for Slow {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         if let Some((begins, other_sent)) = &self.1 {
             begins.send(()).ok();
-            other_sent.recv_timeout(Duration::from_millis(200)).ok(); // the other thread has to wait, so this ends by itself
+            other_sent.recv_timeout(Duration::from_millis(200)).ok(); // expected to time out
         }
         serializer.serialize_u32(self.0)
     }
 }
 
-/// A message that arrives before its shape would be read as another number.
-async fn no_message_of_a_channel_overtakes_its_shape(runtime: ArcRuntime) {
+/// A message that arrived before its schema would be decoded as a different number.
+async fn channel_message_never_overtakes_its_schema(runtime: ArcRuntime) {
     let echo = devts::join((), Echo).runtime(runtime.clone()).await.unwrap();
     let node = devts::join(echo.address(), Echo).runtime(runtime.clone()).must_join().await.unwrap();
     let channel: Arc<Channel<Slow, i64>> = Arc::new(node.open(echo.id(), SignedNumbers).await.unwrap());
@@ -208,7 +209,7 @@ async fn no_message_of_a_channel_overtakes_its_shape(runtime: ArcRuntime) {
         let channel = channel.clone();
         move || {
             begun.recv().unwrap();
-            let _ = channel.send(Slow(5, None)).now_or_never().expect("there is room"); // the channel may have ended
+            let _ = channel.send(Slow(5, None)).now_or_never().expect("there is capacity"); // may be closed
             sent.send(()).ok();
         }
     });

@@ -1,4 +1,4 @@
-//! Stop guards, and errors that reach the exit code.
+//! Tests stop guards, and the propagation of errors to `main`.
 
 use crate::common::{ArcRuntime, ledger};
 use devts::{StopError, run_until, try_run_until};
@@ -9,9 +9,9 @@ use std::time::Duration;
 
 in_virtual_time!(
     node_keeps_working_until_its_stop_guard_is_dropped,
-    stop_guard_expires_after_its_grace,
+    stop_guard_expires_after_its_grace_period,
     task_that_stops_its_node_does_not_wait_for_its_own_guard,
-    all_nodes_keep_working_until_the_guards_of_each_are_gone,
+    all_nodes_keep_working_until_every_stop_guard_is_dropped,
     stop_with_error_skips_guards_and_is_returned,
     try_run_until_stops_the_nodes_and_returns_the_servers_error,
 );
@@ -33,7 +33,7 @@ async fn node_keeps_working_until_its_stop_guard_is_dropped(runtime: ArcRuntime)
     assert_eq!((runtime.now() - started).as_secs(), 3);
 }
 
-async fn stop_guard_expires_after_its_grace(runtime: ArcRuntime) {
+async fn stop_guard_expires_after_its_grace_period(runtime: ArcRuntime) {
     let node = ledger(&runtime, ()).await.unwrap();
     let _guards = [node.delay_stop(2 * SECOND), node.delay_stop(7 * SECOND)];
     runtime.sleep(10 * SECOND).await;
@@ -54,7 +54,7 @@ async fn task_that_stops_its_node_does_not_wait_for_its_own_guard(runtime: ArcRu
     assert_eq!((runtime.now() - started).as_secs(), 0);
 }
 
-async fn all_nodes_keep_working_until_the_guards_of_each_are_gone(runtime: ArcRuntime) {
+async fn all_nodes_keep_working_until_every_stop_guard_is_dropped(runtime: ArcRuntime) {
     let first = ledger(&runtime, ()).await.unwrap();
     let second = ledger(&runtime, first.address()).await.unwrap();
     let guard = second.delay_stop(20 * SECOND);

@@ -1,4 +1,5 @@
-//! Handlers that compute, on a runtime with one thread: the driver and its heartbeats have no other. In virtual time, which each handler moves on.
+//! Tests that CPU-bound handlers yield on a single-threaded runtime, where the driver and its heartbeats
+//! share their thread. Runs in virtual time, which each handler advances.
 
 use devts::rt::{BoxFuture, Transport};
 use devts::{Cx, Event, Runtime, State};
@@ -12,13 +13,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use std::time::Duration;
 
-/// A runtime whose tasks take time.
+/// A runtime wrapper that simulates CPU time by advancing the clock.
 #[derive(Clone, Debug)]
 struct Busy {
     machine: Machine,
-    /// The milliseconds that they have taken in all.
+    /// The total simulated CPU time, in milliseconds.
     worked: Arc<AtomicU64>,
-    /// The most that one has taken before it let others run.
+    /// The longest time that a task ran without yielding, in milliseconds.
     longest: Arc<AtomicU64>,
 }
 
@@ -55,15 +56,15 @@ impl Runtime for Busy {
     }
 }
 
-/// Takes so many milliseconds.
+/// An event whose handler uses the given number of milliseconds of CPU time.
 #[derive(Serialize, Deserialize, Event)]
 #[event("test.work")]
 struct Work(u32, Vec<u8>);
 
-/// The longest time for which the handlers of these events keep other tasks waiting, in milliseconds.
+/// Handles one event per entry of `times`, and returns the longest time without a yield, in milliseconds.
 fn longest_wait(times: &[u32], to_itself: bool) -> u64 {
     let world = World::new(1);
-    let ended = world.block_on(async {
+    let outcome = world.block_on(async {
         let machine = world.machine("n1");
         let busy = Busy { machine: machine.clone(), worked: Arc::default(), longest: Arc::default() };
         let handle = async |busy: State<Busy>, Work(time, _): Work, _: Cx| {
@@ -84,14 +85,14 @@ fn longest_wait(times: &[u32], to_itself: bool) -> u64 {
         }
         busy.longest.load(SeqCst)
     });
-    ended.unwrap()
+    outcome.unwrap()
 }
 
-/// The clock goes on, but no timer fires.
+/// The clock advances, but no timer fires.
 #[test]
-fn a_driver_that_never_gets_to_its_timer_still_looks_for_slow_turns() {
+fn driver_detects_slow_turns_even_if_its_timer_never_fires() {
     let world = World::new(1);
-    let ended = world.block_on(async {
+    let outcome = world.block_on(async {
         let machine = world.machine("n1");
         let busy = Busy { machine, worked: Arc::default(), longest: Arc::default() };
         let node = devts::app("busy").state(()).join(()).runtime(busy.clone()).await.unwrap();
@@ -107,11 +108,11 @@ fn a_driver_that_never_gets_to_its_timer_still_looks_for_slow_turns() {
         };
         select(pin!(turn), pin!(checks)).await;
     });
-    ended.unwrap();
+    outcome.unwrap();
 }
 
 #[test]
-fn handlers_of_many_events_let_other_tasks_run() {
+fn dispatch_yields_during_a_long_batch_of_events() {
     for to_itself in [false, true] {
         let waited = longest_wait(&[1; 900], to_itself);
         assert!(waited <= 2, "{waited} ms, to itself: {to_itself}");
@@ -119,6 +120,6 @@ fn handlers_of_many_events_let_other_tasks_run() {
 }
 
 #[test]
-fn slow_handlers_let_other_tasks_run_after_each_event() {
+fn dispatch_yields_after_each_slow_handler() {
     assert_eq!(longest_wait(&[100; 9], false), 100);
 }

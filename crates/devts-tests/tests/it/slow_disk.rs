@@ -1,4 +1,4 @@
-//! Disks that take nothing or little, in virtual time: no call waits for them without end.
+//! Tests that no call hangs when the disk is full or slow. Runs in virtual time.
 
 use crate::data::{Book, Booked, Ledger, Scanned};
 use crate::restarts::{later_worker, next_worker, worker};
@@ -13,13 +13,13 @@ use std::time::Duration;
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// Two members, of which the first one keeps data. Its disk takes nothing more, and an event waits for it.
+/// Starts two members. The first one's disk then runs out of space, leaving an event waiting to be persisted.
 async fn blocked(cluster: &SimCluster<Ledger>) -> [NodeHandle<Ledger>; 2] {
     (0..2).for_each(|node| cluster.start(node).unwrap());
     cluster.world().sleep(5 * SECOND).await;
-    let [node, other] = [0, 1].map(|node| cluster.node(node).expect("it has started"));
-    // Another process takes the room that the reserve leaves.
-    cluster.machine(0).expect("it is one of the machines").disk().set_capacity(Some(0));
+    let [node, other] = [0, 1].map(|node| cluster.node(node).expect("the node has started"));
+    // Another process takes the space that releasing the reserve frees up.
+    cluster.machine(0).expect("the machine exists").disk().set_capacity(Some(0));
     let emitter = node.clone();
     cluster.world().spawn(async move { _ = emitter.emit(Booked(1)).await });
     cluster.world().sleep(SECOND).await;
@@ -31,87 +31,87 @@ fn pair(world: &World) -> SimCluster<Ledger> {
 }
 
 #[test]
-fn a_request_ends_at_its_deadline_while_events_wait_for_the_disk() {
+fn request_times_out_while_events_wait_for_the_disk() {
     let world = World::new(1);
     let cluster = pair(&world);
-    let ended = world.block_on(async {
+    let outcome = world.block_on(async {
         let [node, other] = blocked(&cluster).await;
-        let began = world.now();
+        let started_at = world.now();
         let reply = node.request(other.id(), Book(2)).timeout(2 * SECOND).await;
         assert!(matches!(reply, Err(RequestError::Unreachable { .. })), "{reply:?}");
-        let took = world.now() - began;
+        let took = world.now() - started_at;
         assert!((2 * SECOND..3 * SECOND).contains(&took), "{took:?}");
-        cluster.machine(0).expect("it is one of the machines").disk().set_capacity(None);
+        cluster.machine(0).expect("the machine exists").disk().set_capacity(None);
         world.sleep(5 * SECOND).await;
         let lines = other.with(|ledger, _| ledger.0.clone()).await.unwrap();
         assert_eq!(lines, [1].into(), "the event has arrived, and the request has not");
         assert!(node.request(other.id(), Book(3)).await.unwrap());
     });
-    ended.unwrap();
+    outcome.unwrap();
 }
 
 #[test]
-fn a_node_answers_questions_about_itself_while_events_wait_for_the_disk() {
+fn diagnostics_respond_while_events_wait_for_the_disk() {
     let world = World::new(1);
     let cluster = pair(&world);
-    let ended = world.block_on(async {
+    let outcome = world.block_on(async {
         let [node, other] = blocked(&cluster).await;
-        let began = world.now();
+        let started_at = world.now();
         node.stats().await.unwrap();
         node.why(other.id()).await.unwrap();
         node.nodes_of(node.id()).await.unwrap();
-        assert!(world.now() - began < SECOND);
+        assert!(world.now() - started_at < SECOND);
     });
-    ended.unwrap();
+    outcome.unwrap();
 }
 
 #[test]
 fn a_node_stops_in_time_while_events_wait_for_the_disk() {
     let world = World::new(1);
     let cluster = pair(&world);
-    let ended = world.block_on(async {
+    let outcome = world.block_on(async {
         let [node, other] = blocked(&cluster).await;
-        let began = world.now();
+        let started_at = world.now();
         let stopped = node.stop().await;
-        let took = world.now() - began;
+        let took = world.now() - started_at;
         assert!(took < 7 * SECOND, "{took:?}");
         assert!(matches!(stopped, Err(StopError::Data { .. })), "{stopped:?}");
         world.sleep(SECOND).await;
         assert_eq!(other.view().len(), 1);
     });
-    ended.unwrap();
+    outcome.unwrap();
 }
 
 #[test]
-fn a_node_goes_on_although_its_disk_is_full_at_each_sync() {
+fn node_keeps_running_when_fsync_reports_a_full_disk() {
     let world = World::new(1);
     let cluster = pair(&world);
-    let ended = world.block_on(async {
-        let disk = cluster.machine(0).expect("it is one of the machines").disk();
+    let outcome = world.block_on(async {
+        let disk = cluster.machine(0).expect("the machine exists").disk();
         disk.set_late(true);
         let [node, other] = blocked(&cluster).await;
         world.sleep(10 * SECOND).await;
-        assert_eq!(other.view().len(), 2, "it goes on");
+        assert_eq!(other.view().len(), 2, "the node is still a member");
         disk.set_capacity(None);
         world.sleep(3 * SECOND).await;
-        node.emit(Booked(2)).await.expect("there is room again");
+        node.emit(Booked(2)).await.expect("the disk has space again");
         world.sleep(SECOND).await;
         assert_eq!(other.with(|ledger, _| ledger.0.clone()).await.unwrap(), [1, 2].into());
     });
-    ended.unwrap();
+    outcome.unwrap();
 }
 
 #[test]
-fn a_stop_blames_the_disk_that_held_up_the_last_turns() {
+fn stop_reports_a_data_error_if_a_slow_disk_blocks_queued_turns() {
     let world = World::new(1);
     let cluster = pair(&world);
-    let ended = world.block_on(async {
+    let outcome = world.block_on(async {
         (0..2).for_each(|node| cluster.start(node).unwrap());
         world.sleep(5 * SECOND).await;
-        let node = cluster.node(0).expect("it has started");
-        cluster.machine(0).expect("it is one of the machines").disk().set_speed(Some(1));
+        let node = cluster.node(0).expect("the node has started");
+        cluster.machine(0).expect("the machine exists").disk().set_speed(Some(1));
         for line in 0..2 {
-            // No turn runs while a megabyte waits for the disk.
+            // Dispatch pauses while a megabyte of records is waiting to be written.
             let emitter = node.clone();
             let scanned = async move { _ = emitter.emit(Scanned(line, vec![7; 2 << 20].into())).await };
             world.spawn(scanned);
@@ -123,34 +123,34 @@ fn a_stop_blames_the_disk_that_held_up_the_last_turns() {
         let stopped = node.stop().await;
         assert!(matches!(stopped, Err(StopError::Data { .. })), "{stopped:?}");
     });
-    ended.unwrap();
+    outcome.unwrap();
 }
 
 #[test]
-fn a_node_that_joined_with_a_full_disk_emits_once_there_is_room() {
+fn node_that_joined_with_a_full_disk_emits_once_space_is_freed() {
     let world = World::new(1);
     let cluster = pair(&world);
-    let ended = world.block_on(async {
+    let outcome = world.block_on(async {
         (0..2).for_each(|node| cluster.start(node).unwrap());
         world.sleep(5 * SECOND).await;
-        let disk = cluster.machine(1).expect("it is one of the machines").disk();
+        let disk = cluster.machine(1).expect("the machine exists").disk();
         disk.set_full(true);
-        let node = cluster.node(1).expect("it has started");
-        node.emit(Booked(1)).await.expect("there is a reserve for what was accepted");
+        let node = cluster.node(1).expect("the node has started");
+        node.emit(Booked(1)).await.expect("the reserve covers accepted events");
         cluster.apply(&Fault::kill(MachineId(1))).unwrap();
-        disk.set_full(true); // others have taken the room of the reserve
+        disk.set_full(true); // other processes took the reserve's space
         cluster.start(1).unwrap();
         world.sleep(5 * SECOND).await;
-        let node = cluster.node(1).expect("it has started");
+        let node = cluster.node(1).expect("the node has started");
         assert!(matches!(node.emit(Booked(2)).await, Err(EmitError::StorageFull(_))));
         disk.set_full(false);
         world.sleep(3 * SECOND).await;
-        node.emit(Booked(3)).await.expect("there is room again");
+        node.emit(Booked(3)).await.expect("the disk has space again");
     });
-    ended.unwrap();
+    outcome.unwrap();
 }
 
-/// All its changes follow from events, and its state is long.
+/// An event-sourced node with a large state.
 struct Register(BTreeSet<u64>);
 
 #[devts::node("register")]
@@ -177,22 +177,24 @@ impl Node for Register {
     }
 }
 
-/// Members return one by one with events that only their disks hold. The first node merges their states faster than its disk takes them.
+/// Members return one by one with events that exist only on their disks. The first node merges their states
+/// faster than its disk can write checkpoints.
 #[test]
-fn merged_states_do_not_pile_up_before_a_slow_disk() {
+fn checkpoints_of_merged_states_do_not_pile_up_on_a_slow_disk() {
     let world = World::new(1);
     let cluster = SimCluster::new(&world, 3, |_| {
         devts::join("worker:4000,later:4000,last:4000", Register(BTreeSet::new())).data("register")
     });
-    let ended = world.block_on(async {
+    let outcome = world.block_on(async {
         let start = async |node| {
             cluster.start(node).unwrap();
             world.sleep(20 * SECOND).await;
-            cluster.node(node).expect("it has started")
+            cluster.node(node).expect("the node has started")
         };
         let lines =
             async |node: &NodeHandle<Register>| node.with(|register, _| register.0.clone()).await.unwrap();
-        // No worker holds the events before its own start.
+        // A worker's history only has the events since it started, so replacing the worker discards the
+        // earlier events.
         let first_worker = worker(&world).await;
         start(0).await.stop().await.unwrap();
         let node = start(1).await;
@@ -208,36 +210,36 @@ fn merged_states_do_not_pile_up_before_a_slow_disk() {
 
         let node = start(0).await;
         assert_eq!(lines(&node).await, [].into());
-        let disk = cluster.machine(0).expect("it is one of the machines").disk();
+        let disk = cluster.machine(0).expect("the machine exists").disk();
         let checkpoints = || {
             let names = disk.list().into_iter();
             names.filter_map(|name| name.strip_prefix("register/log-")?.parse::<u32>().ok()).max()
         };
-        let before = checkpoints().expect("it has a log");
-        disk.set_speed(Some(20_000)); // a state takes two minutes
+        let before = checkpoints().expect("a log segment exists");
+        disk.set_speed(Some(20_000)); // a checkpoint takes about two minutes
         for other in [1, 2] {
             start(other).await;
         }
         assert_eq!(lines(&node).await, [1, 2].into());
-        assert_eq!(checkpoints(), Some(before + 1), "the second state waits for the first one");
+        assert_eq!(checkpoints(), Some(before + 1), "the second checkpoint waits for the first");
         disk.set_speed(None);
         world.sleep(300 * SECOND).await;
         (0..3).for_each(|node| cluster.apply(&Fault::kill(MachineId(node))).unwrap());
-        assert_eq!(lines(&start(0).await).await, [1, 2].into(), "from its own disk alone");
+        assert_eq!(lines(&start(0).await).await, [1, 2].into(), "recovered from the local disk");
     });
-    ended.unwrap();
+    outcome.unwrap();
 }
 
 #[test]
-fn a_stop_succeeds_although_the_disk_takes_a_long_state_later() {
+fn event_sourced_node_stops_cleanly_even_if_its_checkpoint_is_too_slow() {
     let world = World::new(1);
     let cluster = SimCluster::new(&world, 1, |_| devts::join((), Register(BTreeSet::new())).data("register"));
-    let ended = world.block_on(async {
-        let disk = cluster.machine(0).expect("it is one of the machines").disk();
+    let outcome = world.block_on(async {
+        let disk = cluster.machine(0).expect("the machine exists").disk();
         for line in 0..3 {
             cluster.start(0).unwrap();
             world.sleep(5 * SECOND).await;
-            let node = cluster.node(0).expect("it has started");
+            let node = cluster.node(0).expect("the node has started");
             assert_eq!(node.with(|register, _| register.0.clone()).await.unwrap(), (0..line).collect());
             node.emit(Booked(line)).include_self().await.unwrap();
             disk.set_speed(Some(100_000));
@@ -245,29 +247,29 @@ fn a_stop_succeeds_although_the_disk_takes_a_long_state_later() {
             disk.set_speed(None);
         }
     });
-    ended.unwrap();
+    outcome.unwrap();
 }
 
 #[test]
-fn a_stop_gives_the_disk_time_for_a_long_state() {
+fn stop_allows_extra_time_for_a_large_checkpoint() {
     let world = World::new(1);
     let cluster =
         SimCluster::new(&world, 1, |_| devts::join((), Archive(vec![7; 16 << 20].into())).data("archive"));
-    let ended = world.block_on(async {
-        let disk = cluster.machine(0).expect("it is one of the machines").disk();
+    let outcome = world.block_on(async {
+        let disk = cluster.machine(0).expect("the machine exists").disk();
         for (speed, is_stored) in [(3 << 20, true), (1 << 20, false)] {
             cluster.start(0).unwrap();
             world.sleep(20 * SECOND).await;
-            let node = cluster.node(0).expect("it has started");
+            let node = cluster.node(0).expect("the node has started");
             disk.set_speed(Some(speed));
             assert_eq!(node.stop().await.is_ok(), is_stored, "{speed} bytes a second");
             disk.set_speed(None);
         }
     });
-    ended.unwrap();
+    outcome.unwrap();
 }
 
-/// Emits as soon as it has joined.
+/// A node that emits in its `joined` hook.
 struct Archive(Bytes);
 
 #[devts::node("archive")]
@@ -286,32 +288,32 @@ impl Node for Archive {
 }
 
 #[test]
-fn a_node_answers_although_its_disk_has_no_room_for_the_state_that_it_got() {
+fn node_stays_responsive_if_a_received_snapshot_does_not_fit_on_disk() {
     let world = World::new(1);
     let cluster = SimCluster::new(&world, 2, |place| {
         let scans = vec![7; if place.node() == 0 { 12 << 20 } else { 0 }].into();
         devts::join(place.seeds(), Archive(scans)).data("archive")
     });
-    let ended = world.block_on(async {
-        let disk = cluster.machine(1).expect("it is one of the machines").disk();
+    let outcome = world.block_on(async {
+        let disk = cluster.machine(1).expect("the machine exists").disk();
         disk.set_capacity(Some(10 << 20));
         (0..2).for_each(|node| cluster.start(node).unwrap());
         world.sleep(20 * SECOND).await;
-        let [first, node] = [0, 1].map(|node| cluster.node(node).expect("it has started"));
+        let [first, node] = [0, 1].map(|node| cluster.node(node).expect("the node has started"));
         let got = node.with(|archive, _| archive.0.len());
         let Either::Left((got, _)) = select(pin!(got), world.sleep(SECOND)).await else {
-            panic!("it waits for the disk");
+            panic!("the call is blocked by the disk");
         };
         assert_eq!(got, Ok(12 << 20));
         assert!(first.view().member(node.id()).is_some_and(|member| member.ready));
         disk.set_capacity(None);
         world.sleep(70 * SECOND).await;
-        assert!(disk.used() > 12 << 20, "the state is stored once there is room");
+        assert!(disk.used() > 12 << 20, "the checkpoint is written once there is space");
     });
-    ended.unwrap();
+    outcome.unwrap();
 }
 
-/// Its state is larger than what is stored for each change without an event.
+/// A node whose state is too large to be logged after every turn.
 struct Album {
     photos: Bytes,
     snapshots: Arc<AtomicU32>,
@@ -338,24 +340,24 @@ fn turns_without_events_encode_a_large_state_rarely() {
     let cluster = SimCluster::new(&world, 1, move |_| {
         devts::join((), Album { photos: vec![7; 8 << 20].into(), snapshots: known.clone() }).data("album")
     });
-    let ended = world.block_on(async {
+    let outcome = world.block_on(async {
         cluster.start(0).unwrap();
         world.sleep(SECOND).await;
-        let node = cluster.node(0).expect("it has started");
+        let node = cluster.node(0).expect("the node has started");
         for _ in 0..600 {
             node.with(|_, _| ()).await.unwrap();
             world.sleep(SECOND / 2).await;
         }
         let encoded = snapshots.load(Relaxed);
         assert!((4..=6).contains(&encoded), "{encoded} times in five minutes");
-        // Once it is small, it is stored within a minute.
+        // Once the state is small, it is persisted within a minute.
         node.with(|album, _| album.photos = vec![1].into()).await.unwrap();
         world.sleep(61 * SECOND).await;
         cluster.apply(&Fault::kill(MachineId(0))).unwrap();
         cluster.start(0).unwrap();
         world.sleep(SECOND).await;
-        let node = cluster.node(0).expect("it has started");
+        let node = cluster.node(0).expect("the node has started");
         assert_eq!(node.with(|album, _| album.photos.to_vec()).await.unwrap(), [1]);
     });
-    ended.unwrap();
+    outcome.unwrap();
 }

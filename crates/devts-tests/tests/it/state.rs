@@ -1,4 +1,5 @@
-//! Snapshots: joiners restore one while others emit, and replace donors that do not answer.
+//! Tests state transfer: joiners restore a snapshot while other nodes emit, and fall back to another donor if
+//! one does not respond.
 
 use crate::common::cut::Cable;
 use crate::common::{ArcRuntime, Ledger, Note, free_address, ledger, ledgers, life, stop, until};
@@ -14,7 +15,7 @@ use std::time::Duration;
 on_every_runtime!(
     a_joiner_restores_while_others_emit,
     a_snapshot_contains_events_of_members_that_left,
-    members_without_a_state_do_not_prevent_a_join,
+    stateless_members_of_the_same_kind_do_not_prevent_a_join,
     a_restore_that_panics_fails_the_join,
 );
 
@@ -54,8 +55,10 @@ async fn a_joiner_restores_while_others_emit(runtime: ArcRuntime) {
     let (counts, late) = join(emitting, joining).await;
     for node in &late {
         for (emitter, count) in nodes.iter().zip(&counts) {
-            let (origin, count) = (life(emitter), *count);
-            // The second node's state lacks its own events, and so do its snapshots.
+            let origin = life(emitter);
+            let count = *count;
+            // The second node does not apply its own events, so they are missing from its state and its
+            // snapshots.
             let len = async || node.with(move |ledger, _| ledger.of(origin).len() as u64).await.unwrap();
             let last = async || node.with(move |ledger, _| ledger.of(origin).last().copied()).await.unwrap();
             until(&runtime, async || last().await == Some(count - 1)).await;
@@ -82,7 +85,7 @@ async fn a_snapshot_contains_events_of_members_that_left(runtime: ArcRuntime) {
     stop(nodes).await;
 }
 
-/// Runs a turn that ends only when it is released.
+/// Starts a turn that blocks until the returned handle is aborted.
 fn block(node: &NodeHandle<Ledger>) -> (AbortHandle, impl Future<Output = Result<(), TurnError>>) {
     let (release, released) = AbortHandle::new_pair();
     let blocked = Abortable::new(pending::<()>(), released);
@@ -94,7 +97,7 @@ fn block(node: &NodeHandle<Ledger>) -> (AbortHandle, impl Future<Output = Result
     (release, turn)
 }
 
-/// The driver of the first donor refuses, and the joiner asks the next one.
+/// The first donor's driver refuses the request after `donor_timeout`, and the joiner tries the next donor.
 async fn a_donor_with_a_blocked_handler_is_replaced(runtime: ArcRuntime) {
     let mut config = Config::local();
     config.donor_timeout = Duration::from_millis(200);
@@ -136,7 +139,7 @@ async fn a_joiner_does_not_wait_for_a_donor_that_restarted(runtime: ArcRuntime) 
     let cable = Cable::new(runtime.transport());
     let first = ledger(&runtime, ()).node_id(id).transport(cable.clone()).await.unwrap();
     let (release, blocked) = block(&first);
-    let began = runtime.now();
+    let started_at = runtime.now();
     let address = free_address(&runtime).await;
     let joining = ledger(&runtime, first.address()).bind(address).must_join().into_future();
     let again = async {
@@ -148,7 +151,7 @@ async fn a_joiner_does_not_wait_for_a_donor_that_restarted(runtime: ArcRuntime) 
     };
     let (_, joined, again) = join3(blocked, joining, again).await;
     assert!(
-        runtime.now() - began < Duration::from_secs(9),
+        runtime.now() - started_at < Duration::from_secs(9),
         "the two joiners waited for each other until their deadline"
     );
     stop([joined.unwrap(), again, first]).await;
@@ -159,14 +162,16 @@ async fn a_turn_can_wait_for_an_emitter_while_a_snapshot_is_requested(runtime: A
     config.donor_timeout = Duration::from_millis(200);
     let first = ledger(&runtime, ()).config(config).await.unwrap();
     let (release, blocked) = block(&first);
-    let (emitted, patient) = (Arc::new(AtomicBool::new(false)), runtime.clone());
+    let emitted = Arc::new(AtomicBool::new(false));
+    let clock = runtime.clone();
     let waits = first.call(move |_, cx| {
-        let (node, done) = (cx.handle(), emitted.clone());
+        let node = cx.handle();
+        let done = emitted.clone();
         cx.spawn(async move {
             node.emit(Note(2)).await.unwrap();
             done.store(true, SeqCst);
         });
-        Box::pin(async move { until(&patient, async || emitted.load(SeqCst)).await })
+        Box::pin(async move { until(&clock, async || emitted.load(SeqCst)).await })
     });
     let rest = async {
         until(&runtime, async || first.view().len() == 2).await;
@@ -180,14 +185,14 @@ async fn a_turn_can_wait_for_an_emitter_while_a_snapshot_is_requested(runtime: A
     stop([late.unwrap(), first]).await;
 }
 
-/// The previous version of the program, which has no state.
+/// The previous version of the application, which has no snapshot.
 struct WithoutState;
 
 #[devts::node("ledger")]
 impl Node for WithoutState {}
 
-/// Programs are replaced one by one, so the first one with a state finds no donor.
-async fn members_without_a_state_do_not_prevent_a_join(runtime: ArcRuntime) {
+/// During a rolling upgrade, the first node with a snapshot finds no donor.
+async fn stateless_members_of_the_same_kind_do_not_prevent_a_join(runtime: ArcRuntime) {
     let older = devts::join((), WithoutState).runtime(runtime.clone()).await.unwrap();
     let node = ledger(&runtime, older.address()).must_join().await.unwrap();
     assert!(!node.with(|ledger, _| ledger.restored).await.unwrap());
@@ -222,8 +227,8 @@ async fn a_restore_that_panics_fails_the_join(runtime: ArcRuntime) {
     stop([node]).await;
 }
 
-/// The first welcome of the third node is lost. Its second one lists the fourth node, whose welcome lists the third. So
-/// each has the other as a donor, and neither has a state.
+/// The third node's first welcome message is lost. Its second welcome lists the fourth node, whose own
+/// welcome lists the third. Each therefore has the other as a donor, although neither has a state.
 #[test]
 fn simultaneous_first_joiners_do_not_wait_for_each_other() {
     let world = World::new(1);

@@ -1,4 +1,5 @@
-//! The queues and lag that `stats` reports: they grow while a peer does not read, and are empty afterwards.
+//! Tests the queue sizes and lag that `stats` reports: they grow while a peer is stalled, and drain
+//! afterwards.
 
 use crate::common::{ArcRuntime, Note, ledger, stop, until};
 use devts::stats::{Lag, Stats, Way};
@@ -19,7 +20,7 @@ in_virtual_time!(
     a_flood_from_all_peers_stays_within_the_receive_budget,
 );
 
-/// The length of the fullest queue of this name.
+/// Returns the fill level of the fullest queue with this name.
 fn fullest(stats: &Stats, name: &str) -> usize {
     stats.queue(name).unwrap().fullest
 }
@@ -28,7 +29,7 @@ fn lag(stats: &Stats, peer: NodeId) -> Lag {
     stats.peer(peer).unwrap().lag.unwrap()
 }
 
-/// Runs a turn that ends only when it is released.
+/// Runs a turn that blocks until `until` is aborted.
 async fn block<N: Node>(node: &NodeHandle<N>, until: AbortRegistration) {
     let released = Abortable::new(pending::<()>(), until);
     let turn = node.call(move |_, _| {
@@ -43,11 +44,11 @@ async fn stats_show_a_peer_that_does_not_read(runtime: ArcRuntime) {
     let mut config = Config::local();
     config.engine.history = 1 << 20;
     config.engine.receive_window = 128 << 10;
-    // A short pause of the machine must not make a member fail.
+    // Prevent false failures when the test machine stalls briefly.
     config.engine.silent_after = Duration::from_secs(30);
     let first = ledger(&runtime, ()).config(config.clone()).await.unwrap();
     let second = ledger(&runtime, first.address()).config(config).must_join().await.unwrap();
-    // The second node receives one window of events, and then reads no more.
+    // The second node receives one window of events and then stops reading.
     let (release, released) = AbortHandle::new_pair();
     let blocked = block(&second, released);
     let checks = async {
@@ -55,13 +56,14 @@ async fn stats_show_a_peer_that_does_not_read(runtime: ArcRuntime) {
         for number in 0..50_000 {
             first.emit(Note(number)).await.unwrap();
         }
-        // Nearly a window, since credit is returned in quarters.
+        // Slightly less than a window, because credit is returned a quarter window at a time.
         until(&runtime, async || {
             first.stats().await.unwrap();
             fullest(&second.stats().await.unwrap(), "events received") > 90 << 10
         })
         .await;
-        let (sender, reader) = (first.stats().await.unwrap(), second.stats().await.unwrap());
+        let sender = first.stats().await.unwrap();
+        let reader = second.stats().await.unwrap();
         let behind = lag(&sender, second.id());
         assert!(behind.events > 10_000 && behind.bytes > 100 << 10, "{sender}");
         let held = sender.queue("unacknowledged").unwrap();
@@ -76,7 +78,8 @@ async fn stats_show_a_peer_that_does_not_read(runtime: ArcRuntime) {
     };
     join(blocked, checks).await;
     until(&runtime, async || {
-        let (sender, reader) = (first.stats().await.unwrap(), second.stats().await.unwrap());
+        let sender = first.stats().await.unwrap();
+        let reader = second.stats().await.unwrap();
         lag(&sender, second.id()) == Lag::default()
             && ["batch", "unacknowledged"].iter().all(|name| fullest(&sender, name) == 0)
             && ["events received", "mailbox"].iter().all(|name| fullest(&reader, name) == 0)
@@ -89,7 +92,7 @@ async fn events_refused_in_a_turn_are_counted(runtime: ArcRuntime) {
     let mut config = Config::local();
     config.outgoing = 4096;
     let node = ledger(&runtime, ()).config(config).await.unwrap();
-    // The driver empties the batch meanwhile.
+    // The driver drains the batch concurrently, so emit until one event is refused.
     node.with(|_, cx| while cx.emit(Note(1)).is_ok() {}).await.unwrap();
     let batch = *node.stats().await.unwrap().queue("batch").unwrap();
     assert_eq!(batch.refused, 1, "{batch:?}");
@@ -124,7 +127,7 @@ impl Node for LoadCounter {
 
 const LOAD: usize = 8 << 10;
 
-/// Four nodes emit and send as much as they can. The receiver's turn does not end.
+/// Four nodes emit and send as fast as they can while the receiver is blocked in a turn.
 async fn a_flood_from_all_peers_stays_within_the_receive_budget(runtime: ArcRuntime) {
     const EACH: usize = 100;
     let mut config = Config::local();
@@ -144,14 +147,14 @@ async fn a_flood_from_all_peers_stays_within_the_receive_budget(runtime: ArcRunt
         }
     }));
     let checks = async {
-        let mut most = 0;
+        let mut peak = 0;
         for _ in 0..100 {
             let stats = nodes[0].stats().await.unwrap();
             let held = ["events received", "calls received"].map(|name| stats.queue(name).unwrap().held);
-            most = most.max(held.iter().sum::<usize>());
+            peak = peak.max(held.iter().sum::<usize>());
             runtime.sleep(Duration::from_millis(10)).await;
         }
-        assert!((600 << 10..=1 << 20).contains(&most), "{most}");
+        assert!((600 << 10..=1 << 20).contains(&peak), "{peak}");
         release.abort();
     };
     join3(blocked, flood, checks).await;
@@ -160,7 +163,7 @@ async fn a_flood_from_all_peers_stays_within_the_receive_budget(runtime: ArcRunt
     stop(nodes).await;
 }
 
-/// Opens a channel whose other end does not read.
+/// Opens a channel from which the receiver never reads.
 #[derive(Serialize, Deserialize, Event)]
 #[event("test.unread")]
 struct Unread;
@@ -177,7 +180,7 @@ impl Node for NotReading {
     }
 }
 
-/// The sender must not wait for messages that nobody reads any more.
+/// Stopping the sender must not wait for messages that will never be read.
 async fn a_dropped_receiver_does_not_block_the_sender(runtime: ArcRuntime) {
     let join =
         |seeds| devts::join(seeds, NotReading::default()).runtime(runtime.clone()).profile(Profile::Local);
@@ -195,9 +198,9 @@ async fn a_dropped_receiver_does_not_block_the_sender(runtime: ArcRuntime) {
     receiver.with(|receiver, _| receiver.0 = None).await.unwrap();
     assert_eq!(channel.recv().await, Err(ChannelError::PeerGone { peer: receiver.id() }));
     drop(channel);
-    let began = runtime.now();
+    let started_at = runtime.now();
     node.stop().await.unwrap();
-    assert!(runtime.now() - began < Duration::from_secs(4), "the stop waited for its deadline of 5 s");
+    assert!(runtime.now() - started_at < Duration::from_secs(4), "the stop waited for its deadline of 5 s");
     stop([receiver]).await;
 }
 
@@ -207,7 +210,8 @@ async fn stats_show_an_unread_channel(runtime: ArcRuntime) {
     let receiver = join(None).await.unwrap();
     let node = join(Some(receiver.address())).must_join().await.unwrap();
     let mut channel: Channel<Vec<u8>, ()> = node.open(receiver.id(), Unread).await.unwrap();
-    // A turn never waits for room. The first one fills the window, the second one the buffer.
+    // A send in a turn fails instead of waiting for capacity. The first turn fills the window, and the second
+    // fills the buffer.
     for _ in 0..2 {
         let end = node.call(move |_, _| {
             Box::pin(async move {

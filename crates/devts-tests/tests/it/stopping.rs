@@ -1,4 +1,4 @@
-//! Stopping a node: queued turns still run, callers get errors, and no task remains.
+//! Tests stopping a node: queued turns still run, later calls fail, and no task is left behind.
 
 use crate::common::{ArcRuntime, Count, Ledger, Note, ledger, ledgers, stop, until};
 use devts::rt::{BoxFuture, Transport};
@@ -17,9 +17,9 @@ use tokio::runtime::Builder;
 on_every_runtime!(
     a_stop_runs_queued_turns_first,
     a_delivered_event_is_handled_even_if_the_node_stops,
-    messages_to_the_own_node_are_handled_before_the_stop,
+    messages_to_self_are_handled_before_the_node_stops,
     calls_after_a_stop_return_an_error,
-    a_handler_that_never_ends_is_dropped_at_the_stop_timeout,
+    hanging_handler_is_dropped_at_the_stop_timeout,
     a_node_can_stop_itself,
     a_task_continues_after_it_has_stopped_its_node,
     run_until_stops_the_node_when_its_future_completes,
@@ -28,13 +28,14 @@ on_every_runtime!(
 
 in_virtual_time!(
     a_stop_waits_for_concurrent_turns,
-    a_stop_waits_for_the_answers_to_accepted_requests,
-    a_stop_waits_for_answers_within_its_timeout,
+    stop_waits_for_deferred_replies_to_accepted_requests,
+    stop_gives_up_on_deferred_replies_at_its_timeout,
 );
 
 async fn a_stop_runs_queued_turns_first(runtime: ArcRuntime) {
     let nodes = ledgers(&runtime, 2).await;
-    let (ran, hook_ran) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicUsize::new(0)));
+    let ran = Arc::new(AtomicUsize::new(0));
+    let hook_ran = Arc::new(AtomicUsize::new(0));
     let sleep = runtime.sleep(Duration::from_millis(50));
     let slow = nodes[0].call(move |_, _| Box::pin(sleep));
     let count = hook_ran.clone();
@@ -54,7 +55,7 @@ async fn a_stop_runs_queued_turns_first(runtime: ArcRuntime) {
     let (.., stopped) = join(turns, nodes[0].stop()).await;
     stopped.unwrap();
     assert_eq!((ran.load(SeqCst), hook_ran.load(SeqCst)), (10, 1));
-    // All events from before the leave have arrived.
+    // All events that were emitted before the leave have arrived.
     assert_eq!(nodes[1].with(|ledger, _| ledger.total()).await, Ok(10));
     nodes[1].stop().await.unwrap();
 }
@@ -63,8 +64,10 @@ async fn a_delivered_event_is_handled_even_if_the_node_stops(runtime: ArcRuntime
     let nodes = ledgers(&runtime, 1).await;
     for _ in 0..5 {
         let leaving = ledger(&runtime, nodes[0].address()).must_join().await.unwrap();
-        let (to, had) = (leaving.id(), Arc::new(AtomicUsize::new(0)));
-        let (last, delivered) = (had.clone(), Cell::new(0));
+        let to = leaving.id();
+        let handled = Arc::new(AtomicUsize::new(0));
+        let last = handled.clone();
+        let delivered = Cell::new(0);
         let hook = leaving.with(move |ledger, _| {
             ledger.stopping = Some(Box::new(move |ledger| last.store(ledger.total(), SeqCst)));
         });
@@ -79,15 +82,16 @@ async fn a_delivered_event_is_handled_even_if_the_node_stops(runtime: ArcRuntime
             leaving.stop().await.unwrap();
         };
         join(sending, stopping).await;
-        assert_eq!(had.load(SeqCst), delivered.get());
+        assert_eq!(handled.load(SeqCst), delivered.get());
     }
     stop(nodes).await;
 }
 
-async fn messages_to_the_own_node_are_handled_before_the_stop(runtime: ArcRuntime) {
+async fn messages_to_self_are_handled_before_the_node_stops(runtime: ArcRuntime) {
     let node = ledger(&runtime, ()).await.unwrap();
-    let had = Arc::new(AtomicUsize::new(0));
-    let (last, sleep) = (had.clone(), runtime.sleep(Duration::from_millis(30)));
+    let handled = Arc::new(AtomicUsize::new(0));
+    let last = handled.clone();
+    let sleep = runtime.sleep(Duration::from_millis(30));
     let turn = node.call(move |ledger, cx| {
         ledger.stopping = Some(Box::new(move |ledger| last.store(ledger.total(), SeqCst)));
         Box::pin(async move {
@@ -101,12 +105,13 @@ async fn messages_to_the_own_node_are_handled_before_the_stop(runtime: ArcRuntim
     let (turn, stopped) = join(turn, node.stop()).await;
     turn.unwrap();
     stopped.unwrap();
-    assert_eq!(had.load(SeqCst), 3);
+    assert_eq!(handled.load(SeqCst), 3);
 }
 
 async fn calls_after_a_stop_return_an_error(runtime: ArcRuntime) {
     let nodes = ledgers(&runtime, 2).await;
-    let (node, other) = (&nodes[0], nodes[1].id());
+    let node = &nodes[0];
+    let other = nodes[1].id();
     let waiting = node.request(other, Count);
     drop(waiting);
     node.stop().await.unwrap();
@@ -124,7 +129,7 @@ async fn calls_after_a_stop_return_an_error(runtime: ArcRuntime) {
     nodes[1].stop().await.unwrap();
 }
 
-async fn a_handler_that_never_ends_is_dropped_at_the_stop_timeout(runtime: ArcRuntime) {
+async fn hanging_handler_is_dropped_at_the_stop_timeout(runtime: ArcRuntime) {
     let mut config = Config::local();
     config.stop_timeout = Duration::from_millis(100);
     let node = ledger(&runtime, ()).config(config).await.unwrap();
@@ -141,9 +146,9 @@ async fn a_handler_that_never_ends_is_dropped_at_the_stop_timeout(runtime: ArcRu
     assert_eq!(Arc::strong_count(&dropped), 1);
 }
 
-/// The turn has something for the driver first, so both are ready on the same thread of tokio.
+/// The turn emits first, which wakes the driver on the same tokio worker that the turn then blocks.
 #[test]
-fn a_stop_ends_while_a_turn_blocks_its_thread() {
+fn stop_completes_while_a_turn_blocks_its_thread() {
     let runtime = Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
     let adapter: ArcRuntime = Arc::new(devts::Tokio::from_handle(runtime.handle().clone()).unwrap());
     let mut config = Config::local();
@@ -178,10 +183,11 @@ async fn a_node_can_stop_itself(runtime: ArcRuntime) {
     node.stopped().await.unwrap();
 }
 
-/// It may end the process, for example.
+/// Such a task might then exit the process, for example.
 async fn a_task_continues_after_it_has_stopped_its_node(runtime: ArcRuntime) {
     let node = ledger(&runtime, ()).await.unwrap();
-    let (handle, continued) = (node.clone(), Arc::new(AtomicUsize::new(0)));
+    let handle = node.clone();
+    let continued = Arc::new(AtomicUsize::new(0));
     let count = continued.clone();
     node.spawn(async move {
         handle.stop().await.unwrap();
@@ -209,7 +215,7 @@ async fn a_stop_waits_for_concurrent_turns(runtime: ArcRuntime) {
             state.1.fetch_add(1, SeqCst);
             state.0.sleep(Duration::from_millis(200)).await;
             cx.emit(Note(7)).include_self().await.unwrap();
-            // The node runs no more requests.
+            // A stopping node accepts no new requests.
             assert_eq!(cx.request(cx.id(), Count).await, Err(RequestError::Stopped));
             7u64
         })
@@ -219,25 +225,25 @@ async fn a_stop_waits_for_concurrent_turns(runtime: ArcRuntime) {
         .must_join()
         .await
         .unwrap();
-    let asked = other.request(app.id(), Count);
+    let requested = other.request(app.id(), Count);
     let stopping = async {
         until(&runtime, async || begun.load(SeqCst) == 1).await;
         app.stop().await
     };
-    assert_eq!(join(asked, stopping).await, (Ok(7), Ok(())));
+    assert_eq!(join(requested, stopping).await, (Ok(7), Ok(())));
     assert_eq!(other.with(|ledger, _| ledger.total()).await, Ok(1));
     stop([other]).await;
 }
 
-/// Requests the number of notes, after some time.
+/// A request that is answered after a delay.
 #[derive(Serialize, Deserialize, Event)]
 #[event("test.later", reply = u64)]
 enum Later {
-    /// A task asks another node.
+    /// A spawned task forwards the request to another node.
     Task {
         other: u64,
     },
-    /// A later turn answers.
+    /// A later turn sends the reply.
     Turn,
     Never,
 }
@@ -280,44 +286,44 @@ async fn slow(runtime: &ArcRuntime, other: &NodeHandle<Ledger>, stop_timeout: Du
     slow
 }
 
-async fn a_stop_waits_for_the_answers_to_accepted_requests(runtime: ArcRuntime) {
+async fn stop_waits_for_deferred_replies_to_accepted_requests(runtime: ArcRuntime) {
     let other = ledger(&runtime, ()).await.unwrap();
     let slow = slow(&runtime, &other, Duration::from_secs(20)).await;
     let event = |number| if number % 2 == 0 { Later::Turn } else { Later::Task { other: other.id().get() } };
-    let asked = join_all((0..20).map(|number| other.request(slow.id(), event(number))));
-    let own = slow.request(slow.id(), Later::Turn);
+    let requested = join_all((0..20).map(|number| other.request(slow.id(), event(number))));
+    let own_response = slow.request(slow.id(), Later::Turn);
     let stopping = async {
         let accepted = async || slow.stats().await.unwrap().queue("requests").unwrap().held;
         until(&runtime, async || accepted().await == 20).await;
         slow.stop().await
     };
-    let (answers, own, stopped) = join3(asked, own, stopping).await;
-    assert_eq!((answers, own, stopped), (vec![Ok(0); 20], Ok(0), Ok(())));
+    let (answers, own_response, stopped) = join3(requested, own_response, stopping).await;
+    assert_eq!((answers, own_response, stopped), (vec![Ok(0); 20], Ok(0), Ok(())));
     stop([other]).await;
 }
 
-async fn a_stop_waits_for_answers_within_its_timeout(runtime: ArcRuntime) {
+async fn stop_gives_up_on_deferred_replies_at_its_timeout(runtime: ArcRuntime) {
     let other = ledger(&runtime, ()).await.unwrap();
     let slow = slow(&runtime, &other, Duration::from_millis(400)).await;
-    let asked = other.request(slow.id(), Later::Never);
+    let requested = other.request(slow.id(), Later::Never);
     let stopping = async {
         until(&runtime, async || slow.with(|slow, _| slow.kept.len()).await == Ok(1)).await;
         slow.stop().await
     };
-    let (answer, stopped) = join(asked, stopping).await;
+    let (answer, stopped) = join(requested, stopping).await;
     assert!(matches!(answer, Err(RequestError::Remote { .. } | RequestError::PeerDown { .. })), "{answer:?}");
     assert_eq!(stopped, Ok(()));
     stop([other]).await;
 }
 
-/// A runtime that counts the tasks that have not ended.
+/// A runtime wrapper that counts the running tasks.
 #[derive(Clone, Debug)]
 struct Counting {
     runtime: ArcRuntime,
     live: Arc<AtomicUsize>,
 }
 
-/// A running task.
+/// Decrements the task count on drop.
 struct Counted(Arc<AtomicUsize>);
 
 impl Drop for Counted {

@@ -1,6 +1,7 @@
-//! Events on a node's disk that a later or an earlier program of the node defines otherwise.
+//! Tests replaying logged events with a binary whose event schemas differ from those of the binary that wrote
+//! them.
 
-use crate::bad_data::{Other, book, directory, files, ledger, line, lines, path};
+use crate::bad_data::{Other, book, directory, error_chain, files, ledger, lines, path};
 use crate::common::{ArcRuntime, Uuid};
 use crate::data::Booked;
 use devts::{Event, Node};
@@ -11,18 +12,19 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 in_virtual_time!(
-    stored_events_that_a_later_program_defines_otherwise_are_refused,
-    stored_events_of_a_version_that_a_later_program_does_not_take_are_refused,
-    stored_events_that_another_program_does_not_handle_are_refused_by_it,
-    stored_events_that_no_program_of_this_node_could_read_are_skipped,
-    stored_events_that_a_later_program_cannot_decode_are_refused,
-    stored_events_that_the_same_program_could_not_decode_are_skipped,
-    stored_events_with_a_value_that_the_earlier_program_lacks_are_refused_by_it,
-    stored_events_that_the_node_has_only_emitted_are_skipped,
-    a_handler_that_panics_at_a_stored_event_is_named,
+    replay_fails_if_the_event_schema_changed_without_a_version_bump,
+    replay_fails_if_the_new_binary_does_not_accept_the_logged_version,
+    replay_fails_if_the_new_binary_has_no_handler_for_a_logged_event,
+    replay_skips_events_that_the_node_could_never_read,
+    replay_fails_if_the_new_binary_cannot_decode_a_logged_event,
+    replay_skips_events_that_the_same_binary_already_failed_to_decode,
+    replay_after_a_rollback_fails_on_an_unknown_enum_variant,
+    replay_skips_events_that_the_node_emitted_but_does_not_handle,
+    replay_error_names_the_handler_that_panicked,
 );
 
-/// Ledgers that define the event otherwise: under the same version, under a new one, and under one that takes the first, too.
+/// Ledger versions with changed events: a new schema under the same version, a new version only, and a new
+/// version that also accepts version 1.
 mod later {
     use super::{BTreeSet, Deserialize, Event, Node, Serialize};
     use crate::common::Uuid;
@@ -109,7 +111,7 @@ mod later {
     ledgers! { TakesEarlier MarkedEarlier line TakesLater MarkedLater line }
 }
 
-async fn stored_events_that_a_later_program_defines_otherwise_are_refused(runtime: ArcRuntime) {
+async fn replay_fails_if_the_event_schema_changed_without_a_version_bump(runtime: ArcRuntime) {
     let path = path();
     let node = ledger(&runtime, &[], &path).await.unwrap();
     book(&node, 0..5).await;
@@ -117,16 +119,16 @@ async fn stored_events_that_a_later_program_defines_otherwise_are_refused(runtim
     node.stop().await.unwrap();
 
     let later = |path| devts::join((), later::TakesOther::default()).runtime(runtime.clone()).data(path);
-    let Err(error) = later(&killed).await else { panic!("it has joined without the lines") };
-    let text = line(error);
+    let Err(error) = later(&killed).await else { panic!("the node started without the logged lines") };
+    let text = error_chain(error);
     assert!(text.contains("`ledger.booked`") && text.contains("version"), "{text}");
-    // The earlier program has stored its state when it stopped.
+    // After a graceful stop, the checkpoint covers all events, so there is nothing to replay.
     let node = later(&path).await.unwrap();
     assert_eq!(node.with(|ledger, _| ledger.0.clone()).await.unwrap(), (0..5).collect());
     node.stop().await.unwrap();
 }
 
-async fn stored_events_of_a_version_that_a_later_program_does_not_take_are_refused(runtime: ArcRuntime) {
+async fn replay_fails_if_the_new_binary_does_not_accept_the_logged_version(runtime: ArcRuntime) {
     let path = path();
     let node = ledger(&runtime, &[], &path).await.unwrap();
     book(&node, 0..5).await;
@@ -134,8 +136,8 @@ async fn stored_events_of_a_version_that_a_later_program_does_not_take_are_refus
     node.stop().await.unwrap();
     for _ in 0..2 {
         let second = devts::join((), later::TakesSecond::default()).runtime(runtime.clone()).data(&killed);
-        let Err(error) = second.await else { panic!("it has joined without the lines") };
-        let text = line(error);
+        let Err(error) = second.await else { panic!("the node started without the logged lines") };
+        let text = error_chain(error);
         let words = ["`ledger.booked` of version 1", "only version 2", "from(1 = Old)"];
         assert!(words.iter().all(|word| text.contains(word)), "{text}");
     }
@@ -145,8 +147,8 @@ async fn stored_events_of_a_version_that_a_later_program_does_not_take_are_refus
     both.stop().await.unwrap();
 }
 
-/// As after an update that is taken back, or that renames an event.
-async fn stored_events_that_another_program_does_not_handle_are_refused_by_it(runtime: ArcRuntime) {
+/// This happens after a rollback, or after an upgrade that renames an event.
+async fn replay_fails_if_the_new_binary_has_no_handler_for_a_logged_event(runtime: ArcRuntime) {
     let path = path();
     let node = ledger(&runtime, &[], &path).await.unwrap();
     book(&node, 0..5).await;
@@ -154,8 +156,8 @@ async fn stored_events_that_another_program_does_not_handle_are_refused_by_it(ru
     node.stop().await.unwrap();
     for _ in 0..2 {
         let other = devts::join((), later::TakesNoted::default()).runtime(runtime.clone()).data(&killed);
-        let Err(error) = other.await else { panic!("it has joined without the lines") };
-        let text = line(error);
+        let Err(error) = other.await else { panic!("the node started without the logged lines") };
+        let text = error_chain(error);
         let words =
             ["`ledger.booked` of version 1", "no handler", "start the earlier program", "add a handler"];
         assert!(words.iter().all(|word| text.contains(word)), "{text}");
@@ -163,14 +165,14 @@ async fn stored_events_that_another_program_does_not_handle_are_refused_by_it(ru
     let node = ledger(&runtime, &[], &killed).await.unwrap();
     assert_eq!(lines(&node).await, (0..5).collect());
     node.stop().await.unwrap();
-    // The state has the lines now, so no program needs the events.
+    // The checkpoint now contains the lines, so the events no longer need to be replayed.
     let other = devts::join((), later::TakesNoted::default()).runtime(runtime.clone()).data(&killed);
     let other = other.await.unwrap();
     assert_eq!(other.with(|ledger, _| ledger.0.clone()).await.unwrap(), (0..5).collect());
     other.stop().await.unwrap();
 }
 
-async fn stored_events_that_no_program_of_this_node_could_read_are_skipped(runtime: ArcRuntime) {
+async fn replay_skips_events_that_the_node_could_never_read(runtime: ArcRuntime) {
     let path = path();
     let other = devts::join((), later::TakesOther::default()).runtime(runtime.clone()).await.unwrap();
     let node = ledger(&runtime, &[other.address()], &path).await.unwrap();
@@ -187,8 +189,13 @@ async fn stored_events_that_no_program_of_this_node_could_read_are_skipped(runti
     node.stop().await.unwrap();
 }
 
-/// A node that has handled these events of another one, for the lines 0 to 2, and was killed then.
-async fn noted<N: Node, E: Event>(runtime: &ArcRuntime, node: N, event: impl Fn(u64) -> E) -> PathBuf {
+/// Lets a node handle three events from a peer, and returns a copy of its data directory as a crash would
+/// leave it.
+async fn crash_after_events<N: Node, E: Event>(
+    runtime: &ArcRuntime,
+    node: N,
+    event: impl Fn(u64) -> E,
+) -> PathBuf {
     let path = path();
     let other = devts::join((), Other).runtime(runtime.clone()).await.unwrap();
     let node = devts::join(other.address(), node).runtime(runtime.clone()).must_join().data(&path);
@@ -208,12 +215,12 @@ fn by_id(line: u64) -> later::Noted {
     later::Noted { id: Uuid([1; 16]), line }
 }
 
-async fn stored_events_that_a_later_program_cannot_decode_are_refused(runtime: ArcRuntime) {
-    let killed = noted(&runtime, later::TakesNoted::default(), by_id).await;
+async fn replay_fails_if_the_new_binary_cannot_decode_a_logged_event(runtime: ArcRuntime) {
+    let killed = crash_after_events(&runtime, later::TakesNoted::default(), by_id).await;
     for _ in 0..2 {
         let later = devts::join((), later::TakesSigned::default()).runtime(runtime.clone()).data(&killed);
-        let Err(error) = later.await else { panic!("it has joined without the lines") };
-        let text = line(error);
+        let Err(error) = later.await else { panic!("the node started without the logged lines") };
+        let text = error_chain(error);
         let words = ["`ledger.noted` of version 1", "missing field `by`", "#[serde(default)]"];
         assert!(words.iter().all(|word| text.contains(word)), "{text}");
     }
@@ -223,30 +230,32 @@ async fn stored_events_that_a_later_program_cannot_decode_are_refused(runtime: A
     node.stop().await.unwrap();
 }
 
-async fn stored_events_that_the_same_program_could_not_decode_are_skipped(runtime: ArcRuntime) {
-    let killed = noted(&runtime, later::TakesSigned::default(), by_id).await;
+async fn replay_skips_events_that_the_same_binary_already_failed_to_decode(runtime: ArcRuntime) {
+    let killed = crash_after_events(&runtime, later::TakesSigned::default(), by_id).await;
     let node = devts::join((), later::TakesSigned::default()).runtime(runtime.clone()).data(&killed);
     let node = node.await.unwrap();
     assert_eq!(node.with(|ledger, _| ledger.0.len()).await.unwrap(), 0);
     node.stop().await.unwrap();
 }
 
-/// An update that is taken back after a crash. Both programs have the same required fields.
-async fn stored_events_with_a_value_that_the_earlier_program_lacks_are_refused_by_it(runtime: ArcRuntime) {
+/// A rollback after a crash. Both binaries have the same required fields, but the new one has an extra enum
+/// variant.
+async fn replay_after_a_rollback_fails_on_an_unknown_enum_variant(runtime: ArcRuntime) {
     let event = |line| {
         let mark = if line == 1 { later::Later::Returned } else { later::Later::Paid };
         later::Marked { line, mark: Some(mark) }
     };
-    let killed = noted(&runtime, later::TakesLater::default(), event).await;
+    let killed = crash_after_events(&runtime, later::TakesLater::default(), event).await;
     let earlier = |path: &Path| {
         devts::join((), later::TakesEarlier::default()).runtime(runtime.clone()).data(path).into_future()
     };
-    let Err(error) = earlier(&killed).await else { panic!("it has joined without a line") };
-    let text = line(error);
+    let Err(error) = earlier(&killed).await else { panic!("the node started without a logged line") };
+    let text = error_chain(error);
     assert!(text.contains("`ledger.noted` of version 1") && text.contains("Returned"), "{text}");
 
-    // While it runs, it rejects such an event, and goes on. So do its later processes, however often they are killed.
-    let mut killed = noted(&runtime, later::TakesEarlier::default(), event).await;
+    // If the old binary receives such an event live, it rejects the event and continues. Its restarts must
+    // skip the event too, however often it crashes.
+    let mut killed = crash_after_events(&runtime, later::TakesEarlier::default(), event).await;
     for _ in 0..3 {
         let node = earlier(&killed).await.unwrap();
         killed = directory(&runtime, &files(&runtime, &killed));
@@ -255,8 +264,8 @@ async fn stored_events_with_a_value_that_the_earlier_program_lacks_are_refused_b
     }
 }
 
-/// As during an update: the new program emits the old version for the nodes that are still to be replaced.
-async fn stored_events_that_the_node_has_only_emitted_are_skipped(runtime: ArcRuntime) {
+/// During a rolling upgrade, the new binary emits the old version for the nodes that are not upgraded yet.
+async fn replay_skips_events_that_the_node_emitted_but_does_not_handle(runtime: ArcRuntime) {
     let path = path();
     let start = |path: &Path| {
         devts::join((), later::TakesSecond::default()).runtime(runtime.clone()).data(path).into_future()
@@ -288,16 +297,16 @@ impl Node for Panics {
     fn restore(&mut self, _: BTreeSet<u64>) {}
 }
 
-async fn a_handler_that_panics_at_a_stored_event_is_named(runtime: ArcRuntime) {
+async fn replay_error_names_the_handler_that_panicked(runtime: ArcRuntime) {
     let path = path();
     let node = ledger(&runtime, &[], &path).await.unwrap();
     book(&node, 3..5).await;
     let killed = directory(&runtime, &files(&runtime, &path));
     node.stop().await.unwrap();
     let Err(error) = devts::join((), Panics).runtime(runtime.clone()).data(&killed).await else {
-        panic!("it has joined");
+        panic!("the join should have failed");
     };
-    let text = line(error);
+    let text = error_chain(error);
     assert_eq!(
         text,
         "cannot restore the node's state: the handler of the stored event `ledger.booked` panicked: correct it, and start again"

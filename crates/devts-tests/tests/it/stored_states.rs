@@ -1,4 +1,5 @@
-//! A stored state and its positions describe the same moment, whenever it was stored, and what is not stored yet soon is. In virtual time.
+//! Tests checkpoints: a persisted state is always consistent with its version vector, and changes are
+//! persisted promptly. Runs in virtual time.
 
 use devts::sim::{Fault, MachineId, SimCluster, World};
 use devts::{Bytes, Context, Event, Node, NodeHandle, OnPanic, Result, StopError};
@@ -15,7 +16,7 @@ const SECOND: Duration = Duration::from_secs(1);
 #[event("till.sold")]
 struct Sold(u64);
 
-/// Takes time, and has a receipt.
+/// A sale with a payload, whose handler takes 20 ms.
 #[derive(Serialize, Deserialize, Event)]
 #[event("till.sold-slowly")]
 struct SoldSlowly(u64, Bytes);
@@ -33,19 +34,19 @@ enum Corrected {
     Known,
 }
 
-/// Applying an event twice changes its state.
+/// A node whose handlers are not idempotent, so applying an event twice is detectable.
 struct Till {
     sum: u64,
-    /// How often it was started. This changes without an event.
+    /// The number of starts, which is changed without an event.
     starts: u64,
-    /// Makes the state as long as a test needs it.
+    /// Padding that gives the state the size that a test needs.
     photo: Vec<u8>,
-    /// What it sells to itself, too, while it stops.
+    /// If not 0, the `stopping` hook emits a sale of this amount with `include_self`.
     last_sale: u64,
     world: World,
 }
 
-/// There is no snapshot with this photo.
+/// Makes `snapshot` panic when it is set as the photo.
 const UNREADABLE: &[u8] = b"unreadable";
 
 #[devts::node("till")]
@@ -100,7 +101,7 @@ fn tills(world: &World, nodes: usize) -> SimCluster<Till> {
     })
 }
 
-/// Runs a test with so many machines.
+/// Runs a test on a cluster of `nodes` tills.
 fn with_tills(nodes: usize, test: impl AsyncFnOnce(&SimCluster<Till>)) {
     let world = World::new(1);
     let cluster = tills(&world, nodes);
@@ -110,10 +111,10 @@ fn with_tills(nodes: usize, test: impl AsyncFnOnce(&SimCluster<Till>)) {
 async fn start(cluster: &SimCluster<Till>, node: usize) -> NodeHandle<Till> {
     cluster.start(node).unwrap();
     cluster.world().sleep(5 * SECOND).await;
-    cluster.node(node).expect("it has started")
+    cluster.node(node).expect("the node has started")
 }
 
-/// Kills the process of a node, and starts another one.
+/// Kills a node and restarts it.
 async fn restart(cluster: &SimCluster<Till>, node: usize) -> NodeHandle<Till> {
     cluster.apply(&Fault::kill(MachineId(node))).unwrap();
     start(cluster, node).await
@@ -124,14 +125,15 @@ async fn sum(node: &NodeHandle<Till>) -> u64 {
 }
 
 #[test]
-fn a_state_that_is_stored_while_own_events_wait_has_each_event_once() {
+fn checkpoint_taken_while_own_events_are_queued_applies_each_event_once() {
     with_tills(1, async |cluster| {
         let node = start(cluster, 0).await;
         let turns = Arc::new(AtomicU64::new(0));
         for _ in 0..100 {
-            let (node, turns) = (node.clone(), turns.clone());
+            let node = node.clone();
+            let turns = turns.clone();
             cluster.world().spawn(async move {
-                // The closure waits behind this event, and the event of the next round behind the closure.
+                // The closure is queued behind this event, and the next iteration's event behind the closure.
                 let sold = node.emit(SoldSlowly(1, Bytes::default())).include_self();
                 let changed = node.with(move |till, cx| {
                     turns.fetch_add(1, Relaxed);
@@ -144,19 +146,19 @@ fn a_state_that_is_stored_while_own_events_wait_has_each_event_once() {
         cluster.world().sleep(Duration::from_millis(1510)).await;
         let node = restart(cluster, 0).await;
         let turns = turns.load(Relaxed);
-        assert!((10..90).contains(&turns), "the rest still waited: {turns}");
+        assert!((10..90).contains(&turns), "some turns must still be queued: {turns}");
         assert_eq!(sum(&node).await, 100 + 1000 * turns);
         assert_eq!(sum(&restart(cluster, 0).await).await, 100 + 1000 * turns, "again from the same disk");
     });
 }
 
 #[test]
-fn the_log_stays_short_while_own_events_wait() {
+fn log_stays_bounded_while_own_events_are_queued() {
     with_tills(1, async |cluster| {
         let node = start(cluster, 0).await;
-        let disk = cluster.machine(0).expect("it is one of the machines").disk();
+        let disk = cluster.machine(0).expect("the machine exists").disk();
         let longest = AtomicU64::new(0);
-        // There are always some of them in the queue.
+        // Five concurrent emitters keep the queue from ever draining.
         join_all((0..5).map(async |_| {
             for _ in 0..200 {
                 node.emit(SoldSlowly(1, vec![7; 60_000].into())).include_self().await.unwrap();
@@ -171,7 +173,7 @@ fn the_log_stays_short_while_own_events_wait() {
 }
 
 #[test]
-fn what_the_last_hook_sends_to_its_own_node_is_in_the_stored_state() {
+fn events_to_self_from_the_stopping_hook_are_in_the_final_checkpoint() {
     with_tills(1, async |cluster| {
         let node = start(cluster, 0).await;
         node.with(|till, _| (till.last_sale, till.photo) = (5, vec![1])).await.unwrap();
@@ -182,51 +184,51 @@ fn what_the_last_hook_sends_to_its_own_node_is_in_the_stored_state() {
 }
 
 #[test]
-fn handled_events_are_on_disk_soon_on_a_quiet_node() {
+fn idle_node_persists_handled_events_promptly() {
     for is_slow in [true, false] {
         with_tills(2, async |cluster| {
             let [emitter, _] = [start(cluster, 0).await, start(cluster, 1).await];
             let emitted = emitter.with(move |_, cx| match is_slow {
                 true => cx.emit(SoldSlowly(300, Bytes::default())).is_ok(),
-                false => (0..300).all(|_| cx.emit(Sold(1)).is_ok()), // other tasks run in between
+                false => (0..300).all(|_| cx.emit(Sold(1)).is_ok()), // dispatch yields in between
             });
             assert!(emitted.await.unwrap());
             cluster.world().sleep(SECOND).await;
             (0..2).for_each(|node| cluster.apply(&Fault::kill(MachineId(node))).unwrap());
-            assert_eq!(sum(&start(cluster, 1).await).await, 300, "from its own disk alone");
+            assert_eq!(sum(&start(cluster, 1).await).await, 300, "recovered from the local disk");
         });
     }
 }
 
 #[test]
-fn a_stop_does_not_wait_for_a_state_that_cannot_be_taken() {
+fn stop_fails_promptly_if_the_snapshot_hook_panics() {
     with_tills(2, async |cluster| {
-        let node = start(cluster, 1).await; // it goes on after a panic
+        let node = start(cluster, 1).await; // this node has `OnPanic::Continue`
         node.with(|till, _| till.photo = UNREADABLE.into()).await.unwrap();
-        let began = cluster.world().now();
+        let started_at = cluster.world().now();
         let error = node.stop().await.expect_err("the photo is lost");
         let text = "the node's data is not up to date: cannot store the state: `snapshot` panicked";
         assert_eq!(error.to_string(), text);
-        assert!(cluster.world().now() - began < SECOND);
+        assert!(cluster.world().now() - started_at < SECOND);
     });
 }
 
 #[test]
-fn a_node_that_has_repeated_a_stop_starts() {
+fn replayed_handler_that_calls_stop_does_not_stop_the_restart() {
     with_tills(1, async |cluster| {
         let node = start(cluster, 0).await;
-        node.emit(Closed).await.unwrap(); // to the others
+        node.emit(Closed).await.unwrap(); // only handled locally during replay
         node.emit(Sold(1)).await.unwrap();
         assert_eq!(sum(&restart(cluster, 0).await).await, 1);
     });
 }
 
 #[test]
-fn a_turn_that_panicked_leaves_nothing_on_disk() {
+fn panicked_turn_persists_no_partial_change() {
     with_tills(1, async |cluster| {
         let node = start(cluster, 0).await;
         for _ in 0..20 {
-            node.emit(SoldSlowly(0, vec![7; 1 << 20].into())).await.unwrap(); // the next turn ends with a new state
+            node.emit(SoldSlowly(0, vec![7; 1 << 20].into())).await.unwrap(); // makes a checkpoint due
         }
         let half = node.with(|till, _| {
             till.sum = 5;
@@ -239,7 +241,7 @@ fn a_turn_that_panicked_leaves_nothing_on_disk() {
 }
 
 #[test]
-fn a_change_without_an_event_is_stored_soon_although_the_next_call_emits() {
+fn direct_change_is_persisted_promptly_even_if_the_next_call_emits() {
     with_tills(2, async |cluster| {
         let [sender, node] = [start(cluster, 0).await, start(cluster, 1).await];
         node.with(|till, _| till.photo = vec![7; 100 << 10]).await.unwrap();
@@ -248,18 +250,18 @@ fn a_change_without_an_event_is_stored_soon_although_the_next_call_emits() {
         join_all(together).await.into_iter().for_each(|answer| answer.unwrap());
         cluster.world().sleep(3 * SECOND).await;
         cluster.apply(&Fault::kill(MachineId(0))).unwrap();
-        assert_eq!(sum(&restart(cluster, 1).await).await, 5, "from its own disk alone");
+        assert_eq!(sum(&restart(cluster, 1).await).await, 5, "recovered from the local disk");
     });
 }
 
 #[test]
-fn a_large_state_is_stored_again_once_the_disk_has_room() {
+fn large_state_is_checkpointed_again_once_space_is_freed() {
     with_tills(2, async |cluster| {
         let [emitter, node] = [start(cluster, 0).await, start(cluster, 1).await];
         node.with(|till, _| till.photo = vec![7; 2 << 20]).await.unwrap();
-        let disk = cluster.machine(1).expect("it is one of the machines").disk();
+        let disk = cluster.machine(1).expect("the machine exists").disk();
         disk.set_full(true);
-        node.emit(Sold(0)).await.expect("there is a reserve for what was accepted");
+        node.emit(Sold(0)).await.expect("the reserve covers accepted events");
         cluster.world().sleep(2 * SECOND).await;
         emitter.emit(Sold(1)).await.unwrap();
         cluster.world().sleep(2 * SECOND).await;
@@ -269,43 +271,43 @@ fn a_large_state_is_stored_again_once_the_disk_has_room() {
         cluster.world().sleep(SECOND).await;
         assert_eq!(sum(&node).await, 11);
         cluster.apply(&Fault::kill(MachineId(0))).unwrap();
-        assert_eq!(sum(&restart(cluster, 1).await).await, 11, "from its own disk alone");
+        assert_eq!(sum(&restart(cluster, 1).await).await, 11, "recovered from the local disk");
     });
 }
 
 #[test]
-fn a_state_whose_snapshot_panicked_is_stored_a_minute_later() {
+fn checkpoint_is_retried_a_minute_after_the_snapshot_hook_panicked() {
     with_tills(2, async |cluster| {
-        let [emitter, node] = [start(cluster, 0).await, start(cluster, 1).await]; // it goes on after a panic
-        let disk = cluster.machine(1).expect("it is one of the machines").disk();
+        let [emitter, node] = [start(cluster, 0).await, start(cluster, 1).await]; // has `OnPanic::Continue`
+        let disk = cluster.machine(1).expect("the machine exists").disk();
         disk.set_full(true);
-        node.emit(Sold(0)).await.expect("there is a reserve for what was accepted");
+        node.emit(Sold(0)).await.expect("the reserve covers accepted events");
         cluster.world().sleep(2 * SECOND).await;
-        emitter.emit(Sold(1)).await.unwrap(); // only a state has it
+        emitter.emit(Sold(1)).await.unwrap(); // not logged, so it needs a checkpoint
         node.with(|till, _| till.photo = UNREADABLE.into()).await.unwrap();
         disk.set_full(false);
         cluster.world().sleep(5 * SECOND).await;
-        node.with(|till, _| till.photo = vec![7; 2 << 20]).await.unwrap(); // too long for the log
+        node.with(|till, _| till.photo = vec![7; 2 << 20]).await.unwrap(); // too large for the log
         emitter.emit(Sold(10)).await.unwrap();
         cluster.world().sleep(60 * SECOND).await;
         cluster.apply(&Fault::kill(MachineId(0))).unwrap();
-        assert_eq!(sum(&restart(cluster, 1).await).await, 11, "from its own disk alone");
+        assert_eq!(sum(&restart(cluster, 1).await).await, 11, "recovered from the local disk");
     });
 }
 
 #[test]
-fn a_state_that_did_not_fit_on_the_disk_is_stored_a_minute_later() {
+fn checkpoint_is_retried_a_minute_after_it_did_not_fit_on_disk() {
     with_tills(1, async |cluster| {
         let node = start(cluster, 0).await;
-        let disk = cluster.machine(0).expect("it is one of the machines").disk();
+        let disk = cluster.machine(0).expect("the machine exists").disk();
         node.with(|till, _| till.photo = vec![7; 8 << 20]).await.unwrap();
         disk.set_full(true);
-        node.emit(Sold(1)).include_self().await.expect("there is a reserve for what was accepted");
+        node.emit(Sold(1)).include_self().await.expect("the reserve covers accepted events");
         cluster.world().sleep(2 * SECOND).await;
         disk.set_full(false);
         disk.set_capacity(Some(disk.used() + (6 << 20))); // enough for the reserve and for events
         cluster.world().sleep(5 * SECOND).await;
-        node.emit(Sold(1)).include_self().await.expect("there is room for events");
+        node.emit(Sold(1)).include_self().await.expect("there is space for events");
         disk.set_capacity(None);
         cluster.world().sleep(60 * SECOND).await;
         let node = restart(cluster, 0).await;
@@ -314,29 +316,30 @@ fn a_state_that_did_not_fit_on_the_disk_is_stored_a_minute_later() {
 }
 
 #[test]
-fn a_stop_says_that_the_disk_had_no_room_for_the_last_changes() {
+fn stop_reports_unpersisted_changes_when_the_disk_is_full() {
     with_tills(1, async |cluster| {
         let node = start(cluster, 0).await;
         node.with(|till, _| till.photo = vec![7; 2 << 20]).await.unwrap();
-        cluster.machine(0).expect("it is one of the machines").disk().set_full(true);
+        cluster.machine(0).expect("the machine exists").disk().set_full(true);
         let stopped = node.stop().await;
         assert!(matches!(stopped, Err(StopError::Data { .. })), "{stopped:?}");
     });
 }
 
-/// All changes follow from events, but those that came while the disk was full are not on it.
+/// The node is event-sourced, but the events that arrived while the disk was full were not logged.
 #[test]
-fn a_stop_says_that_a_full_disk_lacks_the_events_of_others() {
+fn stop_reports_unpersisted_received_events_when_the_disk_is_full() {
     for (is_full, price) in [(false, 5), (true, 5), (true, 0)] {
         with_tills(2, async |cluster| {
-            let (node, other) = (start(cluster, 0).await, start(cluster, 1).await);
+            let node = start(cluster, 0).await;
+            let other = start(cluster, 1).await;
             let turn = node.with(|till, cx| {
                 cx.set_event_sourced();
                 till.photo = vec![7; 2 << 20];
             });
             turn.await.unwrap();
             cluster.world().sleep(5 * SECOND).await;
-            let disk = cluster.machine(0).expect("it is one of the machines").disk();
+            let disk = cluster.machine(0).expect("the machine exists").disk();
             disk.set_full(is_full);
             cluster.world().sleep(5 * SECOND).await;
             for _ in 0..price {
@@ -346,14 +349,14 @@ fn a_stop_says_that_a_full_disk_lacks_the_events_of_others() {
             assert_eq!(sum(&node).await, price);
             disk.set_full(true);
             let stopped = node.stop().await;
-            let lacks = matches!(stopped, Err(StopError::Data { .. }));
-            assert_eq!(lacks, is_full && price > 0, "{is_full}, {price}: {stopped:?}");
+            let has_data_error = matches!(stopped, Err(StopError::Data { .. }));
+            assert_eq!(has_data_error, is_full && price > 0, "{is_full}, {price}: {stopped:?}");
         });
     }
 }
 
 #[test]
-fn a_change_in_the_hook_joined_is_stored_without_a_later_turn() {
+fn change_in_the_joined_hook_is_persisted_without_a_later_turn() {
     with_tills(1, async |cluster| {
         for _ in 0..3 {
             cluster.start(0).unwrap();
@@ -369,7 +372,7 @@ fn a_change_in_the_hook_joined_is_stored_without_a_later_turn() {
 #[event("odds.drawn")]
 struct Drawn(u8, Bytes);
 
-/// Only odd numbers can be read.
+/// A number that only deserializes if it is odd.
 #[derive(Clone, Copy, Serialize, Deserialize)]
 #[serde(try_from = "u8", into = "u8")]
 struct Odd(u8);
@@ -407,41 +410,41 @@ impl Node for Odds {
 }
 
 #[test]
-fn a_state_that_could_not_be_restored_does_not_replace_the_log() {
+fn unrestorable_state_does_not_replace_the_log() {
     let world = World::new(1);
     let cluster = SimCluster::new(&world, 1, |_| devts::join((), Odds::default()).data("odds"));
-    let ended = world.block_on(async {
+    let outcome = world.block_on(async {
         for start in 0..2 {
             cluster.start(0).unwrap();
             world.sleep(5 * SECOND).await;
-            let node = cluster.node(0).expect("it has started");
+            let node = cluster.node(0).expect("the node has started");
             assert_eq!(node.with(|odds, _| odds.0.len()).await, Ok(20 * start));
             for number in 1..=20 {
-                // Together they are longer than a log may be.
+                // Together, these events exceed the log size that triggers a checkpoint.
                 node.emit(Drawn(number, vec![7; 1 << 20].into())).include_self().await.unwrap();
             }
             cluster.apply(&Fault::kill(MachineId(0))).unwrap();
         }
     });
-    ended.unwrap();
+    outcome.unwrap();
 }
 
 #[test]
-fn a_stop_says_that_the_last_changes_could_not_be_restored() {
+fn stop_reports_a_final_state_that_cannot_be_restored() {
     let world = World::new(1);
     let cluster = SimCluster::new(&world, 1, |_| devts::join((), Odds::default()).data("odds"));
-    let ended = world.block_on(async {
+    let outcome = world.block_on(async {
         cluster.start(0).unwrap();
         world.sleep(5 * SECOND).await;
-        let node = cluster.node(0).expect("it has started");
+        let node = cluster.node(0).expect("the node has started");
         node.with(|odds, _| odds.0.push(Odd(2))).await.unwrap();
         let stopped = node.stop().await;
         assert!(matches!(stopped, Err(StopError::Data { .. })), "{stopped:?}");
     });
-    ended.unwrap();
+    outcome.unwrap();
 }
 
-/// How often each event was applied. That takes time.
+/// Counts how often each event was applied. The handler takes a random time.
 struct Tally(BTreeMap<u64, u32>);
 
 #[derive(Serialize, Deserialize, Event)]
@@ -452,8 +455,8 @@ struct Counted(u64, Bytes);
 impl Node for Tally {
     #[on]
     async fn counted(&mut self, Counted(number, _): Counted, cx: &mut Context<Self>) {
-        let takes = Duration::from_millis(cx.random() % 10);
-        cx.sleep(takes).await;
+        let delay = Duration::from_millis(cx.random() % 10);
+        cx.sleep(delay).await;
         *self.0.entry(number).or_default() += 1;
     }
     #[snapshot]
@@ -466,10 +469,12 @@ impl Node for Tally {
     }
 }
 
-/// Emits events from three tasks: to this node too, and in turns that apply them.
-fn count(world: &World, node: &NodeHandle<Tally>, first: u64, known: &Arc<Mutex<BTreeSet<u64>>>) {
+/// Spawns three tasks that emit events, either with `include_self` or from turns that apply them directly.
+fn count(world: &World, node: &NodeHandle<Tally>, first: u64, acknowledged: &Arc<Mutex<BTreeSet<u64>>>) {
     for task in 0..3 {
-        let (world, node, known) = (world.clone(), node.clone(), known.clone());
+        let world = world.clone();
+        let node = node.clone();
+        let acknowledged = acknowledged.clone();
         world.clone().spawn(async move {
             for number in (first + task..).step_by(3) {
                 let len = if world.random() % 8 == 0 { 1 << 20 } else { 10 };
@@ -487,7 +492,7 @@ fn count(world: &World, node: &NodeHandle<Tally>, first: u64, known: &Arc<Mutex<
                 if !is_done {
                     return;
                 }
-                known.lock().unwrap().insert(number);
+                acknowledged.lock().unwrap().insert(number);
                 world.sleep(Duration::from_millis(world.random() % 20)).await;
             }
         });
@@ -495,20 +500,20 @@ fn count(world: &World, node: &NodeHandle<Tally>, first: u64, known: &Arc<Mutex<
 }
 
 #[test]
-fn each_event_is_applied_once_whenever_the_process_is_killed() {
+fn each_event_is_applied_once_regardless_of_when_the_process_is_killed() {
     for seed in crate::common::seeds() {
         let world = World::new(seed);
         let cluster = SimCluster::new(&world, 1, |_| devts::join((), Tally(BTreeMap::new())).data("tally"));
-        let ended = world.block_on(async {
-            let known = Arc::new(Mutex::new(BTreeSet::new()));
+        let outcome = world.block_on(async {
+            let acknowledged = Arc::new(Mutex::new(BTreeSet::new()));
             for round in 0..5 {
                 cluster.start(0).unwrap();
                 world.sleep(5 * SECOND).await;
-                let node = cluster.node(0).expect("it has started");
+                let node = cluster.node(0).expect("the node has started");
                 let counts = node.with(|tally, _| tally.0.clone()).await.unwrap();
                 let wrong: Vec<_> = counts.iter().filter(|(_, times)| **times != 1).collect();
                 assert!(wrong.is_empty(), "seed {seed}, round {round}: {wrong:?}");
-                let lost: Vec<_> = known
+                let lost: Vec<_> = acknowledged
                     .lock()
                     .unwrap()
                     .iter()
@@ -517,12 +522,12 @@ fn each_event_is_applied_once_whenever_the_process_is_killed() {
                     .collect();
                 assert!(lost.is_empty(), "seed {seed}, round {round}: {lost:?} are lost");
                 assert_eq!(counts.is_empty(), round == 0);
-                count(&world, &node, round * 1_000_000, &known);
+                count(&world, &node, round * 1_000_000, &acknowledged);
                 world.sleep(Duration::from_millis(500 + world.random() % 3000)).await;
                 cluster.apply(&Fault::kill(MachineId(0))).unwrap();
             }
-            world.sleep(SECOND).await; // the tasks of the last round end, and let go of the world
+            world.sleep(SECOND).await; // let the last round's tasks exit and drop their `World`
         });
-        ended.unwrap();
+        outcome.unwrap();
     }
 }

@@ -1,4 +1,4 @@
-//! Turns of `with` and `call`, periodic turns, blocking work, and panics.
+//! Tests turns: `with` and `call`, periodic turns, blocking work and panics.
 
 use crate::common::{ArcRuntime, Count, Fail, Ledger, Note, ledger, ledgers, stop, until};
 use devts::{Context, Cx, OnPanic, RequestError, State, StopError, Task, TurnError};
@@ -19,16 +19,16 @@ on_every_runtime!(
 );
 
 in_virtual_time!(
-    a_node_that_is_too_slow_for_its_events_still_answers,
+    overloaded_node_still_answers_requests,
     then_does_not_block_the_node,
     a_cancelled_task_runs_no_queued_turn,
-    a_closure_does_not_run_after_its_caller_has_given_up,
+    closure_does_not_run_after_its_caller_is_cancelled,
 );
 
 type Handled = State<(ArcRuntime, Vec<u64>)>;
 
-/// Thousands of events are in line, each with a turn of a millisecond.
-async fn a_node_that_is_too_slow_for_its_events_still_answers(runtime: ArcRuntime) {
+/// Thousands of events are queued, and each takes a millisecond to handle.
+async fn overloaded_node_still_answers_requests(runtime: ArcRuntime) {
     const EVENTS: u64 = 10_000;
     let emitter = ledger(&runtime, ()).await.unwrap();
     let slow = devts::app("slow")
@@ -57,7 +57,7 @@ async fn a_node_that_is_too_slow_for_its_events_still_answers(runtime: ArcRuntim
         slow.with(|_, _| ()).await.unwrap();
     }
     assert!(runtime.now() - start < Duration::from_secs(2));
-    assert!(0 < handled && handled < EVENTS, "{handled} events had their turn meanwhile");
+    assert!(0 < handled && handled < EVENTS, "{handled} events were handled in the meantime");
     until(&runtime, async || emitter.request(slow.id(), Count).await == Ok(EVENTS)).await;
     slow.stop().await.unwrap();
     emitter.stop().await.unwrap();
@@ -109,21 +109,23 @@ async fn periodic_turns_run_until_they_are_cancelled(runtime: ArcRuntime) {
     node.stop().await.unwrap();
 }
 
-async fn a_closure_does_not_run_after_its_caller_has_given_up(runtime: ArcRuntime) {
+async fn closure_does_not_run_after_its_caller_is_cancelled(runtime: ArcRuntime) {
     let node = ledger(&runtime, ()).await.unwrap();
     let sleep = runtime.sleep(Duration::from_secs(1));
     let slow = node.call(|_, _| Box::pin(sleep));
-    let (data, ran) = (Arc::new(()), Arc::new(AtomicUsize::new(0)));
+    let data = Arc::new(());
+    let ran = Arc::new(AtomicUsize::new(0));
     let callers = async {
         let turn = || {
-            let (data, ran) = (data.clone(), ran.clone());
+            let data = data.clone();
+            let ran = ran.clone();
             node.with(move |_, _| _ = (data, ran.fetch_add(1, SeqCst)))
         };
         let waiting = turn();
         for _ in 0..50_000 {
             assert!(turn().now_or_never().is_none());
         }
-        assert_eq!(Arc::strong_count(&data), 2, "the data of one closure is left");
+        assert_eq!(Arc::strong_count(&data), 2, "only one closure should still be alive");
         let stats = node.stats().await.unwrap();
         let queue = stats.queue("itself").unwrap();
         assert!(queue.held <= queue.bound.unwrap() + 64, "{queue:?}");
@@ -138,11 +140,11 @@ async fn then_does_not_block_the_node(runtime: ArcRuntime) {
     let node = ledger(&runtime, ()).await.unwrap();
     let sleep = runtime.sleep(Duration::from_millis(30));
     node.with(move |_, cx| {
-        let asked = cx.handle();
+        let handle = cx.handle();
         cx.then(
             async move {
                 sleep.await;
-                asked.request(asked.id(), Count).await
+                handle.request(handle.id(), Count).await
             },
             |ledger: &mut Ledger, _, count| ledger.gaps.push(format!("{count:?}")),
         );
@@ -214,15 +216,16 @@ async fn a_node_can_continue_after_a_panic(runtime: ArcRuntime) {
     stop(nodes).await;
 }
 
-/// No turn runs for ten periods, as when the machine was suspended.
+/// The node is blocked for ten periods, as if the machine had been suspended.
 #[test]
-fn a_periodic_turn_skips_the_periods_that_it_missed() {
+fn periodic_turn_skips_missed_ticks() {
     const PERIOD: Duration = Duration::from_millis(10);
     let world = World::new(1);
     let runtime = Arc::new(world.machine("n1")) as ArcRuntime;
     let times = world.block_on(async {
         let node = ledger(&runtime, ()).await.unwrap();
-        let (clock, sleep) = (runtime.clone(), runtime.sleep(PERIOD * 21 / 2));
+        let clock = runtime.clone();
+        let sleep = runtime.sleep(PERIOD * 21 / 2);
         node.with(move |_, cx| {
             cx.every(PERIOD, move |ledger: &mut Ledger, _| {
                 ledger.gaps.push(clock.now().as_millis().to_string())
@@ -240,15 +243,15 @@ fn a_periodic_turn_skips_the_periods_that_it_missed() {
     assert!(times.len() >= 5 && times.windows(2).all(|pair| pair[1] - pair[0] >= 10), "{times:?}");
 }
 
-/// The driver runs on another thread, and may warn of the turn before it ends.
+/// The driver runs on another thread, and may report the slow turn before it completes.
 #[test]
-fn a_turn_that_blocks_one_of_several_threads_is_counted_once() {
+fn slow_turn_on_a_multi_threaded_runtime_is_counted_once() {
     crate::common::tokio(|runtime| {
         Box::pin(async move {
             let node = ledger(&runtime, ()).await.unwrap();
             #[allow(clippy::disallowed_methods, reason = "the turn must block its thread")]
             node.with(|_, _| std::thread::sleep(Duration::from_millis(3100))).await.unwrap();
-            node.with(|_, _| ()).await.unwrap(); // the turn before is counted by now
+            node.with(|_, _| ()).await.unwrap(); // the previous turn has now been counted
             assert_eq!(node.counted().slow_turns, 1);
             node.stop().await.unwrap();
         })

@@ -1,4 +1,4 @@
-//! Two versions of a program in one cluster.
+//! Tests two versions of an application in one cluster.
 
 use crate::common::{ArcRuntime, Uuid, stop, until};
 use devts::{Cx, Event, Node, Rejected, RequestError, State};
@@ -8,16 +8,16 @@ on_every_runtime!(
     a_node_accepts_the_previous_version,
     an_app_accepts_the_previous_version,
     an_unknown_newer_version_is_reported,
-    a_newer_version_may_have_another_reply,
-    definitions_that_differ_after_a_uuid_are_incompatible,
+    newer_version_can_change_the_reply_type,
+    schemas_that_differ_after_a_uuid_field_are_incompatible,
 );
 
-/// The event in the old program.
+/// The event as the old binary defines it.
 #[derive(Clone, Debug, Serialize, Deserialize, Event)]
 #[event("test.greeting", reply = usize)]
 struct Greeting1(String);
 
-/// The event in the new program.
+/// The event as the new binary defines it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Event)]
 #[event("test.greeting", version = 2, from(1 = Greeting1), reply = usize)]
 struct Greeting {
@@ -74,7 +74,7 @@ async fn a_node_accepts_the_previous_version(runtime: ArcRuntime) {
     let all = now.with(|node, _| node.0.clone()).await.unwrap();
     let old = |text: &str| Greeting { to: None, text: text.into() };
     assert_eq!(all, [old("one"), old("two"), greeting("three")]);
-    // All programs accept the old version.
+    // Both binaries accept the old version.
     now.emit(Greeting1("four".into())).await.unwrap();
     until(&runtime, async || before.with(|node, _| node.0 == ["four"]).await.unwrap()).await;
     stop([now]).await;
@@ -144,8 +144,8 @@ impl Node for NewShop {
     }
 }
 
-/// `from` takes only versions with the same reply.
-async fn a_newer_version_may_have_another_reply(runtime: ArcRuntime) {
+/// `from` requires both versions to have the same reply type, so the old version needs its own handler.
+async fn newer_version_can_change_the_reply_type(runtime: ArcRuntime) {
     let old = devts::join((), OldShop).runtime(runtime.clone()).await.unwrap();
     let new = devts::join(old.address(), NewShop).runtime(runtime.clone()).must_join().await.unwrap();
     assert_eq!(old.request(new.id(), Price1(2)).await.unwrap(), 20);
@@ -179,11 +179,12 @@ paid! {
     PaidSigned Signed i32;
 }
 
-async fn definitions_that_differ_after_a_uuid_are_incompatible(runtime: ArcRuntime) {
+async fn schemas_that_differ_after_a_uuid_field_are_incompatible(runtime: ArcRuntime) {
     let unsigned = devts::join((), Unsigned).runtime(runtime.clone()).await.unwrap();
     let same = devts::join(unsigned.address(), Unsigned).runtime(runtime.clone()).must_join().await.unwrap();
     let signed = devts::join(unsigned.address(), Signed).runtime(runtime.clone()).must_join().await.unwrap();
-    let (id, amount) = (Uuid([1; 16]), 10);
+    let id = Uuid([1; 16]);
+    let amount = 10;
     assert_eq!(unsigned.request(same.id(), PaidUnsigned { id, amount }).await.unwrap(), 11);
     let refused = unsigned.request(signed.id(), PaidUnsigned { id, amount }).await.unwrap_err();
     assert!(matches!(refused, RequestError::NoHandler { .. }), "{refused}");

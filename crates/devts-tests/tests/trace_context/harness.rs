@@ -32,7 +32,7 @@ pub(crate) const INFO: Filter = Filter::Global("info");
 pub(crate) struct Exported(Arc<Mutex<Vec<SpanData>>>);
 
 impl Exported {
-    /// The spans that were closed since the previous call.
+    /// Returns the spans that were closed since the previous call.
     pub(crate) fn take(&self) -> Vec<SpanData> {
         std::mem::take(&mut self.0.lock().unwrap())
     }
@@ -55,7 +55,8 @@ impl SpanProcessor for Exported {
 }
 
 pub(crate) fn simulate(filter: Filter, test: impl AsyncFnOnce([Arc<dyn Runtime>; 3], Exported) -> Result) {
-    // `tracing` caches for the whole process which callsites are enabled, so subscribers take turns.
+    // `tracing` caches callsite interest for the whole process, so only one subscriber may be active at a
+    // time.
     static SERIAL: Mutex<()> = Mutex::new(());
     let _serial = SERIAL.lock().unwrap_or_else(PoisonError::into_inner);
     devts::propagate_trace_context(
@@ -79,7 +80,7 @@ pub(crate) fn simulate(filter: Filter, test: impl AsyncFnOnce([Arc<dyn Runtime>;
     world.block_on(test(machines, exported)).unwrap().unwrap();
 }
 
-/// The span of an HTTP request that belongs to the trace with this number.
+/// Returns the span of an incoming HTTP request with the given trace id.
 pub(crate) fn http_request(trace: u128, tracestate: &str) -> Span {
     let headers = HashMap::from([
         ("traceparent".to_owned(), format!("00-{trace:032x}-00000000000000aa-01")),
@@ -94,7 +95,7 @@ pub(crate) fn is_in(span: &SpanData, trace: u128) -> bool {
     span.span_context.trace_id() == TraceId::from(trace)
 }
 
-/// How many `turn` spans for this event belong to the trace.
+/// Counts the `turn` spans for `event` that belong to `trace`.
 pub(crate) fn turns(spans: &[SpanData], event: &str, trace: u128) -> usize {
     let handles_event = |span: &SpanData| {
         span.attributes.iter().any(|field| field.key.as_str() == "event" && field.value.as_str() == event)

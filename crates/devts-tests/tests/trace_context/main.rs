@@ -1,9 +1,10 @@
-//! Propagation of W3C trace context, as an application with OpenTelemetry sees it, in virtual time.
+//! Tests W3C trace context propagation from the perspective of an OpenTelemetry application. Runs in virtual
+//! time.
 //!
-//! The propagator is global, so these tests have a process of their own.
+//! The propagator is global, so these tests are a separate binary.
 
 #![allow(clippy::disallowed_types, reason = "OpenTelemetry writes headers into a `HashMap`")]
-#![allow(clippy::unwrap_used, reason = "a test that panics has failed")]
+#![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
 mod harness;
 mod nodes;

@@ -1,4 +1,4 @@
-//! Traces through `Kv` and `Store`.
+//! Tests trace propagation through `Kv` and `Store`.
 
 use crate::harness::{INFO, SECOND, http_request, is_in, simulate, turns};
 use devts::{Result, Runtime};

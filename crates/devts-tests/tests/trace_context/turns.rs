@@ -1,4 +1,4 @@
-//! Context follows messages between nodes, and work inside a node.
+//! Tests that trace context follows messages between nodes and work within a node.
 
 use crate::harness::{Filter, INFO, SECOND, http_request, is_in, simulate, turns};
 use devts::{Context, Deferred, Event, Node, NodeHandle, Reply, Result, Runtime};
@@ -7,12 +7,12 @@ use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use tracing::Instrument;
 
-/// Its handler records an application span with this name.
+/// An event whose handler records an application span with the given name.
 #[derive(Serialize, Deserialize, Event)]
 #[event("test.mark", reply = ())]
 struct Mark(String);
 
-/// Is answered by [`Marker::release`].
+/// A request whose reply is deferred until [`Marker::release`].
 #[derive(Serialize, Deserialize, Event)]
 #[event("test.wait", reply = ())]
 struct Wait;
@@ -72,7 +72,7 @@ async fn pair([first, second, _]: [Arc<dyn Runtime>; 3]) -> Result<[NodeHandle<M
     Ok([first, second])
 }
 
-/// Sends a mark from each kind of work, and returns their names.
+/// Records a mark from each way of doing work on a node, and returns the names of the marks.
 async fn work(node: &NodeHandle<Marker>, peer: &NodeHandle<Marker>) -> Result<[&'static str; 9]> {
     node.request(peer.id(), mark("request")).await?;
     node.request(node.id(), mark("own request")).await?;
@@ -100,7 +100,7 @@ async fn work(node: &NodeHandle<Marker>, peer: &NodeHandle<Marker>) -> Result<[&
 }
 
 #[test]
-fn all_work_of_a_node_continues_the_trace_and_its_tracestate_under_any_filter() {
+fn trace_and_tracestate_propagate_through_all_work_under_any_filter() {
     use Filter::{Global, PerLayer};
     for filter in [INFO, Global("warn,myapp=info"), Global("myapp=info"), PerLayer("warn,myapp=info")] {
         simulate(filter, async |machines, exported| {
@@ -194,9 +194,10 @@ fn deferred_reply_keeps_its_span_open_and_resumes_its_own_trace() {
     });
 }
 
-/// Context events are stored like any other event, and previous versions rely on the `traceparent` coming last.
+/// Context events are logged like any other event, and previous versions rely on the `traceparent` coming
+/// last.
 #[test]
-fn stored_context_has_a_fixed_encoding_and_opens_again() {
+fn persisted_trace_context_has_a_stable_encoding_and_can_be_replayed() {
     simulate(INFO, async |[machine, ..], exported| {
         let start = || devts::join((), Marker::default()).data("data").runtime(machine.clone());
         let node = start().await?;

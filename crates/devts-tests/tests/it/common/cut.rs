@@ -1,6 +1,7 @@
-//! A transport that can be cut like a cable: streams break, and dials fail until it is repaired.
+//! A transport that can be cut like a cable: open streams are reset, and new connections fail until it is
+//! restored.
 
-#![allow(unreachable_pub, reason = "a module of the tests")]
+#![allow(unreachable_pub, reason = "a shared test module")]
 
 use devts::rt::{Accepted, BoxFuture, Listener, Stream, Transport};
 use std::future::Future;
@@ -33,7 +34,8 @@ impl Cable {
 
 impl Transport for Cable {
     fn listen(&self, address: SocketAddr) -> BoxFuture<io::Result<Box<dyn Listener>>> {
-        let (this, listening) = (self.clone(), self.inner.listen(address));
+        let this = self.clone();
+        let listening = self.inner.listen(address);
         Box::pin(async move {
             let inner = listening.await?;
             Ok(Box::new(CutListener { inner, cable: this }) as Box<dyn Listener>)
@@ -41,7 +43,8 @@ impl Transport for Cable {
     }
 
     fn connect(&self, address: SocketAddr) -> BoxFuture<io::Result<Box<dyn Stream>>> {
-        let (this, connecting) = (self.clone(), self.inner.connect(address));
+        let this = self.clone();
+        let connecting = self.inner.connect(address);
         Box::pin(async move {
             if this.cut.load(SeqCst) {
                 return Err(io::ErrorKind::ConnectionRefused.into());
@@ -78,7 +81,7 @@ impl Listener for CutListener {
     }
 }
 
-/// A stream, which stays broken after a cut.
+/// A stream that fails permanently once it has observed a cut.
 #[derive(Debug)]
 struct Cut {
     inner: Box<dyn Stream>,

@@ -1,5 +1,6 @@
-//! Shared by the tests: runs each test on smol, multi-threaded tokio, current-thread tokio and in the simulator. The
-//! node `Ledger` records all events by origin, which shows lost, repeated and reordered ones.
+//! Shared test helpers. The macros run a test on smol, on multi-threaded and current-thread tokio, and in the
+//! simulator. The `Ledger` node records all events by origin, which exposes lost, duplicated and reordered
+//! events.
 
 #![allow(dead_code, unreachable_pub, reason = "each test program uses only some of these items")]
 
@@ -25,13 +26,14 @@ use std::time::Duration;
 
 pub type ArcRuntime = Arc<dyn Runtime>;
 
-/// The limit for a test in virtual time.
-const LIMIT: Duration = Duration::from_secs(60);
+/// The timeout for a test in virtual time.
+const VIRTUAL_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The limit for a test on a real runtime. Only a test that hangs reaches it, however busy the machine is.
-const PATIENCE: Duration = Duration::from_secs(600);
+/// The timeout for a test on a real runtime. It is generous enough that only a hanging test reaches it, even
+/// on a busy machine.
+const REAL_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// Makes a test in the simulator from each `async fn(ArcRuntime)`: for results that depend on time, such as timeouts.
+/// Generates a simulator test from each `async fn(ArcRuntime)`. Use it for tests that depend on timing.
 #[macro_export]
 macro_rules! in_virtual_time {
     ($($name:ident),+ $(,)?) => {
@@ -41,8 +43,8 @@ macro_rules! in_virtual_time {
     };
 }
 
-/// Makes a test for each runtime from each `async fn(ArcRuntime)`. Those after `not in a simulation` run only on real
-/// runtimes, for the given reason.
+/// Generates one test per runtime from each `async fn(ArcRuntime)`. The functions after `not in a simulation`
+/// run only on real runtimes, and are ignored in the simulator with the given reason.
 #[macro_export]
 macro_rules! on_every_runtime {
     ($($name:ident,)+; not in a simulation: $($real:ident: $why:literal),+ $(,)?) => {
@@ -71,38 +73,39 @@ macro_rules! on_every_runtime {
     };
 }
 
-/// The body of a test. Boxed, so that it is compiled only once.
+/// The body of a test. The future is boxed so that the harness is not monomorphized for every test.
 type Body = fn(ArcRuntime) -> Pin<Box<dyn Future<Output = ()>>>;
 
 pub fn smol(test: Body) {
     let runtime = Smol::with_threads(1).unwrap();
-    runtime.clone().block_on(limited(Arc::new(runtime), PATIENCE, test));
+    runtime.clone().block_on(with_timeout(Arc::new(runtime), REAL_TIMEOUT, test));
 }
 
 pub fn tokio(test: Body) {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
-    runtime.block_on(async { limited(Arc::new(Tokio::current().unwrap()), PATIENCE, test).await });
+    runtime.block_on(async { with_timeout(Arc::new(Tokio::current().unwrap()), REAL_TIMEOUT, test).await });
 }
 
 pub fn tokio_current_thread(test: Body) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    runtime.block_on(async { limited(Arc::new(Tokio::current().unwrap()), PATIENCE, test).await });
+    runtime.block_on(async { with_timeout(Arc::new(Tokio::current().unwrap()), REAL_TIMEOUT, test).await });
 }
 
-/// Nodes that forget a member after so long a day, and a life after two.
+/// Returns a config in which `forget_after`, normally 24 hours, is shortened to `day`. Nodes forget a member
+/// after one such day, and an incarnation after two.
 pub fn with_day(day: Duration) -> Config {
     let mut config = Config::lan();
     config.engine.forget_after = day;
     config
 }
 
-/// The random seeds of a test: three, or `DEVTS_SEEDS`.
+/// Returns the random seeds to test: three by default, or as many as `DEVTS_SEEDS` specifies.
 pub fn seeds() -> Range<u64> {
     0..std::env::var("DEVTS_SEEDS").map_or(3, |count| count.parse().expect("a number"))
 }
 
-/// Runs a test on one simulated machine, in the orders of random seeds. Two runs of one seed must be equal: devts may depend only on its
-/// runtime.
+/// Runs a test on one simulated machine, once per random seed. Seed 0 runs twice and must produce the same
+/// trace, which checks that the runtime is the only source of nondeterminism.
 pub fn simulation(test: Body) {
     assert_eq!(simulated(0, test), simulated(0, test), "two runs of random seed 0 differ");
     for seed in seeds().skip(1) {
@@ -111,26 +114,28 @@ pub fn simulation(test: Body) {
 }
 
 fn simulated(seed: u64, test: Body) -> u64 {
-    eprintln!("random seed {seed}"); // the last line that a failed test prints
+    eprintln!("random seed {seed}"); // identifies the seed if the test fails
     let world = World::new(seed);
     let machine = world.machine("n1");
-    world.block_on(limited(Arc::new(machine), LIMIT, test)).unwrap();
+    world.block_on(with_timeout(Arc::new(machine), VIRTUAL_TIMEOUT, test)).unwrap();
     world.trace_hash()
 }
 
-async fn limited(runtime: ArcRuntime, limit: Duration, test: Body) {
+async fn with_timeout(runtime: ArcRuntime, limit: Duration, test: Body) {
     let limit = runtime.sleep(limit);
     if let Either::Right((_, test)) = select(test(runtime.clone()), limit).await {
-        let place = UNTIL.get().map_or("outside `until`".into(), |place| format!("in line {}", place.line()));
-        // A test that continues when it is polled again was slow, or was not woken.
-        let ends = matches!(select(test, runtime.sleep(Duration::from_secs(5))).await, Either::Left(_));
-        let what = if ends { "was slow, or was not woken" } else { "waits for a condition that never holds" };
-        panic!("the test {what}, {place}");
+        let location =
+            UNTIL.get().map_or("outside `until`".into(), |location| format!("in line {}", location.line()));
+        // If the test completes when it is polled again, it was either slow or missed a wakeup.
+        let completes = matches!(select(test, runtime.sleep(Duration::from_secs(5))).await, Either::Left(_));
+        let what =
+            if completes { "was slow, or was not woken" } else { "waits for a condition that never holds" };
+        panic!("the test {what}, {location}");
     }
 }
 
 thread_local! {
-    /// The line at which the test of this thread waits.
+    /// The location of the `until` call in which this thread's test is waiting.
     static UNTIL: Cell<Option<&'static Location<'static>>> = const { Cell::new(None) };
 }
 
@@ -140,9 +145,9 @@ pub fn until<F: Future<Output = bool>>(
     runtime: &ArcRuntime,
     mut holds: impl FnMut() -> F,
 ) -> impl Future<Output = ()> {
-    let place = Location::caller();
+    let location = Location::caller();
     async move {
-        UNTIL.set(Some(place));
+        UNTIL.set(Some(location));
         while !holds().await {
             runtime.sleep(Duration::from_millis(5)).await;
         }
@@ -150,7 +155,8 @@ pub fn until<F: Future<Output = bool>>(
     }
 }
 
-/// An address with a free port, which another process could take in the meantime.
+/// Returns an address with an unused port. Another process could still take the port before the test binds
+/// it.
 pub async fn free_address(runtime: &ArcRuntime) -> SocketAddr {
     runtime.transport().listen(([127, 0, 0, 1], 0).into()).await.unwrap().address()
 }
@@ -160,7 +166,7 @@ pub async fn free_address(runtime: &ArcRuntime) -> SocketAddr {
 #[event("test.note")]
 pub struct Note(pub u64);
 
-/// A numbered event of 4 KiB. Few of them fill a history.
+/// A numbered event of 4 KiB, for filling the event history quickly.
 #[derive(Serialize, Deserialize, Event)]
 #[event("test.page")]
 pub struct Page(pub u64, Bytes);
@@ -176,17 +182,17 @@ impl Page {
 #[event("test.count", reply = u64)]
 pub struct Count;
 
-/// Lets the handler fail or panic.
+/// Makes the handler return an error or panic.
 #[derive(Serialize, Deserialize, Event)]
 #[event("test.fail", reply = u64)]
 pub struct Fail {
     pub panic: bool,
 }
 
-/// Called with the ledger when it stops.
+/// A callback that the ledger runs in its `stopping` hook.
 pub type StoppingHook = Box<dyn FnOnce(&Ledger) + Send>;
 
-/// Records the numbers of each origin in their order, and the calls of hooks.
+/// A node that records the numbers that it receives, by origin and in order, as well as all hook calls.
 #[derive(Default)]
 pub struct Ledger {
     pub notes: BTreeMap<(u64, u64), Vec<u64>>,
@@ -265,12 +271,12 @@ impl Node for Ledger {
     }
 }
 
-/// The builder of a ledger.
+/// Returns a builder for a `Ledger` node.
 pub fn ledger(runtime: &ArcRuntime, seeds: impl devts::ToSeeds) -> Builder<Ledger> {
     devts::join(seeds, Ledger::default()).runtime(runtime.clone()).profile(Profile::Local)
 }
 
-/// A cluster of this many ledgers.
+/// Starts a cluster of `count` ledgers and waits until they all see each other.
 pub async fn ledgers(runtime: &ArcRuntime, count: usize) -> Vec<NodeHandle<Ledger>> {
     let mut nodes = vec![ledger(runtime, ()).on_panic(OnPanic::Continue).await.unwrap()];
     while nodes.len() < count {
@@ -283,7 +289,7 @@ pub async fn ledgers(runtime: &ArcRuntime, count: usize) -> Vec<NodeHandle<Ledge
     nodes
 }
 
-/// The life of a node.
+/// Returns the current incarnation of a node.
 pub fn life<N>(node: &NodeHandle<N>) -> Life {
     node.view().member(node.id()).unwrap().life()
 }
@@ -294,7 +300,7 @@ pub async fn stop<N>(nodes: impl IntoIterator<Item = NodeHandle<N>>) {
     }
 }
 
-/// As a UUID: it accepts only bytes of one length.
+/// Behaves like a UUID: deserialization only accepts exactly 16 bytes.
 #[derive(Clone, Copy)]
 pub struct Uuid(pub [u8; 16]);
 

@@ -1,6 +1,6 @@
-//! Makes authorities and certificates, as files in a directory of their own.
+//! Generates certificate authorities and certificates, and writes them to temporary directories.
 
-#![allow(unreachable_pub, reason = "a module of the tests")]
+#![allow(unreachable_pub, reason = "a shared test module")]
 
 use devts::{CertificateError, Certificates};
 use rcgen::{
@@ -10,7 +10,7 @@ use rcgen::{
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-/// A directory for the files of one node, removed at the end.
+/// A temporary directory for the certificate files of one node, removed on drop.
 pub struct Files(PathBuf);
 
 impl Drop for Files {
@@ -49,15 +49,15 @@ impl Files {
     }
 }
 
-/// An authority (CA).
+/// A certificate authority (CA).
 pub struct Authority(CertifiedIssuer<'static, KeyPair>);
 
-/// Its key has signatures of one length, so simulated runs can be repeated.
+/// Generates an Ed25519 key. Its signatures have a fixed length, which keeps simulations deterministic.
 pub fn new_key() -> KeyPair {
     KeyPair::generate_for(&PKCS_ED25519).unwrap()
 }
 
-/// The certificate of a node with these DNS names and URIs.
+/// Returns the parameters for a node certificate with the given DNS names and URIs.
 pub fn node(names: &[&str]) -> CertificateParams {
     let mut params = CertificateParams::default();
     let name = |name: &&str| match name.contains(':') {
@@ -69,7 +69,7 @@ pub fn node(names: &[&str]) -> CertificateParams {
     params
 }
 
-/// The same, expired in 2025. Simulated clocks begin in 2026.
+/// Returns the parameters for a certificate that expired in 2025. Simulated clocks start in 2026.
 pub fn expired() -> CertificateParams {
     let mut params = node(&[]);
     params.not_after = date_time_ymd(2025, 6, 1);
@@ -88,29 +88,29 @@ impl Authority {
         Authority(CertifiedIssuer::self_signed(authority(name), new_key()).unwrap())
     }
 
-    /// An authority below this one.
+    /// Creates an intermediate CA that is signed by this CA.
     pub fn below(&self, name: &str) -> Authority {
         Authority(CertifiedIssuer::signed_by(authority(name), new_key(), &self.0).unwrap())
     }
 
-    /// The same, until this day.
+    /// Creates an intermediate CA that expires on the given date.
     pub fn below_until(&self, name: &str, (year, month, day): (i32, u8, u8)) -> Authority {
         let mut params = authority(name);
         params.not_after = date_time_ymd(year, month, day);
         Authority(CertifiedIssuer::signed_by(params, new_key(), &self.0).unwrap())
     }
 
-    /// A certificate with that of this authority, and its key.
+    /// Issues a certificate, and returns its chain (including this CA) and its key as PEM.
     pub fn sign_chain(&self, node: &CertificateParams) -> (String, String) {
-        let (own, key) = self.sign(node);
-        (own + &self.pem(), key)
+        let (certificate, key) = self.sign(node);
+        (certificate + &self.pem(), key)
     }
 
     pub fn pem(&self) -> String {
         self.0.pem()
     }
 
-    /// A certificate and its key.
+    /// Issues a certificate, and returns it and its key as PEM.
     pub fn sign(&self, node: &CertificateParams) -> (String, String) {
         let key = new_key();
         (self.sign_key(node, &key), key.serialize_pem())
@@ -121,7 +121,7 @@ impl Authority {
         node.signed_by(key, issuer).unwrap().pem()
     }
 
-    /// The files of a node that trusts this authority alone.
+    /// Writes the files for a node that trusts only this CA.
     pub fn files(&self, node: &CertificateParams) -> Files {
         let files = Files::new();
         files.write("ca.pem", self.pem());

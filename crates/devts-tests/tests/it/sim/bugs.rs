@@ -1,4 +1,5 @@
-//! The simulator finds a planted bug, shortens its fault plan, and repeats the failure from the same random seed.
+//! Tests that the simulator finds a planted bug, shrinks the fault plan, and reproduces the failure from the
+//! same random seed.
 
 use super::child;
 use devts::sim::{Broken, Faults, Run, Shared, Sim};
@@ -66,7 +67,7 @@ fn scenario(sim: &mut Sim<Store>) {
         let acked = acked.get();
         for (node, values) in stores.values() {
             if let Some(lost) = acked.difference(&values).next() {
-                return Err(format!("n{} lacks {lost}", node + 1));
+                return Err(format!("n{} is missing {lost}", node + 1));
             }
         }
         Ok(())
@@ -83,7 +84,7 @@ fn a_planted_bug_is_found_and_reported_with_a_short_fault_plan() {
     assert!(fs::read_to_string(timeline).unwrap().starts_with("<svg"));
 }
 
-/// Started by the test below in a child process, where it must fail.
+/// Fails on purpose. It only runs in the child process that the next test starts.
 #[test]
 fn fails_with_the_planted_bug() {
     if child::is_child() {
@@ -92,20 +93,22 @@ fn fails_with_the_planted_bug() {
 }
 
 #[test]
-fn the_replay_command_repeats_the_failure() {
+fn replay_command_reproduces_the_failure() {
     let (passed, first) = child::run("sim::bugs::fails_with_the_planted_bug", ("DEVTS_SEEDS", "50"));
     assert!(!passed, "{first}");
-    // The rest of the report can differ: a slow machine shortens the fault plan less.
+    // The rest of the report can differ, because a slow machine shrinks the fault plan less.
     let seed_and_invariant = |text: &str| {
-        let from = text.find("seed ").expect("a report begins with it");
+        let from = text.find("seed ").expect("the report names a seed");
         let seed = text[from..].split(',').next().expect("a time follows").to_owned();
         let invariant = text[from..].split('"').nth(1).expect("the invariant has a name").to_owned();
         (seed, invariant)
     };
     let line =
         first.lines().find_map(|line| line.trim().strip_prefix("replay ")).expect("a replay line").trim();
-    let seed =
-        line.strip_prefix("DEVTS_SEED=").and_then(|rest| rest.split(' ').next()).expect("it names the seed");
+    let seed = line
+        .strip_prefix("DEVTS_SEED=")
+        .and_then(|rest| rest.split(' ').next())
+        .expect("the command sets the seed");
     assert!(
         line.contains("cargo test -p devts-tests ") && line.ends_with("bugs::fails_with_the_planted_bug"),
         "{line}"

@@ -1,16 +1,16 @@
-//! Runs a test of this program in a child process with another environment, as from a shell.
+//! Runs a test of this binary in a child process with an extra environment variable.
 
 use std::env;
 use std::process::Command;
 
 const CHILD: &str = "DEVTS_TESTS_CHILD";
 
-/// Whether this process is such a child. Tests that fail on purpose do nothing in others.
+/// Returns whether this process was started by `run`. Tests that fail on purpose do nothing otherwise.
 pub(crate) fn is_child() -> bool {
     env::var_os(CHILD).is_some()
 }
 
-/// Runs a test. Returns whether it passed, and its output.
+/// Runs a test in a child process. Returns whether it passed, and its output.
 pub(crate) fn run(test: &str, variable: (&str, &str)) -> (bool, String) {
     let exe = env::current_exe().expect("the path of the test program");
     let mut command = Command::new(exe);

@@ -1,4 +1,6 @@
-//! Random stories with short days: nodes write, stop, crash, lose their disks and are cut off, for moments or for longer than lives are remembered.
+//! Randomized scenarios in which nodes write, stop, crash, lose their disks and are partitioned. An outage
+//! lasts from milliseconds to longer than peers remember an incarnation. A "day" is a shortened
+//! `forget_after`.
 
 use crate::common::{seeds, with_day};
 use crate::restarts::{SEEDS, Worker};
@@ -12,18 +14,18 @@ use std::time::Duration;
 
 const SECOND: Duration = Duration::from_secs(1);
 const DAY: Duration = Duration::from_secs(60);
-/// The times between two steps: 5 ms to three days.
-const PAUSES: [u64; 7] = [5, 50, 1_000, 5_000, 20_000, 90_000, 180_000];
+/// The possible delays between two steps, in milliseconds: from 5 ms to three days.
+const DELAYS: [u64; 7] = [5, 50, 1_000, 5_000, 20_000, 90_000, 180_000];
 const NODES: usize = 3;
 
 #[derive(Serialize, Deserialize, Event)]
 #[event("days.wrote")]
 struct Wrote(u64);
 
-/// Has a line as often as it was applied.
+/// A node that appends a line each time it is applied, so duplicates are visible.
 struct Diary<const MERGES: bool> {
     lines: Vec<u64>,
-    /// Whether any process has had a gap.
+    /// Whether any incarnation of any node has reported a gap.
     had_gap: Arc<AtomicBool>,
 }
 
@@ -60,14 +62,15 @@ impl<const MERGES: bool> Node for Diary<MERGES> {
     }
 }
 
-/// The number of the disk of each node, and the lines that the node has written there.
+/// For each node, the id of its current disk and the lines that it has written to that disk.
 type Disks = [(u64, Vec<u64>); NODES];
 
-/// Three diaries. In half of the stories a worker of another kind runs beside them, which keeps the cluster up and writes too.
-struct Story<const MERGES: bool> {
+/// A scenario with three diaries. Half of the scenarios add a worker of another kind, which keeps the cluster
+/// alive and also writes.
+struct Scenario<const MERGES: bool> {
     cluster: SimCluster<Diary<MERGES>>,
     worker: Option<NodeHandle<Worker>>,
-    dice: Rng,
+    rng: Rng,
     disks: Arc<Mutex<Disks>>,
     had_gap: Arc<AtomicBool>,
     steps: Vec<String>,
@@ -82,22 +85,24 @@ async fn worker(machine: Machine) -> NodeHandle<Worker> {
     devts::join(SEEDS, Worker).config(config()).runtime(machine).bind(address).await.unwrap()
 }
 
-impl<const MERGES: bool> Story<MERGES> {
+impl<const MERGES: bool> Scenario<MERGES> {
     fn new(world: &World, seed: u64) -> Self {
-        let (had_gap, disks) = (Arc::<AtomicBool>::default(), Arc::<Mutex<Disks>>::default());
-        let (flag, used) = (had_gap.clone(), disks.clone());
+        let had_gap = Arc::<AtomicBool>::default();
+        let disks = Arc::<Mutex<Disks>>::default();
+        let flag = had_gap.clone();
+        let used = disks.clone();
         let cluster = SimCluster::new(world, NODES, move |place| {
             let disk = format!("disk-{}", used.lock().unwrap()[place.node()].0);
             let diary = Diary { lines: Vec::new(), had_gap: flag.clone() };
             devts::join([&SEEDS[..], &["worker:4000"]].concat(), diary).config(config()).data(disk)
         });
-        Story { cluster, worker: None, dice: Rng::new(seed), disks, had_gap, steps: Vec::new() }
+        Scenario { cluster, worker: None, rng: Rng::new(seed), disks, had_gap, steps: Vec::new() }
     }
 
-    /// Does something with a node or the worker, and says what.
+    /// Applies a random action to a node or the worker, and returns its description.
     async fn step(&mut self, node: usize, line: u64, workers: &Machine) -> &'static str {
         let machine = MachineId(node);
-        let (what, faults) = match (self.dice.below(14), self.cluster.node(node), &self.worker) {
+        let (what, faults) = match (self.rng.below(14), self.cluster.node(node), &self.worker) {
             (0, ..) => ("is cut off", vec![Fault::isolate(machine, NODES + 1)]),
             (1, ..) => ("and all others are connected", vec![Fault::Heal]),
             (2, _, Some(worker)) => {
@@ -138,27 +143,27 @@ impl<const MERGES: bool> Story<MERGES> {
         what
     }
 
-    /// Plays the story, and ends all faults. Returns the lines of each node in ascending order.
+    /// Runs the scenario and then heals all faults. Returns the sorted lines of each node.
     async fn play(&mut self) -> Vec<Vec<u64>> {
         let world = self.cluster.world().clone();
         let workers = world.machine("worker");
         self.cluster.heal();
-        if self.dice.below(2) == 0 {
+        if self.rng.below(2) == 0 {
             self.worker = Some(worker(workers.clone()).await);
         }
         world.sleep(20 * SECOND).await;
         for line in 0..20 {
-            let node = self.dice.below(NODES as u64) as usize;
+            let node = self.rng.below(NODES as u64) as usize;
             let step = self.step(node, line, &workers).await;
-            let pause = Duration::from_millis(PAUSES[self.dice.below(PAUSES.len() as u64) as usize]);
-            self.steps.push(format!("{line}: n{} {step}, {pause:?}", node + 1));
-            world.sleep(pause).await;
+            let delay = Duration::from_millis(DELAYS[self.rng.below(DELAYS.len() as u64) as usize]);
+            self.steps.push(format!("{line}: n{} {step}, {delay:?}", node + 1));
+            world.sleep(delay).await;
         }
         self.cluster.heal();
         world.sleep(10 * DAY).await;
         let mut all = Vec::new();
         for node in 0..NODES {
-            let node = self.cluster.node(node).expect("it has joined");
+            let node = self.cluster.node(node).expect("the node has joined");
             all.push(node.with(|diary, _| diary.lines.clone()).await.unwrap());
         }
         all.iter_mut().for_each(|lines| lines.sort_unstable());
@@ -166,30 +171,31 @@ impl<const MERGES: bool> Story<MERGES> {
     }
 }
 
-/// No node has a line twice, or has lost one that it has written on its disk. Each has those of the others too, unless they cannot merge and had a gap.
+/// Asserts that no node has a duplicate line or has lost a line that it persisted. Each node must also have
+/// all lines of its peers, unless the nodes cannot merge and a gap was reported.
 fn check<const MERGES: bool>(seed: u64) {
     let world = World::new(seed);
-    let mut story = Story::<MERGES>::new(&world, seed);
-    let all = world.block_on(story.play()).expect("time goes on");
-    let report = format!("seed {seed}: the nodes have {all:?} after\n{}", story.steps.join("\n"));
-    let broken = story.cluster.broken().filter(|_| story.worker.is_none()); // its checks do not know the worker
+    let mut scenario = Scenario::<MERGES>::new(&world, seed);
+    let all = world.block_on(scenario.play()).expect("the simulation finishes");
+    let report = format!("seed {seed}: the nodes have {all:?} after\n{}", scenario.steps.join("\n"));
+    let broken = scenario.cluster.broken().filter(|_| scenario.worker.is_none()); // the checker ignores the worker
     assert_eq!(broken, None, "{report}");
-    let written = story.disks.lock().unwrap().clone().map(|(_, lines)| lines);
+    let written = scenario.disks.lock().unwrap().clone().map(|(_, lines)| lines);
     for (node, lines) in all.iter().enumerate() {
         let has = |others: &Vec<u64>| others.iter().all(|line| lines.contains(line));
-        let may_lack = !MERGES && story.had_gap.load(Relaxed);
+        let may_be_incomplete = !MERGES && scenario.had_gap.load(Relaxed);
         assert!(lines.is_sorted_by(|one, next| one < next), "n{} has a line twice, {report}", node + 1);
         assert!(has(&written[node]), "n{} has lost a line, {report}", node + 1);
-        assert!(may_lack || all.iter().all(has), "n{} lacks a line, {report}", node + 1);
+        assert!(may_be_incomplete || all.iter().all(has), "n{} is missing a line, {report}", node + 1);
     }
 }
 
 #[test]
-fn nodes_that_merge_end_with_all_lines() {
+fn nodes_with_merge_converge_on_all_lines() {
     seeds().for_each(check::<true>);
 }
 
 #[test]
-fn nodes_that_cannot_merge_end_with_all_lines_or_a_gap() {
+fn nodes_without_merge_converge_or_report_a_gap() {
     seeds().for_each(check::<false>);
 }

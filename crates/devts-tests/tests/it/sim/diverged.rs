@@ -1,4 +1,4 @@
-//! Nodes that emitted in separate clusters have all events after the clusters merge.
+//! Tests that nodes which emitted in separate clusters have all events after the clusters merge.
 
 use devts::sim::{Fault, MachineId, SimCluster, World};
 use devts::{Bytes, Config, Context, Event, Gap, Node};
@@ -7,13 +7,13 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 const SECOND: Duration = Duration::from_secs(1);
-const HERE: &str = "it is one of the machines";
+const VALID_MACHINE: &str = "the machine exists";
 
 #[derive(Serialize, Deserialize, Event)]
 #[event("test.put")]
 struct Put(u64);
 
-/// Its state is a set of keys.
+/// A node whose state is a set of keys.
 #[derive(Default)]
 struct Store {
     keys: BTreeSet<u64>,
@@ -45,24 +45,27 @@ async fn put(cluster: &SimCluster<Store>, node: usize, key: u64) {
         store.keys.insert(key);
         cx.emit(Put(key))
     });
-    emitted.await.expect("it runs").expect("there is room");
+    emitted.await.expect("the node is running").expect("there is capacity");
 }
 
-/// The number of keys and the gaps of each node.
+/// Returns the number of keys and the gaps of each running node.
 async fn seen(cluster: &SimCluster<Store>) -> Vec<(usize, Vec<Gap>)> {
     let mut all = Vec::new();
     for node in cluster.running() {
-        all.push(node.with(|store, _| (store.keys.len(), store.gaps.clone())).await.expect("it runs"));
+        all.push(
+            node.with(|store, _| (store.keys.len(), store.gaps.clone())).await.expect("the node is running"),
+        );
     }
     all
 }
 
 async fn start(cluster: &SimCluster<Store>, node: usize) {
-    cluster.start(node).expect(HERE);
+    cluster.start(node).expect(VALID_MACHINE);
     cluster.world().sleep(3 * SECOND).await;
 }
 
-/// Four stores with a hundred keys. The last one restarts behind a partition without its state, and adds a key.
+/// Four stores share a hundred keys. The last store restarts behind a partition without its state, and adds a
+/// key.
 #[test]
 fn a_restarted_node_that_emitted_alone_gets_the_state_of_the_others() {
     for (emitters, again) in [(1, None), (4, None), (4, Some(0)), (4, Some(1))] {
@@ -76,49 +79,50 @@ fn a_restarted_node_that_emitted_alone_gets_the_state_of_the_others() {
                 put(&cluster, key as usize % emitters, key).await;
             }
             world.sleep(SECOND).await;
-            cluster.apply(&Fault::isolate(MachineId(3), 4)).expect(HERE);
-            cluster.apply(&Fault::kill(MachineId(3))).expect(HERE);
+            cluster.apply(&Fault::isolate(MachineId(3), 4)).expect(VALID_MACHINE);
+            cluster.apply(&Fault::kill(MachineId(3))).expect(VALID_MACHINE);
             world.sleep(10 * SECOND).await;
-            cluster.start(3).expect(HERE);
+            cluster.start(3).expect(VALID_MACHINE);
             world.sleep(30 * SECOND).await;
             put(&cluster, 3, 100).await;
-            cluster.apply(&Fault::Heal).expect(HERE);
+            cluster.apply(&Fault::Heal).expect(VALID_MACHINE);
             world.sleep(90 * SECOND).await;
             if let Some(node) = again {
-                cluster.apply(&Fault::kill(MachineId(node))).expect(HERE);
+                cluster.apply(&Fault::kill(MachineId(node))).expect(VALID_MACHINE);
                 world.sleep(5 * SECOND).await;
                 start(&cluster, node).await;
             }
             world.sleep(20 * SECOND).await;
             seen(&cluster).await
         };
-        let seen = world.block_on(run).expect("time goes on");
+        let seen = world.block_on(run).expect("the simulation finishes");
         assert_eq!(seen, vec![(101, vec![]); 4], "{emitters} emitters, node {again:?} started again");
     }
 }
 
-/// Both histories still contain all events.
+/// Both event histories still contain all events.
 #[test]
 fn separate_clusters_that_emitted_have_all_events_after_merging() {
     let world = World::new(1);
     let cluster = SimCluster::new(&world, 2, |place| devts::join(place.seeds(), Store::default()));
     let run = async {
-        cluster.apply(&Fault::partition(MachineId(0), MachineId(1))).expect(HERE);
+        cluster.apply(&Fault::partition(MachineId(0), MachineId(1))).expect(VALID_MACHINE);
         start(&cluster, 0).await;
-        cluster.start(1).expect(HERE);
+        cluster.start(1).expect(VALID_MACHINE);
         world.sleep(30 * SECOND).await;
         for key in 0..100 {
             put(&cluster, key as usize % 2, key).await;
         }
         world.sleep(10 * SECOND).await;
-        cluster.apply(&Fault::Heal).expect(HERE);
+        cluster.apply(&Fault::Heal).expect(VALID_MACHINE);
         world.sleep(90 * SECOND).await;
         seen(&cluster).await
     };
-    assert_eq!(world.block_on(run).expect("time goes on"), vec![(100, vec![]); 2]);
+    assert_eq!(world.block_on(run).expect("the simulation finishes"), vec![(100, vec![]); 2]);
 }
 
-/// Two of four nodes restart behind a partition, and both halves emit. Later a node of the first half restarts too.
+/// Two of four nodes restart behind a partition, and both halves emit. Later a node of the first half
+/// restarts too.
 #[test]
 fn partitioned_halves_that_emitted_have_all_events() {
     let world = World::new(1);
@@ -132,28 +136,28 @@ fn partitioned_halves_that_emitted_have_all_events() {
         }
         world.sleep(SECOND).await;
         let halves = [[0, 1], [2, 3]].map(|half| half.map(MachineId));
-        cluster.apply(&Fault::partition(halves[0], halves[1])).expect(HERE);
-        halves[1].iter().for_each(|node| cluster.apply(&Fault::kill(*node)).expect(HERE));
+        cluster.apply(&Fault::partition(halves[0], halves[1])).expect(VALID_MACHINE);
+        halves[1].iter().for_each(|node| cluster.apply(&Fault::kill(*node)).expect(VALID_MACHINE));
         world.sleep(10 * SECOND).await;
         for node in [2, 3] {
-            cluster.start(node).expect(HERE);
+            cluster.start(node).expect(VALID_MACHINE);
             world.sleep(30 * SECOND).await;
         }
         for key in 100..110 {
             put(&cluster, 2 + key as usize % 2, key).await;
         }
         world.sleep(10 * SECOND).await;
-        cluster.apply(&Fault::Heal).expect(HERE);
+        cluster.apply(&Fault::Heal).expect(VALID_MACHINE);
         world.sleep(90 * SECOND).await;
-        cluster.apply(&Fault::kill(MachineId(1))).expect(HERE);
+        cluster.apply(&Fault::kill(MachineId(1))).expect(VALID_MACHINE);
         world.sleep(5 * SECOND).await;
         start(&cluster, 1).await;
         seen(&cluster).await
     };
-    assert_eq!(world.block_on(run).expect("time goes on"), vec![(110, vec![]); 4]);
+    assert_eq!(world.block_on(run).expect("the simulation finishes"), vec![(110, vec![]); 4]);
 }
 
-/// A node without a state.
+/// A stateless node that records events and gaps.
 #[derive(Default)]
 struct Reader(Vec<u64>, Vec<Gap>);
 
@@ -168,10 +172,10 @@ impl Node for Reader {
     }
 }
 
-/// The machine and the others have forgotten each other. One of the two emitters is killed meanwhile.
+/// The isolated machine and its peers forget each other. One of the two emitters is killed in the meantime.
 #[test]
 fn a_machine_that_was_suspended_for_days_gets_all_events() {
-    const HOUR: Duration = Duration::from_secs(20); // what matters is how often nodes are forgotten
+    const HOUR: Duration = Duration::from_secs(20); // only the ratio to `forget_after` matters
     let world = World::new(1);
     let cluster = SimCluster::new(&world, 3, |place| {
         let mut config = Config::lan();
@@ -180,26 +184,26 @@ fn a_machine_that_was_suspended_for_days_gets_all_events() {
     });
     let run = async {
         for node in 0..3 {
-            cluster.start(node).expect(HERE);
+            cluster.start(node).expect(VALID_MACHINE);
             world.sleep(3 * SECOND).await;
         }
         for hour in 0..60 {
             match hour {
-                2 => cluster.apply(&Fault::isolate(MachineId(2), 3)).expect(HERE),
-                50 => cluster.apply(&Fault::kill(MachineId(1))).expect(HERE),
+                2 => cluster.apply(&Fault::isolate(MachineId(2), 3)).expect(VALID_MACHINE),
+                50 => cluster.apply(&Fault::kill(MachineId(1))).expect(VALID_MACHINE),
                 _ => {}
             }
             for node in cluster.running().iter().take(2).filter(|node| node.id().get() < 3) {
-                node.emit(Put(hour)).await.expect("it runs");
+                node.emit(Put(hour)).await.expect("the node is running");
             }
             world.sleep(HOUR).await;
         }
-        cluster.apply(&Fault::Heal).expect(HERE);
+        cluster.apply(&Fault::Heal).expect(VALID_MACHINE);
         world.sleep(120 * SECOND).await;
-        let laptop = cluster.node(2).expect("it runs");
-        laptop.with(|reader, _| (reader.0.clone(), reader.1.clone())).await.expect("it runs")
+        let laptop = cluster.node(2).expect("the node is running");
+        laptop.with(|reader, _| (reader.0.clone(), reader.1.clone())).await.expect("the node is running")
     };
-    let (mut keys, gaps) = world.block_on(run).expect("time goes on");
+    let (mut keys, gaps) = world.block_on(run).expect("the simulation finishes");
     keys.sort_unstable();
     let mut emitted: Vec<u64> = (0..60).chain(0..50).collect();
     emitted.sort_unstable();
@@ -210,15 +214,16 @@ fn a_machine_that_was_suspended_for_days_gets_all_events() {
 #[event("test.page")]
 struct Page(Bytes);
 
-/// Emits more than the history holds.
+/// Emits enough to overflow the event history.
 async fn fill(cluster: &SimCluster<Store>, node: usize) {
     for _ in 0..100 {
         let page = Page(vec![0; 20_000].into());
-        cluster.node(node).expect("the node has joined").emit(page).await.expect("it runs");
+        cluster.node(node).expect("the node has joined").emit(page).await.expect("the node is running");
     }
 }
 
-/// Neither side can get the keys of the other. The restarted node joins through the node that lacks most.
+/// Neither side can get the other's keys. The restarted node joins through the node that is missing the most
+/// events.
 #[test]
 fn a_joiner_restores_the_snapshot_with_fewer_missing_events() {
     let world = World::new(1);
@@ -237,27 +242,27 @@ fn a_joiner_restores_the_snapshot_with_fewer_missing_events() {
         for node in 0..3 {
             fill(&cluster, node).await;
         }
-        cluster.apply(&Fault::isolate(MachineId(3), 4)).expect(HERE);
-        cluster.apply(&Fault::kill(MachineId(3))).expect(HERE);
+        cluster.apply(&Fault::isolate(MachineId(3), 4)).expect(VALID_MACHINE);
+        cluster.apply(&Fault::kill(MachineId(3))).expect(VALID_MACHINE);
         world.sleep(10 * SECOND).await;
-        cluster.start(3).expect(HERE);
+        cluster.start(3).expect(VALID_MACHINE);
         world.sleep(30 * SECOND).await;
         put(&cluster, 3, 100).await;
         fill(&cluster, 3).await;
-        cluster.apply(&Fault::Heal).expect(HERE);
+        cluster.apply(&Fault::Heal).expect(VALID_MACHINE);
         world.sleep(90 * SECOND).await;
         let far = [1, 2].map(|node| Fault::slow(MachineId(0), MachineId(node), SECOND / 10));
-        far.iter().for_each(|fault| cluster.apply(fault).expect(HERE));
-        cluster.apply(&Fault::kill(MachineId(0))).expect(HERE);
+        far.iter().for_each(|fault| cluster.apply(fault).expect(VALID_MACHINE));
+        cluster.apply(&Fault::kill(MachineId(0))).expect(VALID_MACHINE);
         world.sleep(5 * SECOND).await;
-        cluster.start(0).expect(HERE);
+        cluster.start(0).expect(VALID_MACHINE);
         world.sleep(20 * SECOND).await;
         seen(&cluster).await
     };
-    let seen = world.block_on(run).expect("time goes on");
+    let seen = world.block_on(run).expect("the simulation finishes");
     assert_eq!(seen.iter().map(|(keys, _)| *keys).collect::<Vec<_>>(), [100, 100, 100, 1]);
     assert!(
         seen.iter().all(|(_, gaps)| !gaps.is_empty()),
-        "each node gets a gap for the events that it lacks: {seen:?}"
+        "each node reports a gap for its missing events: {seen:?}"
     );
 }

@@ -1,4 +1,4 @@
-//! The order of a member's last events and the news of its end.
+//! Tests that a member's last events are delivered before the notification that it has failed or left.
 
 use devts::sim::{Fault, MachineId, SimCluster, World};
 use devts::{Bytes, Config, Context, Event, Node, PeerEvent};
@@ -11,7 +11,7 @@ const SECOND: Duration = Duration::from_secs(1);
 #[event("test.seen")]
 struct Seen(u64);
 
-/// Lists the events, and 0 for each member that has ended.
+/// Records each event's number, and a 0 for each member that fails or leaves.
 #[derive(Default)]
 struct Log(Vec<u64>);
 
@@ -28,36 +28,41 @@ impl Node for Log {
     }
 }
 
-/// The second node cannot reach the third, and gets its events through the first, over a slow link. The third one dies, and is perhaps started
-/// again at once.
+/// The second node cannot reach the third, and receives its events through the first over a slow link. The
+/// third node then dies, and in some cases restarts immediately.
 #[test]
-fn the_last_events_of_a_dead_member_precede_the_news_of_its_end() {
+fn last_events_of_a_dead_member_precede_its_failure_notification() {
     for (seed, restarts) in (1..=6).zip([false, true].into_iter().cycle()) {
         let world = World::new(seed);
         let cluster = SimCluster::new(&world, 3, |place| devts::join(place.seeds(), Log::default()));
         let [first, second, third] = [0, 1, 2].map(MachineId);
         let faults =
             [Fault::partition(second, third), Fault::slow(first, second, Duration::from_millis(20 * seed))];
-        faults.iter().for_each(|fault| cluster.apply(fault).expect("there are three machines"));
+        faults.iter().for_each(|fault| cluster.apply(fault).expect("the machines exist"));
         let log = world.block_on(async {
             for node in 0..3 {
-                cluster.start(node).expect("it is one of the machines");
+                cluster.start(node).expect("the machine exists");
                 world.sleep(2 * SECOND).await;
             }
             world.sleep(10 * SECOND).await;
-            let emitter = cluster.node(2).expect("it runs");
+            let emitter = cluster.node(2).expect("the node is running");
             for number in 1..=9 {
-                emitter.emit(Seen(number)).await.expect("there is room");
+                emitter.emit(Seen(number)).await.expect("there is capacity");
             }
             world.sleep(Duration::from_millis(3)).await;
-            cluster.apply(&Fault::kill(third)).expect("it runs");
+            cluster.apply(&Fault::kill(third)).expect("the node is running");
             if restarts {
-                cluster.apply(&Fault::start(third)).expect("it is down");
+                cluster.apply(&Fault::start(third)).expect("the node is down");
             }
             world.sleep(20 * SECOND).await;
-            cluster.node(1).expect("it runs").with(|log, _| log.0.clone()).await.expect("it runs")
+            cluster
+                .node(1)
+                .expect("the node is running")
+                .with(|log, _| log.0.clone())
+                .await
+                .expect("the node is running")
         });
-        assert_eq!(log.expect("it ends"), [1, 2, 3, 4, 5, 6, 7, 8, 9, 0], "seed {seed}");
+        assert_eq!(log.expect("the simulation finishes"), [1, 2, 3, 4, 5, 6, 7, 8, 9, 0], "seed {seed}");
     }
 }
 
@@ -65,7 +70,7 @@ fn the_last_events_of_a_dead_member_precede_the_news_of_its_end() {
 #[event("test.set")]
 struct Set(u64, Bytes);
 
-/// Emits numbers, which are on its disk before anybody gets them.
+/// A persistent node, whose events are written to disk before they are sent.
 struct Writer;
 
 #[devts::node("writer")]
@@ -82,7 +87,7 @@ impl Node for Writer {
 #[event("test.last", reply = u64)]
 struct Last;
 
-/// Lists the numbers, and takes some time for each.
+/// Records the numbers, sleeping for the given time after each.
 struct Reader(Vec<u64>, Duration);
 
 #[devts::node("reader")]
@@ -98,59 +103,71 @@ impl Node for Reader {
     }
 }
 
-/// The writer emits faster than the reader handles, and is killed. A later process of it sends the rest from its disk, and emits further
-/// numbers at the same time. The numbers that the reader gets, and the last of them when it answered that process, if it did.
-fn read_across_a_restart(pause: Duration, takes: Duration, budget: usize) -> (Vec<u64>, Option<u64>) {
+/// Lets the writer emit faster than the reader can handle, and kills it. After `downtime`, the next
+/// incarnation sends the backlog from its disk while it emits new numbers.
+///
+/// Returns all numbers that the reader received, and its response to a `Last` request from the new
+/// incarnation, unless that request timed out.
+fn read_across_a_restart(
+    downtime: Duration,
+    handler_time: Duration,
+    budget: usize,
+) -> (Vec<u64>, Option<u64>) {
     let world = World::new(1);
     let cluster = SimCluster::new(&world, 1, |_| devts::join("reader:4000", Writer).data("writer"));
     let mut config = Config::lan();
-    config.engine.receive_window = 1 << 20; // much less than the rest
+    config.engine.receive_window = 1 << 20; // much smaller than the backlog
     config.engine.receive_budget = budget;
     let numbers = world.block_on(async {
         let machine = world.machine("reader");
         let address = format!("{}:4000", machine.ip());
-        let reader = devts::join((), Reader(Vec::new(), takes)).config(config);
-        let reader = reader.runtime(machine).bind(address).await.expect("it founds a cluster");
+        let reader = devts::join((), Reader(Vec::new(), handler_time)).config(config);
+        let reader = reader.runtime(machine).bind(address).await.expect("the reader founds a cluster");
         for (numbers, dies) in [(1..=2000, true), (2001..=3500, false)] {
-            cluster.start(0).expect("it is down");
+            cluster.start(0).expect("the node is down");
             world.sleep(SECOND).await;
-            let writer = cluster.node(0).expect("it runs");
+            let writer = cluster.node(0).expect("the node is running");
             for number in numbers {
-                writer.emit(Set(number, vec![0; 4000].into())).await.expect("there is room");
+                writer.emit(Set(number, vec![0; 4000].into())).await.expect("there is capacity");
             }
             if dies {
                 world.sleep(SECOND / 10).await;
-                cluster.apply(&Fault::kill(MachineId(0))).expect("it runs");
-                world.sleep(pause).await;
+                cluster.apply(&Fault::kill(MachineId(0))).expect("the node is running");
+                world.sleep(downtime).await;
             }
         }
-        let writer = cluster.node(0).expect("it runs");
+        let writer = cluster.node(0).expect("the node is running");
         let last = writer.request(reader.id(), Last).timeout(10 * SECOND).await.ok();
-        world.sleep(4000 * takes + 20 * SECOND).await;
-        (reader.with(|reader, _| reader.0.clone()).await.expect("it runs"), last)
+        world.sleep(4000 * handler_time + 20 * SECOND).await;
+        (reader.with(|reader, _| reader.0.clone()).await.expect("the node is running"), last)
     });
-    numbers.expect("it ends")
+    numbers.expect("the simulation finishes")
 }
 
 #[test]
-fn the_events_on_a_disk_precede_those_of_the_process_that_reads_it() {
-    for (pause, takes) in [(0, 10), (1, 10), (1, 200)] {
-        let (numbers, _) = read_across_a_restart(pause * SECOND, Duration::from_millis(takes), 256 << 20);
+fn persisted_backlog_is_delivered_before_events_of_the_next_incarnation() {
+    for (downtime, handler_time) in [(0, 10), (1, 10), (1, 200)] {
+        let (numbers, _) =
+            read_across_a_restart(downtime * SECOND, Duration::from_millis(handler_time), 256 << 20);
         let first = numbers.iter().zip(1..).find(|(number, expected)| **number != *expected);
-        assert_eq!((numbers.len(), first), (3500, None), "after {pause} s, with turns of {takes} ms");
+        assert_eq!(
+            (numbers.len(), first),
+            (3500, None),
+            "after {downtime} s, with turns of {handler_time} ms"
+        );
     }
 }
 
-/// The new events fill the window, so the earlier ones can arrive only after them.
+/// The new events fill the receive window, so the backlog can only arrive after they are handled.
 #[test]
-fn the_wait_for_the_events_on_a_disk_ends() {
+fn waiting_for_a_persisted_backlog_does_not_deadlock() {
     let (mut numbers, _) = read_across_a_restart(SECOND, Duration::from_millis(10), 2 << 20);
     numbers.sort_unstable();
     assert!(numbers.iter().copied().eq(1..=3500), "{} of 3500", numbers.len());
 }
 
 #[test]
-fn requests_do_not_wait_for_the_events_on_a_disk() {
+fn requests_do_not_wait_for_a_persisted_backlog() {
     let (_, last) = read_across_a_restart(30 * SECOND, Duration::from_millis(100), 256 << 20);
     assert!(last.is_some_and(|last| last < 2000), "{last:?}");
 }

@@ -1,4 +1,4 @@
-//! Given faults: plans, workloads that kill nodes, and disks that survive both.
+//! Tests explicit faults: fault plans, workloads that kill nodes, and disks that survive both.
 
 use devts::sim::{Fault, Faults, Place, Plan, Run, Sim, seeds};
 use devts::{Context, Deferred, Event, Node};
@@ -14,12 +14,12 @@ struct Quiet {
 #[devts::node("quiet")]
 impl Node for Quiet {}
 
-/// Counts the starts on the machine's disk.
+/// Creates a node, counting the machine's starts in a file on its disk.
 fn counted(place: &Place) -> Quiet {
-    let log = place.disk().open("starts").expect("a name is enough");
-    log.append(b"x").expect("there is room");
-    log.sync().expect("the disk is well");
-    let starts = log.len().expect("it is open");
+    let log = place.disk().open("starts").expect("the file can be created");
+    log.append(b"x").expect("there is capacity");
+    log.sync().expect("the disk works");
+    let starts = log.len().expect("the file is open");
     assert_eq!(starts, place.start());
     Quiet { starts }
 }
@@ -48,13 +48,13 @@ fn a_machine_keeps_its_disk_and_its_id_through_crashes() {
             seen.fetch_max(node.with(|quiet, _| quiet.starts).await?, Ordering::Relaxed);
             Ok(())
         });
-        sim.always("one is down at most", move || run.down() <= 1);
+        sim.always("at most one node is down", move || run.down() <= 1);
     });
     assert_eq!(restarted.load(Ordering::Relaxed), 3);
 }
 
 #[test]
-fn requests_to_a_killed_process_end_with_an_error() {
+fn requests_to_a_killed_process_fail() {
     seeds(5).check(|sim: &mut Sim<Quiet>| {
         sim.nodes(3, counted);
         sim.faults(Faults::none());
@@ -84,22 +84,22 @@ fn requests_to_a_killed_process_end_with_an_error() {
 }
 
 #[test]
-fn a_given_plan_applies_to_every_seed_and_is_validated() {
-    let plan = |text: &str| Plan::parse(text, 3).expect("it is a plan");
+fn explicit_plan_applies_to_every_seed_and_is_validated() {
+    let plan = |text: &str| Plan::parse(text, 3).expect("the plan is valid");
     let good = plan("at 5s cut n1 from n2,n3\nat 20s heal\nat 21s kill n3\nat 25s start n3");
     let summary = seeds(3).run(|sim: &mut Sim<Quiet>| {
         let run = sim.nodes(3, counted);
         sim.plan(good.clone());
         sim.sometimes("n3 is down", move || run.node(2).is_none());
     });
-    assert!(summary.expect("the cluster comes together again").counts.faults >= 12);
-    let bad = Plan::parse("at 5s kill n5", 5).expect("it is a plan for five");
+    assert!(summary.expect("the cluster recovers").counts.faults >= 12);
+    let bad = Plan::parse("at 5s kill n5", 5).expect("the plan is valid for five nodes");
     let failure = seeds(1).run(|sim: &mut Sim<Quiet>| {
         sim.nodes(3, counted);
         sim.plan(bad.clone());
         sim.only_delivery();
     });
-    let text = failure.expect_err("there are three").to_string();
+    let text = failure.expect_err("the cluster only has three nodes").to_string();
     assert!(text.contains("there is no n5"), "{text}");
 }
 
@@ -113,7 +113,7 @@ fn nodes_form_a_cluster_under_faults() {
     });
 }
 
-/// The state of the first node, which all others restore.
+/// A node whose flag is only set on the first node. All other nodes get it by state transfer.
 struct Filled(bool);
 
 #[devts::node("filled")]
@@ -143,26 +143,28 @@ fn a_node_is_observed_only_after_it_has_its_state() {
             }
             Ok(())
         });
-        sim.always("each has it", move || seen.all(|filled| *filled));
+        sim.always("every node has the state", move || seen.all(|filled| *filled));
     });
 }
 
-/// The plan ends early, but the workload still has the default time.
+/// The plan's last fault comes early, but the workload still runs for the default duration.
 #[test]
-fn a_given_plan_keeps_the_default_duration_and_resets_clocks_at_its_end() {
-    let plan = Plan::parse("at 2s wall n1 +24h\nat 3s wall n2 -10s", 3).expect("it is a plan");
+fn explicit_plan_keeps_the_default_duration_and_resets_clocks_afterwards() {
+    let plan = Plan::parse("at 2s wall n1 +24h\nat 3s wall n2 -10s", 3).expect("the plan is valid");
     seeds(3).check(|sim: &mut Sim<Quiet>| {
         let run = sim.nodes(3, counted);
         sim.plan(plan.clone());
         sim.workload(async |run: Run<Quiet>| {
             while !run.is_over() {
                 run.sleep(Duration::from_secs(1)).await;
-                run.running()[0].with(|_, _| ()).await?; // after a turn is looked
+                run.running()[0].with(|_, _| ()).await?; // invariants are checked after each turn
             }
             Ok(())
         });
         let late = run.clone();
-        sim.sometimes("it is late", move || late.now() > Duration::from_secs(50) && !late.is_over());
+        sim.sometimes("the workload still runs after 50 s", move || {
+            late.now() > Duration::from_secs(50) && !late.is_over()
+        });
         sim.eventually("clocks are right", Duration::from_secs(1), move || {
             let walls: Vec<Duration> = run.running().iter().map(|node| node.wall()).collect();
             let [first, last] = [walls.iter().min(), walls.iter().max()];
@@ -178,7 +180,7 @@ fn a_given_plan_keeps_the_default_duration_and_resets_clocks_at_its_end() {
 #[event("test.store", reply = u64)]
 struct Store(Vec<u8>);
 
-/// Answers only after a restart, and counts these answers.
+/// A node that only answers requests after it has restarted, and counts those answers.
 struct Server {
     starts: u64,
     answered: Arc<AtomicU64>,
@@ -200,11 +202,12 @@ impl Node for Server {
     }
 }
 
-/// The caller stands still while its peer takes some requests, restarts and joins through another member. Then it learns everything at once.
+/// The caller is paused while its peer accepts some requests, restarts, and rejoins through another member.
+/// The caller learns all of this at once when it resumes.
 #[test]
-fn requests_that_waited_for_room_are_answered_by_the_restarted_peer() {
+fn requests_held_by_backpressure_are_answered_by_the_restarted_peer() {
     let all = Arc::new(AtomicU64::new(0));
-    let of_all = all.clone();
+    let total_replies = all.clone();
     seeds(5).check(move |sim: &mut Sim<Server>| {
         let answered = Arc::new(AtomicU64::new(0));
         let counter = answered.clone();
@@ -218,7 +221,7 @@ fn requests_that_waited_for_room_are_answered_by_the_restarted_peer() {
         sim.only_delivery();
         sim.faults(Faults::none());
         sim.lasting(Duration::from_secs(20));
-        let of_all = of_all.clone();
+        let total_replies = total_replies.clone();
         sim.workload(async move |run: Run<Server>| {
             let caller = run.node(0).expect("the cluster is formed");
             let to = run.node(1).expect("the cluster is formed").id();
@@ -242,9 +245,9 @@ fn requests_that_waited_for_room_are_answered_by_the_restarted_peer() {
             let results = futures_util::future::join_all(calls).await;
             let replies = results.iter().filter(|result| result.is_ok()).count() as u64;
             assert_eq!(replies, answered.load(Ordering::Relaxed), "{results:?}");
-            of_all.fetch_add(replies, Ordering::Relaxed);
+            total_replies.fetch_add(replies, Ordering::Relaxed);
             Ok(())
         });
     });
-    assert!(all.load(Ordering::Relaxed) > 0, "some requests waited for room");
+    assert!(all.load(Ordering::Relaxed) > 0, "some requests were held by backpressure");
 }

@@ -1,4 +1,5 @@
-//! Nodes that expect each other: one cluster however they start, and only one that goes on after a partition.
+//! Tests bootstrapping with `expect`: the nodes form exactly one cluster in any start order, and only one
+//! side keeps running after a partition.
 
 use crate::common::pki;
 use devts::sim::{Fault, MachineId, Place, SimCluster, World};
@@ -14,7 +15,7 @@ struct Quiet;
 #[devts::node("quiet")]
 impl Node for Quiet {}
 
-/// A number of nodes with the same seed addresses, which expect each other.
+/// Creates `nodes` nodes that share the same seed addresses and expect each other.
 fn expecting(
     nodes: usize,
     set: impl Fn(Builder<Quiet>) -> Builder<Quiet> + Send + 'static,
@@ -26,10 +27,10 @@ fn expecting(
 }
 
 fn apply(cluster: &SimCluster<Quiet>, faults: impl IntoIterator<Item = Fault>) {
-    faults.into_iter().for_each(|fault| cluster.apply(&fault).expect("it names machines that exist"));
+    faults.into_iter().for_each(|fault| cluster.apply(&fault).expect("the machines exist"));
 }
 
-/// How many members each node sees; `None` for a node that does not run.
+/// Returns the view size of each node, or `None` for a node that is not running.
 fn views(cluster: &SimCluster<Quiet>) -> Vec<Option<usize>> {
     (0..cluster.len()).map(|node| cluster.node(node).map(|node| node.view().len())).collect()
 }
@@ -37,7 +38,7 @@ fn views(cluster: &SimCluster<Quiet>) -> Vec<Option<usize>> {
 #[test]
 fn nodes_that_start_at_once_form_one_cluster_each_time() {
     let (world, cluster) = expecting(3, |builder| builder);
-    let ended = world.block_on(async {
+    let outcome = world.block_on(async {
         for _ in 0..2 {
             apply(&cluster, (0..3).map(|node| Fault::start(MachineId(node))));
             world.sleep(8 * SECOND).await;
@@ -46,10 +47,10 @@ fn nodes_that_start_at_once_form_one_cluster_each_time() {
             world.sleep(SECOND).await;
         }
     });
-    ended.expect("time goes on");
+    outcome.expect("the simulation finishes");
 }
 
-/// Its state is a number, which a node that founds a cluster does not have.
+/// A node whose state is a number. A node that wrongly founds a new cluster starts from 0.
 #[derive(Default)]
 struct Numbered(u64);
 
@@ -65,27 +66,28 @@ impl Node for Numbered {
     }
 }
 
-/// One name leads to all nodes, as a headless service does, and each dial to one of them.
+/// One name resolves to all nodes, like a headless service, and each dial reaches one of them.
 #[test]
-fn a_majority_that_restarts_at_once_finds_the_others_by_one_name() {
+fn restarted_majority_finds_the_surviving_members_through_one_dns_name() {
     for (seed, nodes) in (0..30).zip([3, 5, 7].into_iter().cycle()) {
         let world = World::new(seed);
         let make = move |_: &_| devts::join("store:4000", Numbered::default()).expect(nodes);
         let cluster = SimCluster::new(&world, nodes, make);
         let machines = (0..nodes).filter_map(|node| cluster.machine(node));
         world.set_name("store", machines.map(|machine| machine.ip()).collect());
-        let ended = world.block_on(async {
+        let outcome = world.block_on(async {
             let start = |nodes: std::ops::Range<usize>| {
-                nodes.for_each(|node| cluster.start(node).expect("it is one of the machines"));
+                nodes.for_each(|node| cluster.start(node).expect("the machine exists"));
             };
             start(0..nodes);
             world.sleep(20 * SECOND).await;
             for node in cluster.running() {
                 assert_eq!(node.view().len(), nodes, "seed {seed}");
-                node.with(|numbered, _| numbered.0 = 7).await.expect("it runs");
+                node.with(|numbered, _| numbered.0 = 7).await.expect("the node is running");
             }
             let most = nodes / 2 + 1;
-            (0..most).for_each(|node| cluster.apply(&Fault::kill(MachineId(node))).expect("it runs"));
+            (0..most)
+                .for_each(|node| cluster.apply(&Fault::kill(MachineId(node))).expect("the node is running"));
             start(0..most);
             world.sleep(20 * SECOND).await;
             assert_eq!(cluster.running().len(), nodes, "seed {seed}");
@@ -93,36 +95,39 @@ fn a_majority_that_restarts_at_once_finds_the_others_by_one_name() {
                 assert_eq!(node.with(|numbered, _| numbered.0).await, Ok(7), "seed {seed}");
             }
         });
-        ended.expect("time goes on");
+        outcome.expect("the simulation finishes");
     }
 }
 
-/// Three of five nodes are seed addresses. They restart at once and see a majority, but the other two have the state.
+/// Three of five nodes are the seeds. They restart together and see a majority, but must get the state from
+/// the other two.
 #[test]
-fn restarted_seeds_join_the_members_that_are_left() {
+fn restarted_seeds_join_the_surviving_members() {
     for seed in crate::common::seeds() {
         let world = World::new(seed);
         let make = |_: &_| devts::join(&SEEDS[..3], Numbered::default()).expect(5);
         let cluster = SimCluster::new(&world, 5, make);
-        let ended = world.block_on(async {
-            (0..5).for_each(|node| cluster.start(node).expect("it is one of the machines"));
+        let outcome = world.block_on(async {
+            (0..5).for_each(|node| cluster.start(node).expect("the machine exists"));
             world.sleep(10 * SECOND).await;
             for node in cluster.running() {
                 assert_eq!(node.view().len(), 5, "seed {seed}");
-                node.with(|numbered, _| numbered.0 = 7).await.expect("it runs");
+                node.with(|numbered, _| numbered.0 = 7).await.expect("the node is running");
             }
-            (0..3).for_each(|node| cluster.apply(&Fault::kill(MachineId(node))).expect("it runs"));
-            (0..3).for_each(|node| cluster.start(node).expect("it is one of the machines"));
+            (0..3)
+                .for_each(|node| cluster.apply(&Fault::kill(MachineId(node))).expect("the node is running"));
+            (0..3).for_each(|node| cluster.start(node).expect("the machine exists"));
             world.sleep(20 * SECOND).await;
             for node in cluster.running() {
                 assert_eq!(node.with(|numbered, _| numbered.0).await, Ok(7), "seed {seed}");
             }
         });
-        ended.expect("time goes on");
+        outcome.expect("the simulation finishes");
     }
 }
 
-/// The name of the seed address leads to the other member as soon as the sponsor has lost power, at any moment of the join.
+/// The sponsor loses power at various points during the join, and the seed name then resolves to the other
+/// member.
 #[test]
 fn a_joiner_does_not_wait_for_a_sponsor_that_is_gone() {
     for after in (0..12).map(|step| Duration::from_millis(40 * step)) {
@@ -132,31 +137,32 @@ fn a_joiner_does_not_wait_for_a_sponsor_that_is_gone() {
             _ => devts::join("n1:4000", Quiet),
         };
         let cluster = SimCluster::new(&world, 3, make);
-        let lead_to =
-            |node: usize| world.set_name("store", vec![cluster.machine(node).expect("it exists").ip()]);
+        let lead_to = |node: usize| {
+            world.set_name("store", vec![cluster.machine(node).expect("the machine exists").ip()])
+        };
         lead_to(0);
         let all = || (0..3).map(MachineId);
-        let ended = world.block_on(async {
-            (0..2).for_each(|node| cluster.start(node).expect("it is one of the machines"));
+        let outcome = world.block_on(async {
+            (0..2).for_each(|node| cluster.start(node).expect("the machine exists"));
             world.sleep(5 * SECOND).await;
             apply(
                 &cluster,
                 all()
                     .flat_map(|a| all().filter(move |b| a < *b).map(move |b| Fault::slow(a, b, SECOND / 20))),
             );
-            cluster.start(2).expect("it is one of the machines");
+            cluster.start(2).expect("the machine exists");
             world.sleep(after).await;
             apply(&cluster, [Fault::power_off(MachineId(0))]);
             lead_to(1);
             world.sleep(14 * SECOND).await;
-            assert!(cluster.node(2).is_some(), "it has not joined, after {after:?}");
+            assert!(cluster.node(2).is_some(), "the node has not joined; power loss after {after:?}");
         });
-        ended.expect("time goes on");
+        outcome.expect("the simulation finishes");
     }
 }
 
 #[test]
-fn an_option_outside_of_its_range_is_refused_by_its_name() {
+fn out_of_range_option_is_refused_and_named_in_the_error() {
     let world = World::new(1);
     let machine = world.machine("n1");
     let join = || devts::join((), Quiet).runtime(machine.clone());
@@ -166,34 +172,34 @@ fn an_option_outside_of_its_range_is_refused_by_its_name() {
         ("cluster", join().cluster("x".repeat(256))),
         ("timeout", join().timeout(Duration::ZERO)),
     ];
-    let ended = world.block_on(async {
+    let outcome = world.block_on(async {
         for (name, builder) in refused {
             let error = builder.await.expect_err(name).to_string();
             assert!(error.starts_with(&format!("`{name}` must be ")), "{error}");
         }
     });
-    ended.expect("time goes on");
+    outcome.expect("the simulation finishes");
 }
 
 #[test]
 fn nodes_with_the_shortest_minority_timeout_form_a_cluster() {
     let mut config = Config::lan();
-    config.minority_timeout = Duration::ZERO; // counts as a second
+    config.minority_timeout = Duration::ZERO; // treated as one second
     let (world, cluster) =
         expecting(5, move |builder| builder.on_minority(OnMinority::Stop).config(config.clone()));
-    let ended = world.block_on(async {
+    let outcome = world.block_on(async {
         apply(&cluster, (0..5).map(|node| Fault::start(MachineId(node))));
         world.sleep(20 * SECOND).await;
         assert_eq!(views(&cluster), [Some(5); 5]);
         assert_eq!(cluster.counts().starts, 5);
     });
-    ended.expect("time goes on");
+    outcome.expect("the simulation finishes");
 }
 
 #[test]
-fn a_minority_stops_and_returns() {
+fn minority_stops_during_a_partition_and_rejoins_afterwards() {
     let (world, cluster) = expecting(5, |builder| builder.on_minority(OnMinority::Stop));
-    let ended = world.block_on(async {
+    let outcome = world.block_on(async {
         apply(&cluster, (0..5).map(|node| Fault::start(MachineId(node))));
         world.sleep(8 * SECOND).await;
         assert_eq!(views(&cluster), [Some(5); 5]);
@@ -203,7 +209,7 @@ fn a_minority_stops_and_returns() {
         apply(&cluster, [Fault::Heal]);
         world.sleep(80 * SECOND).await;
         assert_eq!(views(&cluster), [Some(5); 5]);
-        assert_eq!(cluster.counts().starts, 5, "a short partition stops nobody");
+        assert_eq!(cluster.counts().starts, 5, "a short partition stops no node");
         apply(&cluster, [cut()]);
         world.sleep(60 * SECOND).await;
         assert_eq!(views(&cluster), [None, None, Some(3), Some(3), Some(3)]);
@@ -211,7 +217,7 @@ fn a_minority_stops_and_returns() {
         world.sleep(10 * SECOND).await;
         assert_eq!(views(&cluster), [Some(5); 5]);
     });
-    ended.expect("time goes on");
+    outcome.expect("the simulation finishes");
 }
 
 #[test]
@@ -222,8 +228,8 @@ fn a_join_without_a_majority_names_the_missing_nodes() {
         let builder = devts::join(&SEEDS[..5], Quiet).runtime(machines[node].clone()).bind(SEEDS[node]);
         builder.expect(5).timeout(20 * SECOND).into_future()
     };
-    let ended = world.block_on(async { futures_util::future::join(join(0), join(1)).await.0 });
-    let error = ended.expect("time goes on").expect_err("two of five are too few");
+    let outcome = world.block_on(async { futures_util::future::join(join(0), join(1)).await.0 });
+    let error = outcome.expect("the simulation finishes").expect_err("two of five are too few");
     let JoinError::NoMajority { expected: 5, met, seeds, .. } = &error else { panic!("{error}") };
     assert_eq!(met.len(), 1);
     assert!(seeds[0].contains("this node itself") && seeds[1].contains("joining"), "{error}");
@@ -232,15 +238,15 @@ fn a_join_without_a_majority_names_the_missing_nodes() {
 }
 
 #[test]
-fn a_join_without_a_majority_names_the_fault_of_each_seed_address() {
+fn no_majority_error_explains_the_problem_with_each_seed() {
     let world = World::new(1);
     let start = |node: usize, seeds: &[&str]| {
         let name = format!("n{}", node + 1);
         devts::join(seeds, Quiet).runtime(world.machine(&name)).bind(format!("{name}:4000"))
     };
-    let keys: Keyring = Keyring::generate().expect("random").parse().expect("it is a key");
+    let keys: Keyring = Keyring::generate().expect("random").parse().expect("the key is valid");
     let certificates = pki::Authority::new("test").certificates(&pki::node(&[]));
-    let ended = world.block_on(async {
+    let outcome = world.block_on(async {
         let others = [
             start(0, &[]).security(keys.clone()).await,
             start(1, &[]).security(certificates).await,
@@ -248,10 +254,10 @@ fn a_join_without_a_majority_names_the_fault_of_each_seed_address() {
         ];
         assert!(others.iter().all(Result::is_ok));
         let join = |node: usize| start(node, &SEEDS[..3]).cluster("stroe").expect(5).timeout(5 * SECOND);
-        let choosy = start(5, &SEEDS[..1]).security(keys.clone()).admit(|_| Err("not this one".into()));
-        let choosy = choosy.expect(5).timeout(5 * SECOND);
-        let joined = [join(3).await, join(4).security(keys).await, choosy.await];
-        joined.map(|joined| joined.expect_err("it met no other"))
+        let restrictive = start(5, &SEEDS[..1]).security(keys.clone()).admit(|_| Err("not this one".into()));
+        let restrictive = restrictive.expect(5).timeout(5 * SECOND);
+        let joined = [join(3).await, join(4).security(keys).await, restrictive.await];
+        joined.map(|joined| joined.expect_err("the node finds no majority"))
     });
     let expected: [&[&str]; 3] = [
         &[
@@ -266,29 +272,31 @@ fn a_join_without_a_majority_names_the_fault_of_each_seed_address() {
         ],
         &["n1:4000 (the node is not admitted: not this one)"],
     ];
-    for (error, expected) in ended.expect("time goes on").into_iter().zip(expected) {
+    for (error, expected) in outcome.expect("the simulation finishes").into_iter().zip(expected) {
         let JoinError::NoMajority { seeds, .. } = &error else { panic!("{error}") };
         assert_eq!(*seeds, expected);
     }
 }
 
-/// How many members fail while a node stands still for 4 s, and whether the others suspect it after 3 s.
+/// Pauses a node for 4 s. Returns the number of reported failures, and whether the node was suspected after 3
+/// s.
 fn pause(set: impl Fn(Builder<Quiet>) -> Builder<Quiet> + Send + 'static) -> (u64, bool) {
     let (world, cluster) = expecting(3, set);
-    let ended = world.block_on(async {
+    let outcome = world.block_on(async {
         apply(&cluster, (0..3).map(|node| Fault::start(MachineId(node))));
         world.sleep(10 * SECOND).await;
-        let [first, paused] = [0, 2].map(|node| cluster.node(node).expect("it runs"));
+        let [first, paused] = [0, 2].map(|node| cluster.node(node).expect("the node is running"));
         apply(&cluster, [Fault::pause(MachineId(2), 4 * SECOND)]);
         world.sleep(3 * SECOND).await;
-        let stats = first.stats().await.expect("it runs");
+        let stats = first.stats().await.expect("the node is running");
         let suspected = stats.peer(paused.id()).is_some_and(|peer| peer.is_suspected);
         world.sleep(20 * SECOND).await;
         assert_eq!(views(&cluster), [Some(3); 3]);
-        let failed = (0..3).map(|node| cluster.node(node).expect("it runs").counted().engine.failed);
+        let failed =
+            (0..3).map(|node| cluster.node(node).expect("the node is running").counted().engine.failed);
         (failed.sum(), suspected)
     });
-    ended.expect("time goes on")
+    outcome.expect("the simulation finishes")
 }
 
 #[test]

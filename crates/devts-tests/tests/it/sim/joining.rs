@@ -1,5 +1,5 @@
-//! Events in transit while a node joins. Some are also in its snapshot, and some are dropped before it reads its
-//! welcome.
+//! Tests events that are in flight while a node joins: some are also in its snapshot, and some are evicted
+//! before it reads its welcome message.
 
 use devts::sim::{Fault, MachineId, SimCluster, World};
 use devts::{Config, Context, Event, Gap, Node};
@@ -8,10 +8,10 @@ use std::time::Duration;
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// Starts the first nodes, one after the other.
+/// Starts the first `nodes` nodes, one second apart.
 async fn start<N: Node>(cluster: &SimCluster<N>, nodes: usize) {
     for node in 0..nodes {
-        cluster.start(node).expect("it is one of the machines");
+        cluster.start(node).expect("the machine exists");
         cluster.world().sleep(SECOND).await;
     }
 }
@@ -24,7 +24,7 @@ fn slow(a: usize, b: usize, millis: u64) -> Fault {
 #[event("test.note")]
 struct Note(u64);
 
-/// Its state is the list of all notes.
+/// A node whose state is the list of all notes.
 #[derive(Default)]
 struct Book(Vec<u64>);
 
@@ -44,36 +44,41 @@ impl Node for Book {
     }
 }
 
-/// The second node emits, and the third joins through the first, which has a slow link to both. The third gets the
-/// earlier events as one run. The snapshot of the first contains only a part of this run.
+/// The second node emits while the third joins through the first, which has slow links to both. The third
+/// node receives the earlier events as one batch, of which the first node's snapshot contains only a prefix.
 #[test]
-fn a_run_that_overlaps_with_the_snapshot_is_handled_in_part() {
+fn batch_that_overlaps_the_snapshot_is_applied_only_from_the_first_new_event() {
     let world = World::new(1);
     let cluster = SimCluster::new(&world, 3, |place| devts::join(place.seeds(), Book::default()));
     let notes = world.block_on(async {
         start(&cluster, 2).await;
         for fault in [slow(0, 1, 60), slow(0, 2, 50), slow(1, 2, 5)] {
-            cluster.apply(&fault).expect("there are three machines");
+            cluster.apply(&fault).expect("the machines exist");
         }
-        let emitter = cluster.node(1).expect("it runs");
+        let emitter = cluster.node(1).expect("the node is running");
         for number in 0..1000 {
             if number == 200 {
-                cluster.start(2).expect("there are three machines");
+                cluster.start(2).expect("the machines exist");
             }
-            emitter.emit(Note(number)).await.expect("it runs");
+            emitter.emit(Note(number)).await.expect("the node is running");
             world.sleep(Duration::from_millis(1)).await;
         }
         world.sleep(SECOND).await;
-        cluster.node(2).expect("it is in").with(|book, _| book.0.clone()).await.expect("it runs")
+        cluster
+            .node(2)
+            .expect("the node has joined")
+            .with(|book, _| book.0.clone())
+            .await
+            .expect("the node is running")
     });
-    assert_eq!(notes.expect("time goes on"), (0..1000).collect::<Vec<_>>());
+    assert_eq!(notes.expect("the simulation finishes"), (0..1000).collect::<Vec<_>>());
 }
 
 #[derive(Serialize, Deserialize, Event)]
 #[event("test.page")]
 struct Page(Vec<u8>);
 
-/// A node without a state. Counts received and missed pages.
+/// A stateless node that counts received and missed pages.
 #[derive(Default)]
 struct Reader {
     received: u64,
@@ -91,8 +96,8 @@ impl Node for Reader {
     }
 }
 
-/// Pauses the last of `nodes` while its welcome is in transit. Meanwhile the first node, which has a small history,
-/// emits a thousand pages. Returns how many of them the last node gets and misses.
+/// Pauses the last of `nodes` while its welcome is in transit. Meanwhile the first node, which has a small
+/// history, emits a thousand pages. Returns how many of them the last node gets and misses.
 fn pages_after_the_welcome(nodes: usize) -> (u64, u64) {
     let world = World::new(1);
     let cluster = SimCluster::new(&world, nodes, move |place| {
@@ -104,27 +109,28 @@ fn pages_after_the_welcome(nodes: usize) -> (u64, u64) {
         }
         devts::join(place.seeds(), Reader::default()).config(config)
     });
-    let (joiner, here) = (nodes - 1, "it is one of the machines");
+    let joiner = nodes - 1;
+    let valid_machine = "the machine exists";
     let counted = world.block_on(async {
         start(&cluster, joiner).await;
-        let emitter = cluster.node(0).expect("it runs");
-        cluster.apply(&slow(0, joiner, 40)).expect(here);
-        cluster.start(joiner).expect(here);
+        let emitter = cluster.node(0).expect("the node is running");
+        cluster.apply(&slow(0, joiner, 40)).expect(valid_machine);
+        cluster.start(joiner).expect(valid_machine);
         while emitter.view().len() < nodes {
             world.sleep(Duration::from_millis(1)).await;
         }
-        cluster.apply(&Fault::pause(MachineId(joiner), SECOND)).expect(here);
+        cluster.apply(&Fault::pause(MachineId(joiner), SECOND)).expect(valid_machine);
         for _ in 0..1000 {
-            emitter.emit(Page(vec![0; 4000])).await.expect("it runs");
+            emitter.emit(Page(vec![0; 4000])).await.expect("the node is running");
         }
         world.sleep(10 * SECOND).await;
         let count = |reader: &mut Reader, _: &mut _| (reader.received, reader.missed);
-        cluster.node(joiner).expect("it is in").with(count).await.expect("it runs")
+        cluster.node(joiner).expect("the node has joined").with(count).await.expect("the node is running")
     });
-    counted.expect("time goes on")
+    counted.expect("the simulation finishes")
 }
 
-/// No other node has the events.
+/// In a cluster of two, no other node can resend the evicted events.
 #[test]
 fn events_lost_before_the_welcome_are_reported() {
     let (received, missed) = pages_after_the_welcome(2);
@@ -132,8 +138,8 @@ fn events_lost_before_the_welcome_are_reported() {
     assert_eq!(received + missed, 1000, "{received} received");
 }
 
-/// The joiner also asks members to which it has no link yet.
+/// The joiner must also request the events from members to which it has no link yet.
 #[test]
-fn a_joiner_gets_events_that_its_sponsor_has_dropped() {
+fn joiner_gets_events_that_its_sponsor_has_evicted() {
     assert_eq!(pages_after_the_welcome(4), (1000, 0), "the other members have all events");
 }

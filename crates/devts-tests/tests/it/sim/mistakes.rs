@@ -1,4 +1,4 @@
-//! How the simulator reports invalid tests, and nodes whose runs cannot be repeated.
+//! Tests how the simulator reports invalid tests and nondeterministic nodes.
 
 #![allow(clippy::disallowed_types, reason = "these nodes break the rules on purpose")]
 
@@ -13,15 +13,15 @@ use std::time::{Duration, SystemTime};
 #[event("odd.say")]
 struct Say(u64);
 
-/// A node with the bug `how`, which `poke` triggers.
-struct Odd {
-    how: How,
+/// A node with a configurable bug, which `poke` triggers.
+struct Buggy {
+    bug: Bug,
     heard: u64,
 }
 
 #[derive(Clone, Copy, PartialEq)]
-enum How {
-    Well,
+enum Bug {
+    None,
     HashOrder,
     WallClock,
     Panic,
@@ -30,64 +30,65 @@ enum How {
 }
 
 #[devts::node("odd")]
-impl Node for Odd {
+impl Node for Buggy {
     #[on]
     fn say(&mut self, Say(number): Say, cx: &mut Context<Self>) {
         self.heard += 1;
-        if self.how == How::Echo && cx.id().get() == number % 3 + 1 {
+        if self.bug == Bug::Echo && cx.id().get() == number % 3 + 1 {
             cx.emit(Say(cx.id().get())).expect("one event fits");
         }
     }
 }
 
-impl Odd {
+impl Buggy {
     fn poke(&mut self, cx: &mut Context<Self>) {
-        match self.how {
-            How::Well | How::Echo => cx.emit(Say(cx.id().get())).expect("one event fits"),
-            How::HashOrder => {
+        match self.bug {
+            Bug::None | Bug::Echo => cx.emit(Say(cx.id().get())).expect("one event fits"),
+            Bug::HashOrder => {
                 let numbers: HashMap<u64, ()> = (0..20).map(|number| (number, ())).collect();
                 numbers.keys().for_each(|number| cx.emit(Say(*number)).expect("few events fit"));
             }
-            How::WallClock => {
-                let now =
-                    SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).expect("it is later than 1970");
+            Bug::WallClock => {
+                let now = SystemTime::now()
+                    .duration_since(SystemTime::UNIX_EPOCH)
+                    .expect("the clock is after 1970");
                 cx.emit(Say(now.as_nanos() as u64)).expect("one event fits");
             }
-            How::Panic => panic!("the {} is missing", "ledger"),
-            How::Thread => {
+            Bug::Panic => panic!("the {} is missing", "ledger"),
+            Bug::Thread => {
                 let handle = cx.handle();
                 let thread =
                     std::thread::Builder::new().name("mine".into()).spawn(move || drop(handle.set_info(&1)));
-                thread.expect("there are threads").join().expect("it only wakes the node");
+                thread.expect("the thread starts").join().expect("the thread does not panic");
             }
         }
     }
 }
 
-/// A run of three such nodes without faults. One of them gets the event.
-fn odd(sim: &mut Sim<Odd>, how: How) -> Run<Odd> {
-    let run = sim.nodes(3, move |_| Odd { how, heard: 0 });
+/// Sets up three buggy nodes without faults, and pokes one of them.
+fn buggy(sim: &mut Sim<Buggy>, bug: Bug) -> Run<Buggy> {
+    let run = sim.nodes(3, move |_| Buggy { bug, heard: 0 });
     sim.faults(Faults::none());
     sim.lasting(Duration::from_secs(5));
     sim.settling(Duration::from_secs(10));
-    sim.workload(async |run: Run<Odd>| {
+    sim.workload(async |run: Run<Buggy>| {
         if let Some(node) = run.pick() {
-            let _ = node.with(|odd, cx| odd.poke(cx)).await;
+            let _ = node.with(|buggy, cx| buggy.poke(cx)).await;
         }
         Ok(())
     });
     run
 }
 
-fn failure(seeds: Seeds, scenario: impl Fn(&mut Sim<Odd>) + Sync) -> Failure {
+fn failure(seeds: Seeds, scenario: impl Fn(&mut Sim<Buggy>) + Sync) -> Failure {
     *seeds.run(scenario).expect_err("this test must fail")
 }
 
 #[test]
 fn hash_order_and_the_real_clock_are_reported_as_nondeterminism() {
-    for how in [How::HashOrder, How::WallClock] {
+    for bug in [Bug::HashOrder, Bug::WallClock] {
         let failure = failure(seeds(3), |sim| {
-            odd(sim, how);
+            buggy(sim, bug);
             sim.only_delivery();
         });
         assert!(matches!(failure.broken(), Broken::Nondeterminism(_)), "{failure}");
@@ -98,7 +99,7 @@ fn hash_order_and_the_real_clock_are_reported_as_nondeterminism() {
 #[test]
 fn a_panic_is_reported_with_its_location() {
     let failure = failure(seeds(3), |sim| {
-        odd(sim, How::Panic);
+        buggy(sim, Bug::Panic);
         sim.only_delivery();
     });
     let Broken::Panicked { text } = failure.broken() else { panic!("{failure}") };
@@ -108,12 +109,12 @@ fn a_panic_is_reported_with_its_location() {
 #[test]
 fn a_workload_that_never_waits_is_reported() {
     let failure = failure(seeds(1), |sim| {
-        odd(sim, How::Well);
-        sim.workload(async |run: Run<Odd>| {
+        buggy(sim, Bug::None);
+        sim.workload(async |run: Run<Buggy>| {
             (0..3).for_each(|node| run.kill(node));
             while !run.is_over() {
                 let Some(node) = run.pick() else { continue };
-                let _ = node.with(|odd, cx| odd.poke(cx)).await;
+                let _ = node.with(|buggy, cx| buggy.poke(cx)).await;
             }
             Ok(())
         });
@@ -124,8 +125,8 @@ fn a_workload_that_never_waits_is_reported() {
 
 #[test]
 fn panics_can_be_allowed() {
-    let summary = seeds(2).run(|sim: &mut Sim<Odd>| {
-        let run = odd(sim, How::Panic);
+    let summary = seeds(2).run(|sim: &mut Sim<Buggy>| {
+        let run = buggy(sim, Bug::Panic);
         sim.allow_panics();
         sim.sometimes("the node is gone", move || run.down() > 0);
     });
@@ -137,7 +138,7 @@ fn panics_can_be_allowed() {
 #[test]
 fn a_thread_that_calls_a_simulated_node_is_reported_by_name() {
     let failure = failure(seeds(1), |sim| {
-        odd(sim, How::Thread);
+        buggy(sim, Bug::Thread);
         sim.only_delivery();
     });
     let text = failure.to_string();
@@ -145,9 +146,9 @@ fn a_thread_that_calls_a_simulated_node_is_reported_by_name() {
 }
 
 #[test]
-fn a_workload_that_does_not_end_is_reported() {
+fn workload_that_never_finishes_is_reported() {
     let echo = failure(seeds(1), |sim| {
-        odd(sim, How::Echo);
+        buggy(sim, Bug::Echo);
         sim.lasting(Duration::from_secs(1));
         sim.settling(Duration::from_secs(1));
         sim.only_delivery();
@@ -155,7 +156,7 @@ fn a_workload_that_does_not_end_is_reported() {
     let Broken::Unsettled { missing, .. } = echo.broken() else { panic!("{echo}") };
     assert!(missing.iter().any(|line| line.contains("never got")), "{echo}");
     let workload = failure(seeds(1), |sim| {
-        odd(sim, How::Well);
+        buggy(sim, Bug::None);
         sim.workload(async |_run| std::future::pending().await);
         sim.only_delivery();
     });
@@ -165,7 +166,7 @@ fn a_workload_that_does_not_end_is_reported() {
 
 #[test]
 fn a_test_without_invariants_fails() {
-    let failure = failure(seeds(2), |sim| drop(odd(sim, How::Well)));
+    let failure = failure(seeds(2), |sim| drop(buggy(sim, Bug::None)));
     assert!(failure.to_string().starts_with("this test has no invariant: add `sim.always`"), "{failure}");
 }
 
@@ -180,7 +181,7 @@ fn a_test_without_nodes_and_a_panicking_scenario_fail() {
 #[test]
 fn a_condition_that_never_held_is_reported() {
     let failure = failure(seeds(3), |sim| {
-        let run = odd(sim, How::Well);
+        let run = buggy(sim, Bug::None);
         sim.sometimes("a node is down", move || run.down() > 0);
         sim.sometimes("time passes", || true);
     });
@@ -189,10 +190,10 @@ fn a_condition_that_never_held_is_reported() {
 }
 
 #[test]
-fn a_broken_invariant_reports_its_result() {
+fn violated_invariant_is_reported_with_its_message() {
     let always = failure(seeds(3), |sim| {
-        odd(sim, How::Well);
-        let heard = sim.observe(|odd: &Odd| odd.heard);
+        buggy(sim, Bug::None);
+        let heard = sim.observe(|buggy: &Buggy| buggy.heard);
         sim.always("no node gets an event", move || match heard.values().into_values().max() {
             Some(most) if most > 0 => Err(format!("a node got {most}")),
             _ => Ok(()),
@@ -203,19 +204,19 @@ fn a_broken_invariant_reports_its_result() {
     assert!(text.contains("always \"no node gets an event\" does not hold: a node got 1"), "{text}");
     assert!(text.contains("none are needed") && text.contains("n1 has "), "{text}");
     let error = failure(seeds(1), |sim| {
-        odd(sim, How::Well);
+        buggy(sim, Bug::None);
         sim.workload(async |_run| Err(devts::Error::msg("the workload gave up")));
         sim.only_delivery();
     });
     assert!(error.to_string().contains("the workload failed: the workload gave up"), "{error}");
 }
 
-/// Started by the test below in a child process.
+/// Only runs in the child process that the next test starts.
 #[test]
 fn passes_in_a_child_process() {
     if child::is_child() {
-        seeds(2).check(|sim: &mut Sim<Odd>| {
-            odd(sim, How::Well);
+        seeds(2).check(|sim: &mut Sim<Buggy>| {
+            buggy(sim, Bug::None);
             sim.only_delivery();
         });
     }
@@ -232,15 +233,15 @@ fn an_invalid_seed_is_reported() {
     assert!(passed, "{text}");
 }
 
-/// Its last step comes after the last turn of any node.
+/// The workload's last step happens after the last turn of any node.
 #[test]
-fn what_a_workload_breaks_at_its_end_is_found() {
+fn invariant_violated_by_the_last_step_of_a_workload_is_detected() {
     let failure = failure(seeds(1), |sim| {
-        odd(sim, How::Well);
+        buggy(sim, Bug::None);
         let total = Shared::new(0);
         sim.workload({
             let total = total.clone();
-            async move |run: Run<Odd>| {
+            async move |run: Run<Buggy>| {
                 while !run.is_over() {
                     run.sleep(Duration::from_secs(1)).await;
                 }
@@ -254,11 +255,11 @@ fn what_a_workload_breaks_at_its_end_is_found() {
 }
 
 #[test]
-fn a_panic_while_a_node_is_made_fails_the_cluster() {
+fn panic_while_constructing_a_node_fails_the_cluster() {
     let world = World::new(1);
     let cluster = SimCluster::new(&world, 2, |place| {
         assert!(place.node() == 0, "the log of n2 is unreadable");
-        devts::join(place.seeds(), Odd { how: How::Well, heard: 0 })
+        devts::join(place.seeds(), Buggy { bug: Bug::None, heard: 0 })
     });
     let missing = world.block_on(cluster.form(Duration::from_secs(5))).unwrap().unwrap_err();
     assert_eq!(missing, ["n2 has stopped by itself"]);
@@ -267,15 +268,15 @@ fn a_panic_while_a_node_is_made_fails_the_cluster() {
 }
 
 #[test]
-fn faults_reach_the_machine_that_they_name() {
+fn faults_affect_only_the_named_machine() {
     let world = World::new(1);
     let client = world.machine("client");
     let cluster =
-        SimCluster::new(&world, 2, |place| devts::join(place.seeds(), Odd { how: How::Well, heard: 0 }));
+        SimCluster::new(&world, 2, |place| devts::join(place.seeds(), Buggy { bug: Bug::None, heard: 0 }));
     world.block_on(cluster.form(Duration::from_secs(5))).unwrap().unwrap();
     cluster.apply(&Fault::kill(client.id())).unwrap();
     assert_eq!(cluster.running().len(), 2);
-    let first = cluster.machine(0).expect("there are two");
+    let first = cluster.machine(0).expect("the machine exists");
     cluster.apply(&Fault::kill(first.id())).unwrap();
     assert!(cluster.node(0).is_none() && cluster.node(1).is_some() && !first.is_up());
     cluster.start(0).unwrap();

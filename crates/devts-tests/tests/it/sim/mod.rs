@@ -1,4 +1,5 @@
-//! The simulator as users see it: findings, reports and repeated runs. Also tests of devts in virtual time.
+//! Tests of the simulator's public API (finding bugs, reports and replays), and further tests of devts in
+//! virtual time.
 
 mod bugs;
 mod child;

@@ -1,4 +1,5 @@
-//! Observers and invariants that end nodes or ask for them, and reported plans that fail again.
+//! Tests observers and invariants that kill or look up nodes, and that reported fault plans reproduce their
+//! failure.
 
 use devts::sim::{Faults, Plan, Run, Sim, seeds};
 use devts::{Context, Node};
@@ -18,7 +19,7 @@ fn quiet(sim: &mut Sim<Counter>) -> Run<Counter> {
 }
 
 #[test]
-fn an_observer_may_kill_the_node_in_the_state_that_it_sees() {
+fn observer_can_kill_the_node_that_it_observes() {
     seeds(2).check(|sim: &mut Sim<Counter>| {
         let run = quiet(sim);
         sim.faults(Faults::none());
@@ -28,13 +29,13 @@ fn an_observer_may_kill_the_node_in_the_state_that_it_sees() {
             }
             counter.0
         });
-        // Two calls wait at once, and the node takes both: the second one runs after the observer has killed it.
+        // Two calls are queued together, so the second one runs after the observer has killed the node.
         for _ in 0..2 {
             let seen = counts.clone();
             sim.workload(async move |run: Run<Counter>| {
                 while let Some(node) = run.node(0) {
                     let count = |counter: &mut Counter, _: &mut Context<Counter>| counter.0 += 1;
-                    let _ = node.with(count).await; // the last call ends with the process
+                    let _ = node.with(count).await; // the last call fails when the node is killed
                 }
                 assert_eq!(seen.get(0), None, "n1 is down");
                 Ok(())
@@ -45,10 +46,11 @@ fn an_observer_may_kill_the_node_in_the_state_that_it_sees() {
 }
 
 #[test]
-fn invariants_are_not_checked_while_a_passed_run_is_taken_down() {
+fn invariants_are_not_checked_during_teardown() {
     let missed = Arc::new(AtomicBool::new(false));
     seeds(1).check(|sim: &mut Sim<Counter>| {
-        let (run, missed) = (quiet(sim), missed.clone());
+        let run = quiet(sim);
+        let missed = missed.clone();
         sim.faults(Faults::none());
         sim.always("the run has ended, or n1 runs", move || {
             missed.fetch_or(run.node(0).is_none(), Relaxed);
@@ -58,9 +60,9 @@ fn invariants_are_not_checked_while_a_passed_run_is_taken_down() {
     assert!(!missed.load(Relaxed));
 }
 
-/// A run lasts as long as its plan, also while the plan is shortened.
+/// A run must keep the duration of its original plan while the plan is being shrunk.
 #[test]
-fn a_reported_plan_of_a_long_test_fails_again() {
+fn shrunk_plan_of_a_long_test_reproduces_the_failure() {
     let scenario = |plan: Plan| {
         move |sim: &mut Sim<Counter>| {
             let run = sim.nodes(3, |_| Counter(0));
@@ -70,16 +72,16 @@ fn a_reported_plan_of_a_long_test_fails_again() {
             });
         }
     };
-    let plan = Plan::parse("at 5s cut n1 from others\nat 300s heal", 3).expect("it is valid");
+    let plan = Plan::parse("at 5s cut n1 from others\nat 300s heal", 3).expect("the plan is valid");
     let failure = seeds(1).run(scenario(plan)).expect_err("n1 is alone");
-    let reported = failure.plan().expect("faults cause it").clone();
-    let again = seeds(1).unshrunk().run(scenario(reported)).expect_err("it fails again");
+    let reported = failure.plan().expect("the failure has a fault plan").clone();
+    let again = seeds(1).unshrunk().run(scenario(reported)).expect_err("the failure reproduces");
     assert_eq!((again.broken(), again.at()), (failure.broken(), failure.at()));
 }
 
-/// The failure depends on milliseconds, as races do.
+/// Like a race condition, the failure depends on exact timing.
 #[test]
-fn a_reported_plan_fails_again_with_its_seed() {
+fn reported_plan_reproduces_the_failure_with_its_seed() {
     for odds in 2..6 {
         let scenario = |sim: &mut Sim<Counter>| {
             let run = quiet(sim);
@@ -89,15 +91,16 @@ fn a_reported_plan_fails_again_with_its_seed() {
                 !((0..3).any(is_alone) && run.now().as_millis().is_multiple_of(odds))
             });
         };
-        let failure = seeds(100).run(scenario).expect_err("a cut node sees two at some time");
-        let (seed, plan) = (failure.seed().expect("it has one"), failure.plan().expect("faults cause it"));
+        let failure = seeds(100).run(scenario).expect_err("some partition shrinks a view");
+        let seed = failure.seed().expect("the failure has a seed");
+        let plan = failure.plan().expect("the failure has a fault plan");
         let again = seeds(seed + 1).unshrunk().run(|sim: &mut Sim<Counter>| {
             scenario(sim);
             if sim.seed() == seed {
                 sim.plan(plan.clone());
             }
         });
-        let again = again.expect_err("it fails again");
+        let again = again.expect_err("the failure reproduces");
         assert_eq!((again.seed(), again.broken(), again.at()), (Some(seed), failure.broken(), failure.at()));
     }
 }

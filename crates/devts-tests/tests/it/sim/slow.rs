@@ -1,4 +1,4 @@
-//! One node has slower handlers than the others, while another node emits at full speed.
+//! Tests a receiver with slower handlers than its peers while another node emits at full speed.
 
 use devts::sim::{SimCluster, World};
 use devts::{Bytes, Config, Context, Event, Gap, Node};
@@ -11,9 +11,9 @@ const SECOND: Duration = Duration::from_secs(1);
 #[event("test.work")]
 struct Work(u64, Bytes);
 
-/// Each event takes it some time. Its state is the number of the last one.
+/// A node whose handler takes a fixed time. Its state is the number of the last event.
 struct Worker {
-    takes: Duration,
+    handler_time: Duration,
     last: u64,
     restored: u64,
     missed: u64,
@@ -25,7 +25,7 @@ impl Node for Worker {
     async fn work(&mut self, Work(number, _): Work, cx: &mut Context<Self>) -> devts::Result {
         self.missed += number - self.last - 1;
         self.last = number;
-        cx.handle().sleep(self.takes).await;
+        cx.handle().sleep(self.handler_time).await;
         Ok(())
     }
     #[snapshot]
@@ -42,56 +42,64 @@ impl Node for Worker {
     }
 }
 
-/// What the emitter and the last node have seen.
+/// The results from the emitter and the last node.
 #[derive(Debug)]
 struct Seen {
     emitted: u64,
     excluded: Vec<usize>,
-    /// The last event, restored snapshots and missed events of the last node.
+    /// The last node's last event number, number of restored snapshots, and number of missed events.
     last: (u64, u64, u64),
 }
 
-/// The first of four nodes emits at full speed for half a minute. The handlers of the last one take this many milliseconds, those
-/// of the others one.
+/// Lets the first of four nodes emit at full speed for 30 s. The last node's handler takes `millis`
+/// milliseconds, and those of the other receivers take 1 ms.
 fn emit_with_handlers_of(millis: u64) -> Seen {
     let world = World::new(1);
     let cluster = SimCluster::new(&world, 4, move |place| {
         let mut config = Config::lan();
-        // The history takes several of the driver's batches, or there is no time for a trial.
+        // The history must hold several of the driver's batches, or the emitter cannot run ahead to measure
+        // the receivers.
         (config.engine.history, config.engine.receive_window) = (8 << 20, 128 << 10);
-        let takes = Duration::from_millis([0, 1, 1, millis][place.node()]);
-        devts::join(place.seeds(), Worker { takes, last: 0, restored: 0, missed: 0 }).config(config)
+        let handler_time = Duration::from_millis([0, 1, 1, millis][place.node()]);
+        devts::join(place.seeds(), Worker { handler_time, last: 0, restored: 0, missed: 0 }).config(config)
     });
     let run = async {
         for node in 0..4 {
-            cluster.start(node).expect("there are four machines");
+            cluster.start(node).expect("the machine exists");
             world.sleep(SECOND).await;
         }
-        let emitter = cluster.node(0).expect("it runs");
-        let (mut emitted, end) = (0, world.now() + 30 * SECOND);
+        let emitter = cluster.node(0).expect("the node is running");
+        let mut emitted = 0;
+        let end = world.now() + 30 * SECOND;
         while world.now() < end {
             emitted += 1;
-            emitter.emit(Work(emitted, vec![0; 4000].into())).include_self().await.expect("it runs");
+            emitter
+                .emit(Work(emitted, vec![0; 4000].into()))
+                .include_self()
+                .await
+                .expect("the node is running");
         }
-        let stats = emitter.stats().await.expect("it runs");
+        let stats = emitter.stats().await.expect("the node is running");
         let is_slow = |node: &usize| {
-            let id = cluster.node(*node).expect("it runs").id();
+            let id = cluster.node(*node).expect("the node is running").id();
             stats.peers.iter().any(|peer| peer.node == id && peer.is_slow)
         };
         let excluded = (1..4).filter(is_slow).collect();
         world.sleep(30 * SECOND).await;
         let seen = |worker: &mut Worker, _: &mut _| (worker.last, worker.restored, worker.missed);
-        let last = cluster.node(3).expect("it runs").with(seen).await.expect("it runs");
+        let last =
+            cluster.node(3).expect("the node is running").with(seen).await.expect("the node is running");
         Seen { emitted, excluded, last }
     };
-    world.block_on(run).expect("time goes on")
+    world.block_on(run).expect("the simulation finishes")
 }
 
 #[test]
 fn one_slow_handler_does_not_delay_the_emitter() {
-    let (all_fast, one_slow) = (emit_with_handlers_of(1), emit_with_handlers_of(4));
+    let all_fast = emit_with_handlers_of(1);
+    let one_slow = emit_with_handlers_of(4);
     assert!(one_slow.emitted * 10 >= all_fast.emitted * 8, "{one_slow:?} instead of {all_fast:?}");
     assert_eq!((&all_fast.excluded[..], &one_slow.excluded[..]), (&[][..], &[3][..]));
     let (last, restored, missed) = one_slow.last;
-    assert_eq!((last, missed), (one_slow.emitted, 0), "it has everything in the end: {restored} snapshots");
+    assert_eq!((last, missed), (one_slow.emitted, 0), "the slow node must catch up; {restored} snapshots");
 }

@@ -1,4 +1,4 @@
-//! Random runs with all kinds of faults: events are delivered, views become equal, and runs can be repeated.
+//! Randomized runs with all types of fault: events are delivered, views converge, and runs are deterministic.
 
 use devts::sim::{Plan, Run, Sim, SimCluster, World};
 use devts::{Event, Node};
@@ -51,7 +51,7 @@ fn all_events_are_delivered_or_reported_under_faults() {
 
 #[test]
 fn nodes_that_expect_each_other_and_a_guest_form_a_cluster_before_the_faults() {
-    let plan = Plan::parse("at 11s wall n1 +300d\nat 12s wall n1 +300d", 3).expect("it is a plan");
+    let plan = Plan::parse("at 11s wall n1 +300d\nat 12s wall n1 +300d", 3).expect("the plan is valid");
     devts::sim::seeds(2).check(|sim: &mut Sim<Counter>| {
         sim.joining(3, |place| {
             let node = devts::join(place.seeds(), Counter::default());
@@ -66,14 +66,15 @@ fn nodes_that_expect_each_other_and_a_guest_form_a_cluster_before_the_faults() {
     });
 }
 
-/// Else a test with many random seeds would keep the nodes of all of them.
+/// Otherwise a test with many random seeds would leak the nodes of every run.
 #[test]
 fn the_nodes_of_a_cluster_are_dropped_with_its_world() {
-    struct Holder(#[expect(dead_code, reason = "it is counted")] Arc<()>);
+    struct Holder(#[expect(dead_code, reason = "only its reference count is used")] Arc<()>);
     #[devts::node("holder")]
     impl Node for Holder {}
 
-    let (world, counted) = (World::new(1), Arc::new(()));
+    let world = World::new(1);
+    let counted = Arc::new(());
     let held = counted.clone();
     let cluster = SimCluster::new(&world, 2, move |place| devts::join(place.seeds(), Holder(held.clone())));
     world.block_on(cluster.form(Duration::from_secs(10))).unwrap().unwrap();

@@ -1,4 +1,4 @@
-//! Large snapshots, slow links and silent donors.
+//! Tests state transfer with large snapshots, slow links and unresponsive donors.
 
 use devts::sim::{Fault, MachineId, Nodes, SimCluster, World};
 use devts::{Bytes, Config, Context, Event, Gap, Node};
@@ -12,7 +12,7 @@ const SECOND: Duration = Duration::from_secs(1);
 #[event("test.write")]
 struct Write(u64, Bytes);
 
-/// Its state is a large block and the number of the last write.
+/// A node whose state is a large block and the number of the last write.
 struct Archive {
     block: Bytes,
     last: u64,
@@ -47,8 +47,8 @@ impl Node for Archive {
     }
 }
 
-/// Limits all links of this machine to `rate` bytes a second.
-fn narrow(node: usize, machines: usize, rate: u64) -> Fault {
+/// Throttles all links of `node` to `rate` bytes per second.
+fn throttle(node: usize, machines: usize, rate: u64) -> Fault {
     let node = MachineId(node);
     let latency = Duration::from_millis(5);
     Fault::Slow {
@@ -61,7 +61,7 @@ fn narrow(node: usize, machines: usize, rate: u64) -> Fault {
     }
 }
 
-/// One snapshot is enough, since the joiner keeps later events.
+/// One snapshot is enough, because the joiner buffers the events that follow it.
 #[test]
 fn a_joiner_under_steady_writes_needs_one_snapshot() {
     let world = World::new(1);
@@ -72,11 +72,11 @@ fn a_joiner_under_steady_writes_needs_one_snapshot() {
         devts::join(place.seeds(), Archive::new(len)).config(config)
     });
     let run = async {
-        cluster.start(0).expect("it is one of the machines");
+        cluster.start(0).expect("the machine exists");
         world.sleep(SECOND).await;
-        cluster.apply(&narrow(1, 2, 500_000)).expect("it is one of the machines");
-        let writer = cluster.node(0).expect("it runs");
-        cluster.start(1).expect("it is one of the machines");
+        cluster.apply(&throttle(1, 2, 500_000)).expect("the machine exists");
+        let writer = cluster.node(0).expect("the node is running");
+        cluster.start(1).expect("the machine exists");
         for number in 1..=3000 {
             let write = Write(number, vec![0; 20_000].into());
             writer
@@ -85,21 +85,21 @@ fn a_joiner_under_steady_writes_needs_one_snapshot() {
                     cx.emit(write)
                 })
                 .await
-                .expect("it runs")
-                .expect("there is room");
+                .expect("the node is running")
+                .expect("there is capacity");
             world.sleep(SECOND / 10).await;
             if number == 1200 {
-                assert!(cluster.node(1).is_some(), "it works within two minutes");
+                assert!(cluster.node(1).is_some(), "the join completes within two minutes");
             }
         }
         world.sleep(5 * SECOND).await;
         let seen = |archive: &mut Archive, _: &mut _| (archive.restored, archive.missed, archive.last);
-        cluster.node(1).expect("it is in").with(seen).await.expect("it runs")
+        cluster.node(1).expect("the node has joined").with(seen).await.expect("the node is running")
     };
-    assert_eq!(world.block_on(run).expect("time goes on"), (1, 0, 3000));
+    assert_eq!(world.block_on(run).expect("the simulation finishes"), (1, 0, 3000));
 }
 
-/// A joiner waits for a snapshot as long as it makes progress.
+/// A joiner keeps waiting for a snapshot as long as the transfer makes progress.
 #[test]
 fn a_large_state_is_transferred_over_a_slow_link() {
     let world = World::new(1);
@@ -107,19 +107,19 @@ fn a_large_state_is_transferred_over_a_slow_link() {
         devts::join(place.seeds(), Archive::new(if place.node() == 0 { 40 << 20 } else { 0 }))
     });
     let run = async {
-        cluster.start(0).expect("it is one of the machines");
+        cluster.start(0).expect("the machine exists");
         world.sleep(SECOND).await;
-        cluster.apply(&narrow(1, 2, 1_000_000)).expect("it is one of the machines");
-        cluster.start(1).expect("it is one of the machines");
+        cluster.apply(&throttle(1, 2, 1_000_000)).expect("the machine exists");
+        cluster.start(1).expect("the machine exists");
         world.sleep(60 * SECOND).await;
-        let joiner = cluster.node(1).expect("it is in after a minute");
-        joiner.with(|archive, _| (archive.restored, archive.block.len())).await.expect("it runs")
+        let joiner = cluster.node(1).expect("the node has joined after a minute");
+        joiner.with(|archive, _| (archive.restored, archive.block.len())).await.expect("the node is running")
     };
-    assert_eq!(world.block_on(run).expect("time goes on"), (1, 40 << 20));
+    assert_eq!(world.block_on(run).expect("the simulation finishes"), (1, 40 << 20));
 }
 
 #[test]
-fn the_longest_times_are_accepted() {
+fn maximum_durations_do_not_overflow() {
     let world = World::new(1);
     let cluster = SimCluster::new(&world, 2, |place| {
         let archive = devts::join(place.seeds(), Archive::new(1 << 20)).timeout(Duration::MAX);
@@ -127,19 +127,20 @@ fn the_longest_times_are_accepted() {
     });
     let run = async {
         for node in 0..2 {
-            cluster.start(node).expect("it is one of the machines");
+            cluster.start(node).expect("the machine exists");
             world.sleep(5 * SECOND).await;
         }
-        let joiner = cluster.node(1).expect("it is in");
-        let timer = joiner.with(|_, cx| cx.every(Duration::MAX, |_, _| ())).await.expect("it runs");
+        let joiner = cluster.node(1).expect("the node has joined");
+        let timer =
+            joiner.with(|_, cx| cx.every(Duration::MAX, |_, _| ())).await.expect("the node is running");
         world.sleep(SECOND).await;
         timer.cancel();
         cluster.settled(Duration::MAX).await
     };
-    assert_eq!(world.block_on(run).expect("time goes on"), Ok(()));
+    assert_eq!(world.block_on(run).expect("the simulation finishes"), Ok(()));
 }
 
-/// The second member has the state too, and a good link to the joiner.
+/// The second member also has the state, and a fast link to the joiner.
 #[test]
 fn a_silent_donor_is_replaced() {
     let world = World::new(1);
@@ -148,11 +149,12 @@ fn a_silent_donor_is_replaced() {
     });
     let run = async {
         for node in [0, 1] {
-            cluster.start(node).expect("it is one of the machines");
+            cluster.start(node).expect("the machine exists");
             world.sleep(SECOND).await;
         }
         let [first, joiner] = [0, 2].map(MachineId);
-        let (latency, jitter) = (Duration::from_millis(5), Duration::ZERO);
+        let latency = Duration::from_millis(5);
+        let jitter = Duration::ZERO;
         let slow = Fault::Slow {
             from: first.into(),
             to: joiner.into(),
@@ -161,16 +163,17 @@ fn a_silent_donor_is_replaced() {
             jitter,
             rate: Some(3000),
         };
-        cluster.apply(&slow).expect("it is one of the machines");
-        cluster.start(2).expect("it is one of the machines");
+        cluster.apply(&slow).expect("the machine exists");
+        cluster.start(2).expect("the machine exists");
         world.sleep(20 * SECOND).await;
-        let joiner = cluster.node(2).expect("it is in");
-        joiner.with(|archive, _| (archive.restored, archive.block.len())).await.expect("it runs")
+        let joiner = cluster.node(2).expect("the node has joined");
+        joiner.with(|archive, _| (archive.restored, archive.block.len())).await.expect("the node is running")
     };
-    assert_eq!(world.block_on(run).expect("time goes on"), (1, 1 << 20));
+    assert_eq!(world.block_on(run).expect("the simulation finishes"), (1, 1 << 20));
 }
 
-/// After a gap a node looks for a snapshot with the missing events. The only donor neither answers nor refuses.
+/// A node with a gap requests a snapshot that contains the missing events. The only donor neither responds
+/// nor refuses.
 #[test]
 fn a_silent_donor_does_not_block_a_node_with_a_gap() {
     let world = World::new(1);
@@ -182,20 +185,20 @@ fn a_silent_donor_does_not_block_a_node_with_a_gap() {
     });
     let run = async {
         for node in [0, 1] {
-            cluster.start(node).expect("it is one of the machines");
+            cluster.start(node).expect("the machine exists");
             world.sleep(SECOND).await;
         }
-        let emitter = cluster.node(0).expect("it runs");
+        let emitter = cluster.node(0).expect("the node is running");
         let blocked = emitter.call(|_, _| Box::pin(std::future::pending::<()>()));
         let rest = async {
-            cluster.apply(&Fault::partition(MachineId(0), MachineId(1))).expect("there are two machines");
+            cluster.apply(&Fault::partition(MachineId(0), MachineId(1))).expect("the machines exist");
             world.sleep(10 * SECOND).await;
             for number in 1..=100 {
-                emitter.emit(Write(number, vec![0; 20_000].into())).await.expect("it runs");
+                emitter.emit(Write(number, vec![0; 20_000].into())).await.expect("the node is running");
             }
-            cluster.apply(&Fault::Heal).expect("it is always possible");
+            cluster.apply(&Fault::Heal).expect("healing cannot fail");
             world.sleep(120 * SECOND).await;
-            let behind = cluster.node(1).expect("it runs");
+            let behind = cluster.node(1).expect("the node is running");
             let seen = behind.with(|archive, _| (archive.restored, archive.missed > 0, archive.last));
             match select(Box::pin(seen), Box::pin(world.sleep(10 * SECOND))).await {
                 Either::Left((seen, _)) => seen.ok(),
@@ -207,10 +210,11 @@ fn a_silent_donor_does_not_block_a_node_with_a_gap() {
             Either::Right((seen, _)) => seen,
         }
     };
-    assert_eq!(world.block_on(run).expect("time goes on"), Some((1, true, 100)));
+    assert_eq!(world.block_on(run).expect("the simulation finishes"), Some((1, true, 100)));
 }
 
-/// The first donor dies during the transfer. Another member has joined later than the joiner, and got the state before.
+/// The first donor dies during the transfer. Another member joined after the joiner, but completed its own
+/// transfer first.
 #[test]
 fn a_member_that_joined_later_can_be_the_donor() {
     let world = World::new(1);
@@ -218,28 +222,30 @@ fn a_member_that_joined_later_can_be_the_donor() {
         devts::join(place.seeds(), Archive::new(if place.node() == 0 { 1 << 20 } else { 0 }))
     });
     let run = async {
-        cluster.start(0).expect("it is one of the machines");
+        cluster.start(0).expect("the machine exists");
         world.sleep(SECOND).await;
-        let (latency, jitter) = (Duration::from_millis(5), Duration::ZERO);
-        let (from, to) = (MachineId(0).into(), MachineId(1).into());
+        let latency = Duration::from_millis(5);
+        let jitter = Duration::ZERO;
+        let from = MachineId(0).into();
+        let to = MachineId(1).into();
         let slow = Fault::Slow { from, to, both: false, latency, jitter, rate: Some(30_000) };
-        cluster.apply(&slow).expect("it is one of the machines");
-        cluster.start(1).expect("it is one of the machines");
+        cluster.apply(&slow).expect("the machine exists");
+        cluster.start(1).expect("the machine exists");
         world.sleep(3 * SECOND).await;
-        cluster.start(2).expect("it is one of the machines");
+        cluster.start(2).expect("the machine exists");
         world.sleep(3 * SECOND).await;
         assert!(cluster.node(1).is_none() && cluster.node(2).is_some());
-        cluster.apply(&Fault::kill(MachineId(0))).expect("it is one of the machines");
+        cluster.apply(&Fault::kill(MachineId(0))).expect("the machine exists");
         world.sleep(30 * SECOND).await;
-        let joiner = cluster.node(1).expect("it is in");
-        joiner.with(|archive, _| (archive.restored, archive.block.len())).await.expect("it runs")
+        let joiner = cluster.node(1).expect("the node has joined");
+        joiner.with(|archive, _| (archive.restored, archive.block.len())).await.expect("the node is running")
     };
-    assert_eq!(world.block_on(run).expect("time goes on"), (1, 1 << 20));
+    assert_eq!(world.block_on(run).expect("the simulation finishes"), (1, 1 << 20));
 }
 
-/// No history holds the events any more, and the donor does not answer in time.
+/// The events have been evicted from all histories, and the donor does not respond before the node stops.
 #[test]
-fn a_node_that_stopped_during_a_transfer_asks_for_the_events_again() {
+fn node_stopped_during_a_transfer_requests_the_missing_events_after_restart() {
     let world = World::new(1);
     let cluster = SimCluster::new(&world, 2, |place| {
         let mut config = Config::lan();
@@ -249,38 +255,41 @@ fn a_node_that_stopped_during_a_transfer_asks_for_the_events_again() {
     });
     let run = async {
         for node in [0, 1] {
-            cluster.start(node).expect("it is one of the machines");
+            cluster.start(node).expect("the machine exists");
             world.sleep(5 * SECOND).await;
         }
-        cluster.apply(&Fault::partition(MachineId(0), MachineId(1))).expect("there are two machines");
+        cluster.apply(&Fault::partition(MachineId(0), MachineId(1))).expect("the machines exist");
         world.sleep(10 * SECOND).await;
-        let donor = cluster.node(0).expect("it runs");
+        let donor = cluster.node(0).expect("the node is running");
         for number in 1..=100 {
             let written = donor.with(move |archive, cx| {
                 archive.last = number;
                 cx.emit(Write(number, vec![0; 20_000].into()))
             });
-            written.await.expect("it runs").expect("there is room");
+            written.await.expect("the node is running").expect("there is capacity");
         }
         let pause = world.sleep(200 * SECOND);
         let blocked = donor.call(move |_, _| Box::pin(pause));
         let stopped = async {
-            cluster.apply(&Fault::Heal).expect("it is always possible");
+            cluster.apply(&Fault::Heal).expect("healing cannot fail");
             world.sleep(120 * SECOND).await;
-            let behind = cluster.node(1).expect("it runs");
-            assert!(behind.stats().await.expect("it runs").snapshot.is_some(), "it waits for a snapshot");
-            behind.stop().await.expect("it ends in order");
+            let behind = cluster.node(1).expect("the node is running");
+            assert!(
+                behind.stats().await.expect("the node is running").snapshot.is_some(),
+                "the node is waiting for a snapshot"
+            );
+            behind.stop().await.expect("the node stops gracefully");
         };
-        join(blocked, stopped).await.0.expect("it runs");
-        cluster.start(1).expect("it is one of the machines");
+        join(blocked, stopped).await.0.expect("the node is running");
+        cluster.start(1).expect("the machine exists");
         world.sleep(10 * SECOND).await;
-        let behind = cluster.node(1).expect("it is in");
-        behind.with(|archive, _| (archive.last, archive.missed)).await.expect("it runs")
+        let behind = cluster.node(1).expect("the node has joined");
+        behind.with(|archive, _| (archive.last, archive.missed)).await.expect("the node is running")
     };
-    assert_eq!(world.block_on(run).expect("time goes on"), (100, 0));
+    assert_eq!(world.block_on(run).expect("the simulation finishes"), (100, 0));
 }
 
-/// Needs a second for each write.
+/// A node whose handler takes one second per write.
 struct Clerk {
     block: Bytes,
     writes: usize,
@@ -304,9 +313,9 @@ impl Node for Clerk {
     }
 }
 
-/// Else each further snapshot could let as many bytes in.
+/// Otherwise every further snapshot would let the same amount of events in again.
 #[test]
-fn events_that_waited_for_a_snapshot_count_until_they_are_handled() {
+fn events_held_during_a_transfer_count_against_the_budget_until_handled() {
     let world = World::new(1);
     let clock = world.clone();
     let cluster = SimCluster::new(&world, 2, move |place| {
@@ -314,24 +323,26 @@ fn events_that_waited_for_a_snapshot_count_until_they_are_handled() {
         devts::join(place.seeds(), Clerk { block: vec![7; len].into(), writes: 0, world: clock.clone() })
     });
     let run = async {
-        cluster.start(0).expect("it is one of the machines");
+        cluster.start(0).expect("the machine exists");
         world.sleep(SECOND).await;
-        cluster.apply(&narrow(1, 2, 500_000)).expect("it is one of the machines");
-        cluster.start(1).expect("it is one of the machines");
+        cluster.apply(&throttle(1, 2, 500_000)).expect("the machine exists");
+        cluster.start(1).expect("the machine exists");
         world.sleep(2 * SECOND).await;
-        let writer = cluster.node(0).expect("it runs");
+        let writer = cluster.node(0).expect("the node is running");
         for number in 0..20 {
-            writer.emit(Write(number, vec![0; 10_000].into())).await.expect("it runs");
+            writer.emit(Write(number, vec![0; 10_000].into())).await.expect("the node is running");
         }
         while cluster.node(1).is_none() {
             world.sleep(SECOND / 10).await;
         }
-        let joiner = cluster.node(1).expect("it is in");
-        let held = async || joiner.stats().await.expect("it runs").queue("held").expect("it exists").held;
+        let joiner = cluster.node(1).expect("the node has joined");
+        let held = async || {
+            joiner.stats().await.expect("the node is running").queue("held").expect("the queue exists").held
+        };
         world.sleep(SECOND / 2).await;
         assert!(held().await >= 190_000, "{}", held().await);
         world.sleep(30 * SECOND).await;
-        (held().await, joiner.with(|clerk, _| clerk.writes).await.expect("it runs"))
+        (held().await, joiner.with(|clerk, _| clerk.writes).await.expect("the node is running"))
     };
-    assert_eq!(world.block_on(run).expect("time goes on"), (0, 20));
+    assert_eq!(world.block_on(run).expect("the simulation finishes"), (0, 20));
 }

@@ -1,4 +1,4 @@
-//! `why` in simulated clusters of five nodes: after a kill, in a partition, and after a one-way cut.
+//! Tests `why` in simulated clusters of five nodes: after a kill, a partition and a one-way partition.
 
 use devts::Node;
 use devts::sim::{Fault, MachineId, SimCluster, World};
@@ -10,26 +10,27 @@ struct Quiet;
 #[devts::node("quiet")]
 impl Node for Quiet {}
 
-/// The answer of node `by` about node `of`, this long after the fault.
-fn why(fault: Fault, by: usize, of: usize, after: Duration) -> Why {
-    after_faults(&[(fault, after)], by, of)
+/// Returns the report of node `reporter` about node `subject`, taken `after` the fault.
+fn why(fault: Fault, reporter: usize, subject: usize, after: Duration) -> Why {
+    after_faults(&[(fault, after)], reporter, subject)
 }
 
-/// The answer of node `by` about node `of` after faults, each followed by a pause.
-fn after_faults(faults: &[(Fault, Duration)], by: usize, of: usize) -> Why {
+/// Applies each fault and waits for its duration. Then returns the report of node `reporter` about node
+/// `subject`.
+fn after_faults(faults: &[(Fault, Duration)], reporter: usize, subject: usize) -> Why {
     let world = World::new(3);
     let cluster = SimCluster::new(&world, 5, |place| devts::join(place.seeds(), Quiet));
-    let asked = world.block_on(async {
+    let report = world.block_on(async {
         cluster.form(Duration::from_secs(10)).await.expect("five nodes find each other");
-        let id = cluster.node(of).expect("it runs").id();
+        let id = cluster.node(subject).expect("the node is running").id();
         world.sleep(Duration::from_secs(5)).await;
         for (fault, pause) in faults {
-            cluster.apply(fault).expect("there are five machines");
+            cluster.apply(fault).expect("the machines exist");
             world.sleep(*pause).await;
         }
-        cluster.node(by).expect("it runs").why(id).await.expect("it goes on")
+        cluster.node(reporter).expect("the node is running").why(id).await.expect("the node is running")
     });
-    asked.expect("time goes on")
+    report.expect("the simulation finishes")
 }
 
 fn n(number: usize) -> MachineId {
@@ -41,7 +42,7 @@ fn ids(why: &[devts::NodeId]) -> Vec<u64> {
 }
 
 #[test]
-fn a_killed_node_was_lost_by_most_of_its_observers() {
+fn why_shows_that_most_observers_lost_a_killed_node() {
     let why = why(Fault::kill(n(4)), 0, 3, Duration::from_secs(5));
     let Some(What::Down(Rule::MostLost, votes)) = why.facts.last().map(|fact| &fact.what) else {
         panic!("{why}")
@@ -52,7 +53,8 @@ fn a_killed_node_was_lost_by_most_of_its_observers() {
     assert!(text.contains("n1 has lost it") && text.contains(" of 4 observers), heard by nobody"), "{text}");
 }
 
-/// Any member can tell an ended process from a silent one, whether it is frozen or its machine is off.
+/// Every member can distinguish a process that exited from one that went silent because it is frozen or its
+/// host is off.
 #[test]
 fn each_member_knows_whether_a_node_closed_its_connection() {
     let minute = Duration::from_secs(60);
@@ -77,7 +79,7 @@ fn each_member_knows_whether_a_node_closed_its_connection() {
     }
 }
 
-/// A supervisor starts nodes again before anybody asks.
+/// A supervisor usually restarts a node before an operator runs `why`.
 #[test]
 fn earlier_failures_keep_their_causes() {
     let pause = Fault::Pause { node: n(4), time: Duration::from_secs(20) };
@@ -94,11 +96,11 @@ fn earlier_failures_keep_their_causes() {
 }
 
 #[test]
-fn in_a_partition_each_side_names_the_silent_members() {
+fn why_names_the_unreachable_members_on_each_side_of_a_partition() {
     let cut = || Fault::partition(n(5), [n(1), n(2), n(3), n(4)]);
     let most = why(cut(), 0, 4, Duration::from_secs(10));
     assert!(matches!(most.state, Standing::Down(_)), "{most}");
-    // An isolated node is the only witness left, and in the end the only observer.
+    // The isolated node is the only remaining witness, and eventually the only observer.
     let alone = why(cut(), 4, 0, Duration::from_secs(10));
     let Some(What::Down(_, votes)) = alone.facts.last().map(|fact| &fact.what) else { panic!("{alone}") };
     assert_eq!((ids(&votes.lost), votes.heard.len()), (vec![5], 0), "{alone}");
@@ -127,12 +129,12 @@ fn reports_and_refutations_are_counted() {
     let counted = world.block_on(async {
         cluster.form(Duration::from_secs(10)).await.expect("five nodes find each other");
         for fault in [Fault::partition(n(5), [n(1), n(2), n(3), n(4)]), Fault::Heal] {
-            cluster.apply(&fault).expect("there are five machines");
+            cluster.apply(&fault).expect("the machines exist");
             world.sleep(Duration::from_secs(90)).await;
         }
-        [0, 4].map(|node| cluster.node(node).expect("it runs").counted().engine)
+        [0, 4].map(|node| cluster.node(node).expect("the node is running").counted().engine)
     });
-    let [first, cut] = counted.expect("time goes on");
+    let [first, cut] = counted.expect("the simulation finishes");
     assert!(first.reports_told >= 1 && first.reports_heard >= 3 && first.suspected >= 1, "{first:?}");
     assert_eq!([first.failed, first.rejoined, cut.failed, cut.rejoined], [1, 1, 4, 4], "{first:?} {cut:?}");
     assert!(cut.refuted >= 1, "{cut:?}");
