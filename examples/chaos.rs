@@ -19,10 +19,10 @@ mod member;
 mod network;
 #[path = "chaos/process.rs"]
 mod process;
+#[path = "chaos/progress.rs"]
+mod progress;
 #[path = "chaos/storm.rs"]
 mod storm;
-#[path = "chaos/tell.rs"]
-mod tell;
 #[path = "chaos/wired.rs"]
 mod wired;
 
@@ -33,6 +33,7 @@ use devts_examples::{argument, run, time, web};
 use devts_nodes::page::Page;
 use futures_util::future::{Either, select};
 use network::Network;
+use progress::{Tone, print_progress};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::pin::pin;
@@ -40,7 +41,6 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use storm::{Storm, VIEWER};
-use tell::{Tone, tell};
 use wired::Wired;
 
 /// The interval between two progress reports of the checker.
@@ -72,7 +72,7 @@ async fn demo(runtime: Arc<dyn Runtime>, time: Duration, seed: u64) -> Result {
         log::set_max_level(log::LevelFilter::Warn); // the demo prints its own, shorter progress lines
     }
     let listener = runtime.transport().listen(SocketAddr::from((Ipv4Addr::LOCALHOST, 0))).await?;
-    tell(Tone::Plain, format_args!("live page: http://localhost:{}/", listener.address().port()));
+    print_progress(Tone::Plain, format_args!("live page: http://localhost:{}/", listener.address().port()));
     let records = Records::new(seed)?;
     let result = run_and_check(runtime, listener, &records.directory, time, seed).await;
     result.map_err(|error| {
@@ -94,7 +94,7 @@ async fn run_and_check(
     let viewer = devts::join(storm.addresses(), Viewer).guest().profile(Profile::Local).runtime(wired);
     let viewer = viewer.node_id(NodeId::new(VIEWER.into()).expect("the viewer's id is not 0")).await?;
     runtime.spawn(Box::pin(web::serve(runtime.clone(), listener, Page::new(&viewer).router())));
-    tell(Tone::Plain, format_args!("five processes run for {time:?}, random seed {seed}"));
+    print_progress(Tone::Plain, format_args!("five processes run for {time:?}, random seed {seed}"));
 
     let start = Instant::now();
     let mut checked = Instant::now();
@@ -106,14 +106,14 @@ async fn run_and_check(
         }
     }
     storm.calm().await?;
-    tell(Tone::Plain, "no more faults: the processes exchange what is missing");
+    print_progress(Tone::Plain, "no more faults: the processes exchange what is missing");
     let findings = wait_until_settled(&runtime, directory).await?;
     report(&findings);
     if !findings.wrong.is_empty() {
         findings.wrong.iter().take(20).for_each(devts_examples::say);
         return Err(Error::msg(format!("{} faults", findings.wrong.len())));
     }
-    tell(Tone::Good, format_args!("correct: {storm}"));
+    print_progress(Tone::Good, format_args!("correct: {storm}"));
     storm.end()
 }
 
@@ -128,7 +128,7 @@ impl Node for Viewer {
 fn report(findings: &Findings) {
     let tone = if findings.wrong.is_empty() { Tone::Good } else { Tone::Fault };
     let Findings { emitted, heard, lost, twice, .. } = findings;
-    tell(
+    print_progress(
         tone,
         format_args!("check  {emitted} events accepted, {heard} delivered, {lost} lost, {twice} twice"),
     );

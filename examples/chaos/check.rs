@@ -70,7 +70,7 @@ impl Transcript {
             Line::Misses(life) => drop(self.sees.remove(&life)),
             Line::Rejected(text) => self.rejected.push(text),
             Line::Rests => self.rests = true,
-            Line::Life(..) => self.rejected.push("it joined twice".to_owned()),
+            Line::Life(..) => self.rejected.push("the process joined twice".to_owned()),
         }
     }
 

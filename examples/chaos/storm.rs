@@ -2,7 +2,7 @@
 
 use crate::network::Network;
 use crate::process::Process;
-use crate::tell::{Tone, tell};
+use crate::progress::{Tone, print_progress};
 use devts::{Result, Runtime};
 use devts_sim::Rng;
 use devts_sim::check::LifeId;
@@ -132,7 +132,7 @@ impl Storm {
         process.kill()?;
         self.killed += 1;
         let LifeId { machine, boot, .. } = process.id;
-        tell(Tone::Fault, format_args!("kill   n{}, and start it again", machine + 1));
+        print_progress(Tone::Fault, format_args!("kill   n{}, and start it again", machine + 1));
         self.start(LifeId::new(machine, boot + 1))
     }
 
@@ -144,7 +144,7 @@ impl Storm {
         self.paused += 1;
         let node = process.id.machine + 1;
         let seconds = time.as_secs_f64();
-        tell(Tone::Fault, format_args!("pause  n{node} for {seconds:.1} s"));
+        print_progress(Tone::Fault, format_args!("pause  n{node} for {seconds:.1} s"));
         Ok(())
     }
 
@@ -174,7 +174,7 @@ impl Storm {
             self.network.cut(&[one, two], &others);
             format!("n{one} and n{two} off from the others")
         };
-        tell(Tone::Fault, format_args!("cut    {what} for {seconds:.1} s"));
+        print_progress(Tone::Fault, format_args!("cut    {what} for {seconds:.1} s"));
         self.cut += 1;
         self.heals_at = Some(Instant::now() + time);
         Ok(())
@@ -183,7 +183,7 @@ impl Storm {
     fn heal(&mut self) {
         if self.heals_at.take().is_some() {
             self.network.heal();
-            tell(Tone::Good, "heal   all links");
+            print_progress(Tone::Good, "heal   all links");
         }
     }
 }

@@ -77,7 +77,7 @@ async fn supervise(
 async fn stop_or_parent_exit(stop: impl Future<Output = ()>) {
     let (sender, exited) = oneshot::channel::<()>();
     thread::spawn(move || {
-        let _ = io::instance(&mut stdin().lock(), &mut sink());
+        let _ = io::copy(&mut stdin().lock(), &mut sink());
         drop(sender);
     });
     tokio::select! { () = stop => {}, _ = exited => {} }

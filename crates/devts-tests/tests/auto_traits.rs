@@ -72,7 +72,7 @@ assert_types! { is_shared:
 
 assert_types! { is_sendable: Builder<Quiet>, Emit<'_, Ping>, Request<'_, Ping>, nodes::Writing<'_> }
 
-/// For futures that hold a timer or a boxed future, which are not `Sync`.
+/// Asserts only `Send`, for futures that hold a timer or a boxed future and are therefore not `Sync`.
 fn send(_: impl IntoFuture<IntoFuture: Send>) {}
 fn send_sync(_: impl IntoFuture<IntoFuture: Send + Sync>) {}
 

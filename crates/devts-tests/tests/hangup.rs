@@ -106,7 +106,7 @@ impl Drop for Process {
     }
 }
 
-/// Whether a signal mask of the process, such as `SigIgn:`, contains `SIGHUP`.
+/// Returns whether a signal mask of the process, such as `SigIgn:`, contains `SIGHUP`.
 fn has_hangup(pid: u32, mask: &str) -> bool {
     let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
     let digits = status.lines().find_map(|line| line.strip_prefix(mask)).unwrap();

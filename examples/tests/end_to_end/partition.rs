@@ -121,7 +121,7 @@ fn requests_overtake_bulk_data_on_a_slow_link() {
     };
     let mut members = namespaces.members(3);
     let (here, there) = members.split_at_mut(2);
-    here[0].process.type_line("bulk 2"); // 17 s
+    here[0].process.type_line("bulk 2"); // takes 17 s at this rate
     std::thread::sleep(Duration::from_secs(2));
     let mut took: Vec<Duration> = (0..7)
         .map(|_| {

@@ -1,4 +1,4 @@
-//! Data directories that have lost their log, are copies, or are shared between nodes.
+//! Tests data directories that have lost their log, are copies, or are shared between nodes.
 
 use crate::bad_data::{Other, book, directory, files, ledger, lines, path};
 use crate::common::ArcRuntime;

@@ -9,7 +9,7 @@ on_every_runtime!(
     subscriber_receives_each_event_after_its_handler_ran,
     subscribed_events_need_no_handler,
     subscription_starts_exactly_after_the_state_seen_in_the_same_turn,
-    slow_subscriber_is_told_how_many_events_it_missed,
+    slow_subscriber_is_notified_of_the_number_of_missed_events,
     feed_closes_when_the_node_stops,
     subscriber_gets_upgraded_old_versions_and_lags_on_undecodable_events,
 );
@@ -110,7 +110,7 @@ async fn subscription_starts_exactly_after_the_state_seen_in_the_same_turn(runti
 #[event("test.large")]
 struct Large(u64, devts::Bytes);
 
-async fn slow_subscriber_is_told_how_many_events_it_missed(runtime: ArcRuntime) {
+async fn slow_subscriber_is_notified_of_the_number_of_missed_events(runtime: ArcRuntime) {
     let node = ledger(&runtime, ()).await.unwrap();
     let mut feed = node.follow::<Large>();
     for number in 0..10 {

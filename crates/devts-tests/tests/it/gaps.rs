@@ -124,8 +124,7 @@ async fn own_events_contained_in_a_restored_snapshot_are_applied_once(runtime: A
     })
     .await;
     behind.emit(Note(10)).include_self().await.unwrap();
-    let last =
-        async |origin| behind.with(move |ledger, _| ledger.origin(origin).last().copied()).await.unwrap();
+    let last = async |origin| behind.with(move |ledger, _| ledger.of(origin).last().copied()).await.unwrap();
     until(&runtime, async || last(origin).await == Some(MANY - 1) && last(behind_origin).await == Some(10))
         .await;
     let (restored, notes) =

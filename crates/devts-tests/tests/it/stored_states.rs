@@ -477,7 +477,7 @@ fn count(world: &World, node: &NodeHandle<Tally>, first: u64, acknowledged: &Arc
         let acknowledged = acknowledged.clone();
         world.clone().spawn(async move {
             for number in (first + task..).step_by(3) {
-                let len = if world.random() % 8 == 0 { 1 << 20 } else { 10 };
+                let len = if world.random().is_multiple_of(8) { 1 << 20 } else { 10 };
                 let event = Counted(number, vec![7; len].into());
                 let is_done = match world.random() % 2 {
                     0 => node.emit(event).include_self().await.is_ok(),

@@ -22,7 +22,7 @@ pub(crate) const SECOND: Duration = Duration::from_secs(1);
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Filter {
     Global(&'static str),
-    /// To the OpenTelemetry layer only. Another layer enables all spans at `INFO`.
+    /// The filter applies only to the OpenTelemetry layer. Another layer enables all spans at `INFO`.
     PerLayer(&'static str),
 }
 

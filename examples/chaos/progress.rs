@@ -13,7 +13,7 @@ pub(crate) enum Tone {
     Good,
 }
 
-pub(crate) fn tell(tone: Tone, line: impl Display) {
+pub(crate) fn print_progress(tone: Tone, line: impl Display) {
     static START: OnceLock<Instant> = OnceLock::new();
     let seconds = START.get_or_init(Instant::now).elapsed().as_secs_f64();
     let has_colours = std::io::stdout().is_terminal() && std::env::var_os("NO_COLOR").is_none();
