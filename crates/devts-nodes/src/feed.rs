@@ -1,15 +1,15 @@
-//! The listeners of a node: a [`Feed`] for each, with the names that it follows.
+//! Fans items out to the listeners of a node. Each listener has its own [`Feed`], filtered by a key prefix.
 
 use devts::toolkit::{FeedQueue, feed_from_queue};
 use devts::{Cluster, Feed};
 use std::sync::{Arc, OnceLock, Weak};
 
-/// The sending side: the queues of all listeners, each with the prefix that it follows.
+/// The sending side of the feeds: a bounded queue and a key prefix per listener.
 #[derive(Debug)]
 pub(crate) struct Listeners<T> {
     listeners: Vec<(String, Weak<FeedQueue<T>>)>,
     bound: usize,
-    /// Once it is set, listeners wait for the disk of this node.
+    /// Once this is set, an item is delivered only after the node's earlier events are durable.
     cluster: Arc<OnceLock<Cluster>>,
 }
 
@@ -20,12 +20,12 @@ impl<T> Listeners<T> {
 }
 
 impl<T: Clone + Send + 'static> Listeners<T> {
-    /// Each listener's queue holds `bound` bytes.
+    /// Creates an empty set of listeners. Each listener's queue will hold up to `bound` bytes.
     pub(crate) fn new(bound: usize) -> Listeners<T> {
         Listeners { listeners: Vec::new(), bound, cluster: Arc::default() }
     }
 
-    /// Lets the listeners wait until the disk has what the node had emitted before an item.
+    /// Holds each item back until the events that the node emitted before it are persisted.
     pub(crate) fn wait_for_disk(&self, cluster: &Cluster) {
         _ = self.cluster.set(cluster.clone());
     }
@@ -38,7 +38,7 @@ impl<T: Clone + Send + 'static> Listeners<T> {
         feed_from_queue(queue, self.cluster.clone())
     }
 
-    /// Queues the item for all listeners of this name.
+    /// Queues the item for every listener whose prefix matches `name`.
     pub(crate) fn tell(&self, name: &str, item: &T, bytes: usize) {
         let listeners = self.listeners.iter().filter(|(prefix, _)| name.starts_with(prefix.as_str()));
         for queue in listeners.filter_map(|(_, queue)| queue.upgrade()) {
@@ -46,12 +46,12 @@ impl<T: Clone + Send + 'static> Listeners<T> {
         }
     }
 
-    /// All listeners have missed something.
+    /// Reports a missed item to all listeners, which see it as `Lagged`.
     pub(crate) fn skip(&self) {
         self.queues().for_each(|queue| queue.skip(1));
     }
 
-    /// The number of listeners.
+    /// Returns the number of listeners that have not been dropped.
     pub(crate) fn count(&self) -> usize {
         self.queues().count()
     }
@@ -74,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn a_slow_listener_is_told_how_much_it_missed() {
+    fn slow_listener_gets_the_number_of_dropped_items() {
         let mut listeners = Listeners::new(25);
         let mut feed = listeners.listen("a".to_owned());
         for number in 0..5 {
@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_listener_missed_has_its_place_among_the_items() {
+    fn lag_is_reported_in_order_with_the_items() {
         let mut listeners = Listeners::new(25);
         let mut feed = listeners.listen(String::new());
         listeners.tell("a", &1, 10);
@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn the_end_of_the_node_ends_the_feed_after_what_was_told() {
+    fn feed_delivers_queued_items_before_it_closes() {
         let mut listeners = Listeners::new(25);
         let mut feed = listeners.listen(String::new());
         listeners.tell("x", &1, 100);
@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn who_stops_listening_is_forgotten() {
+    fn dropped_listeners_are_removed() {
         let mut listeners = Listeners::<u32>::new(25);
         drop(listeners.listen(String::new()));
         let _feed = listeners.listen(String::new());

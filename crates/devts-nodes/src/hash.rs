@@ -1,4 +1,5 @@
-//! A 64-bit hash that is the same on every node, build and release. It does not resist attackers: members are trusted.
+//! A 64-bit hash that is stable across nodes, builds and releases. It is not cryptographic, because members
+//! are trusted.
 
 /// Odd constants with well-spread bits: the golden ratio and the fraction of √2.
 const SEED: u64 = 0x9e37_79b9_7f4a_7c15;
@@ -13,12 +14,12 @@ pub(crate) fn hash_bytes(bytes: &[u8]) -> u64 {
     mix(mix(body, u64::from_le_bytes(tail)), bytes.len() as u64)
 }
 
-/// Hashes numbers in this order.
+/// Hashes a sequence of words. The result depends on their order.
 pub(crate) fn hash_words(words: &[u64]) -> u64 {
     words.iter().fold(SEED, |hash, word| mix(hash, *word))
 }
 
-/// Folds the full 128-bit product, so that each bit of both inputs reaches each bit of the result.
+/// Multiplies and folds the 128-bit product, so that every input bit affects every output bit.
 fn mix(hash: u64, word: u64) -> u64 {
     let product = u128::from(hash ^ word ^ STEP) * u128::from(SEED ^ hash.rotate_left(32));
     (product as u64) ^ ((product >> 64) as u64) ^ hash.rotate_left(17)
@@ -30,14 +31,14 @@ mod tests {
     use std::collections::BTreeSet;
 
     #[test]
-    fn the_same_everywhere_and_for_ever() {
+    fn hash_matches_golden_values() {
         // Nodes of different builds compare digests, so this hash is part of the protocol.
         assert_eq!(hash_bytes(b""), GOLDEN_EMPTY);
         assert_eq!(hash_bytes(b"devts"), GOLDEN_DEVTS);
     }
 
     #[test]
-    fn near_inputs_are_far_apart() {
+    fn similar_inputs_do_not_collide() {
         let mut seen = BTreeSet::new();
         for number in 0..100_000_u32 {
             assert!(seen.insert(hash_bytes(&number.to_le_bytes())), "{number} collides");

@@ -1,5 +1,21 @@
-//! Ready-made nodes, written on the public API of devts like any other node. [`Kv`] is a replicated map in memory. [`store`] has a small map that a
-//! majority agrees on, and leases: a job that runs on exactly one node.
+//! Replicated maps, leases, cron schedules and state machines that run inside your own service, built on
+//! [`devts`].
+//!
+//! The crate provides two node types. Start one in each instance of your service with [`devts::join()`].
+//!
+//! | | [`Kv`] | [`store::Store`] |
+//! |---|---|---|
+//! | use it for | sessions, caches, feature flags | configuration, leader election, cron jobs, counters |
+//! | replication | last-writer-wins CRDT with tombstones | Raft |
+//! | consistency | eventual; reads and writes are local | linearizable |
+//! | during a partition | every node accepts writes | only a quorum makes progress |
+//! | storage | in memory, optionally on disk | always on disk |
+//! | size | 256 MiB by default, [configurable](KvConfig::limits) | 8 MiB, and up to 2 GiB in a [state machine](store::Machine) |
+//! | API | [`KvHandle`] | [`store::StoreHandle`] |
+//!
+//! # A replicated map
+//!
+//! Two nodes form a cluster. One writes a key, and the other sees the change:
 //!
 //! ```
 //! use devts_nodes::{Fed, Kv, KvHandle};
@@ -7,17 +23,50 @@
 //! # fn main() -> devts::Result { devts::block_on(async {
 //! let first = devts::join((), Kv::default()).await?;
 //! let second = devts::join(first.address(), Kv::default()).must_join().await?;
-//! let (one, two) = (KvHandle::from(first.clone()), KvHandle::from(second.clone()));
+//! let writer = KvHandle::from(first.clone());
+//! let reader = KvHandle::from(second.clone());
 //!
-//! let (_, mut changes) = two.watch("drinks/").await?;
-//! one.put("drinks/hot", "tea").await?;
+//! let (_, mut changes) = reader.watch("drinks/").await?;
+//! writer.put("drinks/hot", "tea").await?;
 //! if let Some(Fed::Item(change)) = changes.next().await {
 //!     assert_eq!(change.key, "drinks/hot");
 //! }
 //! # second.stop().await?; Ok(first.stop().await?) }) }
 //! ```
 //!
-//! The page `docs/kv.md` of the repository has sessions and the limits.
+//! # A job that runs on one instance
+//!
+//! Three instances run this code, and the job runs on the one that holds the lease. If that instance fails,
+//! another one takes over.
+//!
+//! ```no_run
+//! use devts_nodes::store::{Store, StoreHandle};
+//!
+//! # async fn example(keyring: devts::Keyring) -> devts::Result {
+//! let node = devts::join("jobs-0:2233,jobs-1:2233,jobs-2:2233", Store::open("/var/lib/jobs")?)
+//!     .expect(3)
+//!     .bind("0.0.0.0:2233")
+//!     .advertise(format!("{}:2233", std::env::var("HOSTNAME")?))
+//!     .security(keyring)
+//!     .await?;
+//! let store = StoreHandle::from(node.clone());
+//! store.lease("report").schedule("0 3 * * *", "Europe/Berlin")?.spawn(async |_lease, due| {
+//!     println!("writing the report for {due:.10}");
+//!     Ok(())
+//! });
+//! node.run_until(devts::ctrl_c()).await
+//! # }
+//! ```
+//!
+//! The [`store`] module describes leases, schedules and state machines. Nodes that hold no replica can use
+//! either map through [`RemoteKv`] and [`store::RemoteStore`].
+//!
+//! # Feature flags
+//!
+//! - `page`: adds the `page` module, a live web page about the cluster that can be mounted in an axum
+//!   application.
+
+#![cfg_attr(docsrs, feature(doc_cfg))]
 
 mod clock;
 mod feed;
@@ -25,13 +74,14 @@ mod hash;
 mod kv;
 mod limits;
 #[cfg(feature = "page")]
+#[cfg_attr(docsrs, doc(cfg(feature = "page")))]
 pub mod page;
 pub mod store;
 
 pub use clock::Stamp;
 pub use devts::{Fed, Feed};
 pub use kv::deprecated::ClockTooFarAhead;
-#[allow(deprecated, reason = "for programs that name it")]
+#[allow(deprecated, reason = "re-exported for source compatibility")]
 pub use kv::deprecated::{Clock, Store};
 pub use kv::entry::{Entry, Saw, Version};
 pub use kv::handle::KvHandle;

@@ -1,21 +1,22 @@
-//! What fits into a map, and the errors for what does not.
+//! Size limits for keys, values and maps, and the errors for exceeding them.
 
 use bytes::Bytes;
 use std::fmt;
 
-/// The longest key, in bytes.
+/// The maximum length of a key, in bytes.
 pub const KEY_MAX: usize = 1 << 10;
-/// The longest value, in bytes.
+/// The maximum length of a value, in bytes.
 pub const VALUE_MAX: usize = 1 << 20;
 
-/// The capacity of a map, checked for writes of its own node.
+/// The capacity of a [`Kv`](crate::Kv) map.
 ///
-/// Writes that other nodes accepted are always applied, so a map can exceed its limits.
+/// The limits are checked only for local writes. Writes that another node has accepted are always applied, so
+/// a map can exceed them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// The number of keys. Default: 1 000 000.
+    /// The maximum number of keys. Default: 1 000 000.
     pub entries: usize,
-    /// The bytes of all keys and values. Default: 256 MiB.
+    /// The maximum total size of all keys and values, in bytes. Default: 256 MiB.
     pub bytes: usize,
 }
 
@@ -25,7 +26,7 @@ impl Default for Limits {
     }
 }
 
-/// Why a write was refused. Nothing was changed.
+/// The reason why a write was rejected. The map is unchanged.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum WriteError {
@@ -41,7 +42,7 @@ pub enum WriteError {
     },
     /// The map would exceed its [`Limits`].
     Full {
-        /// The size of the map with this write.
+        /// The size that the map would have after this write.
         would_be: Limits,
         /// The limits of the map.
         limits: Limits,
@@ -70,7 +71,7 @@ impl fmt::Display for WriteError {
 
 impl std::error::Error for WriteError {}
 
-/// Checks a key and a value.
+/// Checks a key and a value against [`KEY_MAX`] and [`VALUE_MAX`].
 pub(crate) fn check_lengths(key: &str, value: Option<&Bytes>) -> Result<(), WriteError> {
     let value = value.map_or(0, Bytes::len);
     if key.len() > KEY_MAX {

@@ -1,5 +1,5 @@
-//! A live page about a node's cluster, for any axum application: members and links as a graph, changes as they happen, and the
-//! content of a [`Kv`](crate::Kv).
+//! A live web page about a node's cluster, for any axum application. It shows the members and their links as
+//! a graph, membership changes as they happen, and the contents of a [`Kv`](crate::Kv).
 //!
 //! ```
 //! use axum::Router;
@@ -12,8 +12,8 @@
 //! # drop(application); Ok(node.stop().await?) }) }
 //! ```
 //!
-//! Only browsers on the same machine can open it, unless it has a [token](Page::token). Behind a proxy always set one: without it
-//! the page is open to all visitors of the proxy.
+//! Without a [token](Page::token), only browsers on the same machine can open the page. Always set a token
+//! behind a proxy, or every visitor of the proxy has access.
 
 mod guard;
 mod live;
@@ -38,13 +38,13 @@ use std::sync::{Arc, Mutex};
 const HTML: &str = include_str!("page/page.html");
 const STYLE: &str = include_str!("page/page.css");
 const SCRIPT: &str = include_str!("page/page.js");
-/// The page loads nothing, and no other page can embed it.
+/// The Content Security Policy: the page loads no external resources, and cannot be embedded in a frame.
 const POLICY: &str = "default-src 'none'; connect-src 'self'; img-src data:; script-src 'unsafe-inline'; \
                       style-src 'unsafe-inline'; base-uri 'none'; form-action 'self'; frame-ancestors 'none'";
 
-/// The options of a page.
+/// A builder for the live page. Finish it with [`Page::router`].
 #[derive(Clone, Debug)]
-#[must_use = "`router` makes the page"]
+#[must_use = "call `router` to serve the page"]
 pub struct Page {
     cluster: Cluster,
     store: Option<KvHandle>,
@@ -53,31 +53,31 @@ pub struct Page {
 }
 
 impl Page {
-    /// A page about the cluster of this node.
+    /// Creates a page about the cluster that this node belongs to.
     pub fn new(cluster: &Cluster) -> Page {
         let changes = Arc::new(Mutex::new(Changes::new(cluster)));
         Page { cluster: cluster.clone(), store: None, token: Token::default(), changes }
     }
 
-    /// Also shows the content of a store, which visitors can change.
+    /// Also shows the contents of a [`Kv`](crate::Kv), and lets visitors edit them.
     pub fn store(mut self, store: KvHandle) -> Page {
         self.store = Some(store);
         self
     }
 
-    /// Lets browsers on other machines open the page too, if they know this token: `http://host/cluster?token=...`. The
-    /// connection is not encrypted, so use it behind a proxy with TLS.
+    /// Requires a token, and in return admits browsers on other machines: `http://host/cluster?token=...`.
     ///
-    /// An empty token admits nobody.
-    ///
-    /// Behind a proxy always set a token. A proxy on the same machine makes all its visitors look local.
+    /// The page does not encrypt the connection, so serve it behind a proxy with TLS. Always set a token
+    /// behind a proxy, because a proxy on the same machine makes all its visitors look local. An empty token
+    /// rejects every request.
     pub fn token(mut self, token: impl Into<String>) -> Page {
         self.token = Token::new(token.into());
         self
     }
 
-    /// The page as a part of an application. Everything is below its path: `nest_service("/cluster", ..)` serves the page at `/cluster`
-    /// and `/cluster/`, and `merge` at `/`.
+    /// Returns the routes of the page, which are all relative to where they are mounted.
+    /// `nest_service("/cluster", ..)` serves the page at `/cluster` and `/cluster/`, and `merge` serves it at
+    /// `/`.
     pub fn router(self) -> Router {
         let changes = Router::new()
             .route("/page/store", put(put_value).delete(delete_value))
@@ -93,16 +93,20 @@ impl Page {
     }
 }
 
-/// The page as it is without JavaScript. With it, the page keeps itself up to date.
+/// Renders the static page. If JavaScript is enabled, the script then keeps it up to date.
 async fn index(State(page): State<Page>) -> Result<Response, Failed> {
-    let (mut members, mut entries) = (String::new(), String::new());
+    let mut members = String::new();
+    let mut entries = String::new();
     for member in page.cluster.view().iter() {
-        let (kind, id, address) = (escape(&member.kind), member.id, member.address);
+        let kind = escape(&member.kind);
+        let id = member.id;
+        let address = member.address;
         let _ = write!(members, "<tr><th scope=row>{id}<td>{kind}<td>{address}");
     }
     if let Some(store) = &page.store {
         for (key, value, _) in live::rows(store, &mut None).await?.unwrap_or_default() {
-            let (key, value) = (escape(&key), escape(&value));
+            let key = escape(&key);
+            let value = escape(&value);
             let _ = write!(entries, "<tr><th scope=row>{key}<td>{value}");
         }
     }
@@ -127,7 +131,8 @@ async fn delete_value(State(page): State<Page>, Key(key): Key) -> Result<(), Fai
     Ok(())
 }
 
-/// The key of an entry, from the query `key=...` or else the path. Browsers cannot send the keys `.` and `..` in a path.
+/// The key of an entry, from the query parameter `key` or else from the path. The parameter exists because
+/// browsers normalize `.` and `..` in a path.
 struct Key(String);
 
 impl<S: Send + Sync> FromRequestParts<S> for Key {
@@ -149,10 +154,10 @@ impl Page {
     }
 }
 
-/// An HTTP status and the reason.
+/// An error response: an HTTP status and a message.
 struct Failed(StatusCode, String);
 
-/// The node is stopping.
+/// Returns a 503 response, for calls that fail because the node is stopping.
 fn unavailable(error: impl ToString) -> Failed {
     Failed(StatusCode::SERVICE_UNAVAILABLE, error.to_string())
 }
@@ -182,7 +187,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_script_has_the_same_limits() {
+    fn page_assets_use_the_same_limits_as_the_server() {
         assert!(HTML.contains(&format!("first {} keys", live::ENTRIES)));
         assert!(STYLE.contains(&format!("tr:nth-child({})", live::ENTRIES)));
         assert!(SCRIPT.contains(&format!("const VALUE_MAX = {};", crate::VALUE_MAX)));

@@ -1,15 +1,15 @@
-//! Items that nothing uses any more, kept for programs that name them.
+//! Deprecated items, kept for source compatibility.
 
 use crate::clock::Stamp;
 use std::fmt;
 use std::time::Duration;
 
-/// A timestamp is too far ahead of a clock. No write is refused for that any more.
+/// A timestamp is too far ahead of the local clock. [`Kv`](crate::Kv) never returns this error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ClockTooFarAhead {
     /// How far the timestamp is ahead.
     pub ahead: Duration,
-    /// The allowed difference.
+    /// The maximum allowed drift.
     pub max_drift: Duration,
 }
 
@@ -22,7 +22,7 @@ impl fmt::Display for ClockTooFarAhead {
 
 impl std::error::Error for ClockTooFarAhead {}
 
-/// Creates timestamps. Each is greater than all that it created or observed before.
+/// A hybrid logical clock. Each timestamp is greater than all that the clock has created or observed before.
 #[deprecated = "`KvMap::stamp` returns the timestamp for a write"]
 #[derive(Clone, Debug)]
 pub struct Clock {
@@ -30,24 +30,25 @@ pub struct Clock {
     max_drift: Duration,
 }
 
-#[allow(deprecated, reason = "it goes with its type")]
+#[allow(deprecated, reason = "this is the impl block of the deprecated type")]
 impl Clock {
-    /// Creates a clock that refuses timestamps more than `max_drift` ahead of the wall clock.
+    /// Creates a clock that rejects timestamps more than `max_drift` ahead of the wall clock.
     pub fn new(max_drift: Duration) -> Clock {
         Clock { last: Stamp::default(), max_drift }
     }
 
-    /// Creates the next timestamp. It grows even if the wall clock stands still or goes back.
+    /// Returns the next timestamp. Timestamps increase even if the wall clock stands still or goes backwards.
     pub fn tick(&mut self, wall: Duration) -> Stamp {
         self.last = Stamp::at(wall).max(self.last.next());
         self.last
     }
 
-    /// Takes a timestamp of another node into account: all later ones of this clock are greater.
+    /// Advances the clock past a timestamp from another node.
     ///
     /// # Errors
     ///
-    /// When it is too far ahead of the wall clock. It is ignored then.
+    /// Fails if the timestamp is more than `max_drift` ahead of the wall clock. The clock is unchanged in
+    /// that case.
     pub fn observe(&mut self, stamp: Stamp, wall: Duration) -> Result<(), ClockTooFarAhead> {
         let ahead = Duration::from_millis(stamp.millis()).saturating_sub(wall);
         if ahead > self.max_drift {
@@ -59,5 +60,5 @@ impl Clock {
 }
 
 /// The map of a `Kv` node.
-#[deprecated = "renamed to `KvMap`. The `Store` that a majority of nodes agrees on is `devts_nodes::store::Store`"]
+#[deprecated = "renamed to `KvMap`. For the Raft-based store, use `devts_nodes::store::Store`"]
 pub type Store = super::map::KvMap;

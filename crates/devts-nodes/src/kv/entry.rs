@@ -1,4 +1,5 @@
-//! One replicated write: its value, its version, and the earlier writes that its writer had seen.
+//! A replicated write: its value, its version, and its causal context (the earlier writes that its writer had
+//! seen).
 
 use crate::clock::Stamp;
 use crate::hash::hash_bytes;
@@ -7,7 +8,8 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::time::Duration;
 
-/// The node id of writes that continue another one, and so are no node's own: the renewal of an entry's lifetime, and its end. No node has it.
+/// The node id in *derived* versions: those of TTL renewals and expiry tombstones. They derive from an
+/// earlier write and belong to no node. Real node ids are never 0.
 const CONTINUES: u64 = 0;
 
 /// Identifies a write: its timestamp, node and boot number. Versions are ordered by these fields, in this order.
@@ -17,7 +19,7 @@ pub struct Version {
     pub stamp: Stamp,
     /// The writer's node id, which is never 0. A version with 0 marks the renewal or expiry of a TTL.
     pub node: u64,
-    /// The writer's boot number. A restarted node does not know its earlier writes.
+    /// The writer's boot number. It is needed because a restarted node may not remember its earlier writes.
     pub boot: u64,
 }
 
@@ -26,12 +28,15 @@ impl Version {
         (self.node, self.boot) == (other.node, other.boot)
     }
 
-    /// Whether this renews or ends an entry that a node has written.
+    /// Returns whether this is the version of a TTL renewal or an expiry tombstone.
     pub(crate) fn continues(self) -> bool {
         self.node == CONTINUES
     }
 
-    /// The next version of the same write, with the time in milliseconds. It is below that of every node that has seen the write, whatever the clocks say.
+    /// Returns the next version derived from the same original write. `millis` is stored in the `boot` field.
+    ///
+    /// The result has the next timestamp and node id 0, so it loses to every write by a node that has seen
+    /// the original write, regardless of clock skew.
     fn continued(self, millis: u64) -> Version {
         match self.continues() {
             true => Version { boot: millis.max(self.boot.saturating_add(1)), ..self },
@@ -46,25 +51,25 @@ impl fmt::Display for Version {
     }
 }
 
-/// The number of writers that a [`Saw`] remembers for a key. With more writers, a write that was overwritten on purpose may be
-/// reported as lost, but every lost write is reported.
+/// The number of writers that a [`Saw`] tracks per key. With more writers, an intentional overwrite may be
+/// reported as a lost write, but a lost write is never missed.
 const WRITERS_REMEMBERED: usize = 8;
 
-/// The writes of one key that a node has seen, as the newest version of each of the last eight writers.
+/// The writes of one key that a node has seen: a version vector, bounded to the eight most recent writers.
 ///
-/// One timestamp does not suffice: when A and B write concurrently and C overwrites B, B's timestamp does not show whether C
-/// had also seen A's write.
+/// It is used to detect concurrent writes. A single timestamp would not be enough: if A and B write
+/// concurrently and C overwrites B, B's timestamp does not show whether C had also seen A's write.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "Vec<Version>")]
 pub struct Saw(Vec<Version>);
 
 impl Saw {
-    /// Whether this write was seen.
+    /// Returns whether the write with this version has been seen.
     pub fn covers(&self, version: Version) -> bool {
         self.0.iter().any(|seen| seen.is_of_the_same_life(version) && seen.stamp >= version.stamp)
     }
 
-    /// Adds a write.
+    /// Records a write as seen.
     pub fn add(&mut self, version: Version) {
         if self.covers(version) {
             return;
@@ -80,13 +85,14 @@ impl Saw {
         other.writes().for_each(|version| self.add(version));
     }
 
-    /// The writes of nodes, the newest first. A `Saw` can also have a lifetime: see [`Entry::lifetime`].
+    /// Returns the versions of real writes, newest first. This skips the TTL marker (see
+    /// [`Entry::lifetime`]).
     fn writes(&self) -> impl Iterator<Item = Version> {
         self.0.iter().copied().filter(|version| !version.continues())
     }
 }
 
-/// Sorts and bounds a list that a peer sent.
+/// Sorts and truncates the list, since it may have come from a peer.
 impl From<Vec<Version>> for Saw {
     fn from(versions: Vec<Version>) -> Saw {
         let mut saw = Saw::default();
@@ -96,19 +102,20 @@ impl From<Vec<Version>> for Saw {
 }
 
 /// A write to one key.
-// Stored and sent without names: a new field would make directories unreadable, see `Given` in `kv.rs`.
+// Encoded with postcard, which has no field names. A new field would make existing data directories
+// unreadable. See `Given` in `node.rs`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
-    /// Which write this is.
+    /// The version that identifies and orders this write.
     pub version: Version,
-    /// The value. `None` marks a delete, which is kept so that older values stay deleted.
+    /// The value. `None` is a tombstone, which keeps older values from reappearing after a delete.
     pub value: Option<Bytes>,
     /// The earlier writes of this key that the writer had seen.
     pub saw: Saw,
 }
 
 impl Entry {
-    /// Creates a write whose writer had seen these ones.
+    /// Creates a write. `known` is what the writer has seen of the key, and `lifetime` is the TTL.
     pub(crate) fn new(
         version: Version,
         value: Option<Bytes>,
@@ -124,11 +131,11 @@ impl Entry {
         Entry { version, value, saw }
     }
 
-    /// How long the value stays after this write. `None` is for ever.
-    ///
-    /// It is among the writes that the writer had seen, as one of no node with this write's timestamp: so it is stored and sent in the form of
-    /// earlier releases, and they pass it on.
+    /// Returns the TTL of the value, or `None` if it never expires.
     pub fn lifetime(&self) -> Option<Duration> {
+        // The format of an entry is frozen, so the TTL is encoded as a marker in `saw`: a derived version
+        // with this write's timestamp, and the TTL in milliseconds as `boot`. Releases without TTLs store and
+        // forward the marker like any other version.
         let is_own = |seen: &&Version| seen.continues() && seen.stamp == self.version.stamp;
         self.saw
             .0
@@ -138,24 +145,25 @@ impl Entry {
             .map(|own| Duration::from_millis(own.boot))
     }
 
-    /// The same value with a new lifetime from this wall time on.
+    /// Returns a renewal of this entry: the same value, with a TTL that starts at `wall`.
     pub(crate) fn renewed(&self, lifetime: Duration, wall: Duration) -> Entry {
         let version = self.version.continued(Stamp::at(wall).millis());
         Entry::new(version, self.value.clone(), &self.known(), Some(lifetime))
     }
 
-    /// The delete at the end of the lifetime. It is the same on all nodes, and loses to a renewal at the same time.
+    /// Returns the tombstone that expires this entry. Every node computes the same tombstone, and it loses to
+    /// a concurrent renewal.
     pub(crate) fn ended(&self) -> Entry {
         Entry::new(self.version.continued(0), None, &self.known(), None)
     }
 
-    /// The wall time at which the lifetime began, on the clock of the node that wrote or renewed the entry.
+    /// Returns the wall-clock time at which the TTL started, on the node that wrote or renewed the entry.
     pub(crate) fn began(&self) -> Duration {
         let millis = if self.version.continues() { self.version.boot } else { self.version.stamp.millis() };
         Duration::from_millis(millis)
     }
 
-    /// The writes that a node knows once it has this one.
+    /// Returns the causal context of this write, including the write itself.
     pub(crate) fn known(&self) -> Saw {
         let mut known = Saw::default();
         known.merge(&self.saw);
@@ -163,33 +171,37 @@ impl Entry {
         known
     }
 
-    /// The write of a node that this one is, or continues.
+    /// Returns the version of the original write: this entry's own version, or the one that it renews or
+    /// expires.
     pub(crate) fn origin(&self) -> Version {
         let continued = self.saw.writes().next().filter(|_| self.version.continues());
         continued.unwrap_or(self.version)
     }
 
-    /// The position in the order of all writes of a key. The greatest write wins.
+    /// Returns the sort key for last-writer-wins. Among the writes of a key, the greatest wins.
     ///
-    /// The value's hash decides only if two processes write with the same node id and boot number.
+    /// The hash of the value breaks the tie if two processes write with the same node id and boot number.
     pub fn order(&self) -> (Version, u64) {
         (self.version, self.value_hash())
     }
 
-    /// Whether the writer of this write had seen the other one, and so replaced it on purpose. Nothing is lost with the end of a lifetime.
+    /// Returns whether the writer of this entry had seen `other`, and therefore replaced it intentionally.
+    ///
+    /// Always true if `other` is an expiry tombstone, because overwriting one loses no data.
     pub fn has_seen(&self, other: &Entry) -> bool {
-        let (is_end, other) = (other.version.continues() && other.value.is_none(), other.origin());
+        let is_end = other.version.continues() && other.value.is_none();
+        let other = other.origin();
         let same = self.version.is_of_the_same_life(other);
         let own_earlier = same && self.version.stamp > other.stamp;
         is_end || own_earlier || self.saw.covers(other)
     }
 
-    /// The length of the value in bytes, 0 for a delete.
+    /// Returns the length of the value in bytes, or 0 for a tombstone.
     pub fn len(&self) -> usize {
         self.value.as_ref().map_or(0, Bytes::len)
     }
 
-    /// Whether there is no value, or an empty one.
+    /// Returns whether the entry is a tombstone or has an empty value.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }

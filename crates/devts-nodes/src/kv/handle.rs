@@ -1,4 +1,4 @@
-//! `KvHandle`: access to a `Kv` node from tasks, which wait when the node's outgoing buffer is full.
+//! `KvHandle`: async access to a `Kv` node, with backpressure when the node's outgoing buffer is full.
 
 use super::job::Job;
 use super::map::Change;
@@ -10,6 +10,11 @@ use devts::{Feed, NodeHandle};
 use std::time::Duration;
 
 /// A handle to a [`Kv`] node, for use from any task. Cheap to clone.
+///
+/// Reads and writes go to the local replica and do not wait for other nodes. See [`Kv`] for the consistency
+/// model.
+///
+/// # Examples
 ///
 /// ```
 /// use devts_nodes::{Kv, KvHandle};
@@ -33,27 +38,63 @@ impl From<NodeHandle<Kv>> for KvHandle {
 }
 
 impl KvHandle {
-    /// The handle of the node itself: to run closures on it, see the members, and stop it.
+    /// Returns the underlying node handle, which can run closures on the node, list the members and stop the
+    /// node.
     pub fn node(&self) -> &NodeHandle<Kv> {
         &self.node
     }
 
-    /// Sets a key: on this node at once, on the others when the event arrives, a few milliseconds later. Add [`everywhere`](Writing::everywhere) to wait
-    /// for them, and [`ttl`](Writing::ttl) for a value that ends.
+    /// Sets the value of a key.
+    ///
+    /// The write is applied to the local replica and replicated asynchronously, so other nodes may still
+    /// return the old value after this completes. Use [`everywhere`](Writing::everywhere) to wait for them,
+    /// and [`ttl`](Writing::ttl) to make the key expire. If the node's outgoing buffer is full, the write
+    /// waits for capacity.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn example(kv: devts_nodes::KvHandle) -> devts::Result {
+    /// use std::time::Duration;
+    ///
+    /// kv.put("flags/dark-mode", "on").await?;
+    ///
+    /// // Expires after 30 minutes, and is readable on every node when the call returns.
+    /// kv.put("session/7", "Ada").ttl(Duration::from_secs(30 * 60)).everywhere().await?;
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     ///
-    /// When the key or value is too long, the map or the disk is full, or the node is stopping. Nothing is changed then. After
-    /// [`devts::TurnError::Unacknowledged`] the disk may have the write: then the map has it again once the node is started again.
+    /// - [`KvError::Write`] if the key or value is too long, or the map is full.
+    /// - [`KvError::Emit`] if the write cannot be emitted, for example because the disk is full.
+    /// - [`KvError::Turn`] if the node is stopping, or if this is awaited in one of the node's own turns.
+    /// - [`KvError::Unconfirmed`] if [`everywhere`](Writing::everywhere) times out. The write was applied.
+    ///
+    /// After the first three the write was not applied, except for
+    /// [`TurnError::Unacknowledged`](devts::TurnError::Unacknowledged): the node stopped before the write was
+    /// known to be durable, so it may reappear after a restart.
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped after its first poll, the write may or may not have been applied. It is never
+    /// applied halfway: either nothing changed, or the write is in the local replica and is replicated as
+    /// usual. A write that has not started when the future is dropped never starts.
     pub fn put(&self, key: impl Into<String>, value: impl Into<Bytes>) -> Writing<'_> {
         self.put_all([(key, value)])
     }
 
-    /// Sets several keys with one event: all of them, or none.
+    /// Sets several keys atomically. The writes are replicated as one event, and either all of them are
+    /// applied or none.
     ///
     /// # Errors
     ///
-    /// As [`KvHandle::put`], and when the writes together exceed the longest event.
+    /// The same as [`KvHandle::put`]. Also fails with [`KvError::Emit`] if the batch exceeds the maximum size
+    /// of an event.
+    ///
+    /// # Cancel safety
+    ///
+    /// The same as [`KvHandle::put`], for the batch as a whole.
     pub fn put_all<K, V>(&self, values: impl IntoIterator<Item = (K, V)>) -> Writing<'_>
     where
         K: Into<String>,
@@ -63,64 +104,135 @@ impl KvHandle {
         Writing::new(self, Job::Write(values.collect(), None), |_| ())
     }
 
-    /// Gives a key this time from now on, and returns false if it has no value: see [`Kv::touch`].
+    /// Sets the TTL of a key to `ttl`, counted from now. Returns `false` if the key has no value.
+    ///
+    /// A concurrent write of the key on another node wins over the renewal. See [`Kv::touch`].
     ///
     /// # Errors
     ///
-    /// As [`KvHandle::put`].
+    /// The same as [`KvHandle::put`].
+    ///
+    /// # Cancel safety
+    ///
+    /// The same as [`KvHandle::put`].
     pub fn touch(&self, key: &str, ttl: Duration) -> Writing<'_, bool> {
         Writing::new(self, Job::Touch(key.to_owned(), ttl), |had| had)
     }
 
-    /// Deletes a key, and returns whether it had a value.
+    /// Deletes a key, and returns whether it had a value on this node.
+    ///
+    /// A tombstone is written even if the key has no value here, so the delete also removes an older write
+    /// that has not arrived yet.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn example(kv: devts_nodes::KvHandle) -> devts::Result {
+    /// // Ends the session on every node before the user is told so.
+    /// kv.delete("session/7").everywhere().await?;
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     ///
-    /// When the node is stopping.
+    /// The same as [`KvHandle::put`], except that a delete never fails with [`KvError::Write`].
+    ///
+    /// # Cancel safety
+    ///
+    /// The same as [`KvHandle::put`].
     pub fn delete(&self, key: &str) -> Writing<'_, bool> {
         Writing::new(self, Job::Delete(key.to_owned()), |had| had)
     }
 
-    /// The value of a key on this node. If the node keeps data, this waits until its earlier writes are on the disk.
+    /// Returns the value of a key in the local replica. It may not reflect recent writes of other nodes.
+    ///
+    /// If the node has a data directory, this waits until the node's earlier writes are durable.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn example(kv: devts_nodes::KvHandle) -> devts::Result {
+    /// if let Some(user) = kv.get("session/7").await? {
+    ///     println!("hello, {}", String::from_utf8_lossy(&user));
+    /// }
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     ///
-    /// When the node is stopping.
+    /// Returns [`KvError::Turn`] if the node is stopping, or if this is awaited in one of the node's own
+    /// turns.
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is cancel safe. It has no side effects.
     pub async fn get(&self, key: &str) -> Result<Option<Bytes>, KvError> {
         let key = key.to_owned();
         Ok(self.node.with(move |kv, _| kv.store().get(&key).cloned()).await?)
     }
 
-    /// All keys that start with `prefix` and their values at one moment, sorted by key.
+    /// Returns all entries whose key starts with `prefix`, sorted by key, as a consistent snapshot of the
+    /// local replica.
     ///
     /// # Errors
     ///
-    /// When the node is stopping.
+    /// The same as [`KvHandle::get`].
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is cancel safe. It has no side effects.
     pub async fn scan(&self, prefix: &str) -> Result<Vec<(String, Bytes)>, KvError> {
         let prefix = prefix.to_owned();
         Ok(self.node.with(move |kv, _| scan(kv, &prefix)).await?)
     }
 
-    /// Returns the same as [`KvHandle::scan`], and a stream of all later changes.
+    /// Returns the current entries under `prefix`, and a stream of all later changes to keys with that
+    /// prefix.
+    ///
+    /// Both are taken atomically, so no change falls between them. A watcher that falls behind by more than
+    /// [`KvConfig::watch_bound`](crate::KvConfig::watch_bound) gets [`Fed::Lagged`](crate::Fed::Lagged) in
+    /// place of the oldest changes. The stream ends when the node stops.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn example(kv: devts_nodes::KvHandle) -> devts::Result {
+    /// use devts_nodes::Fed;
+    ///
+    /// let (flags, mut changes) = kv.watch("flags/").await?;
+    /// println!("{} flags are set", flags.len());
+    /// while let Some(next) = changes.next().await {
+    ///     match next {
+    ///         Fed::Item(change) => println!("{} is now {:?}", change.key, change.value),
+    ///         Fed::Lagged(count) => println!("missed {count} changes"),
+    ///     }
+    /// }
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     ///
-    /// When the node is stopping.
+    /// The same as [`KvHandle::get`].
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is cancel safe. Dropping the future or the stream unsubscribes.
     pub async fn watch(&self, prefix: &str) -> Result<(Vec<(String, Bytes)>, Feed<Change>), KvError> {
         let prefix = prefix.to_owned();
         Ok(self.node.with(move |kv, _| (scan(kv, &prefix), kv.watch(prefix))).await?)
     }
 
-    /// Streams all later [notices](Notice) about lost and refused writes.
+    /// Returns a stream of all later [notices](Notice) about lost and rejected writes.
     ///
     /// # Errors
     ///
-    /// When the node is stopping.
+    /// The same as [`KvHandle::get`].
     pub async fn notices(&self) -> Result<Feed<Notice>, KvError> {
         Ok(self.node.with(|kv, _| kv.notices()).await?)
     }
 
-    /// Waits for room in the outgoing buffer by emitting an empty event, since `emit` waits outside of handlers.
+    /// Waits for capacity in the outgoing buffer. It emits an empty event, because `emit` applies
+    /// backpressure when it is called outside a turn.
     pub(crate) async fn room(&self) -> Result<(), KvError> {
         Ok(self.node.emit(Written::default()).await?)
     }

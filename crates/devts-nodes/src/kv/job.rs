@@ -1,4 +1,4 @@
-//! A write to the map that has yet to be performed, and the request that confirms one.
+//! Pending writes to the map, and the request that checks whether a write has been replicated.
 
 use super::entry::Version;
 use super::remote::{Lend, Put};
@@ -7,7 +7,7 @@ use devts::Event;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// Asks whether a write has come to a node.
+/// Queries whether a node has applied this version of a key, or a later one.
 #[derive(Debug, Serialize, Deserialize, Event)]
 #[event("kv.has", codec = "cbor", reply = bool)]
 pub(crate) struct Has {
@@ -15,10 +15,10 @@ pub(crate) struct Has {
     pub(crate) version: Version,
 }
 
-/// What a task or another node wants to change.
+/// A write that a local task or a remote client has requested.
 #[derive(Clone, Debug)]
 pub(crate) enum Job {
-    /// Sets keys, perhaps for a time only.
+    /// Sets keys, with an optional TTL.
     Write(Vec<(String, Option<Bytes>)>, Option<Duration>),
     Delete(String),
     Touch(String, Duration),
@@ -43,7 +43,8 @@ impl From<Lend> for Job {
 }
 
 impl Job {
-    /// One of the keys. All are written with one event.
+    /// Returns the first key. All keys of a job travel in one event, so one key is enough to confirm its
+    /// replication.
     pub(crate) fn key(&self) -> Option<&str> {
         match self {
             Job::Write(values, _) => values.first().map(|(key, _)| key.as_str()),

@@ -1,4 +1,5 @@
-//! The replicated map as a plain data type. Replicas that have the same writes are equal, in whatever order these came.
+//! The last-writer-wins map as a plain data type. Replicas that have applied the same writes are equal,
+//! regardless of order.
 
 use super::entry::{Entry, Saw, Version};
 use crate::clock::Stamp;
@@ -10,10 +11,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::time::Duration;
 
-/// The number of remembered deletes, and that of remembered ends of lifetimes. They keep older values out that still arrive, such as those of a node that was cut off.
+/// The maximum number of tombstones, counted separately for deletes and for expired keys. A tombstone keeps
+/// an older value from reappearing when it arrives late, for example after a partition.
 const DELETES_MAX: usize = 100_000;
 
-/// A write of one key, as nodes send it to each other.
+/// A write of one key, in the form in which it is replicated.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Write {
     /// The key.
@@ -31,12 +33,12 @@ pub struct Change {
     pub value: Option<Bytes>,
 }
 
-/// A lost write: a node overwrote it without having seen it.
+/// A lost write: it was overwritten by a concurrent write, whose writer had not seen it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Overwrote {
     /// The key.
     pub key: String,
-    /// The write that all nodes keep.
+    /// The write that won, and that all nodes keep.
     pub winner: Entry,
     /// The lost write.
     pub loser: Entry,
@@ -52,22 +54,23 @@ pub struct Applied {
 }
 
 /// The state of one key.
-// As `Entry`, it cannot get another field.
+// Like `Entry`, this is stored with postcard, so its fields cannot change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Cell {
-    /// The current write, with those that its writer had seen.
+    /// The winning write.
     entry: Entry,
-    /// All writes that have come here, and those that their writers had seen.
-    #[serde(rename = "seen")] // nodes compare the names
+    /// The causal context of the key: every write that arrived here, and every write that their writers had
+    /// seen.
+    #[serde(rename = "seen")] // the name is part of the schema fingerprint
     known: Saw,
 }
 
-/// A copy of a whole map, for another one to merge.
+/// A copy of a whole map, which another replica can merge.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Snapshot(Vec<(String, Cell)>);
 
 impl Snapshot {
-    /// The current write of each key, deletes included.
+    /// Returns the current write of each key, including tombstones.
     pub fn writes(&self) -> impl Iterator<Item = (&str, &Entry)> {
         self.0.iter().map(|(key, cell)| (key.as_str(), &cell.entry))
     }
@@ -78,15 +81,20 @@ impl Snapshot {
     }
 }
 
-/// A replicated map from keys to values. Merging is commutative, associative and idempotent.
+/// The data structure behind [`Kv`](crate::Kv): a last-writer-wins map CRDT with tombstones.
+///
+/// Merging is commutative, associative and idempotent. The map keeps the newest 100 000 tombstones of deleted
+/// keys, and as many of expired keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct KvMap {
     cells: BTreeMap<String, Cell>,
-    /// The remembered deletes, the oldest first.
+    /// The tombstones of deleted keys, oldest first.
     deletes: BTreeSet<(Version, String)>,
-    /// The same for keys whose lifetime has ended. They are usually many, and must not displace the deletes.
+    /// The tombstones of expired keys. They have their own limit, because there are usually many and they
+    /// must not evict the tombstones of deletes.
     ended: BTreeSet<(Version, String)>,
-    /// The greatest timestamp of a forgotten delete, which other nodes may remember.
+    /// The greatest timestamp of an evicted tombstone. Other nodes may still have that tombstone, so new
+    /// writes must be stamped later.
     pub(crate) forgotten: Option<Stamp>,
     limits: Limits,
     bytes: usize,
@@ -99,35 +107,35 @@ impl KvMap {
         KvMap { limits, ..KvMap::default() }
     }
 
-    /// The value of a key.
+    /// Returns the value of a key.
     pub fn get(&self, key: &str) -> Option<&Bytes> {
         self.cells.get(key)?.entry.value.as_ref()
     }
 
-    /// The current write of a key, which may be a delete.
+    /// Returns the current write of a key, which may be a tombstone.
     pub fn entry(&self, key: &str) -> Option<&Entry> {
         self.cells.get(key).map(|cell| &cell.entry)
     }
 
-    /// Whether this write of a key has come here, or a later one.
+    /// Returns whether this version of the key, or a later one, has been applied.
     pub(crate) fn has(&self, key: &str, version: Version) -> bool {
         match self.entry(key) {
             Some(entry) => entry.version >= version,
-            None => self.forgotten >= Some(version.stamp), // a later delete may be forgotten
+            None => self.forgotten >= Some(version.stamp), // a later tombstone may have been evicted
         }
     }
 
-    /// The current write of each key, deletes included.
+    /// Returns the current write of each key, including tombstones.
     pub(crate) fn writes(&self) -> impl Iterator<Item = (&str, &Entry)> {
         self.cells.iter().map(|(key, cell)| (key.as_str(), &cell.entry))
     }
 
-    /// All keys that start with `prefix` and their values, sorted by key.
+    /// Returns all entries whose key starts with `prefix`, sorted by key.
     pub fn scan<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = (&'a str, &'a Bytes)> {
         self.scan_after(prefix, None)
     }
 
-    /// The same, from the first key after this one.
+    /// Like [`KvMap::scan`], but starts after the key `after`.
     pub(crate) fn scan_after<'a>(
         &'a self,
         prefix: &'a str,
@@ -140,42 +148,52 @@ impl KvMap {
             .filter_map(|(key, cell)| Some((key.as_str(), cell.entry.value.as_ref()?)))
     }
 
-    /// The number of keys, with the deleted ones that are remembered.
+    /// Returns the number of keys, including tombstones.
     pub fn entries(&self) -> usize {
         self.cells.len()
     }
 
-    /// The bytes of all keys and values.
+    /// Returns the total size of all keys and values in bytes, excluding tombstones.
     pub fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// A hash of all current writes. Maps with the same writes have the same digest.
+    /// Returns a hash of all current writes. Maps with the same writes have the same digest.
     pub fn digest(&self) -> u64 {
         self.digest
     }
 
-    /// The timestamp for a write of these keys: that of the wall clock, or a later one if what it replaces is not older.
+    /// Returns the timestamp for a write of these keys.
     ///
-    /// So a write replaces all that its node has seen, whatever the clocks say.
+    /// This is the wall-clock time, advanced past the current version of each key if necessary. A write
+    /// therefore supersedes every write that its node has seen, regardless of clock skew.
     pub fn stamp<'a>(&self, keys: impl IntoIterator<Item = &'a str>, wall: Duration) -> Stamp {
         let replaced = keys.into_iter().filter_map(|key| Some(self.entry(key)?.version.stamp));
         replaced.chain(self.forgotten).map(Stamp::next).fold(Stamp::at(wall), Stamp::max)
     }
 
-    /// The lowest timestamp for a delete. If the clock of a node was ahead, all remembered deletes can be later than now. Then a new one must not be the
-    /// next to be forgotten.
+    /// Returns the lowest timestamp that a new tombstone may have.
+    ///
+    /// Tombstones are evicted in timestamp order. If a node's clock was ahead, all of them can be in the
+    /// future, and a new one with the current time would be evicted immediately. In that case it is stamped
+    /// after the newest.
     pub(crate) fn delete_stamp(&self, wall: Duration) -> Stamp {
-        let (first, last) = (self.deletes.first(), self.deletes.last());
+        let first = self.deletes.first();
+        let last = self.deletes.last();
         let is_ahead =
             self.forgotten.is_some() && first.is_some_and(|(version, _)| version.stamp > Stamp::at(wall));
         last.filter(|_| is_ahead).map_or_else(Stamp::default, |(version, _)| version.stamp.next())
     }
 
-    /// Checks writes of this node, and returns them without applying them. `None` deletes a key.
+    /// Validates a batch of local writes and builds them, without applying them. A value of `None` deletes
+    /// the key.
     ///
-    /// If one write is refused, all are. The version needs the [`stamp`](KvMap::stamp) for these keys. A key that occurs twice
-    /// gets its last value.
+    /// `version` must carry the [`stamp`](KvMap::stamp) for these keys. If a key occurs twice, its last value
+    /// is used.
+    ///
+    /// # Errors
+    ///
+    /// Rejects the whole batch if a key or value is too long, or if the map would exceed its [`Limits`].
     pub fn prepare(
         &self,
         version: Version,
@@ -184,7 +202,7 @@ impl KvMap {
         self.prepare_for(None, version, values)
     }
 
-    /// The same for values that have this lifetime.
+    /// Like [`KvMap::prepare`], with an optional TTL for the values.
     pub(crate) fn prepare_for(
         &self,
         lifetime: Option<Duration>,
@@ -198,13 +216,14 @@ impl KvMap {
         for (key, value) in &values {
             check_lengths(key, value.as_ref())?;
             let len = |value: &Bytes| key.len() + value.len();
-            let (before, after) = (self.get(key).map(len), value.as_ref().map(len));
+            let before = self.get(key).map(len);
+            let after = value.as_ref().map(len);
             grows |= after > before;
             would_be.entries =
                 would_be.entries + usize::from(after.is_some()) - usize::from(before.is_some());
             would_be.bytes = would_be.bytes + after.unwrap_or(0) - before.unwrap_or(0);
         }
-        // Shorter values and deletes are accepted even above the limits, since they make room.
+        // Deletes and shorter values are accepted even above the limits, since they free up space.
         if grows && (would_be.entries > self.limits.entries || would_be.bytes > self.limits.bytes) {
             return Err(WriteError::Full { would_be, limits: self.limits.clone() });
         }
@@ -215,17 +234,18 @@ impl KvMap {
         Ok(values.into_iter().map(write).collect())
     }
 
-    /// Applies a write of any node. The greatest write by [`Entry::order`] wins.
+    /// Applies a local or remote write. The greatest write by [`Entry::order`] wins.
     ///
     /// # Errors
     ///
-    /// When the key or the value is too long. [`Limits`] are not checked.
+    /// Fails if the key or the value is too long. [`Limits`] are not checked, so that replicas always
+    /// converge.
     pub fn apply(&mut self, write: Write) -> Result<Applied, WriteError> {
         check_lengths(&write.key, write.entry.value.as_ref())?;
         Ok(self.apply_cell(write.key, Cell { known: write.entry.known(), entry: write.entry }))
     }
 
-    /// Copies the whole map, for another one to [merge](KvMap::merge).
+    /// Returns a copy of the whole map, which another replica can [merge](KvMap::merge).
     pub fn snapshot(&self) -> Snapshot {
         Snapshot(self.cells.iter().map(|(key, cell)| (key.clone(), cell.clone())).collect())
     }
@@ -234,15 +254,17 @@ impl KvMap {
     ///
     /// # Errors
     ///
-    /// When a key or a value is too long. Nothing is merged then.
+    /// Fails without merging anything if a key or a value is too long.
     pub fn merge(&mut self, snapshot: Snapshot, mut applied: impl FnMut(Applied)) -> Result<(), WriteError> {
         snapshot.writes().try_for_each(|(key, entry)| check_lengths(key, entry.value.as_ref()))?;
         snapshot.0.into_iter().for_each(|(key, cell)| applied(self.apply_cell(key, cell)));
         Ok(())
     }
 
-    /// Removes the keys that a snapshot lacks, and calls `removed` with each change. For the snapshot of a map that has seen all
-    /// writes of this one: its node has deleted them.
+    /// Removes the keys that are not in `snapshot`, and calls `removed` for each one that had a value.
+    ///
+    /// The snapshot must come from a replica that has seen every write of this map. A key can then be missing
+    /// from it only because it was deleted and its tombstone was evicted.
     pub fn retain(&mut self, snapshot: &Snapshot, mut removed: impl FnMut(Change)) {
         let given: BTreeSet<&str> = snapshot.writes().map(|(key, _)| key).collect();
         let lacks = |key: &&String| !given.contains(key.as_str());
@@ -264,6 +286,8 @@ impl KvMap {
             let winner = cell.entry.clone();
             return self.replaced(key, winner, loser);
         }
+        // The new write has lost. That is a conflict only if it is not a duplicate and the winner's writer
+        // had not seen it.
         let unseen =
             !was_known && !cell.entry.has_seen(&new.entry) && new.entry.order() != cell.entry.order();
         let lost = unseen.then(|| Overwrote { key, winner: cell.entry.clone(), loser: new.entry });
@@ -289,7 +313,7 @@ impl KvMap {
         Applied { change, lost }
     }
 
-    /// Forgets the oldest deletes and ends beyond [`DELETES_MAX`].
+    /// Evicts the oldest tombstones in excess of [`MAX_TOMBSTONES`].
     fn forget_deletes(&mut self) {
         let oldest = |map: &KvMap| {
             let full = [&map.deletes, &map.ended].into_iter().find(|gone| gone.len() > DELETES_MAX);
@@ -307,7 +331,7 @@ impl KvMap {
         Some(cell.entry)
     }
 
-    /// Adds a write to the totals.
+    /// Adds an entry to the digest, and to the byte count or the tombstone index.
     fn count(&mut self, key: &str, entry: &Entry) {
         self.digest = self.digest.wrapping_add(digest(key, entry));
         match &entry.value {
@@ -316,7 +340,7 @@ impl KvMap {
         }
     }
 
-    /// Removes a write from the totals.
+    /// Removes an entry from the digest, and from the byte count or the tombstone index.
     fn discount(&mut self, key: &str, entry: &Entry) {
         self.digest = self.digest.wrapping_sub(digest(key, entry));
         match &entry.value {
@@ -325,7 +349,7 @@ impl KvMap {
         }
     }
 
-    /// Where such a delete is remembered.
+    /// Returns the tombstone index for this version: that of expired keys, or that of deleted keys.
     fn gone(&mut self, version: Version) -> &mut BTreeSet<(Version, String)> {
         if version.continues() { &mut self.ended } else { &mut self.deletes }
     }

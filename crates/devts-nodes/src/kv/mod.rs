@@ -1,4 +1,5 @@
-//! `Kv`: an eventually consistent, last-writer-wins map that every member holds in full.
+//! `Kv`: an eventually consistent map that every member holds in full. It is a last-writer-wins CRDT with
+//! tombstones.
 
 pub(crate) mod deprecated;
 pub(crate) mod entry;

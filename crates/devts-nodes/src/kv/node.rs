@@ -1,4 +1,4 @@
-//! The `Kv` node: a replicated map that every member holds completely. Its handlers never wait.
+//! The `Kv` node, which replicates a `KvMap` through events and snapshots. None of its handlers awaits.
 
 use super::deprecated::ClockTooFarAhead;
 use super::entry::Version;
@@ -22,15 +22,16 @@ use std::collections::VecDeque;
 use std::fmt;
 use std::time::Duration;
 
-/// How often a node deletes entries that have ended, and publishes its digest. Only operators and tests read that, so one a write is too many.
+/// The interval at which a node expires entries and publishes its digest. Only operators and tests read the
+/// digest, so publishing it after every write would be wasteful.
 const PERIOD: Duration = Duration::from_millis(500);
 
-/// The settings of a [`Kv`]. Use the same on every node of a cluster.
+/// The configuration of a [`Kv`]. Use the same on every node of a cluster.
 #[derive(Clone, Debug)]
 pub struct KvConfig {
-    /// The capacity of the map. Default: a million keys and 256 MiB.
+    /// The capacity of the map. Default: a million keys and 256 MiB. Both can be raised.
     pub limits: Limits,
-    /// Without effect.
+    /// Has no effect.
     #[deprecated = "no write is refused for its timestamp"]
     pub max_drift: Duration,
     /// How many bytes are queued for each watcher. Default: 4 MiB.
@@ -46,16 +47,17 @@ impl Default for KvConfig {
     }
 }
 
-/// What a `Kv` publishes about itself, at most half a second after a change. Nodes with equal digests hold the same map.
+/// The member info that a `Kv` publishes, at most half a second after a change. Nodes with equal digests hold
+/// the same map.
 ///
 /// Read it with [`devts::Member::info`] from a current view. A new digest is not a membership change, so neither
 /// [`devts::Cluster::membership`] nor the `peer` hook reports it.
 // `devts` recognises this info by the names and types of its fields, so they must not change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KvInfo {
-    /// The number of keys, deleted ones included.
+    /// The number of keys, including tombstones.
     pub entries: u64,
-    /// [`KvMap::digest`].
+    /// The [digest](KvMap::digest) of the map.
     pub digest: u64,
 }
 
@@ -66,31 +68,35 @@ pub struct Written {
     writes: Vec<Write>,
 }
 
-/// Why a call to the map failed. Nothing was changed, except after `Unconfirmed`, and perhaps after [`TurnError::Unacknowledged`].
+/// An error from a [`Kv`] operation.
+///
+/// The write was not applied, with two exceptions: after [`KvError::Unconfirmed`] it was, and after
+/// [`TurnError::Unacknowledged`] it may have been.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum KvError {
     /// The key or value is too long, or the map is full.
     Write(WriteError),
-    /// This node's clock was set back.
+    /// This node's clock was set back. Never returned.
     #[deprecated = "no write is refused for its timestamp"]
     Clock(ClockTooFarAhead),
-    /// The write could not be sent to the other nodes.
+    /// The event that replicates the write could not be emitted.
     Emit(EmitError<Written>),
-    /// The node is stopping, or the caller is one of its own handlers.
+    /// The node is stopping, or the call was awaited in one of the node's own turns.
     Turn(TurnError),
-    /// The write has happened on this node, but these members have not confirmed it in time: see [`Writing::everywhere`](crate::Writing::everywhere).
+    /// The write was applied locally, but these members did not confirm it in time. See
+    /// [`Writing::everywhere`](crate::Writing::everywhere).
     Unconfirmed(Vec<NodeId>),
 }
 
 impl KvError {
-    /// Whether the same call may succeed a little later.
+    /// Returns whether the error is transient, so that the call can be retried.
     pub fn is_retryable(&self) -> bool {
         matches!(self, KvError::Emit(error) if error.is_retryable())
     }
 }
 
-#[allow(deprecated, reason = "programs may still make the deprecated variant")]
+#[allow(deprecated, reason = "users can still construct the deprecated variant")]
 impl fmt::Display for KvError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -103,8 +109,8 @@ impl fmt::Display for KvError {
                 let nodes = nodes.join(", ");
                 write!(
                     f,
-                    "the write has happened on this node, but these members have not confirmed it in time: {nodes}. They get it once they can: \
-                     do not repeat it. `devts why` tells what delays a member"
+                    "the write was applied locally, but these members did not confirm it in time: {nodes}. \
+                     Replication continues, so do not retry it. `devts why` shows what is delaying a member"
                 )
             }
         }
@@ -131,11 +137,40 @@ impl From<TurnError> for KvError {
     }
 }
 
-/// A node that holds a replicated map in memory.
+/// An eventually consistent key-value map. Every node holds a full replica in memory.
 ///
-/// When two nodes write the same key at once, all nodes keep the same one of the two writes, and report the other as a
-/// [`Notice`]. Tasks use the map through [`crate::KvHandle`]. A closure given to `NodeHandle::with` uses it directly, and
-/// no other write of this node comes between its reads and writes.
+/// `Kv` is a last-writer-wins (LWW) CRDT with tombstones. Reads and writes are local, so it stays available
+/// during a network partition, and the replicas converge once they can communicate again. Tasks use it
+/// through a [`KvHandle`](crate::KvHandle).
+///
+/// # Consistency
+///
+/// - If two nodes write a key concurrently, every replica keeps the write with the later timestamp. The other
+///   write is lost, and reported as a [`Notice`].
+/// - A write always supersedes the writes that its node has already seen, regardless of clock skew.
+/// - A delete leaves a tombstone. The newest 100 000 are kept, and as many for expired keys. After a
+///   partition with more deletes than that, deleted keys can reappear.
+/// - A read-modify-write inside [`NodeHandle::with`](devts::NodeHandle::with) is atomic on its own node only.
+///   Concurrent increments on different nodes overwrite each other, so use a [`Store`](crate::store::Store)
+///   for counters and compare-and-swap.
+///
+/// # Limits and persistence
+///
+/// A key can have up to 1 KiB, and a value up to 1 MiB. By default the map accepts a million keys and 256 MiB
+/// in total, which [`KvConfig::limits`] can raise. The map is lost when the last node stops, unless the nodes
+/// have a [data directory](devts::Builder::data).
+///
+/// # Examples
+///
+/// ```no_run
+/// use devts_nodes::{Kv, KvHandle};
+///
+/// # async fn example() -> devts::Result {
+/// let node = devts::join((), Kv::default()).data("/var/lib/sessions").await?;
+/// let kv = KvHandle::from(node);
+/// kv.put("session/7", "Ada").await?;
+/// # Ok(()) }
+/// ```
 #[derive(Debug)]
 pub struct Kv {
     pub(crate) map: KvMap,
@@ -144,16 +179,17 @@ pub struct Kv {
     /// This process's boot number, known once it has joined.
     pub(crate) boot: u64,
     published: Option<KvInfo>,
-    /// What other nodes ask for while the outgoing buffer is full, in their order. The limit is `Config::engine.requests` for each of them.
+    /// Remote writes that wait for capacity in the outgoing buffer, in arrival order.
+    /// `Config::engine.requests` bounds their number per client.
     jobs: VecDeque<(Job, Reply<bool>)>,
-    /// Whether a task waits for room in the buffer.
+    /// Whether a task is already waiting for capacity on behalf of `jobs`.
     awaits_room: bool,
 }
 
-/// The state that a joining node gets, and that [on disk](devts::Builder::data).
+/// The snapshot of a `Kv`, as it is sent to a joining node and stored [on disk](devts::Builder::data).
 ///
-/// **Its fields never change**, nor those of the types in it: directories of all earlier releases have this form, and nodes of release 0.1 read
-/// it. postcard has no names and skips nothing, so a new field would make both unreadable.
+/// **This schema is frozen**, including all nested types. Existing data directories use it, and nodes of
+/// release 0.1 read it. postcard has no field names and cannot skip a field, so adding one would break both.
 #[derive(Debug, Serialize, Deserialize)]
 struct Given {
     map: Snapshot,
@@ -162,7 +198,8 @@ struct Given {
     /// * a copy of one write of `map`, with [`KvMap::forgotten`] as its number;
     /// * the markers of [`countdowns`].
     ///
-    /// A snapshot of release 0.1 has the writes that it refused for their timestamps, with their age in ms.
+    /// In a snapshot of release 0.1, these are the writes that it rejected for their timestamps, each with
+    /// its age in milliseconds.
     refused: Vec<(Write, i64)>,
 }
 
@@ -187,7 +224,8 @@ impl Node for Kv {
 
     #[on]
     fn written(&mut self, event: Written, cx: &mut Context<Self>) {
-        // Events of a process that has exited may have waited on its disk for any length of time.
+        // If the writer has exited since, the event may have sat on its disk for any length of time, so its
+        // arrival says nothing about when the TTL started.
         let is_late = event.writes.iter().any(|write| write.entry.lifetime().is_some())
             && cx.view().member(cx.from()).is_none_or(|writer| writer.life() != cx.origin());
         let source = if is_late { Source::Assumed } else { Source::Measured };
@@ -225,7 +263,8 @@ impl Node for Kv {
 
     #[on]
     fn follow(&mut self, Follow { prefix }: Follow, cx: &mut Context<Self>) -> devts::Result {
-        let (changes, channel) = (self.watch(prefix), cx.accept()?);
+        let changes = self.watch(prefix);
+        let channel = cx.accept()?;
         cx.spawn(remote::follow(changes, channel, |change| change));
         Ok(())
     }
@@ -253,7 +292,8 @@ impl Node for Kv {
         self.map.merge(map, |applied| self.reports.applied(applied))?;
         self.expiry.received.extend(countdowns);
         for (write, forgotten) in refused.into_iter().filter(|(write, _)| !countdowns::is_marker(write)) {
-            // An age is less than any timestamp, and does no harm here.
+            // In a snapshot of release 0.1 the number is an age. That is harmless, because an age is lower
+            // than any real timestamp.
             let forgotten = u64::try_from(forgotten).ok().map(Stamp::of);
             self.map.forgotten = self.map.forgotten.max(forgotten);
             self.apply_to_map(write);
@@ -277,16 +317,19 @@ impl Kv {
         }
     }
 
-    /// The content of the map, for reading.
+    /// Returns the local replica, for reading.
     pub fn store(&self) -> &KvMap {
         &self.map
     }
 
-    /// Sets a key.
+    /// Sets the value of a key from within a turn, such as a [`NodeHandle::with`](devts::NodeHandle::with)
+    /// closure.
     ///
     /// # Errors
     ///
-    /// When the write is refused or the outgoing buffer is full. Nothing is changed then.
+    /// Fails if the key or value is too long, the map is full, or the event cannot be emitted. Unlike
+    /// [`KvHandle::put`](crate::KvHandle::put), this does not wait when the outgoing buffer is full, but
+    /// returns a [retryable](KvError::is_retryable) error. The map is unchanged after an error.
     pub fn put(
         &mut self,
         key: impl Into<String>,
@@ -300,21 +343,22 @@ impl Kv {
     ///
     /// # Errors
     ///
-    /// As [`Kv::put`].
+    /// The same as [`Kv::put`].
     pub fn delete(&mut self, key: &str, cx: &mut Context<Self>) -> Result<bool, KvError> {
         let had = self.map.get(key).is_some();
-        // An earlier put may be on its way here, so a delete counts although the key has no value. A longer key never has one.
+        // Write a tombstone even if the key has no value, because an older put may still be in flight. An
+        // oversized key cannot have a value anywhere.
         if key.len() <= KEY_MAX {
             self.write([(key.to_owned(), None)], cx)?;
         }
         Ok(had)
     }
 
-    /// Sets several keys, and deletes those whose value is `None`. All are written as one event, or none is.
+    /// Sets several keys atomically, in one event. A value of `None` deletes the key.
     ///
     /// # Errors
     ///
-    /// As [`Kv::put`].
+    /// The same as [`Kv::put`].
     pub fn write(
         &mut self,
         values: impl IntoIterator<Item = (String, Option<Bytes>)>,
@@ -323,7 +367,7 @@ impl Kv {
         self.write_for(None, values, cx)
     }
 
-    /// The same for values that have this lifetime.
+    /// Like [`Kv::write`], with an optional TTL for the values.
     pub(crate) fn write_for(
         &mut self,
         lifetime: Option<Duration>,
@@ -339,7 +383,7 @@ impl Kv {
         self.send(self.map.prepare_for(lifetime, version, values)?, cx)
     }
 
-    /// Emits writes, and then applies them: if the first fails, nothing is changed here either.
+    /// Emits the writes, then applies them locally. With this order, a failed emit leaves the map unchanged.
     pub(crate) fn send(&mut self, writes: Vec<Write>, cx: &mut Context<Self>) -> Result<(), KvError> {
         cx.emit(Written { writes: writes.clone() })?;
         writes.into_iter().for_each(|write| self.apply(write, Source::Measured));
@@ -351,12 +395,12 @@ impl Kv {
         self.reports.changes.listen(prefix.into())
     }
 
-    /// Streams all later [notices](Notice) about lost and refused writes.
+    /// Streams all later [notices](Notice) about lost and rejected writes.
     pub fn notices(&mut self) -> Feed<Notice> {
         self.reports.notices.listen(String::new())
     }
 
-    /// Writes, and returns whether there was something to delete or to renew.
+    /// Performs a write. For a delete or a touch, returns whether the key had a value.
     pub(crate) fn run_job(&mut self, job: &Job, cx: &mut Context<Kv>) -> Result<bool, KvError> {
         match job {
             Job::Write(values, ttl) => self.write_for(*ttl, values.clone(), cx).map(|()| true),
@@ -365,9 +409,10 @@ impl Kv {
         }
     }
 
-    /// Writes for other nodes, in the order of their requests, until the outgoing buffer is full.
+    /// Performs the queued remote writes in arrival order, until the outgoing buffer is full.
     fn perform(&mut self, new: Option<(Job, Reply<bool>)>, cx: &mut Context<Self>) {
-        // A caller that no longer waits may have written the key again, elsewhere too.
+        // Drop the writes whose caller has timed out. It may have written the key again, even through another
+        // node, and applying the stale write now would undo that.
         self.jobs.retain(|(_, reply)| reply.is_awaited());
         self.jobs.extend(new);
         while let Some((job, reply)) = self.jobs.pop_front() {
@@ -393,7 +438,7 @@ impl Kv {
         }
     }
 
-    /// Applies the write of an event, and starts its countdown.
+    /// Applies a write from an event, and starts its TTL countdown.
     fn apply(&mut self, write: Write, source: Source) {
         let version = write.entry.version;
         let key = self.apply_to_map(write);

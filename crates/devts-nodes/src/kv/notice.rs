@@ -1,4 +1,4 @@
-//! What a map reports to its watchers and its operators: changes, and writes that were lost or refused.
+//! Notifications from a map: changes for watchers, and lost or rejected writes for operators.
 
 use super::deprecated::ClockTooFarAhead;
 use super::entry::Version;
@@ -12,35 +12,36 @@ use std::fmt;
 /// The approximate size of a queued change or notice without its keys and values.
 const ITEM_BYTES: usize = 100;
 
-/// A problem with a write that an operator should know of. Notices are also logged.
+/// A problem with a write that an operator should know about. Notices are also logged.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Notice {
     /// A write was overwritten by a node that had not seen it. Every node that receives both writes reports this.
     Overwrote(Overwrote),
-    /// A write of another node was refused, so the nodes differ at this key until its next write.
+    /// A write from another node was rejected, so the replicas disagree about this key until it is written
+    /// again.
     Refused {
         /// The key.
         key: String,
-        /// The refused write.
+        /// The version of the rejected write.
         version: Version,
         /// The reason.
         why: Refusal,
     },
 }
 
-/// Why a write of another node was refused.
+/// The reason why a write from another node was rejected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Refusal {
-    /// The clock of the writer or of this node is wrong.
+    /// The clock of the writer or of this node is wrong. Never returned.
     #[deprecated = "no write is refused for its timestamp"]
     Clock(ClockTooFarAhead),
     /// The key or value is too long.
     Write(WriteError),
 }
 
-#[allow(deprecated, reason = "programs may still make the deprecated variant")]
+#[allow(deprecated, reason = "users can still construct the deprecated variant")]
 impl fmt::Display for Refusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -54,30 +55,28 @@ impl fmt::Display for Notice {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Notice::Overwrote(Overwrote { key, winner, loser }) => {
-                let (winner, loser) = (winner.version, loser.version);
-                write!(
-                    f,
-                    "key {key:?}: the write of {winner} replaced that of {loser}, which its writer had not seen"
-                )
+                let winner = winner.version;
+                let loser = loser.version;
+                write!(f, "key {key:?}: the write by {winner} overwrote a concurrent write by {loser}")
             }
             Notice::Refused { key, version, why } => {
-                write!(f, "key {key:?}: refused the write of {version}: {why}")
+                write!(f, "key {key:?}: rejected the write by {version}: {why}")
             }
         }
     }
 }
 
-/// Tells the listeners of a map what has happened to it, and logs its problems.
+/// Delivers changes and notices to the listeners of a map, and logs the notices.
 #[derive(Debug)]
 pub(crate) struct Reports {
-    /// `None` until the node has joined. An empty map has no problems.
+    /// `None` until the node has joined. Until then, notices are not logged.
     pub(crate) cluster: Option<Cluster>,
     pub(crate) changes: Listeners<Change>,
     pub(crate) notices: Listeners<Notice>,
 }
 
 impl Reports {
-    /// Each listener's queue holds `bound` bytes.
+    /// Creates the sets of listeners. Each listener's queue will hold up to `bound` bytes.
     pub(crate) fn new(bound: usize) -> Reports {
         Reports { cluster: None, changes: Listeners::new(bound), notices: Listeners::new(bound) }
     }

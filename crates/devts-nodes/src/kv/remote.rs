@@ -1,4 +1,4 @@
-//! `RemoteKv`: the map of a `Kv` node, for nodes of other kinds. They ask it, and hold nothing themselves.
+//! `RemoteKv`: a client for nodes that hold no replica, and the requests that it sends to a `Kv` node.
 
 use super::map::{Change, KvMap};
 use bytes::Bytes;
@@ -8,30 +8,31 @@ use serde::{Deserialize, Serialize};
 use std::pin::pin;
 use std::time::Duration;
 
-/// The approximate size of one answer in bytes.
+/// The approximate size of one page of a scan, in bytes.
 pub(crate) const PAGE: usize = 1 << 20;
-/// The pause before a busy node is asked again.
+/// The delay before a request to a busy node is retried.
 pub(crate) const RETRY: Duration = Duration::from_millis(100);
 
-/// Asks for entries. Older and newer nodes answer each other, since fields go by their names.
+/// Requests one entry, or a page of entries. CBOR has named fields, which keeps the request compatible across
+/// releases.
 #[derive(Debug, Serialize, Deserialize, Event)]
 #[event("kv.read", codec = "cbor", reply = Page)]
 pub(crate) struct Read {
-    /// A key, or the start of keys.
+    /// The key, or the key prefix if `is_prefix` is set.
     key: String,
     is_prefix: bool,
-    /// The last key of the page before.
+    /// The last key of the previous page.
     after: Option<String>,
 }
 
-/// A part of the entries, sorted by key.
+/// One page of entries, sorted by key.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Page {
     entries: Vec<(String, Bytes)>,
     more: bool,
 }
 
-/// Sets a key, or deletes it. The reply to a delete tells whether the key had a value.
+/// Sets or deletes a key. The response to a delete is whether the key had a value.
 #[derive(Debug, Serialize, Deserialize, Event)]
 #[event("kv.put", codec = "cbor", reply = bool)]
 pub(crate) struct Put {
@@ -39,9 +40,11 @@ pub(crate) struct Put {
     pub(crate) value: Option<Bytes>,
 }
 
-/// Sets a key for a time, or renews the lifetime of its value. The reply tells whether the key has a value now.
+/// Sets a key with a TTL, or renews its TTL if `value` is `None`. The response is whether the key now has a
+/// value.
 ///
-/// Not a field of [`Put`]: earlier releases would skip it, and keep the value for ever.
+/// This is a separate request because older releases would ignore a TTL field in [`Put`], and keep the value
+/// forever.
 #[derive(Debug, Serialize, Deserialize, Event)]
 #[event("kv.lend", codec = "cbor", reply = bool)]
 pub(crate) struct Lend {
@@ -50,14 +53,14 @@ pub(crate) struct Lend {
     pub(crate) ttl: Duration,
 }
 
-/// Opens a channel for all later changes of these keys.
+/// Opens a channel that streams all later changes of keys with this prefix.
 #[derive(Debug, Serialize, Deserialize, Event)]
 #[event("kv.follow", codec = "cbor")]
 pub(crate) struct Follow {
     pub(crate) prefix: String,
 }
 
-/// What comes over that channel.
+/// A message on the channel that [`Follow`] opens.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Followed {
     Changed(String, Option<Bytes>),
@@ -65,14 +68,15 @@ pub(crate) enum Followed {
 }
 
 impl Read {
-    /// The next page.
+    /// Returns the requested page of the map.
     pub(crate) fn answer(&self, store: &KvMap) -> Page {
         if !self.is_prefix {
             let value = store.get(&self.key).map(|value| (self.key.clone(), value.clone()));
             return Page { entries: value.into_iter().collect(), more: false };
         }
         let mut rest = store.scan_after(&self.key, self.after.as_deref());
-        let (mut entries, mut bytes) = (Vec::new(), 0);
+        let mut entries = Vec::new();
+        let mut bytes = 0;
         while bytes < PAGE
             && let Some((key, value)) = rest.next()
         {
@@ -83,7 +87,8 @@ impl Read {
     }
 }
 
-/// Passes changes on until the channel ends. The watcher sends nothing, so `recv` waits for the end.
+/// Forwards changes to a remote watcher until the channel closes. The watcher never sends, so `recv` only
+/// detects the close.
 pub(crate) async fn follow<T>(
     mut changes: Feed<T>,
     channel: Channel<Followed, ()>,
@@ -106,7 +111,11 @@ pub(crate) async fn follow<T>(
     select(pin!(pass_on), pin!(channel.recv())).await;
 }
 
-/// Access to the map of a [`Kv`](crate::Kv) node from a node of another kind, such as a guest.
+/// A client for the map of a [`Kv`](crate::Kv) node, for use by nodes of other kinds, such as guests.
+///
+/// Every call is a request to that node. The client holds no replica.
+///
+/// # Examples
 ///
 /// ```
 /// use devts_nodes::{Kv, RemoteKv};
@@ -124,27 +133,34 @@ pub(crate) async fn follow<T>(
 ///
 /// # Errors
 ///
-/// All methods fail as [`Cluster::request`] does. `Remote` has the reason why the node refused a write.
+/// Requests fail in the same ways as [`Cluster::request`]. If the node rejects a write,
+/// [`RequestError::Remote`] contains the reason.
+///
+/// # Cancel safety
+///
+/// If the future of a write is dropped, the write may or may not be applied. Reads have no side effects.
 #[derive(Clone, Debug)]
 pub struct RemoteKv {
     cluster: Cluster,
     node: NodeId,
 }
 
-#[allow(clippy::missing_errors_doc, reason = "the type has them for all methods")]
+#[allow(clippy::missing_errors_doc, reason = "errors are documented on the type")]
 impl RemoteKv {
-    /// The map of this node.
+    /// Creates a client that sends its requests to `node`.
     pub fn new(cluster: &Cluster, node: NodeId) -> RemoteKv {
         RemoteKv { cluster: cluster.clone(), node }
     }
 
-    /// The value of a key.
+    /// Returns the value of a key.
     pub async fn get(&self, key: &str) -> Result<Option<Bytes>, RequestError> {
         let read = Read { key: key.into(), is_prefix: false, after: None };
         Ok(self.cluster.request(self.node, read).await?.entries.pop().map(|(_, value)| value))
     }
 
-    /// All keys that start with `prefix` and their values, sorted by key. Read in pages, so writes may come in between.
+    /// Returns all entries whose key starts with `prefix`, sorted by key.
+    ///
+    /// The entries are fetched in pages, so the result is not a consistent snapshot.
     pub async fn scan(&self, prefix: &str) -> Result<Vec<(String, Bytes)>, RequestError> {
         let mut entries: Vec<(String, Bytes)> = Vec::new();
         loop {
@@ -158,13 +174,14 @@ impl RemoteKv {
         }
     }
 
-    /// Sets a key.
+    /// Sets the value of a key.
     pub async fn put(&self, key: impl Into<String>, value: impl Into<Bytes>) -> Result<(), RequestError> {
         let put = Put { key: key.into(), value: Some(value.into()) };
         self.cluster.request(self.node, put).await.map(drop)
     }
 
-    /// Sets a key for this time. `NoHandler` if the node runs an earlier release.
+    /// Sets the value of a key, which expires after `ttl`. Fails with `NoHandler` if the node runs a release
+    /// without TTLs.
     pub async fn put_with_ttl(
         &self,
         key: impl Into<String>,
@@ -175,7 +192,8 @@ impl RemoteKv {
         self.cluster.request(self.node, lend).await.map(drop)
     }
 
-    /// Gives a key this time from now on, and returns false if it has no value: see [`Kv::touch`](crate::Kv::touch).
+    /// Sets the TTL of a key to `ttl`, counted from now. Returns `false` if the key has no value. See
+    /// [`Kv::touch`](crate::Kv::touch).
     pub async fn touch(&self, key: &str, ttl: Duration) -> Result<bool, RequestError> {
         self.cluster.request(self.node, Lend { key: key.into(), value: None, ttl }).await
     }
@@ -187,11 +205,12 @@ impl RemoteKv {
 
     /// Streams all later changes of keys that start with `prefix`.
     ///
-    /// It waits until the node has the watcher, so no change after this call is missed.
+    /// Returns once the node has registered the watcher, so no later change is missed.
     pub async fn watch(&self, prefix: impl Into<String>) -> Result<RemoteChanges, ChannelError> {
         use RequestError::{Busy, Full, Timeout, Unreachable};
         let changes = RemoteChanges(self.cluster.open(self.node, Follow { prefix: prefix.into() }).await?);
-        // A node handles calls in their order, so it has the watcher once it answers this one.
+        // A node handles calls in order, so any response to this request proves that the watcher is
+        // registered.
         while let Err(Busy { .. } | Full { .. } | Timeout { .. } | Unreachable { .. }) = self.get("").await {
             self.cluster.sleep(RETRY).await;
         }
@@ -199,16 +218,17 @@ impl RemoteKv {
     }
 }
 
-/// The changes of a remote map: see [`RemoteKv::watch`] and [`RemoteStore::watch`](crate::store::RemoteStore::watch).
+/// A stream of changes from [`RemoteKv::watch`] or [`RemoteStore::watch`](crate::store::RemoteStore::watch).
 #[derive(Debug)]
 pub struct RemoteChanges(pub(crate) Channel<(), Followed>);
 
 impl RemoteChanges {
-    /// The next change. The end of the node is an error, not `None`.
+    /// Waits for the next change.
     ///
     /// # Errors
     ///
-    /// `PeerGone` if the node has stopped or failed: watch another one. `NoHandler` if it runs an older release that has no watchers.
+    /// Returns `PeerGone`, not `None`, if the watched node has stopped or failed. Watch another node in that
+    /// case. Returns `NoHandler` if the node runs a release without remote watchers.
     pub async fn next(&mut self) -> Result<Option<Fed<Change>>, ChannelError> {
         let followed = self.0.recv().await?;
         Ok(followed.map(|followed| match followed {

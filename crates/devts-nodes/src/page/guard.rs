@@ -1,5 +1,8 @@
-//! Who may open the page, and which requests may change something. Browsers send requests for any web site that a user visits, and
-//! name the sender in headers that scripts cannot forge.
+//! Access control for the page: token authentication, and protection against cross-site request forgery
+//! (CSRF) and DNS rebinding.
+//!
+//! Any web site can make a visitor's browser send a request, but the browser identifies that site in headers
+//! which scripts cannot forge.
 
 use crate::hash::hash_bytes;
 use axum::extract::{Request, State};
@@ -10,32 +13,37 @@ use axum::response::{IntoResponse, Response};
 use std::fmt::Write;
 use std::net::IpAddr;
 
-/// The start of the name of the cookie that holds the token after the first visit. The name ends with a hash of the token: browsers send
-/// one host's cookies to all of its ports, and each may have another page.
+/// The name prefix of the cookie that stores the token after the first visit. A hash of the token is
+/// appended, because browsers send a host's cookies to all of its ports, and each port may serve a different
+/// page.
 const COOKIE: &str = "devts_page";
 
-/// Middleware for routes that change something: refuses requests that another web site made the visitor's browser send. Programs
-/// that are not browsers are not affected.
+/// Middleware that protects state-changing routes against cross-site request forgery (CSRF). Clients other
+/// than browsers are not affected.
 ///
-/// Behind a proxy without TLS, let your own scripts send the header `X-Same-Site`: browsers do not mark their requests there, and the proxy may
-/// replace the host that the sender is compared with. Other web sites can send the header only if this server allows it (CORS).
+/// Behind a proxy without TLS, make your own scripts send the header `X-Same-Site`. Browsers omit
+/// `Sec-Fetch-Site` there, and the proxy may rewrite the host that `Origin` is compared with. Other sites can
+/// send the header only if this server allows it through CORS.
 ///
-/// Use it for `POST`, `PUT` and `DELETE`. It cannot protect a `GET` route that browsers reach over plain HTTP at an address other
-/// than loopback: for `<img src="http://10.0.0.1/order">` they send neither `Sec-Fetch-Site` nor `Origin`.
+/// Use it for `POST`, `PUT` and `DELETE`. It cannot protect a `GET` route that browsers reach over plain HTTP
+/// at a non-loopback address: for `<img src="http://10.0.0.1/order">` they send neither `Sec-Fetch-Site` nor
+/// `Origin`.
 ///
 /// ```
 /// use axum::{Router, middleware::from_fn, routing::post};
 ///
-/// let routes: Router = Router::new().route("/order", post(async || "thanks")).layer(from_fn(devts_nodes::page::same_site));
+/// let routes: Router = Router::new()
+///     .route("/order", post(async || "thanks"))
+///     .layer(from_fn(devts_nodes::page::same_site));
 /// ```
 pub async fn same_site(request: Request, next: Next) -> Response {
     match is_of_another_site(&request) {
-        true => refused("another web site made this browser send the request, so nothing has changed"),
+        true => refused("cross-site request rejected: it came from another web site, so nothing was changed"),
         false => next.run(request).await,
     }
 }
 
-/// `Sec-Fetch-Site` decides alone if a browser sends it.
+/// Returns whether the request came from another site. `Sec-Fetch-Site` takes precedence if it is present.
 fn is_of_another_site(request: &Request) -> bool {
     let text = |name: &str| request.headers().get(name).and_then(|value| value.to_str().ok());
     if let Some(site) = text("sec-fetch-site") {
@@ -50,28 +58,31 @@ fn is_of_another_site(request: &Request) -> bool {
     })
 }
 
-/// Middleware that admits only requests to `localhost` or a loopback address, for servers without a login. It stops a web site
-/// whose name suddenly leads to this machine, which [`same_site`] cannot recognise.
+/// Middleware that admits only requests addressed to `localhost` or a loopback address, for servers without a
+/// login. It prevents DNS rebinding, which [`same_site`] cannot detect.
 ///
 /// A proxy on the same machine may make requests from anywhere look local.
 ///
 /// ```
 /// use axum::{Router, middleware::from_fn, routing::get};
 ///
-/// let routes: Router = Router::new().route("/orders", get(async || "tea")).layer(from_fn(devts_nodes::page::this_machine));
+/// let routes: Router = Router::new()
+///     .route("/orders", get(async || "tea"))
+///     .layer(from_fn(devts_nodes::page::this_machine));
 /// ```
 pub async fn this_machine(request: Request, next: Next) -> Response {
-    // Only browsers can be misled, and they name the host.
+    // DNS rebinding only affects browsers, and browsers always send a host.
     let names_none = request.headers().get(header::HOST).is_none() && request.uri().authority().is_none();
     match names_none || host(&request).is_some_and(is_this_machine) {
         true => next.run(request).await,
         false => refused(
-            "this can only be opened on its own machine, as localhost: for others, the page needs a token",
+            "this page can only be opened as localhost: configure a token to allow access from other machines",
         ),
     }
 }
 
-/// The host that a request is for. HTTP/2 has it in the address instead of the `Host` header.
+/// Returns the host that a request is addressed to. HTTP/2 carries it in the URI instead of the `Host`
+/// header.
 fn host(request: &Request) -> Option<&str> {
     match request.headers().get(header::HOST) {
         Some(host) => host.to_str().ok(),
@@ -79,7 +90,7 @@ fn host(request: &Request) -> Option<&str> {
     }
 }
 
-/// The token in hexadecimal digits, which any header can carry. `None` admits only this machine.
+/// The token, hex-encoded so that it is valid in any header. With `None`, only local requests are admitted.
 #[derive(Clone, Default)]
 pub(super) struct Token(Option<String>);
 
@@ -94,13 +105,14 @@ impl Token {
         Token(Some(digits(token.as_bytes())))
     }
 
-    /// The cookie that admits its browser from now on, also when a link on another web site leads here.
+    /// Returns the cookie that authenticates later requests. `SameSite=Lax` keeps it working when a link on
+    /// another site leads here.
     fn cookie(digits: &str) -> String {
         let page = hash_bytes(digits.as_bytes());
         format!("{COOKIE}_{page:x}={digits}; HttpOnly; SameSite=Lax; Path=/")
     }
 
-    /// Compares all digits, so that the time tells nothing about the token.
+    /// Compares the token in constant time, to avoid a timing side channel.
     fn is(&self, given: &str) -> bool {
         let same = |known: &String| {
             let differences = known.bytes().zip(given.bytes()).fold(0, |all, (a, b)| all | (a ^ b));
@@ -110,7 +122,7 @@ impl Token {
     }
 }
 
-/// Admits requests with the token, or those of this machine if there is none.
+/// Admits requests that carry the token. If no token is configured, admits only local requests.
 pub(super) async fn only_invited(State(token): State<Token>, request: Request, next: Next) -> Response {
     if token.0.is_none() {
         return this_machine(request, next).await;
@@ -126,7 +138,7 @@ pub(super) async fn only_invited(State(token): State<Token>, request: Request, n
     }
 }
 
-/// The tokens that the browser knows.
+/// Returns the tokens in the request's cookies.
 fn cookies(headers: &HeaderMap) -> impl Iterator<Item = &str> {
     let cookies = headers.get_all(header::COOKIE).iter().filter_map(|value| value.to_str().ok());
     let pairs = cookies.flat_map(|cookies| cookies.split(';')).filter_map(|pair| pair.trim().split_once('='));
@@ -146,7 +158,7 @@ fn refused(why: &str) -> Response {
     (StatusCode::FORBIDDEN, format!("{why}\n")).into_response()
 }
 
-/// A token in hexadecimal digits. A plus sign counts as a space, since in a query it means one.
+/// Hex-encodes a token. A plus sign is treated as a space, because that is what it means in a query string.
 fn digits(token: &[u8]) -> String {
     token.iter().fold(String::new(), |mut text, byte| {
         let _ = write!(text, "{:02x}", if *byte == b'+' { b' ' } else { *byte });
@@ -154,15 +166,16 @@ fn digits(token: &[u8]) -> String {
     })
 }
 
-/// The value of a parameter in the query.
+/// Returns the decoded value of a query parameter.
 pub(super) fn parameter(address: &Uri, name: &str) -> Option<Vec<u8>> {
     let mut parts = address.query()?.split('&').filter_map(|part| part.split_once('='));
     parts.find(|(known, _)| *known == name).map(|(_, value)| decoded(value))
 }
 
-/// Undoes the percent-encoding of a query.
+/// Percent-decodes a value from a query string.
 fn decoded(text: &str) -> Vec<u8> {
-    let (mut bytes, mut rest) = (Vec::new(), text.as_bytes());
+    let mut bytes = Vec::new();
+    let mut rest = text.as_bytes();
     while let [first, more @ ..] = rest {
         let digits = more.get(..2).and_then(|digits| std::str::from_utf8(digits).ok());
         let byte = digits.filter(|_| *first == b'%').and_then(|digits| u8::from_str_radix(digits, 16).ok());
@@ -178,7 +191,7 @@ mod tests {
     use axum::body::Body;
 
     #[test]
-    fn names_of_this_machine() {
+    fn only_localhost_and_loopback_addresses_are_local() {
         for host in ["localhost", "LOCALHOST:80", "127.0.0.1:8080", "127.1.2.3", "[::1]:1", "[::1]"] {
             assert!(is_this_machine(host), "{host}");
         }
@@ -187,7 +200,7 @@ mod tests {
         }
     }
 
-    /// A request with these headers.
+    /// Builds a request with these headers.
     fn request(address: &str, headers: &[(&str, &str)]) -> Request {
         let mut request = Request::builder().uri(address);
         for (name, value) in headers {
@@ -197,26 +210,26 @@ mod tests {
     }
 
     #[test]
-    fn the_host_is_in_the_header_or_in_the_address() {
+    fn host_is_taken_from_the_header_or_the_uri() {
         assert_eq!(host(&request("/", &[("host", "a:80")])), Some("a:80"));
         assert_eq!(host(&request("https://a:80/", &[])), Some("a:80")); // HTTP/2
         assert_eq!(host(&request("/", &[])), None);
     }
 
     #[test]
-    fn other_sites_are_recognised_over_http_2() {
+    fn cross_site_requests_are_detected_over_http_2() {
         let from = |origin| is_of_another_site(&request("https://a:80/", &[("origin", origin)]));
         assert!(!from("https://a:80"));
         assert!(from("https://b:80") && from("https://a") && from("null"));
     }
 
     #[test]
-    fn a_token_may_hold_any_character() {
+    fn token_can_contain_any_character() {
         let token = Token::new("a b;%ü".into());
         assert!(token.is(&digits(&decoded("a+b%3B%25%C3%BC"))));
         assert!(!token.is(&digits(b"a b")) && !token.is(""));
         assert!(!Token::default().is(""));
-        assert!(!Token::new(String::new()).is(""), "a variable that is not set admits nobody");
+        assert!(!Token::new(String::new()).is(""), "an empty token must reject every request");
         let base64 = Token::new("x+/y==".into());
         assert!(["x+/y==", "x%2B%2Fy%3D%3D"].iter().all(|given| base64.is(&digits(&decoded(given)))));
     }

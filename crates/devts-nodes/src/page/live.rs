@@ -1,8 +1,9 @@
-//! What the page shows, as server-sent events: the members and their changes, the links, failed nodes and counters, the nodes and leases of a
-//! `Store`, and the map of a `Kv`.
+//! The data of the page, as server-sent events: membership, links, counters, the nodes and leases of a
+//! `Store`, and the entries of a `Kv`.
 //!
-//! Each answer ends at once, and the browser asks again every second. So no proxy keeps news in its buffer, an open page does not keep
-//! the application from ending, and any number of tabs share the few connections that a browser opens to one server.
+//! Each response ends immediately, and the browser reconnects every second. With this polling, a proxy cannot
+//! hold updates back in its buffer, an open page does not block a graceful shutdown, and any number of tabs
+//! can share the few connections that a browser opens per server.
 
 use super::{Failed, Page, unavailable};
 use crate::store::{LeaseInfo, RunOutcome, Runs, Status, status_within};
@@ -26,19 +27,20 @@ use std::pin::pin;
 use std::sync::PoisonError;
 use std::time::Duration;
 
-/// The limit of shown entries of a store. Of each value the page shows only the start.
+/// The maximum number of entries to show, and of characters to show per value.
 pub(super) const ENTRIES: usize = 500;
 const VALUE: usize = 400;
-/// The pause after which browsers ask again.
+/// The delay after which the browser reconnects.
 const PAUSE: Duration = Duration::from_secs(1);
-/// How long an answer waits for a busy handler of the store's node.
+/// How long a response waits for a busy node.
 const PATIENCE: Duration = Duration::from_millis(500);
-/// For how many seconds the page shows a process that another one replaced. Not if that was before the page's node joined.
+/// How many seconds a replaced process stays on the page. It is not shown if it was replaced before this node
+/// joined.
 const REPLACED: f64 = 600.0;
-/// How many changes are kept for browsers that ask late.
+/// The number of membership changes that are kept for browsers that poll late.
 const CHANGES: usize = 1000;
 
-/// Answers with what the browser lacks. With its request it returns the id of the last answer.
+/// Responds with everything that has changed since the response that the browser names in `Last-Event-ID`.
 pub(super) async fn live(State(page): State<Page>, headers: HeaderMap) -> Result<impl IntoResponse, Failed> {
     let mut seen = seen(&headers);
     let [changes, nodes, entries, agreed] = &mut seen;
@@ -54,7 +56,8 @@ pub(super) async fn live(State(page): State<Page>, headers: HeaderMap) -> Result
     Ok(Sse::new(stream::iter(events.into_iter().map(Ok::<_, Infallible>))))
 }
 
-/// What the browser has: the number of the last change, a hash of the nodes, the digest of a `Kv`, and a hash of what is known of a `Store`.
+/// Parses `Last-Event-ID`: the number of the last membership change, a hash of the nodes, the digest of the
+/// `Kv`, and a hash of the `Store` status.
 fn seen(headers: &HeaderMap) -> [Option<u64>; 4] {
     let id = headers.get("last-event-id").and_then(|id| id.to_str().ok()).unwrap_or_default();
     let mut parts = id.split('-').map(|part| u64::from_str_radix(part, 16).ok());
@@ -68,7 +71,7 @@ fn hash(value: &impl Hash) -> u64 {
 }
 
 fn event(name: &str, data: &impl Serialize) -> Event {
-    Event::default().event(name).json_data(data).expect("plain data becomes JSON")
+    Event::default().event(name).json_data(data).expect("these types always serialize to JSON")
 }
 
 // ---- members -------------------------------------------------------------------------------------------------
@@ -108,7 +111,7 @@ struct Changed {
     text: String,
 }
 
-/// The latest changes of the members, numbered.
+/// A numbered backlog of recent membership changes.
 #[derive(Debug)]
 pub(super) struct Changes {
     membership: Membership,
@@ -119,12 +122,13 @@ pub(super) struct Changes {
 
 impl Changes {
     pub(super) fn new(cluster: &Cluster) -> Changes {
-        // Such a start makes the numbers of other processes unknown.
+        // Start at a pseudo-random number, so that a change number from another process is not mistaken for
+        // one of ours.
         let last = hash(&(cluster.id(), cluster.wall())) >> 1;
         Changes { membership: cluster.membership(), kept: VecDeque::new(), last }
     }
 
-    /// The changes after the one that the browser has seen, or all members if these changes are not known.
+    /// Returns the changes after `seen`, or the full member list if they are not in the backlog.
     fn since(&mut self, seen: &mut Option<u64>, cluster: &Cluster) -> Vec<Event> {
         while let Some(Some(change)) = self.membership.next().now_or_never() {
             self.last += 1;
@@ -132,7 +136,7 @@ impl Changes {
                 MembershipEvent::Changed { event: change, .. } => {
                     self.kept.push_back(event("change", &changed(&change)));
                 }
-                _ => self.kept.clear(), // the first view, or one after changes that were dropped
+                _ => self.kept.clear(), // a full view: the first item, or the one after a lag
             }
             if self.kept.len() > CHANGES {
                 self.kept.pop_front();
@@ -165,7 +169,7 @@ fn changed(change: &PeerEvent) -> Changed {
 
 // ---- links and rates -----------------------------------------------------------------------------------------
 
-/// One other node, in short names: this is sent often.
+/// The state of one peer. The field names are short because this is sent often.
 #[derive(Hash, Serialize)]
 struct Peer {
     id: String,
@@ -193,17 +197,17 @@ impl From<&PeerStats> for Peer {
     }
 }
 
-/// The nodes as this one sees them now.
+/// This node's current view of the other nodes.
 #[derive(Hash, Serialize)]
 struct Nodes {
     peers: Vec<Peer>,
     /// Nodes that failed and have not returned, as `devts members` lists them.
     failed: Vec<Shown>,
-    /// The same, but another member has their address now: they were started again.
+    /// Failed nodes whose address now belongs to another member, which means that they were restarted.
     replaced: Vec<Shown>,
 }
 
-/// The nodes are part of a tick only if they have changed.
+/// The periodic update. It includes the nodes only if they have changed.
 #[derive(Serialize)]
 struct Tick {
     emitted: u64,
@@ -233,7 +237,8 @@ async fn tick(cluster: &Cluster, seen: &mut Option<u64>) -> Result<Event, Failed
             .collect(),
     };
     let counted = &stats.counted.engine;
-    let (emitted, delivered) = (counted.events_emitted, counted.events_delivered);
+    let emitted = counted.events_emitted;
+    let delivered = counted.events_delivered;
     let known = seen.replace(hash(&nodes));
     Ok(event("tick", &Tick { emitted, delivered, nodes: (known != *seen).then_some(nodes) }))
 }
@@ -249,7 +254,7 @@ struct Agreed {
 #[derive(Hash, Serialize)]
 struct Replica {
     id: String,
-    /// `None` if it does not answer.
+    /// `None` if the node did not respond.
     knows: Option<Status>,
 }
 
@@ -260,13 +265,13 @@ struct Held {
     node: Option<String>,
     since: u64,
     until: u64,
-    /// The due times of its schedule.
+    /// The last and the next due time of the lease's schedule.
     last_run: Option<u64>,
     next_run: Option<u64>,
     runs: Option<Outcomes>,
 }
 
-/// What became of the due times of a schedule.
+/// The outcomes of a schedule's runs.
 #[derive(Hash, Serialize)]
 struct Outcomes {
     completed: u64,
@@ -320,14 +325,15 @@ impl From<Runs> for Outcomes {
 }
 
 impl Agreed {
-    /// What the nodes of a `Store` know. `None` if the browser has it, or if neither it nor this cluster knows of a `Store`.
+    /// Queries the status of all `Store` nodes. Returns `None` if it has not changed since `seen`, or if
+    /// there is no `Store`.
     async fn now(cluster: &Cluster, seen: &mut Option<u64>) -> Option<Agreed> {
         let agreed = Agreed::of(status_within(cluster, PATIENCE).await);
         let new = if agreed.nodes.is_empty() { None } else { Some(hash(&agreed)) };
         (std::mem::replace(seen, new) != new).then_some(agreed)
     }
 
-    /// The leases are those of the node that knows most, for each store.
+    /// Combines the responses. The leases of each store are taken from its most up-to-date node.
     fn of(mut answers: Vec<(Member, Result<Status, RequestError>)>) -> Agreed {
         let mut known: Vec<(String, &mut Status)> = answers
             .iter_mut()
@@ -359,12 +365,15 @@ impl From<LeaseInfo> for Held {
 
 // ---- the map of a `Kv` -----------------------------------------------------------------------------------------
 
-/// A key, the start of its value, and whether a field of one line can hold the value unchanged.
+/// A key, its possibly truncated value, and whether the value can be edited losslessly in a single-line
+/// field.
 pub(super) type Row = (String, String, bool);
 
-/// The entries that the page shows. `None` if the browser has them, or a handler of the store's node takes long.
+/// Returns the entries to show, or `None` if they have not changed since `seen` or the node is too busy to
+/// respond.
 pub(super) async fn rows(store: &KvHandle, seen: &mut Option<u64>) -> Result<Option<Vec<Row>>, Failed> {
-    let (node, known) = (store.node(), *seen);
+    let node = store.node();
+    let known = *seen;
     let read = node.with(move |kv, _| {
         let digest = Some(kv.store().digest());
         (digest != known).then(|| (digest, first(kv)))
@@ -377,13 +386,13 @@ pub(super) async fn rows(store: &KvHandle, seen: &mut Option<u64>) -> Result<Opt
     Ok(Some(entries.into_iter().map(row).collect()))
 }
 
-/// The first entries. The node stands still meanwhile, so no others are copied.
+/// Copies only the entries that are shown, because this blocks the node.
 fn first(kv: &Kv) -> Vec<(String, Bytes)> {
     kv.store().scan("").take(ENTRIES).map(|(key, value)| (key.to_owned(), value.clone())).collect()
 }
 
 fn row((key, value): (String, Bytes)) -> Row {
-    let start = &value[..value.len().min(4 * (VALUE + 1))]; // UTF-8 has at most four bytes a character
+    let start = &value[..value.len().min(4 * (VALUE + 1))]; // a UTF-8 character has at most four bytes
     let text = String::from_utf8_lossy(start);
     if let Some((end, _)) = text.char_indices().nth(VALUE) {
         return (key, format!("{}…", &text[..end]), false);

@@ -3,9 +3,9 @@ const base = location.pathname.replace(/\/$/, "");
 const $ = (selector) => document.querySelector(selector);
 const PALETTE = ["#0f766e", "#4f46e5", "#c2410c", "#7e22ce", "#0369a1", "#be185d", "#4d7c0f"];
 const GUEST = "devts.guest";
-const KEPT = 60_000; // a node that has left stays visible for so long, in ms
+const KEPT = 60_000; // how long a node that has left stays visible, in ms
 
-/** Makes an element; strings become text and never markup. */
+/** Creates an element. Strings are inserted as text, never as markup. */
 function make(name, attributes = {}, ...children) {
   const svg = ["svg", "g", "circle", "text", "title", "tspan", "path", "polyline"].includes(name);
   const element = svg ? document.createElementNS("http://www.w3.org/2000/svg", name) : document.createElement(name);
@@ -27,10 +27,10 @@ function status(text, bad = false) {
 let me = "", chosen = "";
 const members = new Map(); // id -> member with `state` and `since`
 const peers = new Map();
-let gone = {}; // state -> members that are no longer there, as the node lists them
-const before = new Map(); // the members before the node of this page ended: id -> boot number
+let gone = {}; // state -> failed or replaced members, as reported by the node
+const before = new Map(); // id -> boot number of the members before the serving process changed
 
-/** `n4` for small ids, which people choose; otherwise as many digits as tell the nodes apart. */
+/** Abbreviates an id: `n4` for a small, manually chosen id, otherwise the shortest unique prefix. */
 function short(id) {
   const number = BigInt("0x" + id);
   if (number < 65536n) return "n" + number;
@@ -40,7 +40,7 @@ function short(id) {
   return id.slice(0, digits);
 }
 
-/** The kinds of nodes. Guests look at the cluster and take no part in it. */
+/** Returns the node kinds in the cluster, excluding guests. */
 function kinds() {
   return [...new Set([...members.values()].map((member) => member.kind))].filter((kind) => kind !== GUEST).sort();
 }
@@ -49,12 +49,12 @@ function colour(kind) {
   return kind === GUEST ? "var(--soft)" : PALETTE[kinds().indexOf(kind) % PALETTE.length];
 }
 
-/** The short id, with the kind if that tells nodes apart. */
+/** Returns the short id, prefixed with the kind if there are several kinds. */
 function nameOf(member) {
   return member.kind === GUEST ? `guest ${short(member.id)}` : kinds().length > 1 ? `${member.kind} ${short(member.id)}` : short(member.id);
 }
 
-/** Returns a function for the part of an address that tells these members apart: the port on one machine, otherwise mostly the host. */
+/** Returns a function that shortens an address to the part in which these members differ: port, host or both. */
 function whereabouts(shown) {
   const parts = ({ address }) => [address.slice(0, address.lastIndexOf(":")), address.slice(address.lastIndexOf(":"))];
   const [hosts, ports] = [0, 1].map((part) => new Set(shown.map((member) => parts(member)[part])).size);
@@ -70,16 +70,16 @@ function stateOf(member) {
   return member.state !== "alive" ? member.state : peers.get(member.id)?.suspected ? "suspected" : isReady(member) ? "alive" : "not ready";
 }
 
-/** All members: at the start, or if another process answers than before. Behind a balancer that can happen each time. */
+/** Handles the full member list, sent initially and whenever a different process responds, as behind a load balancer. */
 function onMembers(data) {
   const alive = [...members.values()].filter((member) => member.state === "alive");
   const isThere = data.members.some((member) => member.id === me && member.boot === members.get(me)?.boot);
   if (me && !isThere) {
     alive.forEach((member) => before.set(member.id, member.boot));
     close();
-    log("the node of this page has ended, and another process answers");
+    log("the node that served this page has stopped, and another process now responds");
   }
-  last = undefined; // the rates are those of one process
+  last = undefined; // counters are per process, so restart the rates
   me = data.me;
   alive.forEach((member) => members.delete(member.id));
   data.members.forEach((member) => members.set(member.id, { ...member, state: "alive" }));
@@ -110,7 +110,7 @@ function log(text) {
   while (list.children.length > 100) list.lastChild.remove();
 }
 
-/** Adds the nodes that the node lists as gone, and drops those that are gone for good. */
+/** Adds the failed and replaced nodes that the server reports, and removes departed nodes after a delay. */
 function settle() {
   const listed = new Set();
   for (const [state, nodes] of Object.entries(gone)) {
@@ -134,7 +134,7 @@ function place(ids, width, height) {
   const across = width / 2 - 70, down = height / 2 - 60, step = (2 * Math.PI) / ids.length;
   const places = new Map(ids.map((id, at) => {
     const angle = at * step - Math.PI / (ids.length === 2 ? 1 : 2);
-    const inner = ids.length === 1 ? 0 : ids.length > 40 && at % 2 ? 0.78 : 1; // two rings leave room for many nodes
+    const inner = ids.length === 1 ? 0 : ids.length > 40 && at % 2 ? 0.78 : 1; // large clusters are drawn in two rings
     const [x, y] = [Math.cos(angle), Math.sin(angle)];
     return [id, { x: width / 2 + across * inner * x, y: height / 2 + down * inner * y, outwards: [x, y] }];
   }));
@@ -142,7 +142,7 @@ function place(ids, width, height) {
   return { places, radius: Math.max(4, Math.min(18, room * 0.27)), isLabelled: room > 14 && step * across > 27, hasAddresses: room > 85 };
 }
 
-/** The id beside a node, towards the outside. With an address, both are above or below the node. */
+/** Creates a node's label on the outer side of the ellipse. A label with an address goes above or below the node. */
 function label(id, address, radius, [right, below]) {
   const anchor = address || Math.abs(right) < 0.3 ? "middle" : right > 0 ? "start" : "end";
   const x = address ? 0 : right * (radius + 13), y = address ? (below < 0 ? -radius - 30 : radius + 18) : below * (radius + 18);
@@ -160,7 +160,7 @@ function draw() {
   for (const [id, peer] of peers) {
     if (!peer.via || !places.has(id) || !places.has(me) || members.get(id).state !== "alive") continue;
     const way = [me, ...peer.via, id].map((node) => places.get(node)).filter((at) => at);
-    const bend = (from, to) => `Q${(from.x + to.x + width) / 4} ${(from.y + to.y + height) / 4} ${to.x} ${to.y}`; // past other nodes
+    const bend = (from, to) => `Q${(from.x + to.x + width) / 4} ${(from.y + to.y + height) / 4} ${to.x} ${to.y}`; // curve around other nodes
     const path = way.map((to, at) => (at ? bend(way[at - 1], to) : `M${to.x} ${to.y}`));
     links.push(make("path", { class: peer.via.length ? "link relayed" : "link", d: path.join(" ") }));
   }
@@ -192,7 +192,7 @@ function draw() {
   status(`${count(alive, "member")}, ${guests ? count(guests, "guest") + ", " : ""}seen from ${short(me)}`);
 }
 
-/** Explains the colours and lines that the picture has. */
+/** Builds the legend for the colours and lines that appear in the picture. */
 function legend(shown) {
   const states = new Set(shown.map(stateOf)), ways = new Set([...peers.values()].map((peer) => peer.via && (peer.via.length ? "relayed" : "direct")));
   const item = (mark, text, style) => make("span", {}, make("i", { class: mark, style }), text);
@@ -290,11 +290,11 @@ function onStore({ nodes, leases }) {
   const known = nodes.map((node) => node.knows).filter((knows) => knows);
   const newest = Math.max(0, ...known.map((knows) => knows.applied));
   const term = Math.max(0, ...known.map((knows) => knows.leads && knows.term));
-  const leads = (knows) => knows?.leads && knows.term === term; // one that is cut off may not know its successor
+  const leads = (knows) => knows?.leads && knows.term === term; // a partitioned leader may not know that it was deposed
   const role = (knows) => !knows ? "does not answer" : leads(knows) ? "leads" : knows.votes ? "votes" : knows.voters ? "follows without a vote" : "has no data yet";
   const leader = nodes.find((node) => leads(node.knows)), text = $("#raft p");
   const voters = Math.max(0, ...known.map((knows) => knows.voters)), there = known.filter((knows) => knows.votes).length;
-  const state = leader ? `${short(leader.id)} leads.` : voters ? "No node leads, so nothing can be written, and nobody can know which node has a lease now." : "No data yet: the first start needs all expected nodes.";
+  const state = leader ? `${short(leader.id)} leads.` : voters ? "There is no leader, so writes fail and the lease holders below may be out of date." : "No data yet: bootstrapping needs all expected nodes.";
   text.textContent = voters ? `${state} ${there} of ${voters} votes answer.` : state;
   text.className = leader ? "" : "bad";
   const rows = nodes.map(({ id, knows }) => [short(id), role(knows), ...(knows ? [knows.applied, newest - knows.applied, knows.waiting] : ["", "", ""])]);
@@ -312,7 +312,7 @@ function onStore({ nodes, leases }) {
   fill(fourth, ["not completed", "due", "outcome", "attempts", "node", "cause"], notable);
 }
 
-/** Shows these rows, and touches the table only if something has changed. */
+/** Renders the rows, and replaces the table only if it has changed. */
 function fill(table, heads, rows) {
   const cells = ([first, ...rest]) => make("tr", {}, make("th", { scope: "row" }, first), ...rest.map((text) => make("td", {}, String(text))));
   const head = make("thead", {}, make("tr", {}, ...heads.map((text) => make("th", { scope: "col" }, text))));
@@ -322,9 +322,9 @@ function fill(table, heads, rows) {
 
 // ---- the map ------------------------------------------------------------------------------------
 
-const VALUE_MAX = 1048576; // the store's limit in bytes. Longer requests can break off without an answer
+const VALUE_MAX = 1048576; // the size limit of a value. Larger requests may be aborted without a response
 
-/** Shows these entries, in their order. */
+/** Updates the table to show these entries, in this order. */
 function onEntries(entries) {
   const table = $("#store tbody"), isFirst = $("#store form").hidden;
   $("#store").hidden = $("#store form").hidden = false;
@@ -362,7 +362,7 @@ function row(entry) {
   return made;
 }
 
-/** A field for the value, or its text if one line cannot hold it unchanged. */
+/** Creates an input for the value, or read-only text if a single-line input would alter it. */
 function field(row) {
   const [key, value, editable] = row.entry;
   if (!editable) return make("pre", {}, value);
@@ -382,7 +382,7 @@ function field(row) {
   return input;
 }
 
-/** Whether a field holds something else than the value that it had. */
+/** Returns whether the user has edited the field. */
 function isEdited(field) {
   return field.value !== field.defaultValue;
 }
@@ -393,7 +393,7 @@ function undo(row, input) {
   show(row);
 }
 
-/** Shows the latest value of a row, but never takes away what somebody types. */
+/** Shows the latest value of a row, without discarding an edit in progress. */
 function show(row) {
   const [, value, editable] = row.entry, cell = row.cells[1], old = cell.firstChild;
   if (isEdited(old) && old.value !== value) {
@@ -412,7 +412,7 @@ function show(row) {
   }
 }
 
-/** Shows a note beside the field of a row, instead of an earlier one. */
+/** Shows a note next to a row's field, replacing any previous note. */
 function note(row, kind, text) {
   row.cells[1].children[1]?.remove();
   row.cells[1].append(make("p", { class: kind, role: "status" }, text));
@@ -430,7 +430,7 @@ async function save(row, input) {
   if (!isEdited(input) || input.sent === value) return;
   input.sent = value;
   const isSaved = await write("PUT", row.dataset.key, value);
-  if (input.sent !== value) return; // a later write decides, or the edit was undone
+  if (input.sent !== value) return; // superseded by a later write, or the edit was undone
   input.sent = undefined;
   if (!isSaved) return undo(row, input);
   input.defaultValue = value;
@@ -439,16 +439,16 @@ async function save(row, input) {
   else show(row);
 }
 
-const OWN = { "x-same-site": "1" }; // other web sites cannot send it
-const PATIENCE = 30_000; // how long a write may take, in ms
-let written = Promise.resolve(); // the last write. Two requests at a time could arrive in any order
+const SAME_SITE = { "x-same-site": "1" }; // cross-site requests cannot set this header
+const WRITE_TIMEOUT = 30_000; // how long a write may take, in ms
+let written = Promise.resolve(); // writes are chained, because concurrent requests could be reordered
 
 async function write(method, key, value = "") {
   const refuse = (why) => void ($("#refused").textContent = `${method === "PUT" ? "Not saved" : "Not deleted"}: ${why}`);
   $("#refused").textContent = "";
   const { size } = new Blob([value]);
   if (size > VALUE_MAX) return refuse(`the value has ${size} bytes: shorten it to ${VALUE_MAX}`);
-  const send = () => fetch(`${base}/page/store?key=${encodeURIComponent(key)}`, { method, headers: OWN, body: value, signal: AbortSignal.timeout(PATIENCE) });
+  const send = () => fetch(`${base}/page/store?key=${encodeURIComponent(key)}`, { method, headers: SAME_SITE, body: value, signal: AbortSignal.timeout(WRITE_TIMEOUT) });
   const answer = await (written = written.then(send).catch(() => null));
   if (answer?.ok) return true;
   refuse(answer ? (await answer.text()).trim() || `HTTP status ${answer.status}` : "this node does not answer");
@@ -470,7 +470,7 @@ $("#store").hidden = !$("#store tbody").rows.length;
 $("#store tbody").replaceChildren();
 const handlers = { members: onMembers, change: onChange, tick: onTick, store: onStore, entries: onEntries };
 
-/** Each answer of the node ends at once, and the browser asks again. */
+/** Subscribes to updates. The node ends each response immediately, and `EventSource` reconnects. */
 function connect() {
   const source = new EventSource(`${base}/page/live`);
   let isAnswered = false;
@@ -481,10 +481,10 @@ function connect() {
     });
   }
   source.onerror = () => {
-    if (isAnswered) return void (isAnswered = false); // the end of an answer
+    if (isAnswered) return void (isAnswered = false); // the normal end of a response
     last = undefined;
-    status("This node does not answer. Trying again …", true);
-    if (source.readyState === EventSource.CLOSED) setTimeout(connect, 3000); // after an HTTP error browsers do not try again
+    status("This node does not answer. Retrying …", true);
+    if (source.readyState === EventSource.CLOSED) setTimeout(connect, 3000); // browsers do not reconnect after an HTTP error
   };
 }
 connect();

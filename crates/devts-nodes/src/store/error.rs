@@ -1,48 +1,58 @@
-//! Why a call of a store failed, and whether anything has happened.
+//! `StoreError`: why a call failed, and whether it may have taken effect.
 
 use crate::store::raft::message::Refused;
 use crate::store::storage::map::Versioned;
 use devts::{NodeId, TurnError};
 use std::fmt;
 
-/// Why a call failed. Only after [`StoreError::Unknown`] and [`StoreError::Stopped`] a write may have happened.
+/// An error from a store operation.
+///
+/// After [`StoreError::Unknown`] and [`StoreError::Stopped`], a write may have been applied. After every
+/// other error it was not.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum StoreError {
-    /// The store could not decide in time. Nothing has happened. It needs more than half of its voters, and for its first start all expected nodes.
+    /// No quorum was available before the timeout. The store needs more than half of its voters, and all
+    /// expected nodes for its first start.
     NoMajority,
-    /// The write may have happened, or may still happen: the answer is lost. Repeat it only with [`if_version`](super::Put::if_version), so that it happens
-    /// at most once. A later write can hide that it has.
+    /// The outcome is unknown, because the response was lost. The write may have been applied, or may still
+    /// be applied.
     ///
-    /// Repeat a command of a [`Machine`](super::Machine) only if it has a number by which `apply` notices that.
+    /// Retry a write only with [`if_version`](super::Put::if_version), so that it is applied at most once.
+    /// Reading the key does not always reveal the outcome, because a later write may have replaced it.
+    ///
+    /// Retry a command of a [`Machine`](super::Machine) only if it is idempotent, for example because it
+    /// carries a request id that the state machine remembers.
     Unknown,
-    /// The key has another version than the one of `if_version`. Nothing has happened.
+    /// The key does not have the version that was passed to [`if_version`](super::Put::if_version).
     Changed {
-        /// What it has now.
+        /// The current value and version of the key, or `None` if it does not exist.
         now: Option<Versioned>,
     },
-    /// Another node may have the lease.
+    /// The lease has expired or was released, and another node may hold it.
     LeaseLost,
-    /// The disk of the node that leads is full, or for a read or a command that of this node. Nothing has happened.
+    /// The leader's disk is full. For a read or a command, it can also be this node's disk.
     StorageFull,
-    /// The map would exceed its 8 MiB, the leases their 7 MiB, or a state its [`MAX_BYTES`](super::Machine::MAX_BYTES). Nothing has happened.
+    /// A size limit would be exceeded: 8 MiB for the map, 7 MiB for the leases, or
+    /// [`MAX_BYTES`](super::Machine::MAX_BYTES) for a state machine.
     Full,
-    /// Until the end of the call, too many other writes waited for a majority. Nothing has happened.
+    /// Too many other calls were in flight until the timeout. The call can be retried.
     Busy,
-    /// The key or the value cannot be stored. Nothing has happened.
+    /// The key, value, command or state cannot be stored.
     Invalid {
-        /// Why not.
+        /// The reason.
         text: &'static str,
     },
     /// A node runs an older binary that does not know this command of a [`Machine`](super::Machine). The command was
     /// not applied.
     NotYet {
-        /// The node to update first.
+        /// The node to upgrade first.
         node: NodeId,
     },
-    /// The node is stopping or has stopped. A write may have happened.
+    /// The node is stopping or has stopped. A write may have been applied.
     Stopped,
-    /// A turn of the node cannot wait for the store: use a task, as with [`devts::Context::then`].
+    /// The call was awaited in one of the node's own turns, which would deadlock. Use a task instead, for
+    /// example with [`devts::Context::then`].
     InTurn,
     /// A node did not confirm in time that it knows this command of a [`Machine`](super::Machine). It may be paused
     /// or overloaded. The command was not applied and can be retried.
@@ -58,7 +68,7 @@ pub enum StoreError {
 }
 
 impl StoreError {
-    /// The error of a call that was refused until its end.
+    /// Returns the error for a call that was still being refused at its deadline.
     pub(crate) fn of(refused: Refused) -> StoreError {
         match refused {
             Refused::NotLeader => StoreError::NoMajority,
@@ -69,43 +79,56 @@ impl StoreError {
     }
 }
 
-/// The text of each error after which no write has happened has these words: [`RemoteStore`](super::RemoteStore) gets the text alone.
+/// The phrase that marks an error as "definitely not applied". Older [`RemoteStore`](super::RemoteStore)
+/// clients match on it, so it must never change.
 pub(crate) const NOTHING: &str = "nothing has happened";
 
 impl fmt::Display for StoreError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             StoreError::NoMajority => {
-                "the store cannot decide now, and nothing has happened: more than half of its voters must run and reach each other, and at its \
-                 first start all expected nodes. The logs of its nodes name those that are missing: start them again"
+                "the store has no quorum, so nothing has happened. More than half of its voters must be \
+                 running and connected, and all expected nodes for the first start. The nodes' logs name the \
+                 missing ones: start them again"
             }
             StoreError::Unknown => {
-                "the answer is lost, and the write may have happened, or still happen: repeat a `put` only with the version that you read before, \
-                 and a command only if it has a number by which `apply` notices that"
+                "the response was lost, so the write may have been applied or may still be: retry a `put` \
+                 only with `if_version`, and a command only if it is idempotent"
             }
             StoreError::Changed { now: Some(now) } => {
-                return write!(f, "the key has version {} now: read it again", now.version);
+                return write!(f, "version conflict: the key now has version {}; read it again", now.version);
             }
-            StoreError::Changed { now: None } => "the key has no value now: read it again",
-            StoreError::LeaseLost => "another node may have the lease: stop the work",
-            StoreError::StorageFull => "a disk of the store is full, and nothing has happened: make room on it, its node has logged that",
+            StoreError::Changed { now: None } => "version conflict: the key does not exist; read it again",
+            StoreError::LeaseLost => "the lease was lost, and another node may hold it: stop the work",
+            StoreError::StorageFull => {
+                "a disk of the store is full, so nothing has happened: free up space on the node that logs \
+                 the full disk"
+            }
             StoreError::Full => {
-                "the store is full, and nothing has happened: all keys and values have at most 8 MiB, all leases 7 MiB, and the state of a machine \
-                 its `MAX_BYTES`"
+                "the store is full, so nothing has happened: the limits are 8 MiB for the map, 7 MiB for \
+                 leases, and `MAX_BYTES` for a state machine"
             }
             StoreError::Busy => {
-                "too many other writes wait for a majority, and nothing has happened: write less at a time, or look for a slow disk or network"
+                "too many writes are in flight, so nothing has happened: retry with fewer concurrent writes, \
+                 or check for a slow disk or network"
             }
             StoreError::Invalid { text } => return write!(f, "{text}; {NOTHING}"),
             StoreError::NotYet { node } => {
-                return write!(f, "node {node} does not know this command, and {NOTHING}: upgrade that node first");
+                return write!(f, "node {node} does not know this command, so {NOTHING}: upgrade it first");
             }
             StoreError::Unresponsive { node } => {
-                return write!(f, "node {node} did not respond, and {NOTHING}: retry, and check whether it is paused or overloaded");
+                return write!(
+                    f,
+                    "node {node} did not respond, so {NOTHING}: retry, and check whether it is paused or \
+                     overloaded"
+                );
             }
-            StoreError::Panicked { message } => return write!(f, "the closure of a read panicked: {message}"),
-            StoreError::Stopped => "the node of the store has stopped",
-            StoreError::InTurn => "a turn of the node cannot wait for its store: use a task, as with `Context::then`",
+            StoreError::Panicked { message } => return write!(f, "the read closure panicked: {message}"),
+            StoreError::Stopped => "the store's node has stopped",
+            StoreError::InTurn => {
+                "cannot await the store in a turn of its own node, which would deadlock: use a task, for \
+                 example with `Context::then`"
+            }
         })
     }
 }
@@ -126,7 +149,7 @@ mod tests {
     use super::{NOTHING, StoreError};
 
     #[test]
-    fn the_text_tells_whether_a_write_may_have_happened() {
+    fn only_definite_failures_contain_the_not_applied_phrase() {
         use StoreError::{Busy, Full, Invalid, NoMajority, Stopped, StorageFull, Unknown};
         let has_words = |error: &StoreError| error.to_string().contains(NOTHING);
         assert!([NoMajority, StorageFull, Full, Busy, Invalid { text: "" }].iter().all(has_words));

@@ -11,7 +11,7 @@ const NOT_APPLIED: &str = " [code: not-applied]";
 /// The write may have been applied, or may still be applied.
 const INDETERMINATE: &str = " [code: indeterminate]";
 
-/// The error to send to another node.
+/// Converts an error for sending to another node, and appends its code.
 pub(crate) fn encode(error: &StoreError) -> Error {
     let text = error.to_string();
     if !is_not_applied(error) {
@@ -24,7 +24,7 @@ pub(crate) fn encode(error: &StoreError) -> Error {
     }
 }
 
-/// Whether a write may have been applied, according to the error that another node has sent.
+/// Returns whether a write may have been applied, according to the error text that another node has sent.
 pub(crate) fn may_have_been_applied(text: &str) -> bool {
     if text.ends_with(NOT_APPLIED) {
         return false;

@@ -1,9 +1,11 @@
-//! The random seeds of runs without nodes.
+//! Runs randomized tests that do not use the simulator with a range of random seeds.
 
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
-/// Runs a test from 20 random seeds, from as many as `DEVTS_SEEDS` says, or from `DEVTS_SEED` alone. Returns their number. A failure prints the command
-/// that repeats it.
+/// Runs a test once per random seed, and returns the number of seeds.
+///
+/// The default is 20 seeds. `DEVTS_SEEDS` sets their number, and `DEVTS_SEED` selects a single one. A failure
+/// prints the command that reproduces it.
 pub(crate) fn from_seeds(command: &str, mut run: impl FnMut(u64)) -> u64 {
     let seeds = match number("DEVTS_SEED") {
         Some(seed) => seed..seed + 1,
@@ -18,7 +20,7 @@ pub(crate) fn from_seeds(command: &str, mut run: impl FnMut(u64)) -> u64 {
     seeds.end - seeds.start
 }
 
-#[expect(clippy::disallowed_methods, reason = "the caller of a test configures it")]
+#[expect(clippy::disallowed_methods, reason = "the variable configures a test, not a node")]
 fn number(name: &str) -> Option<u64> {
     let value = std::env::var(name).ok()?;
     Some(value.parse().unwrap_or_else(|_| panic!("{name} is {value:?}, which is not a number")))

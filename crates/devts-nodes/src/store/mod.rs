@@ -1,24 +1,46 @@
-//! A job that runs on exactly one node, and a small map that a majority of the nodes agrees on.
+//! A linearizable store replicated with Raft: a small map, leases, cron schedules and your own state machine.
+//!
+//! Start a [`Store`] node in each instance of your service, and use it through a [`StoreHandle`]:
 //!
 //! ```
 //! use devts_nodes::store::{Store, StoreError, StoreHandle};
 //!
 //! # fn main() -> devts::Result { devts::block_on(async {
 //! # let directory = std::env::temp_dir().join(format!("devts-store-{}", std::process::id()));
-//! let node = devts::join((), Store::open(&directory)?).expect(1).await?;         // most often 3 nodes
+//! // A production store usually has three nodes.
+//! let node = devts::join((), Store::open(&directory)?).expect(1).await?;
 //! let store = StoreHandle::from(node.clone());
 //!
-//! let version = store.put("limits/api", "100").await?;                            // a majority of the disks has it
+//! let version = store.put("limits/api", "100").await?; // durable on a quorum
 //! store.put("limits/api", "200").if_version(version).await?;
-//! let late = store.put("limits/api", "300").if_version(version).await;
-//! assert!(matches!(late, Err(StoreError::Changed { .. })));
-//! assert_eq!(store.get("limits/api").await?.expect("it was put").value, "200");
+//! let stale = store.put("limits/api", "300").if_version(version).await;
+//! assert!(matches!(stale, Err(StoreError::Changed { .. })));
+//! assert_eq!(store.get("limits/api").await?.expect("the key was written").value, "200");
 //! # node.stop().await?;
 //! # std::fs::remove_dir_all(directory)?;
 //! # Ok(()) }) }
 //! ```
 //!
-//! In the repository the page `docs/one-owner.md` has leases, and `docs/store.md` states of your own, upgrades and limits.
+//! | to | use |
+//! |---|---|
+//! | read, write and compare-and-swap keys | [`StoreHandle::get`], [`StoreHandle::put`], [`Put::if_version`] |
+//! | run a task on one node at a time | [`StoreHandle::lease`], [`LeaseBuilder::spawn`] |
+//! | run a cron job on one node | [`LeaseBuilder::schedule`] |
+//! | replicate your own state | [`Machine`], [`StoreHandle::apply`] |
+//! | use the map from a node of another kind | [`RemoteStore`] |
+//! | inspect the cluster | [`status()`], [`leases()`] |
+//!
+//! # Availability
+//!
+//! Pass the number of voters to [`expect`](devts::Builder::expect). The first start needs exactly that many
+//! nodes. After that, the store makes progress as long as a quorum (more than half) of the voters can reach
+//! each other. Calls retry through leader elections, and fail after 10 s. [`StoreError`] says whether a
+//! failed write may have been applied.
+//!
+//! # Limits
+//!
+//! A key can have up to 1 KiB, a value up to 1 MiB, and the whole map up to 8 MiB. Leases have another 7 MiB,
+//! and a state machine has its own limit, [`Machine::MAX_BYTES`].
 
 mod api;
 mod client;

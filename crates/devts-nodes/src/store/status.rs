@@ -1,5 +1,5 @@
-//! What the nodes of a store know about it: who leads and votes, how far each node is, and who has which lease. The command `devts`, the live page
-//! and the metrics have their figures from here.
+//! Status queries: the leader and the voters, each node's progress, and the holders of leases. The `devts`
+//! command, the live page and the metrics all use them.
 
 use crate::clock::Stamp;
 use crate::store::lease_state::runs::Runs;
@@ -10,54 +10,57 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// For how long a node may take to answer.
+/// How long a node may take to respond.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-/// What one node of a store knows. See [`status`].
+/// The status of one node of a store. See [`status()`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]
 pub struct Status {
-    /// Whether it leads a majority that answers, so that writes are possible. Of two stores that have met only one goes on, and has such a node.
+    /// Whether the node is the leader and has a responsive quorum, so that writes can succeed. If a cluster
+    /// contains two stores of one kind, only one of them has such a node.
     pub leads: bool,
-    /// Whether it has a vote.
+    /// Whether the node is a voter.
     pub votes: bool,
-    /// The number of votes in the store. 0: the node does not belong to a store yet, or its disk fails.
+    /// The number of voters. 0 if the node has not joined a store yet, or its disk is failing.
     pub voters: u64,
-    /// The number of the last election, which Raft calls its term.
+    /// The node's current Raft term.
     pub term: u64,
-    /// The node's position: the number of the last write in its map.
+    /// The index of the last Raft log entry that the node has applied.
     pub applied: u64,
-    /// The number of writes that wait for a majority at this node.
+    /// The number of writes at this node that are waiting to be committed.
     pub waiting: u64,
-    /// The number of leases with which this node works.
+    /// The number of leases that this node holds.
     pub holds: u64,
-    /// All leases that this node knows.
+    /// All leases in this node's replica.
     pub leases: Vec<LeaseInfo>,
 }
 
-/// A lease, as the nodes of a store know it. Times are those of the holder's wall clock.
+/// The replicated state of a lease. Times are from the holder's wall clock.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]
 pub struct LeaseInfo {
-    /// Its name.
+    /// The name of the lease.
     pub name: String,
-    /// The node that has it. `None`: nobody.
+    /// The node that holds the lease, or `None` if it has been released.
     pub node: Option<NodeId>,
-    /// The fence of the last holder.
+    /// The fencing token of the last holder.
     pub fence: u64,
-    /// The greatest number of [`Lease::once`](super::Lease::once).
+    /// The greatest number committed by [`Lease::once`](super::Lease::once).
     pub last: Option<u64>,
-    /// When the last holder got it.
+    /// When the last holder acquired the lease.
     pub since: Stamp,
-    /// When it ends, unless the holder renews it.
+    /// When the lease expires unless it is renewed.
     pub until: Stamp,
-    /// For how long it is valid without a renewal. 0: the asked node runs an earlier release.
+    /// How long the lease is valid without a renewal. Zero if the queried node runs a release that does not
+    /// report it.
     pub duration: Duration,
-    /// For which time its [`Schedule`](super::Schedule) waits, or runs the work now. `None`: it has none.
+    /// The due time that its [`Schedule`](super::Schedule) is waiting for or currently running. `None`
+    /// without a schedule.
     pub next_run: Option<Stamp>,
-    /// The due time of the last run that has succeeded.
+    /// The due time of the last run that completed.
     pub last_run: Option<Stamp>,
     /// The outcomes of its schedule. `None` if it has no schedule, or the queried node runs a previous version.
     // Filled in from `AskRuns`: a serialized field would change the schema fingerprint of `AskStatus`.
@@ -65,24 +68,29 @@ pub struct LeaseInfo {
     pub runs: Option<Runs>,
 }
 
-/// Asks a node what it knows. Fields go by their names, so that other releases can ask, too.
+/// Requests a node's status. CBOR has named fields, which keeps the request compatible across releases.
 #[derive(Debug, Serialize, Deserialize, Event)]
 #[event("raft-store.status", codec = "cbor", reply = Status)]
 pub(crate) struct AskStatus {}
 
-/// Asks a node for the outcomes of all schedules, by the name of their lease.
+/// Requests the outcomes of all schedules, by lease name.
 #[derive(Debug, Serialize, Deserialize, Event)]
 #[event("raft-store.runs", codec = "cbor", reply = BTreeMap<String, Runs>)]
 pub(crate) struct AskRuns {}
 
 impl Status {
-    /// The node with the greatest knows most about the leases. A leader that another one has replaced may not know that yet.
+    /// Returns a sort key by which the most up-to-date node is the greatest. It includes the term, because a
+    /// deposed leader may still claim to lead.
     pub(crate) fn rank(&self) -> (Option<u64>, u64) {
         (self.leads.then_some(self.term), self.applied)
     }
 }
 
-/// Asks all nodes of the stores in this cluster what they know. Empty if the cluster has no store.
+/// Queries the status of every store node in the cluster. The result is empty if the cluster has no store.
+///
+/// A node that does not respond within 2 s is listed with an error.
+///
+/// # Examples
 ///
 /// ```
 /// use devts_nodes::store::{Store, status};
@@ -91,7 +99,7 @@ impl Status {
 /// # let directory = std::env::temp_dir().join(format!("devts-status-{}", std::process::id()));
 /// let node = devts::join((), Store::open(&directory)?).expect(1).await?;
 /// for (id, status) in status(&node).await {
-///     println!("node {id} has the writes up to {}", status?.applied);
+///     println!("node {id} has applied index {}", status?.applied);
 /// }
 /// # node.stop().await?;
 /// # std::fs::remove_dir_all(directory)?;
@@ -101,7 +109,7 @@ pub async fn status(cluster: &Cluster) -> Vec<(NodeId, Result<Status, RequestErr
     status_within(cluster, PATIENCE).await.into_iter().map(|(member, answer)| (member.id, answer)).collect()
 }
 
-/// Each node with its answer. Those of one kind belong to one store.
+/// Returns each store node with its response. Nodes of the same kind belong to the same store.
 pub(crate) async fn status_within(
     cluster: &Cluster,
     patience: Duration,
@@ -127,17 +135,21 @@ async fn status_of(cluster: &Cluster, node: NodeId, timeout: Duration) -> Result
     Ok(status)
 }
 
-/// The leases of a store. See [`leases`].
+/// The leases of a store. See [`leases()`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Leases {
-    /// The node that leads has these.
+    /// The leases as reported by the current leader.
     Current(Vec<LeaseInfo>),
-    /// No node leads. So these owners may have lost their leases, and nobody can know that.
+    /// There is no leader, so these are the last known leases. Their holders may have lost them.
     LastKnown(Vec<LeaseInfo>),
 }
 
-/// All leases of the store in this cluster. `None` if the cluster has no store. Of several stores it is that of the caller's node, else the one without a
-/// [`Machine`](super::Machine).
+/// Returns all leases of the store in this cluster, or `None` if the cluster has no store.
+///
+/// If there are several stores, this prefers the one that the calling node belongs to, and then the one
+/// without a [`Machine`](super::Machine).
+///
+/// # Examples
 ///
 /// ```
 /// use devts_nodes::store::{Leases, Store, leases};
@@ -147,7 +159,7 @@ pub enum Leases {
 /// let node = devts::join((), Store::open(&directory)?).expect(1).await?;
 /// if let Some(Leases::Current(leases)) = leases(&node).await? {
 ///     for lease in leases {
-///         println!("{} is at {:?} until {}", lease.name, lease.node, lease.until);
+///         println!("{} is held by {:?} until {}", lease.name, lease.node, lease.until);
 ///     }
 /// }
 /// # node.stop().await?;
@@ -156,7 +168,8 @@ pub enum Leases {
 /// ```
 ///
 /// # Errors
-/// If no node of the store answers.
+///
+/// Fails if no node of the store responds.
 pub async fn leases(cluster: &Cluster) -> Result<Option<Leases>, RequestError> {
     let view = cluster.view();
     let own = view.member(cluster.id()).map(|member| &member.kind);
@@ -167,10 +180,11 @@ pub async fn leases(cluster: &Cluster) -> Result<Option<Leases>, RequestError> {
     }
 }
 
-/// The leases of the store whose nodes have this kind.
+/// Returns the leases of the store whose nodes have this kind.
 #[doc(hidden)]
 pub async fn leases_of(cluster: &Cluster, kind: &str) -> Result<Option<Leases>, RequestError> {
-    let (mut known, mut last) = (Vec::new(), None);
+    let mut known = Vec::new();
+    let mut last = None;
     for (_, answer) in
         status_within(cluster, PATIENCE).await.into_iter().filter(|(node, _)| node.kind == kind)
     {

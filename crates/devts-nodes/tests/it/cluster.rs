@@ -1,4 +1,4 @@
-//! `Kv` nodes in clusters: on tokio and smol over loopback, and on two machines of a simulated world.
+//! Tests of `Kv` clusters, run both on tokio and smol over loopback and on two simulated hosts.
 
 use devts::sim::World;
 use devts::{Config, NodeHandle, Profile, Result, Runtime, Smol, Tokio};
@@ -14,12 +14,13 @@ use std::time::Duration;
 
 type ArcRuntime = Arc<dyn Runtime>;
 
-/// Far longer than anything here takes: only a fault meets it.
+/// A generous timeout, which only a failing test reaches.
 const PATIENCE: Duration = Duration::from_secs(30);
-/// The orders in which each test is run in the simulator.
+/// The random seeds with which each test runs in the simulator.
 const SEEDS: std::ops::Range<u64> = 0..5;
 
-/// Runs each named `async fn(Runtimes) -> Result` as a test on tokio with smol, and in the simulator.
+/// Runs each named `async fn(Runtimes) -> Result` as two tests: one on tokio and smol, and one in the
+/// simulator.
 macro_rules! on_every_runtime {
     ($($name:ident),+ $(,)?) => {
         mod on_tokio_and_smol {
@@ -34,16 +35,16 @@ macro_rules! on_every_runtime {
 on_every_runtime!(
     writes_reach_all_nodes_and_later_joiners,
     a_watcher_gets_the_current_entries_and_all_later_changes,
-    stores_that_diverged_merge_and_report_overwritten_writes,
-    a_delete_removes_a_value_that_has_yet_to_arrive,
-    a_full_store_rejects_writes_and_keeps_its_entries,
+    diverged_maps_merge_and_report_lost_writes,
+    delete_wins_over_an_older_put_that_arrives_later,
+    full_map_rejects_writes_and_keeps_its_entries,
     many_large_values_from_two_nodes_all_arrive,
-    remote_writers_wait_for_room,
+    remote_writes_wait_for_buffer_capacity,
     a_remote_watcher_gets_the_next_change,
     a_closure_reads_and_writes_atomically,
 );
 
-/// The runtimes of the nodes of one cluster.
+/// The two runtimes across which a test spreads its nodes.
 #[derive(Clone)]
 struct Runtimes {
     one: ArcRuntime,
@@ -156,14 +157,17 @@ async fn a_watcher_gets_the_current_entries_and_all_later_changes(runtimes: Runt
     Ok(())
 }
 
-/// Two separate clusters write the same key. After they merge, both have the same value, and the other one is reported.
-async fn stores_that_diverged_merge_and_report_overwritten_writes(runtimes: Runtimes) -> Result {
+/// Two separate clusters write the same key. After they merge, both have the same value, and the lost write
+/// is reported.
+async fn diverged_maps_merge_and_report_lost_writes(runtimes: Runtimes) -> Result {
     let free = runtimes.two.transport().listen(([127, 0, 0, 1], 0).into()).await?.address();
-    // The nodes redial so rarely that both have written before they connect.
+    // Slow down redialing, so that both nodes write before they connect.
     let mut config = Config::local();
     config.engine.redial = (Duration::from_secs(2), Duration::from_secs(2));
-    let (mut first, mut second) = (Kv::default(), Kv::default());
-    let (mut at_one, mut at_two) = (first.notices(), second.notices());
+    let mut first = Kv::default();
+    let mut second = Kv::default();
+    let mut at_one = first.notices();
+    let mut at_two = second.notices();
     let one: KvHandle = devts::join(free, first).config(config).runtime(runtimes.one.clone()).await?.into();
     one.put("both", "one").await?;
     one.put("only one", "1").await?;
@@ -176,7 +180,7 @@ async fn stores_that_diverged_merge_and_report_overwritten_writes(runtimes: Runt
         panic!("the overwritten write is not reported");
     };
     assert_eq!(lost.key, "both");
-    // The later write wins. Of two writes in the same millisecond, the node ids decide.
+    // The later write wins. Within the same millisecond, the node id breaks the tie.
     let values = [lost.winner.value, lost.loser.value].map(Option::unwrap);
     assert!(values == ["one", "two"] || values == ["two", "one"], "{values:?}");
     for kv in [&one, &two] {
@@ -189,8 +193,8 @@ async fn stores_that_diverged_merge_and_report_overwritten_writes(runtimes: Runt
     Ok(two.node().stop().await?)
 }
 
-/// Two separate clusters merge after a put in one and a later delete in the other one.
-async fn a_delete_removes_a_value_that_has_yet_to_arrive(runtimes: Runtimes) -> Result {
+/// One cluster writes a key, a separate cluster deletes it later, and then the two merge.
+async fn delete_wins_over_an_older_put_that_arrives_later(runtimes: Runtimes) -> Result {
     let free = runtimes.two.transport().listen(([127, 0, 0, 1], 0).into()).await?.address();
     let mut config = Config::local();
     config.engine.redial = (Duration::from_secs(2), Duration::from_secs(2));
@@ -208,7 +212,7 @@ async fn a_delete_removes_a_value_that_has_yet_to_arrive(runtimes: Runtimes) -> 
     Ok(two.node().stop().await?)
 }
 
-async fn a_full_store_rejects_writes_and_keeps_its_entries(runtimes: Runtimes) -> Result {
+async fn full_map_rejects_writes_and_keeps_its_entries(runtimes: Runtimes) -> Result {
     let limits = Limits { entries: 2, bytes: 100 };
     let kv = kv(&runtimes.one, (), KvConfig { limits, ..KvConfig::default() }).await?;
     kv.put_all([("a", "1"), ("b", "2")]).await?;
@@ -222,7 +226,7 @@ async fn a_full_store_rejects_writes_and_keeps_its_entries(runtimes: Runtimes) -
     Ok(kv.node().stop().await?)
 }
 
-/// The values exceed the outgoing buffer, so the writers must wait and not get `Full`.
+/// The values exceed the outgoing buffer, so the writers must get backpressure instead of `Full`.
 async fn many_large_values_from_two_nodes_all_arrive(runtimes: Runtimes) -> Result {
     let one = kv(&runtimes.one, (), KvConfig::default()).await?;
     let two = kv(&runtimes.two, one.node().address(), KvConfig::default()).await?;
@@ -236,7 +240,7 @@ async fn many_large_values_from_two_nodes_all_arrive(runtimes: Runtimes) -> Resu
     let (first, second) = within(&runtimes.one, writers).await?;
     first.and(second)?;
     for kv in [&one, &two] {
-        // A reported digest can be outdated, and then equal that of an incomplete store.
+        // Wait for all keys first. A published digest can be stale, and so match that of an incomplete map.
         while kv.scan("").await?.len() < 48 {
             runtimes.one.sleep(Duration::from_millis(5)).await;
         }
@@ -251,8 +255,8 @@ struct Quiet;
 #[devts::node("quiet")]
 impl devts::Node for Quiet {}
 
-/// The values exceed the outgoing buffer of the node that a guest writes to.
-async fn remote_writers_wait_for_room(runtimes: Runtimes) -> Result {
+/// A guest writes more than fits into the outgoing buffer of the node that it uses.
+async fn remote_writes_wait_for_buffer_capacity(runtimes: Runtimes) -> Result {
     let one = kv(&runtimes.one, (), KvConfig::default()).await?;
     let two = kv(&runtimes.two, one.node().address(), KvConfig::default()).await?;
     let guest =

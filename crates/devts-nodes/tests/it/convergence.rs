@@ -1,4 +1,5 @@
-//! Replicas without a network: in whatever order writes arrive, all replicas become equal and report every lost write.
+//! Tests of the `KvMap` CRDT without a network: in any delivery order, the replicas converge and report every
+//! lost write.
 
 use bytes::Bytes;
 use devts_nodes::{Applied, KvMap, Limits, Stamp, Version, Write, WriteError};
@@ -8,8 +9,8 @@ use std::time::Duration;
 
 const KEYS: [&str; 3] = ["a", "a/b", "c"];
 
-/// A replica, and the writes that it knows: those that it received, and those that their writers knew of the same
-/// key.
+/// A replica, with a reference model of its causal history: the writes that it received, and the writes of
+/// the same key that their writers had seen.
 struct Replica {
     store: KvMap,
     node: u64,
@@ -20,7 +21,7 @@ struct Replica {
 struct History {
     /// The writes of each node, in the order of emission.
     emitted: Vec<Vec<Write>>,
-    /// For each write, the earlier writes of the same key that its writer knew.
+    /// For each write, the earlier writes of the same key that its writer had seen.
     known: BTreeMap<(String, Version), BTreeSet<(String, Version)>>,
     /// The winner and the loser of each reported conflict.
     reported: Vec<((String, Version), (String, Version))>,
@@ -51,10 +52,7 @@ impl Replica {
         for write in writes {
             history.emitted[self.node as usize].push(write.clone());
             let applied = self.store.apply(write).unwrap();
-            assert_eq!(
-                applied.lost, None,
-                "a replica has seen all of its own entries, so its write has no conflict"
-            );
+            assert_eq!(applied.lost, None, "a local write cannot conflict with the replica's own entries");
             assert_eq!(self.store.get(key), applied.change.and_then(|change| change.value).as_ref());
         }
     }
@@ -138,7 +136,7 @@ proptest! {
 
     #[test]
     fn merge_is_commutative_associative_and_idempotent(steps in steps(), cut in 0..60usize) {
-        // Replicas after `cut` steps, with undelivered writes.
+        // Take the replicas after `cut` steps, while some writes are still undelivered.
         let stores = after_steps(steps, cut);
         let [a, b, c] = [&stores[0], &stores[1], &stores[2]];
         let left = merged(&merged(a, b), c);
@@ -202,7 +200,8 @@ fn put(store: &mut KvMap, at: Version, key: &str, value: &[u8]) -> Result<Applie
 
 #[test]
 fn a_replica_that_merges_concurrent_writes_reports_the_loser() {
-    let (mut one, mut two) = (KvMap::default(), KvMap::default());
+    let mut one = KvMap::default();
+    let mut two = KvMap::default();
     put(&mut one, version(5, 1), "k", b"one").unwrap();
     put(&mut two, version(5, 2), "k", b"two").unwrap();
     let mut reports = Vec::new();
@@ -217,7 +216,7 @@ fn a_replica_that_merges_concurrent_writes_reports_the_loser() {
 }
 
 #[test]
-fn a_write_replaces_one_that_it_has_seen_without_a_report() {
+fn sequential_overwrite_is_not_reported_as_a_conflict() {
     let mut store = KvMap::default();
     put(&mut store, version(5, 2), "k", b"first").unwrap();
     let applied = put(&mut store, version(6, 1), "k", b"second").unwrap();
@@ -227,7 +226,8 @@ fn a_write_replaces_one_that_it_has_seen_without_a_report() {
 
 #[test]
 fn conflicting_writes_of_two_processes_with_one_id_are_resolved_and_reported() {
-    let (mut one, mut two) = (KvMap::default(), KvMap::default());
+    let mut one = KvMap::default();
+    let mut two = KvMap::default();
     put(&mut one, version(5, 1), "k", b"x").unwrap();
     put(&mut two, version(5, 1), "k", b"y").unwrap();
     let mut reports = 0;
@@ -238,11 +238,12 @@ fn conflicting_writes_of_two_processes_with_one_id_are_resolved_and_reported() {
     assert!(reports > 0);
 }
 
-/// A restarted node does not know its earlier writes, so it overwrites them like those of another node.
+/// A restarted node does not remember its earlier writes, so they conflict like those of any other node.
 #[test]
-fn an_overwritten_write_of_an_earlier_life_is_reported() {
+fn conflict_with_a_write_from_before_a_restart_is_reported() {
     for late in [200, 90] {
-        let (mut others, mut restarted) = (KvMap::default(), KvMap::default());
+        let mut others = KvMap::default();
+        let mut restarted = KvMap::default();
         put(&mut others, version(100, 1), "k", b"a").unwrap();
         put(&mut restarted, Version { boot: 2, ..version(late, 1) }, "k", b"b").unwrap();
         let mut reports = 0;
@@ -252,7 +253,7 @@ fn an_overwritten_write_of_an_earlier_life_is_reported() {
 }
 
 #[test]
-fn a_deleted_key_does_not_return_with_older_values() {
+fn tombstone_keeps_older_values_from_reappearing() {
     let mut store = KvMap::default();
     put(&mut store, version(5, 1), "k", b"v").unwrap();
     let old = store.snapshot();
@@ -292,7 +293,7 @@ fn a_write_above_a_limit_fails_and_changes_nothing() {
         Err(WriteError::ValueTooLong { len: (1 << 20) + 1 })
     );
     assert_eq!(store, before);
-    // Writes that need less space are accepted at the limit, and make room for others.
+    // A write that shrinks the map is accepted at the limit, and frees up space for the next one.
     put(&mut store, version(4, 1), "a", b"1").unwrap();
     put(&mut store, version(5, 1), "b", b"1234567890").unwrap();
 }
@@ -310,10 +311,11 @@ fn entries_that_other_replicas_accepted_are_merged_beyond_the_limits() {
     assert_eq!(delete.len(), 1);
 }
 
-/// The clocks of its writers are an hour apart, in both directions.
+/// The writers' clocks are hours apart, in both directions.
 #[test]
-fn a_write_replaces_what_its_node_has_seen_whatever_the_clocks_say() {
-    let (mut store, hour) = (KvMap::default(), 3_600_000);
+fn write_supersedes_seen_writes_despite_clock_skew() {
+    let mut store = KvMap::default();
+    let hour = 3_600_000;
     for (node, millis) in [(1, 2 * hour), (2, hour), (1, 0), (2, 3 * hour)] {
         let stamp = store.stamp(["k"], Duration::from_millis(millis));
         put(&mut store, Version { stamp, node, boot: 1 }, "k", &[node as u8]).unwrap();
@@ -323,29 +325,31 @@ fn a_write_replaces_what_its_node_has_seen_whatever_the_clocks_say() {
 }
 
 #[test]
-fn keys_that_are_used_once_do_not_fill_a_store() {
+fn tombstones_of_short_lived_keys_are_bounded() {
     let mut store = KvMap::new(Limits { entries: 1, bytes: 100 });
     let sessions = 110_000;
     for session in 0..sessions {
-        let (key, at) = (format!("session/{session}"), Duration::from_millis(session));
+        let key = format!("session/{session}");
+        let at = Duration::from_millis(session);
         put(&mut store, version(session, 1), &key, b"open").unwrap();
         let stamp = store.stamp([key.as_str()], at);
         let delete = store.prepare(Version { stamp, node: 1, boot: 1 }, [(key, None)]).unwrap().remove(0);
         store.apply(delete).unwrap();
     }
     assert_eq!((store.scan("").count(), store.bytes(), store.entries()), (0, 0, 100_000));
-    // The clock of a node that is late by all of them. Its write must replace the deletes that only other nodes remember.
+    // A node whose clock is behind all of these writes must still supersede the tombstones that it has
+    // evicted, because other nodes may still have them.
     let is_newer =
         |store: &KvMap| store.stamp(["session/0"], Duration::ZERO) >= Stamp::at(Duration::from_millis(9_999));
     assert!(is_newer(&store));
-    // The same while fewer deletes are remembered, because a key is used again.
+    // That also holds after a key is reused, which brings the tombstones below their limit.
     put(&mut store, version(200_000, 1), "session/10000", b"").unwrap();
     assert!(is_newer(&store));
 }
 
-/// The snapshot is of a node that has seen all writes of this one.
+/// The snapshot comes from a node that has seen every write of this map.
 #[test]
-fn a_store_forgets_the_keys_that_a_newer_snapshot_lacks() {
+fn retain_removes_keys_missing_from_a_newer_snapshot() {
     let mut store = KvMap::default();
     put(&mut store, version(1, 1), "deleted long ago", b"1").unwrap();
     put(&mut store, version(2, 1), "kept", b"2").unwrap();
@@ -358,7 +362,7 @@ fn a_store_forgets_the_keys_that_a_newer_snapshot_lacks() {
 }
 
 #[test]
-fn a_batch_is_accepted_as_a_whole_or_rejected() {
+fn batch_is_accepted_or_rejected_atomically() {
     let store = KvMap::new(Limits { entries: 2, bytes: 100 });
     let value = |byte: u8| Some(Bytes::from(vec![byte]));
     let three = ["a", "b", "c"].map(|key| (key.to_owned(), value(1)));
@@ -370,7 +374,7 @@ fn a_batch_is_accepted_as_a_whole_or_rejected() {
 }
 
 #[test]
-fn the_versions_that_a_peer_claims_to_have_seen_are_bounded() {
+fn version_list_from_a_peer_is_sorted_and_truncated() {
     let versions: Vec<Version> = (0..1000).map(|node| version(node, node)).collect();
     let seen = devts_nodes::Saw::from(versions);
     assert!(seen.covers(version(999, 999)));

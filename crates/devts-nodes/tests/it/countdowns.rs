@@ -1,4 +1,4 @@
-//! TTLs count down across deployments, crashes, merges and releases, in virtual time.
+//! Tests that TTLs keep counting down across deployments, crashes, merges and upgrades, in virtual time.
 
 use devts::sim::{Fault, MachineId, SimCluster, World};
 use devts::{Config, Node, Result};
@@ -31,7 +31,7 @@ fn run(has_disks: bool, test: impl AsyncFnOnce(&World, &SimCluster<Kv>) -> Resul
 }
 
 fn kv(cluster: &SimCluster<Kv>, node: usize) -> KvHandle {
-    cluster.node(node).expect("the node runs").into()
+    cluster.node(node).expect("the node is running").into()
 }
 
 /// Stops or kills a node.
@@ -64,7 +64,7 @@ fn all(cluster: &SimCluster<Kv>) -> [KvHandle; 3] {
     [0, 1, 2].map(|node| kv(cluster, node))
 }
 
-/// There are more entries than one request for their remaining times can name.
+/// Uses more entries than fit into one request for their remaining TTLs.
 #[test]
 fn entries_expire_on_time_although_every_node_is_replaced_repeatedly() {
     for (has_disks, is_graceful) in [(false, true), (true, true), (true, false)] {
@@ -98,9 +98,9 @@ fn a_node_that_restarts_with_a_wrong_clock_expires_nothing_early() {
     }
 }
 
-/// After a stop of all nodes no member has a measured deadline, only estimates.
+/// After all nodes were stopped, no member has a measured deadline, only estimates.
 #[test]
-fn one_wrong_clock_expires_nothing_early_after_a_stop_of_all_nodes() {
+fn one_wrong_clock_expires_nothing_early_after_a_full_restart() {
     run(true, async |world, cluster| {
         let deadline = world.now() + TTL;
         kv(cluster, 0).put("session", "Ada").ttl(TTL).everywhere().await?;
@@ -116,7 +116,7 @@ fn one_wrong_clock_expires_nothing_early_after_a_stop_of_all_nodes() {
 
 /// The writer, whose clock is behind, stays down. Its timestamp would make the entry look expired.
 #[test]
-fn the_countdown_survives_a_stop_of_all_nodes_whatever_the_writers_clock_said() {
+fn remaining_ttl_survives_a_full_restart_despite_a_skewed_writer() {
     run(true, async |world, cluster| {
         let deadline = world.now() + TTL;
         kv(cluster, 2).put("session", "Ada").ttl(TTL).everywhere().await?;
@@ -130,7 +130,8 @@ fn the_countdown_survives_a_stop_of_all_nodes_whatever_the_writers_clock_said() 
     });
 }
 
-/// Both sides write more than the histories hold, so the entry arrives in a merged state.
+/// Both sides write more than the event history holds, so the entry arrives in a merged snapshot instead of
+/// an event.
 #[test]
 fn a_merged_entry_keeps_its_countdown_after_its_writer_has_left() {
     run(false, async |world, cluster| {
@@ -149,9 +150,9 @@ fn a_merged_entry_keeps_its_countdown_after_its_writer_has_left() {
     });
 }
 
-/// The others receive the write only when its node returns, long after the TTL.
+/// The other nodes receive the write only when its writer returns, long after the TTL has passed.
 #[test]
-fn a_write_that_waited_on_a_disk_does_not_start_its_ttl_again() {
+fn write_replayed_from_disk_does_not_restart_its_ttl() {
     run(true, async |world, cluster| {
         cluster.apply(&Fault::isolate(MachineId(2), 3))?;
         kv(cluster, 2).put("session", "Ada").ttl(TTL).await?;
@@ -174,7 +175,8 @@ struct Given {
     refused: Vec<(Write, i64)>,
 }
 
-/// A `Kv` without countdowns: it applies the extra writes of a snapshot, and never deletes an entry.
+/// Mimics a `Kv` of a release without countdowns: it applies the extra writes of a snapshot, and never
+/// expires an entry.
 #[derive(Default)]
 struct PreviousKv(Given);
 
@@ -193,7 +195,10 @@ impl Node for PreviousKv {
         let mut map = KvMap::default();
         map.merge(given.map.clone(), |_| {})?;
         for (write, number) in given.refused {
-            assert!(number < 0, "the number would be taken for a forgotten tombstone");
+            assert!(
+                number < 0,
+                "a non-negative number would be read as the timestamp of an evicted tombstone"
+            );
             assert_eq!(map.apply(write)?, devts_nodes::Applied::default());
         }
         assert_eq!(map.snapshot(), given.map);
@@ -202,7 +207,7 @@ impl Node for PreviousKv {
     }
 }
 
-/// The entry gets its whole TTL again when it passes through the previous release, but only then.
+/// The TTL restarts once, when the entry passes through the previous release, but not on later transfers.
 #[test]
 fn snapshots_are_exchanged_with_a_release_without_countdowns() {
     let world = World::new(1);

@@ -1,4 +1,4 @@
-//! Writes that return once all present nodes have them, in virtual time.
+//! Tests of `Writing::everywhere`, which waits until all members have applied a write, in virtual time.
 
 use devts::Result;
 use devts::sim::{Fault, MachineId, SimCluster, World};
@@ -26,11 +26,12 @@ fn nodes(cluster: &SimCluster<Kv>) -> Vec<KvHandle> {
 }
 
 #[test]
-fn the_next_read_on_any_node_has_a_write_that_is_everywhere() {
+fn everywhere_write_is_visible_to_the_next_read_on_any_node() {
     run(async |_, cluster| {
         let nodes = nodes(&cluster);
         for number in 0..50 {
-            let (writer, key) = (&nodes[number % 3], format!("{}", number % 7));
+            let writer = &nodes[number % 3];
+            let key = format!("{}", number % 7);
             writer.put(key.as_str(), number.to_string()).everywhere().await?;
             for node in &nodes {
                 assert_eq!(node.get(&key).await?, Some(number.to_string().into()));
@@ -47,7 +48,7 @@ fn the_next_read_on_any_node_has_a_write_that_is_everywhere() {
 }
 
 #[test]
-fn a_write_everywhere_does_not_wait_for_a_node_that_has_failed() {
+fn everywhere_write_does_not_wait_for_a_failed_node() {
     run(async |world, cluster| {
         cluster.apply(&Fault::PowerOff { node: MachineId(2) })?;
         let began = world.now();
@@ -58,7 +59,7 @@ fn a_write_everywhere_does_not_wait_for_a_node_that_has_failed() {
 }
 
 #[test]
-fn the_error_names_the_nodes_that_have_not_confirmed_a_write_and_they_get_it_later() {
+fn unconfirmed_write_names_the_slow_nodes_and_still_reaches_them() {
     run(async |world, cluster| {
         let nodes = nodes(&cluster);
         let busy = nodes[2].node().call(|_, cx| Box::pin(cx.sleep(30 * SECOND)));

@@ -1,4 +1,4 @@
-//! Entries with a lifetime, in simulated clusters whose clocks differ and whose nodes are away.
+//! Tests of TTL expiry in simulated clusters with clock skew, partitions and restarts.
 
 use devts::sim::{Fault, MachineId, SimCluster, World};
 use devts::{Config, Result};
@@ -10,7 +10,7 @@ use std::time::Duration;
 const SECOND: Duration = Duration::from_secs(1);
 const MINUTE: Duration = Duration::from_secs(60);
 
-/// Three nodes that keep data, the first ten minutes ahead of the second, and that one ten minutes ahead of the third.
+/// Runs a test on three nodes with data directories, whose wall clocks are offset by +10, 0 and -10 minutes.
 fn run<F: Future<Output = Result>>(test: impl Fn(World, SimCluster<Kv>) -> F) {
     for seed in 0..5 {
         let world = World::new(seed);
@@ -30,10 +30,10 @@ fn run<F: Future<Output = Result>>(test: impl Fn(World, SimCluster<Kv>) -> F) {
 }
 
 fn node(cluster: &SimCluster<Kv>, node: usize) -> KvHandle {
-    cluster.node(node).expect("it runs").into()
+    cluster.node(node).expect("the node is running").into()
 }
 
-/// How many of the nodes have the key.
+/// Counts the running nodes that have a value for the key.
 async fn having(cluster: &SimCluster<Kv>, key: &str) -> Result<usize> {
     let mut having = 0;
     for node in cluster.running() {
@@ -45,13 +45,13 @@ async fn having(cluster: &SimCluster<Kv>, key: &str) -> Result<usize> {
 fn changes(feed: &mut Feed<Change>) -> Vec<Option<String>> {
     let value = |fed| match fed {
         Fed::Item(Change { value, .. }) => value.map(|value| String::from_utf8(value.into()).unwrap()),
-        Fed::Lagged(_) => panic!("few changes fit the queue"),
+        Fed::Lagged(_) => panic!("the watcher lagged unexpectedly"),
     };
     std::iter::from_fn(|| feed.next().now_or_never().flatten()).map(value).collect()
 }
 
 #[test]
-fn an_entry_ends_on_all_nodes_at_the_same_time_whatever_their_clocks_say() {
+fn entry_expires_on_all_nodes_at_once_despite_clock_skew() {
     run(async |world, cluster| {
         for writer in 0..3 {
             let (_, mut watched) = node(&cluster, 1).watch("session").await?;
@@ -67,7 +67,7 @@ fn an_entry_ends_on_all_nodes_at_the_same_time_whatever_their_clocks_say() {
 }
 
 #[test]
-fn a_thousand_entries_end_although_their_deletes_exceed_a_message() {
+fn entries_expire_even_if_their_tombstones_exceed_one_message() {
     let world = World::new(0);
     let mut config = Config::lan();
     config.engine.max_message = 64 << 10;
@@ -86,7 +86,7 @@ fn a_thousand_entries_end_although_their_deletes_exceed_a_message() {
 }
 
 #[test]
-fn writes_and_touches_renew_the_lifetime_and_a_write_without_one_ends_it() {
+fn put_and_touch_renew_the_ttl_and_a_plain_put_clears_it() {
     run(async |world, cluster| {
         let (_, mut watched) = node(&cluster, 1).watch("").await?;
         node(&cluster, 0).put("session", "Ada").ttl(MINUTE).await?;
@@ -103,16 +103,17 @@ fn writes_and_touches_renew_the_lifetime_and_a_write_without_one_ends_it() {
         assert_eq!(having(&cluster, "session").await?, 3);
         assert!(!node(&cluster, 1).touch("another", MINUTE).await?);
         let seen = ["Ada", "Ada, with a hat", "for ever"].map(|value| Some(value.to_owned()));
-        assert_eq!(changes(&mut watched), seen, "a touch changes no value");
+        assert_eq!(changes(&mut watched), seen, "a touch must not be reported as a change");
         Ok(())
     });
 }
 
-/// The clock of the node that touches is ahead, so the later timestamp would be the touch's.
+/// The touching node's clock is ahead, so its renewal would win if plain timestamps decided.
 #[test]
-fn a_touch_never_replaces_what_another_node_writes_at_the_same_time() {
+fn touch_loses_to_a_concurrent_write() {
     run(async |world, cluster| {
-        let (first, last) = (node(&cluster, 0), node(&cluster, 2));
+        let first = node(&cluster, 0);
+        let last = node(&cluster, 2);
         first.put("session", "a guest").ttl(MINUTE).everywhere().await?;
         let mut notices = first.notices().await?;
         let (touched, written) =
@@ -129,7 +130,7 @@ fn a_touch_never_replaces_what_another_node_writes_at_the_same_time() {
 }
 
 #[test]
-fn an_entry_ends_on_both_sides_of_a_partition_and_does_not_return_after_it() {
+fn entry_expires_on_both_sides_of_a_partition_and_stays_expired() {
     run(async |world, cluster| {
         node(&cluster, 2).put("session", "Ada").ttl(MINUTE).everywhere().await?;
         node(&cluster, 2).put("kept", "Ada").ttl(MINUTE).everywhere().await?;
@@ -142,14 +143,14 @@ fn an_entry_ends_on_both_sides_of_a_partition_and_does_not_return_after_it() {
         let (_, mut watched) = node(&cluster, 0).watch("session").await?;
         cluster.apply(&Fault::Heal)?;
         world.sleep(MINUTE).await;
-        assert_eq!(having(&cluster, "kept").await?, 3, "the renewal wins over the end");
+        assert_eq!(having(&cluster, "kept").await?, 3, "the renewal must win over the expiry tombstone");
         assert_eq!((having(&cluster, "session").await?, changes(&mut watched)), (0, vec![]));
         Ok(())
     });
 }
 
 #[test]
-fn the_disk_of_a_node_that_was_away_brings_back_no_entry_that_has_ended() {
+fn restarted_node_does_not_resurrect_expired_entries() {
     for hours in [1, 24] {
         run(async |world, cluster| {
             node(&cluster, 1).put("session", "Ada").ttl(MINUTE).everywhere().await?;
@@ -168,9 +169,9 @@ fn the_disk_of_a_node_that_was_away_brings_back_no_entry_that_has_ended() {
     }
 }
 
-/// The time that all nodes were away counts, too.
+/// The time during which all nodes were down counts towards the TTL.
 #[test]
-fn entries_end_in_time_after_all_nodes_have_been_away() {
+fn entries_expire_on_time_after_all_nodes_were_down() {
     for (away, left) in [(20 * SECOND, 3), (2 * MINUTE, 0)] {
         run(async |world, cluster| {
             node(&cluster, 1).put("session", "Ada").ttl(MINUTE).everywhere().await?;
@@ -187,7 +188,7 @@ fn entries_end_in_time_after_all_nodes_have_been_away() {
 }
 
 #[test]
-fn a_node_alone_counts_the_time_for_which_it_was_stopped() {
+fn single_node_counts_its_downtime_towards_the_ttl() {
     let world = World::new(1);
     let cluster = SimCluster::new(&world, 1, |_| devts::join((), Kv::default()).data("kv"));
     let ran = world.block_on(async {
@@ -211,13 +212,13 @@ fn a_node_alone_counts_the_time_for_which_it_was_stopped() {
     ran.unwrap().unwrap_or_else(|error| panic!("{error:?}"));
 }
 
-/// A joiner does not know for how long the others have had an entry, and they may all be gone before it ends.
+/// Every node that saw the original write is replaced before the TTL has passed.
 #[test]
-fn entries_outlive_a_rolling_update_and_still_end() {
+fn entries_survive_a_rolling_update_and_still_expire() {
     run(async |world, cluster| {
         node(&cluster, 0).put("session", "Ada").ttl(5 * MINUTE).everywhere().await?;
         for number in 0..3 {
-            let old = cluster.node(number).expect("it runs");
+            let old = cluster.node(number).expect("the node is running");
             old.stop().await?;
             cluster.apply(&Fault::kill(MachineId(number)))?;
             cluster.start(number)?;

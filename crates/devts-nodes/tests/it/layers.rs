@@ -44,7 +44,8 @@ fn rust_files(folder: &Path) -> Vec<PathBuf> {
     paths.filter(|path| path.extension().is_some_and(|extension| extension == "rs")).collect()
 }
 
-/// All files that belong to a layer. `page` is above all layers and uses the public API.
+/// Returns all files that belong to a layer. `page` is excluded, because it is above all layers and uses the
+/// public API.
 fn sources() -> Vec<Source> {
     let src = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
     let read = |path: PathBuf| {
@@ -64,7 +65,7 @@ fn layer_of(path: &[String]) -> Option<usize> {
     LAYERS.iter().position(|layer| path.starts_with(&format!("{layer}::")))
 }
 
-/// The paths that start with `crate::` or `super::`, relative to the crate.
+/// Returns the paths in a file that start with `crate::` or `super::`, resolved relative to the crate root.
 fn imports(source: &Source) -> Vec<Vec<String>> {
     let words = source.code.split(|letter: char| !letter.is_alphanumeric() && !"_:".contains(letter));
     let resolve = |word: &str| {

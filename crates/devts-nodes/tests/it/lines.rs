@@ -1,4 +1,4 @@
-//! The log lines of stores in this process, and all warnings and errors.
+//! Captures log output for assertions: all lines from stores, and all warnings and errors.
 
 use log::{Level, LevelFilter, Log, Metadata, Record};
 use std::sync::{Mutex, Once};
@@ -22,12 +22,12 @@ impl Log for Lines {
     fn flush(&self) {}
 }
 
-#[expect(clippy::disallowed_methods, reason = "the lines of tests that run side by side are told apart")]
+#[expect(clippy::disallowed_methods, reason = "the thread id separates the logs of parallel tests")]
 fn this_thread() -> ThreadId {
     std::thread::current().id()
 }
 
-/// Begins to keep the lines, and forgets those of this thread. Each simulated run has a thread of its own.
+/// Starts capturing, and clears the lines of this thread. Each simulation runs on its own thread.
 pub(crate) fn keep() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
@@ -37,12 +37,12 @@ pub(crate) fn keep() {
     LINES.lock().unwrap().retain(|(thread, _)| *thread != this_thread());
 }
 
-/// Whether a line has this text.
+/// Returns whether any thread has logged a line that contains `text`.
 pub(crate) fn contain(text: &str) -> bool {
     LINES.lock().unwrap().iter().any(|(_, line)| line.contains(text))
 }
 
-/// How many lines of this thread have this text.
+/// Counts the lines that this thread has logged and that contain `text`.
 pub(crate) fn here(text: &str) -> usize {
     let lines = LINES.lock().unwrap();
     lines.iter().filter(|(thread, line)| *thread == this_thread() && line.contains(text)).count()

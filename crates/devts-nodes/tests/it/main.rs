@@ -1,4 +1,4 @@
-//! The integration tests of the ready-made nodes, in one program.
+//! The integration tests of `devts-nodes`, compiled as a single binary.
 
 #![allow(clippy::unwrap_used, reason = "a test that panics has failed")]
 

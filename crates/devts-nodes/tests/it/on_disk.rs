@@ -1,4 +1,4 @@
-//! `Kv` that keeps its map on disk, in simulated clusters that lose power and whose disks are full or fail.
+//! Tests of a persistent `Kv` under power loss, full disks and failed fsyncs, and of its format on disk.
 
 use devts::Result;
 use devts::sim::{Fault, Faults, MachineId, Run, Shared, Sim, SimCluster, World, seeds};
@@ -8,7 +8,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// What all nodes must agree on in the end: the keys whose last call was acknowledged, and whether they are there.
+/// The expected final state: for each key whose last operation was acknowledged, whether it exists.
 type Known = Shared<BTreeMap<String, bool>>;
 
 #[test]
@@ -21,11 +21,11 @@ fn acknowledged_puts_and_deletes_survive_power_losses_full_disks_and_failed_sync
         sim.workload(move |run| write(run, noted));
         sim.workload(fail_syncs);
         let maps = sim.observe(move |kv: &Kv| if run.is_over() { keys(kv) } else { Vec::new() });
-        sim.eventually("all nodes have what was acknowledged", Duration::from_secs(5), move || {
+        sim.eventually("all nodes have the acknowledged writes", Duration::from_secs(5), move || {
             for (node, keys) in maps.values() {
                 let differs = |(key, there): &(&String, &bool)| keys.binary_search(key).is_ok() != **there;
                 if let Some((key, there)) = known.get().iter().find(differs) {
-                    let what = if *there { "lacks" } else { "still has" };
+                    let what = if *there { "is missing" } else { "still has" };
                     return Err(format!("n{} {what} {key}", node + 1));
                 }
             }
@@ -38,18 +38,20 @@ fn keys(kv: &Kv) -> Vec<String> {
     kv.store().scan("").map(|(key, _)| key.to_owned()).collect()
 }
 
-/// Puts new keys, and deletes earlier ones through any node that has them.
+/// Writes new keys and deletes random earlier ones, through random nodes.
 async fn write(run: Run<Kv>, known: Known) -> Result {
     for number in 0_u64.. {
         if run.is_over() {
             break;
         }
         if let Some(kv) = run.pick().map(KvHandle::from) {
-            let (new, old) = (format!("{number}"), format!("{}", run.below(number + 1)));
+            let new = format!("{number}");
+            let old = format!("{}", run.below(number + 1));
             if kv.put(new.clone(), vec![0; run.below(2000) as usize]).await.is_ok() {
                 known.with(|known| known.insert(new, true));
             }
-            // A failed delete may have happened or not.
+            // A failed delete may or may not have been applied, so the key has no expected state until it
+            // succeeds.
             if run.below(3) == 0 && kv.get(&old).await.is_ok_and(|value| value.is_some()) {
                 known.with(|known| known.remove(&old));
                 if kv.delete(&old).await.is_ok_and(|had| had) {
@@ -62,31 +64,32 @@ async fn write(run: Run<Kv>, known: Known) -> Result {
     Ok(())
 }
 
-/// Lets a sync fail now and then, which stops the node.
+/// Makes an fsync fail at random intervals, which stops the affected node.
 async fn fail_syncs(run: Run<Kv>) -> Result {
     while !run.is_over() {
         run.sleep(Duration::from_millis(run.below(40_000))).await;
         let node = run.below(run.len() as u64) as usize;
-        run.cluster().machine(node).expect("it is one of the machines").disk().fail_next_sync();
+        run.cluster().machine(node).expect("the host exists").disk().fail_next_sync();
     }
     Ok(())
 }
 
-/// Otherwise it could act on a write that a power loss takes back.
+/// Otherwise a watcher could act on a write that a power loss then undoes.
 #[test]
-fn a_watcher_gets_a_write_once_the_disk_has_it() {
+fn watcher_sees_a_write_only_once_it_is_durable() {
     let world = World::new(1);
     let cluster = alone(&world);
     let ended = world.block_on(async {
         cluster.start(0).unwrap();
         world.sleep(Duration::from_secs(1)).await;
-        let kv = KvHandle::from(cluster.node(0).expect("it has started"));
+        let kv = KvHandle::from(cluster.node(0).expect("the node has started"));
         let (_, mut changes) = kv.watch("").await.unwrap();
-        cluster.machine(0).unwrap().disk().set_speed(Some(2048)); // a sync takes two seconds
+        cluster.machine(0).unwrap().disk().set_speed(Some(2048)); // an fsync takes two seconds
         for value in ["tea", "milk"] {
-            let (began, writer) = (world.now(), kv.clone());
+            let began = world.now();
+            let writer = kv.clone();
             world.spawn(async move { writer.put("drink", value).await.unwrap() });
-            let Some(Fed::Item(change)) = changes.next().await else { panic!("there is no change") };
+            let Some(Fed::Item(change)) = changes.next().await else { panic!("expected a change") };
             assert_eq!(change.value.as_deref(), Some(value.as_bytes()));
             assert!(world.now() - began >= Duration::from_secs(2));
         }
@@ -94,15 +97,15 @@ fn a_watcher_gets_a_write_once_the_disk_has_it() {
     ended.unwrap();
 }
 
-/// The next process may lack such a write.
+/// The write may be gone after a restart, so no watcher may see it.
 #[test]
-fn a_watcher_never_gets_a_write_that_a_failed_disk_lacks() {
+fn watcher_never_sees_a_write_whose_fsync_failed() {
     let world = World::new(1);
     let cluster = alone(&world);
     let ended = world.block_on(async {
         cluster.start(0).unwrap();
         world.sleep(Duration::from_secs(1)).await;
-        let kv = KvHandle::from(cluster.node(0).expect("it has started"));
+        let kv = KvHandle::from(cluster.node(0).expect("the node has started"));
         let (_, mut changes) = kv.watch("").await.unwrap();
         cluster.machine(0).unwrap().disk().fail_next_sync();
         kv.put("drink", "tea").await.expect_err("the disk has failed");
@@ -113,7 +116,8 @@ fn a_watcher_never_gets_a_write_that_a_failed_disk_lacks() {
     ended.unwrap();
 }
 
-/// Directories of earlier releases. Add one with `DEVTS_WRITE=NAME`, and never change one.
+/// Returns the folder with data directories written by previous releases. Add one with `DEVTS_WRITE=NAME`,
+/// and never modify an existing one.
 fn directories() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data")
 }
@@ -123,8 +127,8 @@ fn alone(world: &World) -> SimCluster<Kv> {
 }
 
 #[test]
-#[expect(clippy::disallowed_methods, reason = "the variable is for this test and configures no node")]
-fn the_map_of_every_earlier_release_opens_whole() {
+#[expect(clippy::disallowed_methods, reason = "the variable configures this test, not a node")]
+fn data_directories_of_previous_releases_load_completely() {
     if let Ok(new) = std::env::var("DEVTS_WRITE") {
         write_directory(&directories().join(new));
     }
@@ -143,7 +147,7 @@ fn the_map_of_every_earlier_release_opens_whole() {
         let ended = world.block_on(async {
             cluster.start(0).unwrap();
             world.sleep(Duration::from_secs(1)).await;
-            let kv = KvHandle::from(cluster.node(0).expect("it has started"));
+            let kv = KvHandle::from(cluster.node(0).expect("the node has started"));
             let expected = [("empty", ""), ("stored/1", "new"), ("stored/3", "c"), ("later/1", "z")];
             let expected: BTreeMap<_, _> = expected.map(|(key, value)| (key.to_owned(), value.into())).into();
             assert_eq!(kv.scan("").await.unwrap().into_iter().collect::<BTreeMap<_, _>>(), expected);
@@ -152,7 +156,7 @@ fn the_map_of_every_earlier_release_opens_whole() {
             assert_eq!(
                 (entries, digest),
                 (6, 3_186_229_777_051_957_592),
-                "with the deletes and all versions"
+                "tombstones and versions must be preserved"
             );
         });
         ended.unwrap();
@@ -161,7 +165,7 @@ fn the_map_of_every_earlier_release_opens_whole() {
     assert!(opened >= 1);
 }
 
-/// Some writes in a checkpoint, and some in the log after it.
+/// Writes a data directory with some writes in a checkpoint, and some in the journal after it.
 fn write_directory(directory: &Path) {
     let world = World::new(1);
     let cluster = alone(&world);
@@ -169,7 +173,7 @@ fn write_directory(directory: &Path) {
         for is_later in [false, true] {
             cluster.start(0).unwrap();
             world.sleep(Duration::from_secs(1)).await;
-            let kv = KvHandle::from(cluster.node(0).expect("it has started"));
+            let kv = KvHandle::from(cluster.node(0).expect("the node has started"));
             if is_later {
                 kv.put_all([("later/1", "z"), ("later/2", "y"), ("stored/1", "new")]).await.unwrap();
                 kv.delete("later/2").await.unwrap();
@@ -195,19 +199,19 @@ fn write_directory(directory: &Path) {
 }
 
 #[test]
-fn the_events_of_a_map_are_those_that_other_releases_know() {
+fn kv_event_schemas_match_the_lock_file() {
     devts::testing::assert_events_locked::<Kv>(directories().join("events.lock"));
 }
 
 #[test]
-fn a_write_costs_the_disk_its_own_length_and_not_that_of_the_map() {
+fn small_write_does_not_rewrite_the_whole_map_on_disk() {
     let world = World::new(1);
     let cluster = alone(&world);
     let disk = cluster.machine(0).unwrap().disk();
     let ended = world.block_on(async {
         cluster.start(0).unwrap();
         world.sleep(Duration::from_secs(1)).await;
-        let kv = KvHandle::from(cluster.node(0).expect("it has started"));
+        let kv = KvHandle::from(cluster.node(0).expect("the node has started"));
         kv.put("large", vec![7; 500_000]).await.unwrap();
         world.sleep(Duration::from_secs(5)).await;
         let before = disk.used();

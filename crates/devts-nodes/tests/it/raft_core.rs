@@ -1,7 +1,10 @@
-//! The Raft core alone, in random runs: messages are lost, doubled and reordered, machines lose power between any two steps, snapshots replace
-//! logs, and the voters change. Committed entries never change, and a term has one leader.
+//! A randomized test of the `noraft` core on its own. Messages are lost, duplicated and reordered, hosts lose
+//! power between any two steps, snapshots replace logs, and the voters change.
 //!
-//! Run more before an update of `noraft`: `DEVTS_SEEDS=20000 cargo test -p devts-nodes --test it raft_core::`.
+//! It checks that committed entries never change, and that each term has at most one leader.
+//!
+//! Before upgrading `noraft`, run more seeds: `DEVTS_SEEDS=20000 cargo test -p devts-nodes --test it
+//! raft_core::`.
 
 use crate::from_seeds::from_seeds;
 use noraft::{
@@ -19,7 +22,7 @@ enum Sent {
     Snapshot(LogPosition, ClusterConfig, Term),
 }
 
-/// What a power loss leaves.
+/// The state that survives a power loss.
 #[derive(Clone)]
 struct Disk {
     term: Term,
@@ -31,14 +34,14 @@ struct Disk {
 
 struct World {
     rng: TestRng,
-    /// `None` while the machine is off.
+    /// `None` while the host is powered off.
     nodes: BTreeMap<u64, Option<Node>>,
     disks: BTreeMap<u64, Disk>,
     network: Vec<(u64, u64, Sent)>,
     /// The term of each committed entry, and the leader of each term.
     committed: BTreeMap<u64, Term>,
     leaders: BTreeMap<Term, u64>,
-    /// These machines reach only each other.
+    /// One side of a network partition.
     cut: BTreeSet<u64>,
 }
 
@@ -67,7 +70,7 @@ impl World {
         self.nodes.insert(id, Some(Node::restart(NodeId::new(id), term, vote, log)));
     }
 
-    /// Does what the node asks for, in order. Its machine may lose power before any action.
+    /// Performs a node's pending actions in order. Its host may lose power before any of them.
     fn perform(&mut self, id: u64) {
         self.check(id);
         loop {
@@ -95,14 +98,15 @@ impl World {
                 Action::SendMessage(to, message) => self.network.push((id, to.get(), Sent::Raft(message))),
                 Action::InstallSnapshot(to) => {
                     let log = node.log();
-                    let (at, config) = (log.snapshot_position(), log.snapshot_config().clone());
+                    let at = log.snapshot_position();
+                    let config = log.snapshot_config().clone();
                     self.network.push((id, to.get(), Sent::Snapshot(at, config, node.current_term())));
                 }
             }
         }
     }
 
-    /// Compares what a node holds as committed with what any node ever did.
+    /// Checks a node's leadership and committed entries against everything that any node has reported so far.
     fn check(&mut self, id: u64) {
         let Some(Some(node)) = self.nodes.get(&id) else { return };
         if node.role().is_leader() {
@@ -132,7 +136,7 @@ impl World {
         self.disks.insert(id, disk);
     }
 
-    /// Delivers a message, mostly the oldest. Some are lost, and some stay to come again.
+    /// Delivers a message, usually the oldest. Some messages are dropped, and some are duplicated.
     fn deliver(&mut self) {
         if self.network.is_empty() {
             return;
@@ -163,7 +167,9 @@ impl World {
     }
 
     fn step(&mut self) {
-        let (kind, id, amount) = (self.below(1000), 1 + self.below(5), 1 + self.below(5));
+        let kind = self.below(1000);
+        let id = 1 + self.below(5);
+        let amount = 1 + self.below(5);
         match kind {
             0..860 => return self.deliver(),
             900..965 => return (1..=5).for_each(|id| self.propose(id, amount)),
@@ -214,6 +220,6 @@ fn committed_entries_never_change() {
     });
     assert!(
         seeds == 1 || committed as u64 > 100 * seeds,
-        "{committed} entries in {seeds} runs are too few to find anything"
+        "too little coverage: only {committed} entries in {seeds} runs"
     );
 }

@@ -1,4 +1,4 @@
-//! Puts and deletes of a guest at a `Kv` whose outgoing buffer is full, in virtual time.
+//! Tests of remote writes to a `Kv` whose outgoing buffer is full, in virtual time.
 
 use devts::sim::World;
 use devts::{Config, NodeHandle, RequestError, Result};
@@ -14,7 +14,8 @@ struct Quiet;
 #[devts::node("quiet")]
 impl devts::Node for Quiet {}
 
-/// The guest waits a second for each answer. The second `Kv` node takes no events for three seconds, so the buffer of the first one is full.
+/// Runs a test with a guest whose requests time out after a second. The second `Kv` node is blocked for three
+/// seconds, which fills the outgoing buffer of the first.
 fn with_full_buffer<F: Future<Output = Result>>(test: impl Fn(RemoteKv, KvHandle) -> F) {
     let world = World::new(1);
     let [one, two, three] = ["n1", "n2", "n3"].map(|name| Arc::new(world.machine(name)));
@@ -37,7 +38,7 @@ fn with_full_buffer<F: Future<Output = Result>>(test: impl Fn(RemoteKv, KvHandle
     ran.unwrap().unwrap_or_else(|error| panic!("{error:?}"));
 }
 
-/// Writes until the buffer is full and stays so.
+/// Writes until the outgoing buffer stays full.
 async fn fill(node: &NodeHandle<Kv>) -> Result {
     let mut refused = 0;
     while refused < 3 {
@@ -53,7 +54,7 @@ async fn fill(node: &NodeHandle<Kv>) -> Result {
 }
 
 #[test]
-fn a_put_that_its_caller_gave_up_does_not_undo_a_later_delete() {
+fn timed_out_put_does_not_undo_a_later_delete() {
     with_full_buffer(async |remote, kv| {
         let put = remote.put("k", "old").await;
         assert!(matches!(put, Err(RequestError::Timeout { .. })), "{put:?}");
@@ -65,9 +66,9 @@ fn a_put_that_its_caller_gave_up_does_not_undo_a_later_delete() {
 }
 
 #[test]
-fn waiting_puts_of_one_caller_keep_their_order() {
+fn queued_puts_of_one_client_keep_their_order() {
     with_full_buffer(async |remote, kv| {
-        kv.node().sleep(5 * SECOND / 2).await; // there is room before the guest gives up
+        kv.node().sleep(5 * SECOND / 2).await; // so that the buffer drains before the puts time out
         let puts =
             (0..100_u8).map(|number| remote.put("k", vec![number; 1 + 1000 * usize::from(number % 7)]));
         try_join_all(puts).await?;

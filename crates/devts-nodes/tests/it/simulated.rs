@@ -1,4 +1,4 @@
-//! `Kv` in simulated clusters whose clocks are wrong, whose links are cut and whose nodes restart.
+//! Tests of `Kv` in simulated clusters with clock jumps, partitions and restarts.
 
 use devts::sim::{Faults, Run, Shared, Sim, seeds};
 use devts::{Config, NodeHandle, Result};
@@ -11,12 +11,13 @@ fn no_write_is_lost_in_partitions_while_clocks_jump() {
     writes_are_kept(Faults::only_partitions().clocks(true), async |_| Ok(()));
 }
 
-/// Without partitions, since a node that stops while it is cut off takes its last writes with it.
+/// Runs without partitions, because a node that stops while it is partitioned loses its unreplicated writes.
 #[test]
 fn no_write_is_lost_in_a_rolling_update_while_clocks_jump() {
     writes_are_kept(Faults::none().clocks(true), restart);
 }
 
+/// Checks that the replicas converge and keep every acknowledged write, while `beside` runs concurrently.
 /// Clocks jump by up to a day.
 fn writes_are_kept<F>(faults: Faults, beside: impl Fn(Run<Kv>) -> F + Copy + Send + Sync + 'static)
 where
@@ -30,7 +31,7 @@ where
         sim.faults(faults.clone().every(Duration::from_secs(10)));
         let kept = Shared::<BTreeSet<String>>::default();
         let noted = kept.clone();
-        // In every other run the histories are too short for a partition, so nodes get snapshots after it.
+        // With even seeds, a partition overflows the event history, so the nodes need snapshots to catch up.
         let len = if sim.seed().is_multiple_of(2) { 32 << 10 } else { 1 };
         sim.workload(move |run| write(run, noted, len));
         sim.workload(beside);
@@ -48,11 +49,12 @@ fn keys(kv: &Kv) -> BTreeSet<String> {
     kv.store().scan("").map(|(key, _)| key.to_owned()).collect()
 }
 
-/// Writes keys that are used once, and others that all nodes change. Notes the first ones.
+/// Writes unique keys, which are recorded in `kept`, and a few keys that all nodes contend for.
 async fn write(run: Run<Kv>, kept: Shared<BTreeSet<String>>, len: usize) -> Result {
     for number in 0_u64.. {
         let Some(node) = run.pick().filter(|_| !run.is_over()) else { break };
-        let (kv, key) = (KvHandle::from(node), format!("once/{number}"));
+        let kv = KvHandle::from(node);
+        let key = format!("once/{number}");
         let common = format!("common/{}", run.below(3));
         let _ = if run.below(3) == 0 {
             kv.delete(&common).await.map(drop)
@@ -67,7 +69,7 @@ async fn write(run: Run<Kv>, kept: Shared<BTreeSet<String>>, len: usize) -> Resu
     Ok(())
 }
 
-/// Replaces one process after the other, as a rolling update does: each only while all nodes are there.
+/// Performs a rolling restart. Each node is restarted only once all nodes see each other.
 async fn restart(run: Run<Kv>) -> Result {
     run.sleep(Duration::from_millis(run.below(40_000))).await;
     for node in 0..run.len() {

@@ -1,4 +1,5 @@
-//! `Store` in simulated clusters with all faults: its answers are those of a single copy.
+//! Linearizability and lease safety of `Store` under all simulated faults, and helpers for the other store
+//! tests.
 
 use crate::lines;
 use devts::remote::Names;
@@ -20,16 +21,16 @@ pub(crate) fn start_alone(place: &Place) -> Builder<Store> {
 }
 
 fn start_in(place: &Place, directory: &str) -> Builder<Store> {
-    let disk = place.runtime().disk(Path::new(directory)).expect("a simulated disk can be opened");
+    let disk = place.runtime().disk(Path::new(directory)).expect("simulated disks always open");
     devts::join(place.seeds(), Store::on(disk)).expect(3)
 }
 
-/// The store, as callers on this node have it.
+/// Returns a handle to the store on the node with this index.
 pub(crate) fn on(run: &Run<Store>, at: usize) -> StoreHandle {
-    StoreHandle::from(run.node(at).expect("it runs"))
+    StoreHandle::from(run.node(at).expect("the node is running"))
 }
 
-/// The place of the node that leads.
+/// Waits for a leader, and returns its node index.
 pub(crate) async fn leader<M: Machine>(run: &Run<Store<M>>) -> usize {
     loop {
         for at in 0..run.len() {
@@ -46,7 +47,7 @@ pub(crate) async fn leader<M: Machine>(run: &Run<Store<M>>) -> usize {
     }
 }
 
-/// Runs a workload without faults. The test fails unless it ends within so many seconds.
+/// Runs a workload without random faults, and fails the test unless it completes within `seconds`.
 pub(crate) fn ends_within<M, F, W>(sim: &mut Sim<Store<M>>, seconds: u64, work: W)
 where
     M: Machine,
@@ -57,7 +58,7 @@ where
     sim.lasting(Duration::from_secs(seconds));
     let ends = Shared::<bool>::default();
     let is_over = ends.clone();
-    sim.eventually("the workload has ended", Duration::ZERO, move || is_over.get());
+    sim.eventually("the workload has completed", Duration::ZERO, move || is_over.get());
     sim.workload(async move |run| {
         work(run).await?;
         ends.set(true);
@@ -65,7 +66,7 @@ where
     });
 }
 
-/// Asks until there is an answer.
+/// Reads a key, retrying until a node responds.
 async fn get(run: &Run<Store>, key: &str) -> Option<String> {
     loop {
         if let Some(node) = run.pick()
@@ -77,13 +78,15 @@ async fn get(run: &Run<Store>, key: &str) -> Option<String> {
     }
 }
 
-/// Reads, writes and conditional writes of two keys. Each is explained by some order, or the run fails.
+/// Issues random reads and writes on two keys, and records them for the simulator's linearizability check.
 async fn client(run: Run<Store>, name: u64, answered: Shared<u64>) -> Result {
-    let (history, mut value) = (run.history(), name * 1_000_000);
+    let history = run.history();
+    let mut value = name * 1_000_000;
     while !run.is_over() {
         run.sleep(Duration::from_millis(20 + run.below(150))).await;
         let Some(node) = run.pick() else { continue };
-        let (store, key) = (StoreHandle::from(node), ["x", "y"][run.below(2) as usize]);
+        let store = StoreHandle::from(node);
+        let key = ["x", "y"][run.below(2) as usize];
         value += 1;
         let text = value.to_string();
         let answer = if run.below(2) == 0 {
@@ -113,7 +116,7 @@ async fn client(run: Run<Store>, name: u64, answered: Shared<u64>) -> Result {
 }
 
 #[test]
-fn answers_are_those_of_a_single_copy() {
+fn reads_and_writes_are_linearizable() {
     let answered = Shared::<u64>::default();
     seeds(2).check(|sim: &mut Sim<Store>| {
         sim.joining(3, start);
@@ -124,19 +127,19 @@ fn answers_are_those_of_a_single_copy() {
             sim.workload(move |run| client(run, name, answered));
         }
     });
-    assert!(answered.get() > 500, "{} answers are too few to find anything", answered.get());
+    assert!(answered.get() > 500, "too little coverage: only {} responses", answered.get());
 }
 
-/// What the work of a lease notes.
+/// Records what the holders of a lease have done, and the first violation of mutual exclusion.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Work {
-    /// The greatest fence that has worked.
+    /// The fencing token of the latest step.
     pub(crate) fence: u64,
     pub(crate) owner: usize,
-    /// Who has worked since the last look.
+    /// The nodes that have worked since this set was last cleared.
     pub(crate) owners: BTreeSet<usize>,
     pub(crate) steps: u64,
-    /// How often each number was done.
+    /// How often `once` has returned `true` for each number.
     done: BTreeMap<u64, u32>,
     pub(crate) wrong: Option<String>,
 }
@@ -144,7 +147,7 @@ pub(crate) struct Work {
 impl Work {
     fn step(&mut self, owner: usize, fence: u64) {
         if fence < self.fence {
-            self.wrong = Some(format!("fence {fence} works after {}", self.fence));
+            self.wrong = Some(format!("fencing token {fence} was used after {}", self.fence));
         }
         (self.owner, self.fence, self.steps) = (owner, fence, self.steps + 1);
         self.owners.insert(owner);
@@ -154,7 +157,7 @@ impl Work {
         let times = self.done.entry(number).or_default();
         *times += 1;
         if *times > 1 {
-            self.wrong = Some(format!("{number} is done twice"));
+            self.wrong = Some(format!("`once({number})` returned true twice"));
         }
     }
 }
@@ -166,7 +169,7 @@ async fn step(all: Shared<Work>, owner: usize, fence: u64, clock: NodeHandle<Sto
     }
 }
 
-/// Begins work on each process of a node.
+/// Calls `begin` for the node at this index, and again after each of its restarts.
 pub(crate) async fn on_each_process(
     run: &Run<Store>,
     at: usize,
@@ -184,7 +187,7 @@ pub(crate) async fn on_each_process(
     Ok(())
 }
 
-/// All nodes compete for one lease. Returns what its work notes.
+/// Makes all nodes compete for one lease, and returns the record of their work.
 pub(crate) fn all_compete(sim: &mut Sim<Store>, nodes: usize) -> Shared<Work> {
     let all = Shared::<Work>::default();
     for at in 0..nodes {
@@ -194,17 +197,20 @@ pub(crate) fn all_compete(sim: &mut Sim<Store>, nodes: usize) -> Shared<Work> {
     all
 }
 
-/// The run fails if two nodes work at a time, or do one number twice.
+/// Fails the simulation if two holders work at the same time, or if a `once` number is claimed twice.
 pub(crate) fn one_works(sim: &mut Sim<Store>, all: &Shared<Work>) {
     let all = all.clone();
-    sim.always("one owner works", move || all.with(|work| work.wrong.clone().map_or(Ok(()), Err)));
+    sim.always("at most one holder works", move || all.with(|work| work.wrong.clone().map_or(Ok(()), Err)));
 }
 
 async fn compete(run: Run<Store>, at: usize, all: Shared<Work>) -> Result {
     on_each_process(&run, at, |node| {
-        let (all, clock, run) = (all.clone(), node.clone(), run.clone());
+        let all = all.clone();
+        let clock = node.clone();
+        let run = run.clone();
         StoreHandle::from(node).lease("job").spawn(async move |lease| {
-            // A node that is cut off waits in `once`, and its other work goes on.
+            // A partitioned node blocks in `once`, so the steps run concurrently to show when its work is
+            // dropped.
             let steps = pin!(step(all.clone(), at, lease.fence(), clock.clone()));
             let jobs = pin!(async {
                 loop {
@@ -222,7 +228,7 @@ async fn compete(run: Run<Store>, at: usize, all: Shared<Work>) -> Result {
 }
 
 #[test]
-fn one_node_has_the_lease_at_a_time() {
+fn at_most_one_node_holds_the_lease() {
     seeds(3).check(|sim: &mut Sim<Store>| {
         sim.joining(3, start);
         sim.cold_start();
@@ -233,7 +239,7 @@ fn one_node_has_the_lease_at_a_time() {
     });
 }
 
-/// Three nodes. Each starts with an empty disk after its number has changed.
+/// Starts three nodes. Incrementing a node's entry in the result gives it an empty disk at its next start.
 fn replaceable(sim: &mut Sim<Store>) -> Shared<[u32; 3]> {
     let disks = Shared::<[u32; 3]>::default();
     let used = disks.clone();
@@ -244,9 +250,10 @@ fn replaceable(sim: &mut Sim<Store>) -> Shared<[u32; 3]> {
     disks
 }
 
-/// Each machine gets an empty disk, one after the other, and then all lose power. In the end no disk is there that was there at first.
+/// Replaces the disks one at a time until none of the original ones is left, then cuts the power to all
+/// hosts.
 #[test]
-fn replaced_disks_join_and_keep_what_was_acknowledged() {
+fn acknowledged_writes_survive_replacing_every_disk() {
     let ends = Shared::<u64>::default();
     seeds(2).check(|sim: &mut Sim<Store>| {
         let disks = replaceable(sim);
@@ -256,18 +263,18 @@ fn replaced_disks_join_and_keep_what_was_acknowledged() {
         sim.workload(move |run| replace_disks(run, disks, ends));
         sim.workload(move |run| client(run, 1, Shared::default()));
     });
-    assert!(ends.get() >= 3, "some runs did not come to their end");
+    assert!(ends.get() >= 3, "some simulations did not complete");
 }
 
 async fn replace_disks(run: Run<Store>, disks: Shared<[u32; 3]>, ends: Shared<u64>) -> Result {
     run.sleep(Duration::from_secs(5)).await;
-    let first = run.node(0).expect("it runs");
+    let first = run.node(0).expect("the node is running");
     StoreHandle::from(first).put("kept", "yes").await?;
     for node in [1, 0, 2] {
         run.kill(node);
         disks.with(|disks| disks[node] += 1);
         run.start(node);
-        run.sleep(Duration::from_secs(20)).await; // the vote of the lost disk goes to the new one
+        run.sleep(Duration::from_secs(20)).await; // wait until the vote has moved to the new disk
     }
     for node in 0..3 {
         run.power_off(node);
@@ -281,9 +288,10 @@ async fn replace_disks(run: Run<Store>, disks: Shared<[u32; 3]>, ends: Shared<u6
     Ok(())
 }
 
-/// Operators replace the next disk after this line. The change waits for a node that is down, and so does the line.
+/// Operators wait for this line before they replace the next disk. So it must not be logged while the change
+/// is uncommitted because a voter is down.
 #[test]
-fn the_log_says_that_a_new_disk_votes_once_that_is_committed() {
+fn promotion_to_voter_is_logged_only_once_it_is_committed() {
     seeds(2).check(|sim: &mut Sim<Store>| {
         let disks = replaceable(sim);
         ends_within(sim, 90, async move |run: Run<Store>| -> Result {
@@ -297,8 +305,8 @@ fn the_log_says_that_a_new_disk_votes_once_that_is_committed() {
             let other = (leader(&run).await + 1) % 3;
             let other = if other == 1 { 2 } else { other };
             run.kill(other);
-            let new = Names::among([]).of(run.node(1).expect("it runs").id());
-            let line = &format!("has given the disk of node {new} a vote");
+            let new = Names::among([]).of(run.node(1).expect("the node is running").id());
+            let line = &format!("promoted node {new} to voter");
             run.sleep(Duration::from_secs(15)).await;
             assert_eq!(lines::here(line), 0);
             run.start(other);
@@ -309,7 +317,7 @@ fn the_log_says_that_a_new_disk_votes_once_that_is_committed() {
     });
 }
 
-/// The owner of a lease stops. The next one begins long before the end of that lease.
+/// When the holder stops gracefully, its successor starts long before the lease would have expired.
 #[test]
 fn a_clean_stop_hands_the_lease_over() {
     seeds(3).check(|sim: &mut Sim<Store>| {
@@ -323,12 +331,12 @@ fn a_clean_stop_hands_the_lease_over() {
             for _ in 0..3 {
                 run.sleep(Duration::from_secs(8)).await;
                 let (fence, owner) = all.with(|work| (work.fence, work.owner));
-                let stopped = run.node(owner).expect("it runs");
+                let stopped = run.node(owner).expect("the node is running");
                 stopped.stop().await?;
                 run.sleep(Duration::from_secs(1)).await;
                 assert!(
                     all.with(|work| work.fence > fence),
-                    "nobody works a second after node {owner} has stopped"
+                    "no node took over within a second after node {owner} stopped"
                 );
                 run.start(owner);
             }
@@ -337,10 +345,10 @@ fn a_clean_stop_hands_the_lease_over() {
     });
 }
 
-/// Disks are replaced while everything else fails, too. Two lost disks at a time stop the store, and no answer is ever wrong. The third node keeps
-/// its disk: without any old disk the store begins anew.
+/// Replaces disks under all other faults. Losing two disks at once may halt the store, but must never produce
+/// a wrong result. The third node keeps its disk, because three empty disks would bootstrap a new store.
 #[test]
-fn answers_stay_right_while_disks_are_replaced() {
+fn store_stays_linearizable_while_disks_are_replaced() {
     let answered = Shared::<u64>::default();
     seeds(2).check(|sim: &mut Sim<Store>| {
         let disks = replaceable(sim);
@@ -364,5 +372,5 @@ fn answers_stay_right_while_disks_are_replaced() {
             }
         });
     });
-    assert!(answered.get() > 500, "{} answers are too few to find anything", answered.get());
+    assert!(answered.get() > 500, "too little coverage: only {} responses", answered.get());
 }

@@ -1,4 +1,4 @@
-//! Disks of a `Store` that have less than they had: old copies, and the images of backups.
+//! Tests of `Store` disks that have lost data, because they were restored from old copies or disk images.
 
 use crate::lines;
 use crate::store::{ends_within, leader, on, start};
@@ -7,11 +7,11 @@ use devts::{Result, Runtime};
 use devts_nodes::store::{RemoteStore, Store, StoreHandle};
 use std::time::Duration;
 
-/// The files of a machine, as a backup has them.
+/// A disk image: the names and contents of a host's files.
 type Image = Vec<(String, Vec<u8>)>;
 
 fn disk(run: &Run<Store>, at: usize) -> Disk {
-    run.cluster().machine(at).expect("it exists").disk()
+    run.cluster().machine(at).expect("the host exists").disk()
 }
 
 /// Lets a node that halts with an error stay down, instead of failing the simulation.
@@ -24,20 +24,20 @@ fn expect_halts(run: &Run<Store>) {
 
 fn save(disk: &Disk) -> Image {
     let read = |name: String| {
-        let file = disk.open(&name).expect("it exists");
-        let mut bytes = vec![0; file.len().expect("the disk is well") as usize];
-        file.read_exact_at(0, &mut bytes).expect("it is so long");
+        let file = disk.open(&name).expect("the file exists");
+        let mut bytes = vec![0; file.len().expect("the disk is healthy") as usize];
+        file.read_exact_at(0, &mut bytes).expect("the file has this length");
         (name, bytes)
     };
     disk.list().into_iter().map(read).collect()
 }
 
 fn put_back(disk: &Disk, image: &Image) {
-    disk.list().iter().for_each(|name| disk.remove(name).expect("it exists"));
+    disk.list().iter().for_each(|name| disk.remove(name).expect("the file exists"));
     for (name, bytes) in image {
-        let file = disk.open(name).expect("the disk is well");
-        file.append(bytes).expect("there is room");
-        file.sync().expect("the disk is well");
+        let file = disk.open(name).expect("the disk is healthy");
+        file.append(bytes).expect("the disk has free space");
+        file.sync().expect("the disk is healthy");
     }
 }
 
@@ -47,12 +47,13 @@ async fn put(run: &Run<Store>, at: usize, value: &str) -> Result {
 
 async fn get(run: &Run<Store>, at: usize) -> Result<String> {
     let found = on(run, at).get("a").await?;
-    Ok(String::from_utf8(found.expect("it was put").value.to_vec())?)
+    Ok(String::from_utf8(found.expect("the key was written").value.to_vec())?)
 }
 
-/// The leader remembers more than the disk has. It must not take the answers of that node for late ones, or its vote would be lost in silence.
+/// The leader's match index is ahead of the restored disk. If it dismissed that node's responses as delayed,
+/// the store would silently lose a voter.
 #[test]
-fn a_disk_that_lost_the_end_of_its_log_gets_it_again() {
+fn leader_repairs_a_follower_that_lost_its_log_tail() {
     seeds(2).check(|sim: &mut Sim<Store>| {
         sim.joining(3, start);
         ends_within(sim, 60, async move |run: Run<Store>| -> Result {
@@ -60,7 +61,8 @@ fn a_disk_that_lost_the_end_of_its_log_gets_it_again() {
             run.sleep(Duration::from_secs(5)).await;
             put(&run, 0, "1").await?;
             let leads = leader(&run).await;
-            let (at, other) = ((leads + 1) % 3, (leads + 2) % 3);
+            let at = (leads + 1) % 3;
+            let other = (leads + 2) % 3;
             run.sleep(Duration::from_secs(1)).await;
             run.kill(at);
             let old = save(&disk(&run, at));
@@ -84,9 +86,10 @@ fn a_disk_that_lost_the_end_of_its_log_gets_it_again() {
     });
 }
 
-/// Two nodes that know nothing of the last writes decide without the third. That one must not drop them without a word.
+/// Two nodes without the latest writes form a quorum. The third node, which has those writes, must not
+/// silently discard them.
 #[test]
-fn a_node_stops_rather_than_drop_what_the_store_has_acknowledged() {
+fn node_stops_instead_of_discarding_committed_entries() {
     seeds(2).check(|sim: &mut Sim<Store>| {
         sim.joining(3, start);
         ends_within(sim, 60, async move |run: Run<Store>| -> Result {
@@ -96,7 +99,8 @@ fn a_node_stops_rather_than_drop_what_the_store_has_acknowledged() {
             put(&run, 0, "1").await?;
             run.sleep(Duration::from_secs(1)).await;
             let leads = leader(&run).await;
-            let (at, away) = ((leads + 1) % 3, (leads + 2) % 3);
+            let at = (leads + 1) % 3;
+            let away = (leads + 2) % 3;
             let old = save(&disk(&run, at));
             run.kill(away);
             for number in 2..6 {
@@ -112,7 +116,7 @@ fn a_node_stops_rather_than_drop_what_the_store_has_acknowledged() {
             put(&run, at, "other").await?;
             run.start(leads);
             run.sleep(Duration::from_secs(5)).await;
-            assert_eq!(lines::here("This node stops, so that nobody gets two different answers"), 1);
+            assert_eq!(lines::here("This node stops to avoid serving inconsistent results"), 1);
             assert!(run.node(leads).is_none());
             assert_eq!(get(&run, away).await?, "other");
             Ok(())
@@ -120,15 +124,17 @@ fn a_node_stops_rather_than_drop_what_the_store_has_acknowledged() {
     });
 }
 
-/// Three machines are put back to images that were taken one after the other. The newest of them has all that the others have.
+/// Three hosts are restored from images taken at different times. The newest image contains all writes of the
+/// other two, and must win.
 #[test]
-fn machines_from_images_of_different_times_answer_the_same() {
+fn hosts_restored_from_different_images_converge_on_the_newest() {
     seeds(3).check(|sim: &mut Sim<Store>| {
         sim.joining(3, start);
         let large = sim.random().is_multiple_of(2);
         ends_within(sim, 60, async move |run: Run<Store>| -> Result {
             run.sleep(Duration::from_secs(5)).await;
-            let (mut images, mut number) = (Vec::new(), 0);
+            let mut images = Vec::new();
+            let mut number = 0;
             for at in 0..3 {
                 for _ in 0..30 {
                     number += 1;
@@ -156,9 +162,10 @@ fn machines_from_images_of_different_times_answer_the_same() {
     });
 }
 
-/// Two nodes are put back to the same moment, and decide anew. The third has another write at the same place of the log, from the same term.
+/// Two nodes are rolled back to the same moment and commit a new write. The third has a different write with
+/// the same index and term, which Raft itself cannot detect.
 #[test]
-fn a_node_whose_map_differs_from_that_of_the_others_stops() {
+fn node_stops_when_its_map_diverges_from_the_majority() {
     let compared = Shared::<usize>::default();
     let seen = compared.clone();
     seeds(2).check(move |sim: &mut Sim<Store>| {
@@ -185,31 +192,32 @@ fn a_node_whose_map_differs_from_that_of_the_others_stops() {
             put(&run, 1, "second").await?;
             run.start(0);
             run.sleep(Duration::from_secs(8)).await;
-            assert!(run.node(0).is_none(), "it has another value than the others");
+            assert!(run.node(0).is_none(), "the diverged node must stop");
             compared.with(|compared| *compared += lines::here("differs from that of this node"));
             assert_eq!(get(&run, 2).await?, "second");
             Ok(())
         });
     });
-    assert!(seen.get() > 0, "no run had two writes at one place");
+    assert!(seen.get() > 0, "no simulation produced two writes at the same log position");
 }
 
-/// All disks are lost, and one new one has a backup.
+/// All disks are lost, and one of the new disks contains a backup.
 #[test]
-fn a_new_store_begins_with_a_backup_on_one_node() {
+fn new_store_is_restored_from_a_backup_on_one_node() {
     seeds(2).check(|sim: &mut Sim<Store>| {
         sim.joining(3, start);
         ends_within(sim, 60, async move |run: Run<Store>| -> Result {
             run.sleep(Duration::from_secs(5)).await;
             put(&run, 0, "1").await?;
-            let node = run.node(1).expect("it runs");
-            let backup = RemoteStore::new(&node, run.node(2).expect("it runs").id()).backup().await?;
+            let node = run.node(1).expect("the node is running");
+            let backup =
+                RemoteStore::new(&node, run.node(2).expect("the node is running").id()).backup().await?;
             let last = StoreHandle::from(node).put("b", "later").await?;
             (0..3).for_each(|at| run.kill(at));
             for at in 0..3 {
                 put_back(&disk(&run, at), &Image::new());
                 if at == 1 {
-                    let machine = run.cluster().machine(at).expect("it exists");
+                    let machine = run.cluster().machine(at).expect("the host exists");
                     let file = Runtime::disk(&machine, "store".as_ref())?.open("backup")?;
                     file.write_at(0, &backup)?;
                     file.sync()?;
@@ -222,7 +230,7 @@ fn a_new_store_begins_with_a_backup_on_one_node() {
             }
             let store = on(&run, 2);
             assert_eq!(store.get("b").await?, None);
-            assert!(store.put("b", "new").await? > last, "receivers of fences would refuse the new ones");
+            assert!(store.put("b", "new").await? > last, "fencing tokens must increase across a restore");
             Ok(())
         });
     });

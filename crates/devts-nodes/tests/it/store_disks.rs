@@ -1,4 +1,4 @@
-//! Disks of a `Store` that are copied, or moved from one store to another.
+//! Tests of `Store` disks that are duplicated, replaced, removed or failing.
 
 use crate::lines;
 use crate::store::{ends_within, leader, on, start};
@@ -11,9 +11,10 @@ use futures_util::future::try_join_all;
 use std::fs;
 use std::time::Duration;
 
-/// Else one of two nodes with the same vote goes on, and it may be the one with the older data.
+/// Both must stop. Otherwise one of two nodes that share a vote would continue, possibly the one with older
+/// data.
 #[test]
-fn a_copy_and_its_original_both_stop() -> Result {
+fn nodes_with_copies_of_one_directory_both_stop() -> Result {
     let [original, copy] = ["original", "copy"]
         .map(|name| std::env::temp_dir().join(format!("devts-store-{name}-{}", std::process::id())));
     devts::block_on(async {
@@ -37,9 +38,10 @@ fn a_copy_and_its_original_both_stop() -> Result {
     Ok(fs::remove_dir_all(copy)?)
 }
 
-/// Two stores have met. The nodes of the one that refuses all calls get empty disks, one after the other, and join the other one.
+/// After two stores have met, the nodes of the one that refuses calls get empty disks one at a time, and join
+/// the other store.
 #[test]
-fn nodes_of_a_store_that_is_behind_join_the_other_one() {
+fn wiped_nodes_of_a_duplicate_store_join_the_surviving_store() {
     seeds(1).check(|sim: &mut Sim<Store>| {
         let disks = Shared::<[u32; 6]>::default();
         let used = disks.clone();
@@ -48,7 +50,7 @@ fn nodes_of_a_store_that_is_behind_join_the_other_one() {
             let seeds: Vec<String> =
                 (0..=group).step_by(3).map(|node| format!("127.0.0.{}:4000", node + 1)).collect();
             let name = format!("store-{}", used.with(|disks| disks[place.node()]));
-            let disk = place.runtime().disk(name.as_ref()).expect("a simulated disk can be opened");
+            let disk = place.runtime().disk(name.as_ref()).expect("simulated disks always open");
             devts::join(seeds, Store::on(disk)).expect(3)
         });
         sim.cold_start();
@@ -69,29 +71,30 @@ fn nodes_of_a_store_that_is_behind_join_the_other_one() {
                 run.start(node);
                 run.sleep(Duration::from_secs(10)).await;
                 let found = store(node).get("of").await?;
-                assert_eq!(found.expect("it was put").value, "the first");
+                assert_eq!(found.expect("the key was written").value, "the first");
             }
             Ok(())
         });
     });
 }
 
-/// Five nodes. Each start expects as many as the returned number says, at first five.
+/// Starts five nodes. The result is the value of `expect` for later restarts, initially five.
 fn resizable(sim: &mut Sim<Store>) -> Shared<usize> {
     let expected = Shared::<usize>::default();
     expected.set(5);
     let now = expected.clone();
     sim.joining(5, move |place: &Place| -> Builder<Store> {
-        let disk = place.runtime().disk("store".as_ref()).expect("a simulated disk can be opened");
+        let disk = place.runtime().disk("store".as_ref()).expect("simulated disks always open");
         devts::join(place.seeds(), Store::on(disk)).expect(now.get())
     });
     sim.cold_start();
     expected
 }
 
-/// Five nodes become three. Each lost vote would else count for good, and a restart of one more node would stop all writes.
+/// Scales from five nodes to three. If the removed nodes kept their votes, restarting one more node would
+/// block all writes.
 #[test]
-fn a_store_gets_smaller_with_the_number_of_expected_nodes() {
+fn lowering_expect_reduces_the_number_of_voters() {
     seeds(1).check(|sim: &mut Sim<Store>| {
         let expected = resizable(sim);
         ends_within(sim, 150, async move |run: Run<Store>| -> Result {
@@ -107,11 +110,11 @@ fn a_store_gets_smaller_with_the_number_of_expected_nodes() {
             run.kill(3);
             run.kill(4);
             run.sleep(Duration::from_secs(40)).await;
-            for (_, status) in status(&run.node(0).expect("it runs")).await {
+            for (_, status) in status(&run.node(0).expect("the node is running")).await {
                 assert_eq!(status?.voters, 3);
             }
             run.kill(1);
-            run.sleep(Duration::from_secs(5)).await; // the answer of a killed leader would be lost
+            run.sleep(Duration::from_secs(5)).await; // the killed node may have been the leader
             store(0).put("a", "2").await?;
             run.start(1);
             run.start(3);
@@ -121,9 +124,10 @@ fn a_store_gets_smaller_with_the_number_of_expected_nodes() {
     });
 }
 
-/// Five nodes are to become three, and each restart takes so long that the node loses its vote. Without that vote, those that leave would be half of all.
+/// Scales from five nodes to three, with restarts so slow that each node loses its vote. If the remaining
+/// nodes did not get theirs back, the two that leave would hold half of the votes.
 #[test]
-fn a_node_that_was_away_for_long_votes_again_in_a_store_that_gets_smaller() {
+fn slowly_restarted_node_regains_its_vote_during_a_scale_down() {
     seeds(1).check(|sim: &mut Sim<Store>| {
         let expected = resizable(sim);
         ends_within(sim, 180, async move |run: Run<Store>| -> Result {
@@ -139,7 +143,7 @@ fn a_node_that_was_away_for_long_votes_again_in_a_store_that_gets_smaller() {
             }
             run.kill(3);
             run.kill(4);
-            run.sleep(Duration::from_secs(5)).await; // the answer of a killed leader would be lost
+            run.sleep(Duration::from_secs(5)).await; // a killed node may have been the leader
             store().put("a", "2").await?;
             run.start(3);
             run.start(4);
@@ -148,9 +152,10 @@ fn a_node_that_was_away_for_long_votes_again_in_a_store_that_gets_smaller() {
     });
 }
 
-/// Three pods, then five for a while. Each is replaced by a new image, and away for so long that its vote moves. Then the last two go at once.
+/// Scales from three nodes to five, restarts each one slowly enough for its vote to move, and then stops the
+/// last two at once.
 #[test]
-fn votes_return_to_the_nodes_that_stay_when_a_store_gets_smaller() {
+fn votes_return_to_the_original_nodes_before_a_scale_down() {
     async fn start_on(machine: &Machine) -> Result<NodeHandle<Store>> {
         let disk = Runtime::disk(machine, "store".as_ref())?;
         Ok(devts::join("n1:4000,n2:4000,n3:4000", Store::on(disk))
@@ -183,14 +188,14 @@ fn votes_return_to_the_nodes_that_stay_when_a_store_gets_smaller() {
         };
         world
             .block_on(run)
-            .expect("the world goes on")
+            .expect("the simulation does not stall")
             .unwrap_or_else(|error| panic!("seed {seed}: {error}"));
     }
 }
 
-/// Most nodes of a store do not run. The log says which ones are to be started.
+/// When quorum is lost, the log must name the nodes that need to be started.
 #[test]
-fn the_log_names_the_missing_votes() {
+fn quorum_loss_is_logged_with_the_missing_voters() {
     seeds(1).check(|sim: &mut Sim<Store>| {
         sim.joining(3, start);
         ends_within(sim, 60, async move |run: Run<Store>| -> Result {
@@ -198,7 +203,7 @@ fn the_log_names_the_missing_votes() {
             run.sleep(Duration::from_secs(5)).await;
             let store = on(&run, 0);
             store.put("a", "1").await?;
-            let names = [1, 2].map(|at| Names::among([]).of(run.node(at).expect("it runs").id()));
+            let names = [1, 2].map(|at| Names::among([]).of(run.node(at).expect("the node is running").id()));
             (1..3).for_each(|at| run.kill(at));
             let error = store.get("a").await.unwrap_err().to_string();
             assert!(error.contains("start them again"), "{error}");
@@ -210,22 +215,23 @@ fn the_log_names_the_missing_votes() {
     });
 }
 
-/// The disk of a node fails once. The node opens it again, and its watchers get no change twice.
+/// One fsync fails. The node reopens its disk and replays the log, which must not show old changes to its
+/// watchers again.
 #[test]
-fn watchers_get_each_change_once_after_an_error_of_the_disk() {
+fn watchers_see_no_replayed_changes_after_a_disk_error() {
     seeds(1).check(|sim: &mut Sim<Store>| {
         sim.joining(3, start);
         sim.cold_start();
         ends_within(sim, 60, async move |run: Run<Store>| -> Result {
             run.sleep(Duration::from_secs(5)).await;
-            let node = run.node(0).expect("it runs");
+            let node = run.node(0).expect("the node is running");
             let (_, mut changes) = StoreHandle::from(node.clone()).watch("").await?;
             let other = on(&run, 1);
             for number in 0..20 {
                 if number == 10 {
-                    run.cluster().machine(0).expect("it exists").disk().fail_next_sync();
+                    run.cluster().machine(0).expect("the host exists").disk().fail_next_sync();
                 }
-                while other.put("a", number.to_string()).await.is_err() {} // the disk may be that of the leader
+                while other.put("a", number.to_string()).await.is_err() {} // node 0 may be the leader
             }
             let mut last = 0;
             while last < 19 {
@@ -233,7 +239,7 @@ fn watchers_get_each_change_once_after_an_error_of_the_disk() {
                     panic!("a change is missing");
                 };
                 let number: u32 = String::from_utf8_lossy(&value.value).parse()?;
-                assert!(number >= last, "{number} follows {last}");
+                assert!(number >= last, "saw {number} after {last}");
                 last = number;
             }
             Ok(())
@@ -241,22 +247,22 @@ fn watchers_get_each_change_once_after_an_error_of_the_disk() {
     });
 }
 
-/// The disk of a node fails for a while. Meanwhile a key is deleted, and the others forget the entry that says so.
+/// While a node's disk keeps failing, a key is deleted, and the other nodes trim that entry from their logs.
 #[test]
-fn watchers_learn_what_was_deleted_while_the_disk_failed() {
+fn watchers_see_deletes_made_during_a_disk_failure() {
     seeds(1).check(|sim: &mut Sim<Store>| {
         sim.joining(3, start);
         sim.cold_start();
         ends_within(sim, 60, async move |run: Run<Store>| -> Result {
             run.sleep(Duration::from_secs(5)).await;
             let at = (leader(&run).await + 1) % 3;
-            let (node, other) = (run.node(at), run.node((at + 1) % 3).expect("it runs"));
-            let (_, mut changes) = StoreHandle::from(node.expect("it runs")).watch("a").await?;
+            let (node, other) = (run.node(at), run.node((at + 1) % 3).expect("the node is running"));
+            let (_, mut changes) = StoreHandle::from(node.expect("the node is running")).watch("a").await?;
             let other = StoreHandle::from(other);
             let version = other.put("a", "1").await?;
             let value = Some(Versioned { value: "1".into(), version });
             assert_eq!(changes.next().await, Some(Fed::Item(Change { key: "a".into(), value })));
-            let fail = || run.cluster().machine(at).expect("it exists").disk().fail_next_sync();
+            let fail = || run.cluster().machine(at).expect("the host exists").disk().fail_next_sync();
             fail();
             other.delete("a").await?;
             for _ in 0..15 {
@@ -264,7 +270,7 @@ fn watchers_learn_what_was_deleted_while_the_disk_failed() {
                 fail();
                 run.sleep(Duration::from_millis(300)).await;
             }
-            // The node gets the map, and nobody knows how many changes it has missed.
+            // The node catches up from a snapshot, so the number of missed changes is unknown.
             assert_eq!(changes.next().await, Some(Fed::Lagged(1)));
             assert_eq!(changes.next().await, Some(Fed::Item(Change { key: "a".into(), value: None })));
             Ok(())

@@ -1,4 +1,4 @@
-//! How a `RemoteStore` learns whether a failed write may have been applied, also across versions.
+//! Tests how a `RemoteStore` determines whether a failed write may have been applied, also across versions.
 
 use devts::sim::World;
 use devts::{NodeId, RequestError, Runtime};

@@ -1,16 +1,18 @@
-//! The events of a `Store` keep their definitions, so nodes of different releases share a store.
+//! Tests that the event schemas of `Store` stay unchanged, so that nodes of different releases can share a
+//! store.
 
 use devts::testing::assert_events_locked;
 use devts_nodes::store::Store;
 use serde::{Deserialize, Serialize};
 
-/// The file is that of the first release with a `Store`. See `a_later_variant_leaves_the_definition_as_it_was` if it has to change.
+/// The lock file dates from the first release of `Store`. To extend an event without changing it, see
+/// `hidden_new_variant_keeps_the_schema_fingerprint`.
 #[test]
-fn other_releases_know_the_events_of_a_store() {
+fn store_event_schemas_match_the_lock_file() {
     assert_events_locked::<Store>("tests/data/store-events.lock");
 }
 
-/// A type of an event, as `Entry` or `Only` of a store.
+/// An enum inside an event, standing in for the store's `Entry` or `Only`.
 mod today {
     use super::*;
 
@@ -33,7 +35,7 @@ mod today {
     }
 }
 
-/// The same type in a later release. It shows only its first two variants to whoever asks for its definition.
+/// The same enum in a later release. It hides its third variant from the schema fingerprint.
 mod later {
     use super::*;
     use serde::de::{Deserializer, Visitor};
@@ -59,7 +61,7 @@ mod later {
         }
     }
 
-    /// Shows only so many variants of an enum.
+    /// A deserializer that exposes only the first N variants of an enum.
     struct Shown<D>(D, usize);
 
     impl<'de, D: Deserializer<'de>> Deserializer<'de> for Shown<D> {
@@ -97,10 +99,13 @@ mod later {
     }
 }
 
-/// How to add a variant to `Entry` or `Only` (`src/store/record.rs`): after the last one, and hidden as in `later`. Nodes that do not know it reject the
-/// messages that have it, and no longer follow the leader. So a release may write it only if the one before it can read it.
+/// Shows how to add a variant to `Entry` or `Only` (in `src/store/storage`): append it, and hide it as in
+/// `later`.
+///
+/// A node that does not know the variant rejects messages that contain it, and stops following the leader. So
+/// a release may only write the variant if the previous release can read it.
 #[test]
-fn a_later_variant_leaves_the_definition_as_it_was() {
+fn hidden_new_variant_keeps_the_schema_fingerprint() {
     let lock = std::env::temp_dir().join(format!("devts-variant-{}.lock", std::process::id()));
     std::fs::write(&lock, SAMPLE).unwrap();
     assert_events_locked::<today::Node>(&lock);
@@ -112,5 +117,5 @@ fn a_later_variant_leaves_the_definition_as_it_was() {
     assert!(postcard::from_bytes::<today::Only>(&bytes).is_err());
 }
 
-/// The definition that both nodes have.
+/// The lock file entry that both nodes must match.
 const SAMPLE: &str = "sample 1 3c542073e9470bc9";

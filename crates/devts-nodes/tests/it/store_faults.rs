@@ -1,4 +1,4 @@
-//! `Store` in simulated clusters with one chosen fault: what still works, and how soon.
+//! Tests of `Store` under one specific fault at a time: what keeps working, and how quickly it recovers.
 
 use crate::lines;
 use crate::store::{Work, all_compete, ends_within, leader, on, one_works, start};
@@ -10,9 +10,10 @@ use std::collections::BTreeSet;
 use std::future::pending;
 use std::time::Duration;
 
-/// The disk of each node fills up in turn, also that of the leader. The others have room, so writes go on, also through the node with the full disk.
+/// Fills each node's disk in turn, including the leader's. The other two form a quorum, so writes keep
+/// succeeding, even through the node with the full disk.
 #[test]
-fn a_full_disk_stops_no_writes() {
+fn one_full_disk_does_not_block_writes() {
     seeds(1).check(|sim: &mut Sim<Store>| {
         sim.joining(3, start);
         ends_within(sim, 90, async move |run: Run<Store>| {
@@ -42,16 +43,17 @@ fn a_full_disk_stops_no_writes() {
     });
 }
 
-/// The disks write 1 MiB in a second, and a checkpoint has more than 4 MiB. Meanwhile writes go on, and the leader keeps its office.
+/// The disks write 1 MiB/s, and checkpoints are triggered along the way. Writes must not stall, and the
+/// leader must not change.
 #[test]
-fn checkpoints_on_slow_disks_delay_no_writes() {
+fn checkpoints_on_slow_disks_do_not_delay_writes() {
     seeds(1).check(|sim: &mut Sim<Store>| {
         sim.joining(3, |place| {
             place.disk().set_speed(Some(1 << 20));
             start(place)
         });
         ends_within(sim, 60, async move |run: Run<Store>| -> Result {
-            let node = run.node(0).expect("it runs");
+            let node = run.node(0).expect("the node is running");
             let store = StoreHandle::from(node.clone());
             store.put("founded", "").await?;
             for number in 0..100 {
@@ -61,16 +63,17 @@ fn checkpoints_on_slow_disks_delay_no_writes() {
                 assert!(took < Duration::from_secs(1), "write {number} took {took:?}");
             }
             for (id, status) in status(&node).await {
-                assert_eq!(status?.term, 1, "node {id} has seen another election");
+                assert_eq!(status?.term, 1, "node {id} saw an unexpected election");
             }
             Ok(())
         });
     });
 }
 
-/// The disks of both followers fill up. They still see their leader, but acknowledge nothing: so nobody can know who has a lease.
+/// Both followers' disks fill up. They stay connected but acknowledge nothing, so the leader cannot vouch for
+/// the state of the leases.
 #[test]
-fn a_leader_that_no_follower_confirms_leads_no_majority() {
+fn leader_without_acknowledging_followers_reports_no_quorum() {
     seeds(1).check(|sim: &mut Sim<Store>| {
         sim.joining(3, start);
         ends_within(sim, 60, async move |run: Run<Store>| -> Result {
@@ -94,12 +97,12 @@ fn a_leader_that_no_follower_confirms_leads_no_majority() {
     });
 }
 
-/// Users of the owner's node write more than its leader takes at a time, on slow disks.
+/// The holder's node issues more concurrent writes than the leader accepts, on slow disks.
 #[test]
-fn a_lease_is_renewed_while_users_write() {
+fn user_writes_do_not_starve_lease_renewals() {
     seeds(1).check(|sim: &mut Sim<Store>| {
         sim.joining(3, |place| {
-            place.disk().set_speed(Some(4096 * 10)); // a sync takes at least 100 ms
+            place.disk().set_speed(Some(4096 * 10)); // an fsync takes at least 100 ms
             start(place)
         });
         ends_within(sim, 40, async move |run: Run<Store>| -> Result {
@@ -112,7 +115,8 @@ fn a_lease_is_renewed_while_users_write() {
                 pending().await
             });
             for task in 0..300 {
-                let (run, owner) = (run.clone(), owner.clone());
+                let run = run.clone();
+                let owner = owner.clone();
                 run.clone().spawn(async move {
                     while !run.is_over() {
                         match owner.put(format!("{task}"), "").await {
@@ -124,21 +128,21 @@ fn a_lease_is_renewed_while_users_write() {
                 });
             }
             run.sleep(Duration::from_secs(20)).await;
-            assert_eq!(fences.with(|fences| fences.len()), 1, "the node has kept its lease");
+            assert_eq!(fences.with(|fences| fences.len()), 1, "the node must keep its lease");
             Ok(())
         });
     });
 }
 
-/// The leader fails, and the owner of a lease stops before there is another one.
+/// The leader fails, and the lease holder stops before a new leader is elected.
 #[test]
-fn a_node_that_stops_without_a_leader_leaves_its_lease() {
+fn stopping_node_releases_its_lease_even_without_a_leader() {
     seeds(1).check(|sim: &mut Sim<Store>| {
         sim.joining(3, start);
         ends_within(sim, 60, async move |run: Run<Store>| -> Result {
             on(&run, 0).put("founded", "").await?;
             let at = leader(&run).await;
-            let [owner, next] = [1, 2].map(|next| run.node((at + next) % 3).expect("it runs"));
+            let [owner, next] = [1, 2].map(|next| run.node((at + next) % 3).expect("the node is running"));
             let work = Shared::<u32>::default();
             for node in [&owner, &next] {
                 let work = work.clone();
@@ -158,22 +162,25 @@ fn a_node_that_stops_without_a_leader_leaves_its_lease() {
             owner.stop().await?;
             run.start(at);
             run.sleep(Duration::from_secs(10)).await;
-            assert_eq!(work.get(), 2, "the other node works long before the lease has ended");
+            assert_eq!(work.get(), 2, "the other node must take over before the lease expires");
             Ok(())
         });
     });
 }
 
-/// Leaders fail at any moment while another node writes. That one finds out by itself which writes have happened, and does the others again.
+/// Kills the leader at random moments while a follower writes. The follower must find the outcomes in its own
+/// log, and retry the writes that were lost.
 #[test]
-fn the_failure_of_a_leader_leaves_no_write_in_doubt() {
-    let (all, unknown) = (Shared::<u64>::default(), Shared::<u64>::default());
+fn leader_failure_leaves_few_writes_with_an_unknown_outcome() {
+    let all = Shared::<u64>::default();
+    let unknown = Shared::<u64>::default();
     seeds(2).check(|sim: &mut Sim<Store>| {
         sim.joining(3, |place| {
-            place.disk().set_speed(Some(4096 * 50)); // a sync takes 20 ms
+            place.disk().set_speed(Some(4096 * 50)); // an fsync takes 20 ms
             start(place)
         });
-        let (all, unknown) = (all.clone(), unknown.clone());
+        let all = all.clone();
+        let unknown = unknown.clone();
         ends_within(sim, 120, async move |run: Run<Store>| -> Result {
             on(&run, 0).put("founded", "").await?;
             for round in 0..8 {
@@ -189,7 +196,7 @@ fn the_failure_of_a_leader_leaves_no_write_in_doubt() {
                     match written {
                         Ok(_) => {}
                         Err(StoreError::Unknown) => unknown.with(|unknown| *unknown += 1),
-                        Err(error) => panic!("a write that nobody else does fails: {error}"),
+                        Err(error) => panic!("an uncontended write failed: {error}"),
                     }
                 }
                 run.start(at);
@@ -198,14 +205,16 @@ fn the_failure_of_a_leader_leaves_no_write_in_doubt() {
             Ok(())
         });
     });
-    let (all, unknown) = (all.get(), unknown.get());
-    // Those that the leader has just got: nobody else knows their place in the log.
+    let all = all.get();
+    let unknown = unknown.get();
+    // A few outcomes stay unknown: those of writes that reached the leader just before it could report their
+    // position.
     assert!(unknown * 10 < all, "{unknown} of {all} writes are in doubt");
 }
 
-/// As in each update, one after the other or all at once.
+/// Stops the nodes one at a time or all at once, as a deployment does.
 #[test]
-fn nodes_that_stop_log_no_warnings() {
+fn graceful_stop_logs_no_warnings() {
     seeds(2).check(|sim: &mut Sim<Store>| {
         let at_once = sim.seed().is_multiple_of(2);
         sim.joining(3, start);
@@ -214,7 +223,8 @@ fn nodes_that_stop_log_no_warnings() {
             run.sleep(Duration::from_millis(run.below(2000))).await;
             lines::keep();
             let stops = [0, 1, 2].map(|at| {
-                let (node, run) = (run.node(at).expect("it runs"), run.clone());
+                let node = run.node(at).expect("the node is running");
+                let run = run.clone();
                 async move {
                     run.sleep(Duration::from_millis(if at_once { 0 } else { at as u64 * 3000 })).await;
                     node.stop().await
@@ -230,20 +240,22 @@ fn nodes_that_stop_log_no_warnings() {
     });
 }
 
-/// The leader gets writes, and reaches nobody. Another node leads without them. So all are tried again at once, and not only as that one gets others.
+/// A partitioned leader appends writes, and a new leader is elected without them. They must all be retried as
+/// soon as the partition heals, not only once new entries reach their indexes.
 #[test]
-fn writes_that_nobody_else_got_are_tried_again() {
+fn unreplicated_writes_of_a_deposed_leader_are_retried() {
     seeds(2).check(|sim: &mut Sim<Store>| {
         sim.joining(3, start);
         ends_within(sim, 30, async move |run: Run<Store>| -> Result {
             let ends = Shared::<u64>::default();
-            let node = run.node(0).expect("it runs");
+            let node = run.node(0).expect("the node is running");
             StoreHandle::from(node.clone()).put("founded", "").await?;
             let at = leader(&run).await;
             let others = [(at + 1) % 3, (at + 2) % 3].map(MachineId);
             run.apply(&Fault::partition([MachineId(at)], others))?;
             for number in 0..200 {
-                let (run, ends) = (run.clone(), ends.clone());
+                let run = run.clone();
+                let ends = ends.clone();
                 run.clone().spawn(async move {
                     on(&run, at).put(format!("key/{number}"), "").await?;
                     ends.with(|ends| *ends += 1);
@@ -253,22 +265,22 @@ fn writes_that_nobody_else_got_are_tried_again() {
             run.sleep(Duration::from_millis(3500)).await;
             run.apply(&Fault::Heal)?;
             run.sleep(Duration::from_secs(3)).await;
-            assert_eq!(ends.get(), 200, "so many writes have happened");
+            assert_eq!(ends.get(), 200, "every write must complete");
             Ok(())
         });
     });
 }
 
-/// Six nodes that expect three start in two groups, and each founds a store. Once they meet, only one of the stores goes on. The other one goes on
-/// once the nodes of the first have stopped.
+/// Six nodes with `expect(3)` start in two partitions, and each side bootstraps a store. After the partition
+/// heals, only one store keeps serving. The other one resumes once the first has been stopped.
 #[test]
-fn one_of_two_stores_goes_on_when_they_meet() {
+fn only_one_store_keeps_serving_when_two_meet() {
     seeds(1).check(|sim: &mut Sim<Store>| {
         sim.joining(6, |place: &Place| -> Builder<Store> {
             let group = place.node() / 3 * 3;
             let seeds: Vec<String> =
                 (0..=group).step_by(3).map(|node| format!("127.0.0.{}:4000", node + 1)).collect();
-            let disk = place.runtime().disk("store".as_ref()).expect("a simulated disk can be opened");
+            let disk = place.runtime().disk("store".as_ref()).expect("simulated disks always open");
             devts::join(seeds, Store::on(disk)).expect(3)
         });
         sim.cold_start();
@@ -282,20 +294,20 @@ fn one_of_two_stores_goes_on_when_they_meet() {
                 all.with(|work| work.owners.len())
             };
             run.sleep(Duration::from_secs(10)).await;
-            assert_eq!(owners(5).await, 2, "each group has founded a store");
+            assert_eq!(owners(5).await, 2, "each side must have bootstrapped a store");
             run.apply(&Fault::Heal)?;
             run.sleep(Duration::from_secs(60)).await;
-            assert_eq!(owners(10).await, 1, "one store goes on");
+            assert_eq!(owners(10).await, 1, "only one store may keep serving");
             for at in [0, 3] {
-                let known = status(&run.node(at).expect("it runs")).await;
+                let known = status(&run.node(at).expect("the node is running")).await;
                 let leaders =
                     known.iter().filter(|(_, status)| status.as_ref().is_ok_and(|status| status.leads));
                 assert_eq!(leaders.count(), 1);
             }
-            // The one that refuses all calls may be the one that is needed.
+            // The operator may decide to keep the store that refuses calls.
             let first = all.with(|work| work.owner) / 3 * 3;
             for at in first..first + 3 {
-                run.node(at).expect("it runs").stop().await?;
+                run.node(at).expect("the node is running").stop().await?;
             }
             on(&run, 3 - first).put("a", "1").await?;
             (first..first + 3).for_each(|at| run.start(at));
@@ -304,10 +316,11 @@ fn one_of_two_stores_goes_on_when_they_meet() {
     });
 }
 
-/// The machine of a lease's owner is suspended for longer than the lease is valid. Its monotonic clock stands still, and the work still makes no step once
-/// another node has the lease. A jump of the wall clock alone ends no lease.
+/// The holder's host is suspended for longer than the lease, and its monotonic clock does not count all of
+/// that time. The work must not run again once another node holds the lease. A jump of the wall clock alone
+/// must not end the lease.
 #[test]
-fn a_suspended_owner_has_lost_its_lease() {
+fn suspended_holder_does_not_resume_its_work() {
     seeds(1).check(|sim: &mut Sim<Store>| {
         sim.joining(3, start);
         sim.faults(Faults::none());
@@ -320,16 +333,12 @@ fn a_suspended_owner_has_lost_its_lease() {
             let node = MachineId(owner);
             run.apply(&Fault::WallJump { node, by_ms: 3_600_000 })?;
             run.sleep(Duration::from_secs(15)).await;
-            assert_eq!(
-                all.with(|work| work.fence),
-                fence,
-                "the lease goes on after a jump of the wall clock"
-            );
+            assert_eq!(all.with(|work| work.fence), fence, "the lease must survive a jump of the wall clock");
 
             run.apply(&Fault::Pause { node, time: Duration::from_secs(14) })?;
             run.apply(&Fault::ClockRate { node, per_mille: -500 })?;
             run.sleep(Duration::from_millis(13_900)).await;
-            assert!(all.with(|work| work.fence > fence), "another node works");
+            assert!(all.with(|work| work.fence > fence), "another node must take over");
             run.apply(&Fault::ClockRate { node, per_mille: 0 })?;
             run.apply(&Fault::WallJump { node, by_ms: 7_000 })?;
             Ok(())
@@ -337,16 +346,18 @@ fn a_suspended_owner_has_lost_its_lease() {
     });
 }
 
-/// As while a backup reads the storage of all machines: nothing is broken, so the leader and the owner of the lease stay.
+/// All disks become slow, as during a backup of the hosts. Nothing has failed, so the leader and the lease
+/// holder must not change.
 #[test]
-fn slow_disks_end_no_lease() {
+fn slow_disks_cause_no_election_and_no_lease_loss() {
     seeds(1).check(|sim: &mut Sim<Store>| {
         sim.joining(3, start);
         ends_within(sim, 150, async move |run: Run<Store>| -> Result {
             lines::keep();
             let all = Shared::<Work>::default();
             for at in 0..3 {
-                let (all, node) = (all.clone(), run.node(at).expect("it runs"));
+                let all = all.clone();
+                let node = run.node(at).expect("the node is running");
                 StoreHandle::from(node.clone()).lease("job").spawn(async move |lease| {
                     loop {
                         all.with(|work| (work.fence, work.steps) = (lease.fence(), work.steps + 1));
@@ -356,31 +367,32 @@ fn slow_disks_end_no_lease() {
             }
             run.sleep(Duration::from_secs(20)).await;
             let term = async || -> Result<u64> {
-                let known = status(&run.node(0).expect("it runs")).await.into_iter();
+                let known = status(&run.node(0).expect("the node is running")).await.into_iter();
                 Ok(known.filter_map(|(_, status)| Some(status.ok()?.term)).max().unwrap_or(0))
             };
-            let (before, fence) = (term().await?, all.with(|work| work.fence));
+            let before = term().await?;
+            let fence = all.with(|work| work.fence);
             for at in 0..3 {
-                run.cluster().machine(at).expect("it exists").disk().set_speed(Some(4096)); // a sync takes a second
+                run.cluster().machine(at).expect("the host exists").disk().set_speed(Some(4096)); // an fsync takes a second
             }
             run.sleep(Duration::from_secs(100)).await;
             assert_eq!((term().await?, all.with(|work| work.fence)), (before, fence));
             assert!(all.with(|work| work.steps) > 100);
-            assert_eq!(lines::here("the disk of its store is slow: a write took 1.0s"), 3);
-            let node = run.node(0).expect("it runs");
-            assert!(node.why(node.id()).await?.to_string().contains("the disk of its store is slow"));
+            assert_eq!(lines::here("the store's disk is slow: a write took 1.0s"), 3);
+            let node = run.node(0).expect("the node is running");
+            assert!(node.why(node.id()).await?.to_string().contains("the store's disk is slow"));
             assert_eq!(lines::here("has lost writes that it had acknowledged"), 0);
             for at in 0..3 {
-                run.cluster().machine(at).expect("it exists").disk().set_speed(None);
+                run.cluster().machine(at).expect("the host exists").disk().set_speed(None);
             }
             Ok(())
         });
     });
 }
 
-/// The owner is cut off. Its clock is slow, and the others are fast, as far as NTP corrects them.
+/// The holder is partitioned. Its clock runs slow and the others run fast, at the maximum slew rate of NTP.
 #[test]
-fn an_owner_with_a_slow_clock_stops_before_the_next_begins() {
+fn holder_with_a_slow_clock_stops_before_its_successor_starts() {
     seeds(1).check(|sim: &mut Sim<Store>| {
         sim.joining(3, start);
         sim.faults(Faults::none());
@@ -397,18 +409,19 @@ fn an_owner_with_a_slow_clock_stops_before_the_next_begins() {
             run.sleep(Duration::from_millis(5000 + run.below(3000))).await;
             run.apply(&Fault::isolate(MachineId(owner), 3))?;
             run.sleep(Duration::from_secs(20)).await;
-            assert!(all.with(|work| work.fence > fence), "another node works");
+            assert!(all.with(|work| work.fence > fence), "another node must take over");
             Ok(())
         });
     });
 }
 
-/// Many writes wait for a majority while the leader stops. It still gets the answers of its followers, so they do not delay it.
+/// The leader stops with many uncommitted writes. It still handles its followers' responses, so those writes
+/// do not delay the stop.
 #[test]
-fn a_leader_stops_soon_while_others_write() {
+fn leader_stops_promptly_under_write_load() {
     seeds(1).check(|sim: &mut Sim<Store>| {
         sim.joining(3, |place| {
-            place.disk().set_speed(Some(4096 * 50)); // a sync takes 20 ms
+            place.disk().set_speed(Some(4096 * 50)); // an fsync takes 20 ms
             start(place)
         });
         sim.cold_start();
@@ -429,7 +442,8 @@ fn a_leader_stops_soon_while_others_write() {
             for _ in 0..3 {
                 run.sleep(Duration::from_secs(3)).await;
                 let at = leader(&run).await;
-                let (node, began) = (run.node(at).expect("it runs"), run.now());
+                let node = run.node(at).expect("the node is running");
+                let began = run.now();
                 node.stop().await?;
                 let took = run.now() - began;
                 assert!(took < Duration::from_millis(500), "the leader took {took:?} to stop");
@@ -441,48 +455,52 @@ fn a_leader_stops_soon_while_others_write() {
     });
 }
 
-/// It wakes up later than its election was due, and finds the heartbeats of the meantime in its queue.
+/// The follower resumes after its election timeout has passed, with the leader's heartbeats still in its
+/// queue.
 #[test]
-fn a_paused_follower_leaves_the_leader_in_office() {
+fn paused_follower_does_not_trigger_an_election() {
     seeds(4).check(|sim: &mut Sim<Store>| {
         sim.joining(3, start);
         ends_within(sim, 40, async move |run: Run<Store>| -> Result {
             on(&run, 0).put("founded", "").await?;
             let at = leader(&run).await;
             for number in 1..=6 {
-                let (node, time) =
-                    (MachineId((at + number) % 3), Duration::from_millis(1500 + run.below(1000)));
+                let node = MachineId((at + number) % 3);
+                let time = Duration::from_millis(1500 + run.below(1000));
                 if node.0 != at {
                     run.apply(&Fault::Pause { node, time })?;
                     run.sleep(Duration::from_secs(5)).await;
                 }
             }
-            for (id, status) in status(&run.node(at).expect("it runs")).await {
-                assert_eq!(status?.term, 1, "node {id} has seen another election");
+            for (id, status) in status(&run.node(at).expect("the node is running")).await {
+                assert_eq!(status?.term, 1, "node {id} saw an unexpected election");
             }
             Ok(())
         });
     });
 }
 
-/// The heartbeats queue behind a map that takes longer than the time until an election.
+/// The heartbeats queue behind a snapshot whose transfer takes longer than the election timeout.
 #[test]
-fn a_follower_that_gets_the_map_slowly_leaves_the_leader_in_office() {
+fn slow_snapshot_transfer_does_not_trigger_an_election() {
     seeds(1).check(|sim: &mut Sim<Store>| {
         sim.joining(3, start);
         ends_within(sim, 60, async move |run: Run<Store>| -> Result {
             let store = on(&run, 0);
             store.put("founded", "").await?;
             let at = leader(&run).await;
-            let (away, store) = ((at + 1) % 3, on(&run, at));
+            let away = (at + 1) % 3;
+            let store = on(&run, at);
             run.kill(away);
             run.sleep(Duration::from_secs(2)).await;
             let mut last = 0;
             for number in 0..18 {
                 last = store.put(format!("key/{}", number % 6), vec![0; 1 << 20]).await?;
             }
-            let (from, to) = (MachineId(at).into(), MachineId(away).into());
-            let (latency, jitter) = (Duration::from_millis(1), Duration::ZERO);
+            let from = MachineId(at).into();
+            let to = MachineId(away).into();
+            let latency = Duration::from_millis(1);
+            let jitter = Duration::ZERO;
             run.apply(&Fault::Slow { from, to, both: true, latency, jitter, rate: Some(1 << 20) })?;
             run.start(away);
             loop {
@@ -490,7 +508,7 @@ fn a_follower_that_gets_the_map_slowly_leaves_the_leader_in_office() {
                 let known = status(store.node()).await;
                 for (id, status) in &known {
                     let term = status.as_ref().map_or(1, |status| status.term);
-                    assert!(term <= 1, "node {id} has seen another election");
+                    assert!(term <= 1, "node {id} saw an unexpected election");
                 }
                 if known.len() == 3
                     && known

@@ -1,4 +1,4 @@
-//! `Store` in a directory of the file system.
+//! Tests of `Store` on a real file system.
 
 use devts::{Builder, JoinError, Result};
 use devts_nodes::store::{Store, StoreError, StoreHandle};
@@ -22,18 +22,18 @@ impl Drop for Directory {
     }
 }
 
-/// The error with its causes.
+/// Formats an error with its chain of causes.
 fn text(error: JoinError) -> String {
     devts::Error::from(error).chain().map(ToString::to_string).collect::<Vec<_>>().join(": ")
 }
 
-/// A store of one node.
+/// Returns a builder for a single-node store.
 pub(crate) fn start(directory: &Path) -> Builder<Store> {
     devts::join((), Store::open(directory).unwrap()).expect(1)
 }
 
 #[test]
-fn a_restarted_node_has_its_map_and_greater_versions() -> Result {
+fn restart_keeps_the_map_and_versions_keep_increasing() -> Result {
     let directory = Directory::new("store-restart");
     devts::block_on(async {
         let mut last = 0;
@@ -42,7 +42,7 @@ fn a_restarted_node_has_its_map_and_greater_versions() -> Result {
             let store = StoreHandle::from(node.clone());
             assert_eq!(store.scan("key/").await?.len(), usize::from(number));
             let version = store.put(format!("key/{number}"), [number]).await?;
-            assert!(version > last, "{version} follows {last}");
+            assert!(version > last, "version {version} is not greater than {last}");
             last = version;
             node.stop().await?;
         }
@@ -50,9 +50,10 @@ fn a_restarted_node_has_its_map_and_greater_versions() -> Result {
     })
 }
 
-/// As with `Builder::data`, so that a supervisor can start the next process a little early.
+/// Like `Builder::data`, a store waits for the directory lock, so a supervisor can start the next process
+/// slightly early.
 #[test]
-fn a_second_process_waits_for_the_end_of_the_first() -> Result {
+fn second_node_waits_for_the_directory_lock() -> Result {
     let directory = Directory::new("store-twice");
     devts::block_on(async {
         let first = start(&directory.0).await?;
@@ -70,7 +71,7 @@ fn a_second_process_waits_for_the_end_of_the_first() -> Result {
 }
 
 #[test]
-fn mistakes_get_errors_that_name_them() -> Result {
+fn misuse_and_exceeded_limits_return_specific_errors() -> Result {
     let directory = Directory::new("store-mistakes");
     devts::block_on(async {
         let without = devts::join((), Store::open(&directory.0)?).await.unwrap_err();
@@ -95,7 +96,7 @@ fn mistakes_get_errors_that_name_them() -> Result {
         store.put("large/7", vec![0; 1 << 20]).await?;
         let replace = |number| store.put(format!("large/{number}"), vec![1; 1 << 20]).into_future();
         futures_util::future::try_join_all((1..8).map(replace)).await?;
-        // A full store still keeps jobs running.
+        // A full map must not prevent leases.
         while store.put(format!("small/{}", node.now().as_nanos()), vec![0; 10_000]).await.is_ok() {}
         let (begun, has_begun) = channel();
         store.lease("job").spawn(async move |_| Ok(begun.send(())?));
@@ -106,7 +107,7 @@ fn mistakes_get_errors_that_name_them() -> Result {
     })
 }
 
-/// A copy of the directory would give its votes twice.
+/// Restoring a copy of the directory would let the node vote twice.
 #[test]
 fn the_error_for_a_damaged_store_advises_an_empty_directory() -> Result {
     let directory = Directory::new("store-damaged");
@@ -122,7 +123,7 @@ fn the_error_for_a_damaged_store_advises_an_empty_directory() -> Result {
 }
 
 #[test]
-fn watchers_get_what_is_there_and_each_later_change() -> Result {
+fn watch_returns_current_entries_and_all_later_changes() -> Result {
     let directory = Directory::new("store-watch");
     devts::block_on(async {
         let node = start(&directory.0).await?;
@@ -143,16 +144,16 @@ fn watchers_get_what_is_there_and_each_later_change() -> Result {
     })
 }
 
-/// Else the job would run nowhere once its work has panicked on each node.
+/// Otherwise a job would stop for good once it had panicked on every node.
 #[test]
-fn work_that_panics_begins_again() -> Result {
+fn lease_work_restarts_after_a_panic() -> Result {
     let directory = Directory::new("store-panic");
     devts::block_on(async {
         let node = start(&directory.0).await?;
         let (send, fences) = channel();
         StoreHandle::from(node.clone()).lease("job").spawn(async move |lease| {
             send.send(lease.fence())?;
-            panic!("planted");
+            panic!("injected");
         });
         let mut last = 0;
         for _ in 0..2 {
@@ -162,7 +163,7 @@ fn work_that_panics_begins_again() -> Result {
                     Err(_) => node.sleep(Duration::from_millis(10)).await,
                 }
             };
-            assert!(fence > last, "{fence} follows {last}");
+            assert!(fence > last, "fencing token {fence} is not greater than {last}");
             last = fence;
         }
         Ok(node.stop().await?)

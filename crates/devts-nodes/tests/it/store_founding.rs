@@ -1,4 +1,4 @@
-//! The first seconds of a `Store`: one node leads, and keeps its office.
+//! Tests of bootstrapping a `Store`: one node becomes the leader quickly, and stays the leader.
 
 use crate::store::{ends_within, on, start};
 use devts::Result;
@@ -8,9 +8,9 @@ use std::time::Duration;
 
 const TASKS: u64 = 8;
 
-/// Also on disks that need up to 100 ms for a sync.
+/// Also covers disks on which an fsync takes up to 100 ms.
 #[test]
-fn a_new_store_takes_writes_at_once_and_keeps_its_first_leader() {
+fn new_store_accepts_writes_promptly_and_keeps_its_first_leader() {
     seeds(3).check(|sim: &mut Sim<Store>| {
         let sync = Duration::from_millis(sim.random() % 100);
         sim.joining(3, move |place| {
@@ -27,29 +27,31 @@ fn a_new_store_takes_writes_at_once_and_keeps_its_first_leader() {
                 while run.down() > 0 {
                     run.sleep(Duration::from_millis(10)).await;
                 }
-                let (node, began) = (run.node(0).expect("all run"), run.now());
+                let node = run.node(0).expect("all nodes are running");
+                let began = run.now();
                 let store = StoreHandle::from(node.clone());
                 store.put(format!("{task}"), "first").await?;
-                let (took, most) = (run.now() - began, Duration::from_millis(600) + 14 * sync);
-                assert!(took < most, "the first write took {took:?}, and a sync takes {sync:?}");
+                let took = run.now() - began;
+                let most = Duration::from_millis(600) + 14 * sync;
+                assert!(took < most, "the first write took {took:?}, and an fsync takes {sync:?}");
                 while !run.is_over() {
                     store.put(format!("{task}"), "later").await?;
                     run.sleep(Duration::from_millis(100)).await;
                 }
                 for (id, status) in status(&node).await {
-                    assert_eq!(status?.term, 1, "node {id} has seen another election");
+                    assert_eq!(status?.term, 1, "node {id} saw an unexpected election");
                 }
                 ends.with(|ends| *ends += 1);
                 Ok(())
             });
         }
-        sim.eventually("all tasks have come to their end", Duration::ZERO, move || ends.get() == TASKS);
+        sim.eventually("all tasks have completed", Duration::ZERO, move || ends.get() == TASKS);
     });
 }
 
-/// More than half of the nodes run, and nothing can be written before the first start of the last one.
+/// A majority is running, but bootstrapping needs all expected nodes.
 #[test]
-fn a_write_without_all_nodes_of_the_first_start_gets_an_error_that_names_it() {
+fn write_before_bootstrap_fails_with_an_explanation() {
     seeds(1).check(|sim: &mut Sim<Store>| {
         sim.joining(2, start);
         ends_within(sim, 20, async |run: Run<Store>| -> Result {

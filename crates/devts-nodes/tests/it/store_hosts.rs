@@ -1,4 +1,5 @@
-//! Stores whose nodes run on simulated hosts of their own, and can be restarted with another state machine.
+//! Helpers for stores whose nodes run on separate simulated hosts, and can be restarted with another state
+//! machine.
 
 use devts::sim::{self, World};
 use devts::{Result, Runtime};

@@ -1,4 +1,4 @@
-//! How the work of a lease ends, and when another one can begin.
+//! Tests of how a lease is released or lost, and when the next holder can start.
 
 use crate::lines;
 use crate::store::{ends_within, leader, on, start as start_one_of_three, start_alone};
@@ -24,7 +24,7 @@ async fn current(node: &Cluster) -> Result<Vec<LeaseInfo>> {
     }
 }
 
-/// Waits for a state of the leases.
+/// Waits until the leases satisfy a predicate.
 async fn until(node: &Cluster, holds: impl Fn(&[LeaseInfo]) -> bool) -> Result {
     while !holds(&current(node).await?) {
         node.sleep(Duration::from_millis(10)).await;
@@ -32,7 +32,7 @@ async fn until(node: &Cluster, holds: impl Fn(&[LeaseInfo]) -> bool) -> Result {
     Ok(())
 }
 
-/// Work that runs a closure on a thread until the sender is dropped.
+/// Spawns lease work that blocks a thread until the returned sender is dropped.
 async fn block(node: &devts::NodeHandle<Store>) -> (devts::Task, Sender<()>) {
     let ((begun, has_begun), (end, ended)) = (channel(), channel::<()>());
     let ended: Arc<Mutex<Receiver<()>>> = Arc::new(Mutex::new(ended));
@@ -49,16 +49,16 @@ async fn block(node: &devts::NodeHandle<Store>) -> (devts::Task, Sender<()>) {
     (work, end)
 }
 
-/// Else another node would begin while the closure still works.
+/// Otherwise another node could start while the closure is still running.
 #[test]
-fn a_closure_keeps_the_lease_until_it_returns() -> Result {
+fn blocking_closure_keeps_the_lease_until_it_returns() -> Result {
     let directory = std::env::temp_dir().join(format!("devts-lease-closure-{}", std::process::id()));
     devts::block_on(async {
         let node = start(&directory).await?;
         let (work, end) = block(&node).await;
         let before = current(&node).await?[0].until;
         work.cancel();
-        until(&node, |leases| leases[0].until > before).await?; // the node renews it
+        until(&node, |leases| leases[0].until > before).await?; // the lease is still being renewed
         drop(end);
         until(&node, <[LeaseInfo]>::is_empty).await?;
 
@@ -72,16 +72,16 @@ fn a_closure_keeps_the_lease_until_it_returns() -> Result {
     Ok(std::fs::remove_dir_all(directory)?)
 }
 
-/// Else a task that the work has started goes on beside another node.
+/// Otherwise a task that the work has spawned would keep running alongside the next holder.
 #[test]
-fn a_lease_that_was_given_back_is_not_valid() -> Result {
+fn released_lease_is_not_valid() -> Result {
     let directory = std::env::temp_dir().join(format!("devts-lease-clone-{}", std::process::id()));
     devts::block_on(async {
         let node = start(&directory).await?;
         let (given, clones) = channel();
         StoreHandle::from(node.clone()).lease("job").spawn(async move |lease| {
             given.send(lease)?;
-            Err(devts::Error::msg("planted"))
+            Err(devts::Error::msg("injected"))
         });
         let next = async || loop {
             match clones.try_recv() {
@@ -89,7 +89,8 @@ fn a_lease_that_was_given_back_is_not_valid() -> Result {
                 Err(_) => node.sleep(Duration::from_millis(10)).await,
             }
         };
-        let (first, second) = (next().await, next().await);
+        let first = next().await;
+        let second = next().await;
         assert!(second.fence() > first.fence());
         assert!(!first.is_valid());
         assert_eq!(first.once(1).await, Err(StoreError::LeaseLost));
@@ -98,9 +99,9 @@ fn a_lease_that_was_given_back_is_not_valid() -> Result {
     Ok(std::fs::remove_dir_all(directory)?)
 }
 
-/// As after a handover to a node whose clock is behind.
+/// This happens after a handover to a node whose clock is behind.
 #[test]
-fn a_number_below_the_last_one_is_skipped() -> Result {
+fn once_rejects_numbers_below_the_last_one() -> Result {
     let directory = std::env::temp_dir().join(format!("devts-lease-numbers-{}", std::process::id()));
     devts::block_on(async {
         let node = start(&directory).await?;
@@ -122,9 +123,10 @@ fn a_number_below_the_last_one_is_skipped() -> Result {
     Ok(std::fs::remove_dir_all(directory)?)
 }
 
-/// The clock of the first owner was ahead by a minute. The next one first looks at earlier numbers, then at one number each minute.
+/// The first holder's clock was ahead. Its successor replays a few old numbers, which is normal, and then
+/// stays behind, which must be logged once.
 #[test]
-fn the_log_says_that_a_clock_was_ahead() {
+fn persistently_rejected_once_number_is_logged() {
     seeds(1).check(|sim: &mut Sim<Store>| {
         sim.joining(3, start_one_of_three);
         ends_within(sim, 300, async move |run: Run<Store>| -> Result {
@@ -138,11 +140,11 @@ fn the_log_says_that_a_clock_was_ahead() {
                 assert!(!lease.once(number).await?);
             }
             run.sleep(Duration::from_secs(60)).await;
-            assert_eq!(lines::here("skips the number"), 0, "the owner has only caught up");
+            assert_eq!(lines::here("skips the number"), 0, "catching up must not be logged");
 
             assert!(!lease.once(7).await?);
             run.sleep(Duration::from_secs(20)).await;
-            assert_eq!(lines::here("skips the number 7, since it has done 8"), 1);
+            assert_eq!(lines::here("skips the number 7, because 8 was already used"), 1);
             run.sleep(Duration::from_secs(60)).await;
             assert!(!lease.once(8).await?);
             run.sleep(Duration::from_secs(60)).await;
@@ -153,13 +155,13 @@ fn the_log_says_that_a_clock_was_ahead() {
     });
 }
 
-/// The node is busy, so the closure could begin only after the end of the lease.
+/// The node is busy, so the closure's turn comes only after the lease has expired.
 #[test]
-fn a_closure_does_not_begin_once_the_lease_has_ended() {
+fn blocking_closure_does_not_start_after_the_lease_expires() {
     seeds(1).check(|sim: &mut Sim<Store>| {
         sim.joining(1, start_alone);
         ends_within(sim, 20, async move |run: Run<Store>| -> Result {
-            let node = run.node(0).expect("it runs");
+            let node = run.node(0).expect("the node is running");
             let builder = StoreHandle::from(node.clone()).lease("job").duration(Duration::from_secs(1));
             let (_, lease) = owned(&run, builder).await;
             let busy = node.call(|_, cx| Box::pin(async move { cx.sleep(Duration::from_secs(3)).await }));
@@ -171,27 +173,28 @@ fn a_closure_does_not_begin_once_the_lease_has_ended() {
     });
 }
 
-/// Else three nodes would write the store and the log all night, since each begins at once after another one has failed.
+/// Without a backoff, the nodes would pass the lease around in a tight loop, and flood the store and the log.
 #[test]
-fn work_that_always_fails_begins_less_and_less_often() {
+fn failing_work_restarts_with_exponential_backoff() {
     seeds(1).check(|sim: &mut Sim<Store>| {
         sim.joining(1, start_alone);
         ends_within(sim, 150, async move |run: Run<Store>| -> Result {
             lines::keep();
             let begun = Shared::<Vec<Duration>>::default();
-            let (noted, clock) = (begun.clone(), run.clone());
+            let noted = begun.clone();
+            let clock = run.clone();
             on(&run, 0).lease("job").spawn(async move |_lease| {
                 noted.with(|begun| begun.push(clock.now()));
                 if noted.with(|begun| begun.len()) == 6 {
-                    clock.sleep(Duration::from_secs(40)).await; // longer than the pause before it
+                    clock.sleep(Duration::from_secs(40)).await; // long enough to reset the backoff
                 }
-                Err(devts::Error::msg("planted"))
+                Err(devts::Error::msg("injected"))
             });
             run.sleep(Duration::from_secs(85)).await;
             let begun = begun.get();
             let pauses: Vec<u64> = begun.windows(2).map(|two| (two[1] - two[0]).as_secs()).collect();
             assert_eq!(pauses, [1, 2, 4, 8, 16, 41, 2, 4]);
-            assert_eq!(lines::here("the work of lease \"job\" failed: planted"), 1);
+            assert_eq!(lines::here("the work of lease \"job\" failed: injected"), 1);
             Ok(())
         });
     });
@@ -217,16 +220,16 @@ fn a_lease_that_is_given_up_goes_to_another_node() {
             while owners.with(|owners| owners.len()) < 5 {
                 run.sleep(Duration::from_millis(100)).await;
             }
-            assert!(run.now() < Duration::from_secs(30), "nobody waits for the end of a lease");
+            assert!(run.now() < Duration::from_secs(30), "no node should wait for the lease to expire");
             assert!(owners.get().windows(2).all(|two| two[0] != two[1]), "{:?}", owners.get());
             Ok(())
         });
     });
 }
 
-/// The job counted minutes, and now counts hours.
+/// The job switches from numbering by the minute to numbering by the hour.
 #[test]
-fn numbers_begin_anew_while_a_node_has_the_lease() {
+fn renumber_works_while_the_lease_is_held() {
     seeds(1).check(|sim: &mut Sim<Store>| {
         sim.joining(3, start_one_of_three);
         ends_within(sim, 60, async move |run: Run<Store>| -> Result {
@@ -236,7 +239,7 @@ fn numbers_begin_anew_while_a_node_has_the_lease() {
             assert!(lease.once(30_000_000).await?);
             assert!(!lease.once(500_000).await?);
             builder(1).renumber().await?;
-            run.sleep(Duration::from_secs(5)).await; // the holder has seen that
+            run.sleep(Duration::from_secs(5)).await; // let the holder's next renewal see the reset
             assert!(lease.once(500_000).await?);
             assert_eq!(lease.fence(), fence);
             builder(1).renumber().await?;
@@ -244,13 +247,13 @@ fn numbers_begin_anew_while_a_node_has_the_lease() {
 
             let (_task, lease) = owned(&run, builder(1)).await;
             assert!(lease.fence() > fence);
-            assert!(lease.once(3).await?, "the numbers did not come back with the end of the lease");
+            assert!(lease.once(3).await?, "releasing the lease must not restore the old number");
             Ok(())
         });
     });
 }
 
-/// Waits until a node has this lease, with work that never ends.
+/// Spawns work that never completes, and waits until it holds the lease.
 async fn owned(run: &Run<Store>, builder: LeaseBuilder) -> (Task, Lease) {
     let leases = Shared::<Vec<Lease>>::default();
     let given = leases.clone();
@@ -266,23 +269,27 @@ async fn owned(run: &Run<Store>, builder: LeaseBuilder) -> (Task, Lease) {
     }
 }
 
-/// How long it takes until this node has the lease.
+/// Acquires a lease on this node, and returns how long that took.
 async fn begin(run: &Run<Store>, node: usize, name: &str) -> Duration {
-    let (store, began) = (on(run, node), run.now());
+    let store = on(run, node);
+    let began = run.now();
     owned(run, store.lease(name)).await;
     run.now() - began
 }
 
-/// Two nodes share the numbers. An owner cancels calls of `once` at any moment, then repeats them, or leaves that to the other node.
+/// The holder cancels `once` at random moments. It then either retries, or releases the lease and leaves the
+/// retry to the other node.
 #[test]
-fn a_number_whose_call_was_cancelled_can_be_repeated() {
+fn cancelled_once_can_be_retried() {
     seeds(1).check(|sim: &mut Sim<Store>| {
         sim.joining(3, start_one_of_three);
         ends_within(sim, 100, async move |run: Run<Store>| -> Result {
             on(&run, 0).put("founded", "").await?;
             let answers = Shared::<Vec<bool>>::default();
             for node in 0..2 {
-                let (node, run, answers) = (run.node(node).expect("it runs"), run.clone(), answers.clone());
+                let node = run.node(node).expect("the node is running");
+                let run = run.clone();
+                let answers = answers.clone();
                 StoreHandle::from(node.clone()).lease("job").spawn(async move |lease| {
                     while answers.with(|answers| answers.len()) < 40 {
                         let number = answers.with(|answers| answers.len() as u64);
@@ -290,7 +297,7 @@ fn a_number_whose_call_was_cancelled_can_be_repeated() {
                         let answer = match select(pin!(lease.once(number)), pin!(pause)).await {
                             Either::Left((answer, _)) => answer?,
                             Either::Right(_) if run.below(8) == 0 => {
-                                return Err(devts::Error::msg("planted"));
+                                return Err(devts::Error::msg("injected"));
                             }
                             Either::Right(_) => lease.once(number).await?,
                         };
@@ -311,9 +318,10 @@ fn a_number_whose_call_was_cancelled_can_be_repeated() {
     });
 }
 
-/// The clock of the owner's machine is set while a closure works. Else that would stop halfway.
+/// The holder's wall clock is stepped. A blocking closure that checks `is_valid` must not have to abort
+/// because of that.
 #[test]
-fn a_lease_stays_valid_when_the_clock_is_set() {
+fn lease_survives_wall_clock_jumps() {
     seeds(1).check(|sim: &mut Sim<Store>| {
         sim.joining(3, start_one_of_three);
         ends_within(sim, 60, async move |run: Run<Store>| -> Result {
@@ -334,14 +342,16 @@ fn a_lease_stays_valid_when_the_clock_is_set() {
     });
 }
 
-/// A node stops at any moment while it is getting a lease. Nobody waits until that ends by itself.
+/// A node stops at a random moment while it is acquiring a lease. The next holder must not have to wait for
+/// the lease to expire.
 #[test]
-fn a_node_that_stops_leaves_the_lease_that_it_was_getting() {
+fn stop_during_acquisition_releases_the_lease() {
     seeds(1).check(|sim: &mut Sim<Store>| {
         sim.joining(3, start_one_of_three);
         ends_within(sim, 120, async move |run: Run<Store>| -> Result {
             for number in 0..10 {
-                let (name, node) = (format!("job/{number}"), run.node(0).expect("it runs"));
+                let name = format!("job/{number}");
+                let node = run.node(0).expect("the node is running");
                 let store = StoreHandle::from(node.clone());
                 store.put("ready", "").await?;
                 store.lease(&name).spawn(async |_lease| pending().await);
@@ -359,9 +369,10 @@ fn a_node_that_stops_leaves_the_lease_that_it_was_getting() {
     });
 }
 
-/// The task that competes for the lease is cancelled at any moment, also while the lease is being granted. Nobody waits for the end of a lease.
+/// The competing task is cancelled at a random moment, possibly with its grant in flight. The next holder
+/// must not have to wait for the lease to expire.
 #[test]
-fn a_cancelled_attempt_leaves_the_lease_to_others() {
+fn cancellation_during_acquisition_releases_the_lease() {
     seeds(1).check(|sim: &mut Sim<Store>| {
         sim.joining(3, start_one_of_three);
         ends_within(sim, 60, async move |run: Run<Store>| -> Result {
@@ -380,9 +391,9 @@ fn a_cancelled_attempt_leaves_the_lease_to_others() {
     });
 }
 
-/// The owner gives the lease back while the disk of the leader hangs. Another leader follows after about 2 s.
+/// The holder releases the lease while the leader's disk hangs. A new leader is elected after about 2 s.
 #[test]
-fn a_lease_is_given_back_although_the_disk_of_the_leader_hangs() {
+fn lease_is_released_even_if_the_leaders_disk_hangs() {
     seeds(1).check(|sim: &mut Sim<Store>| {
         sim.joining(3, start_one_of_three);
         ends_within(sim, 40, async move |run: Run<Store>| -> Result {
@@ -390,12 +401,12 @@ fn a_lease_is_given_back_although_the_disk_of_the_leader_hangs() {
             let at = leader(&run).await;
             let owner = on(&run, (at + 1) % 3);
             let (task, _) = owned(&run, owner.lease("job")).await;
-            run.cluster().machine(at).expect("it exists").disk().set_speed(Some(1));
+            run.cluster().machine(at).expect("the host exists").disk().set_speed(Some(1));
             run.sleep(Duration::from_millis(300)).await;
             task.cancel();
             let took = begin(&run, (at + 2) % 3, "job").await;
             assert!(took < Duration::from_secs(7), "it took {took:?}");
-            run.cluster().machine(at).expect("it exists").disk().set_speed(None);
+            run.cluster().machine(at).expect("the host exists").disk().set_speed(None);
             run.kill(at);
             run.start(at);
             Ok(())
@@ -403,9 +414,9 @@ fn a_lease_is_given_back_although_the_disk_of_the_leader_hangs() {
     });
 }
 
-/// Else names with a date would fill the store.
+/// Otherwise leases with a date in their name would fill the store.
 #[test]
-fn a_lease_without_an_owner_can_be_forgotten() {
+fn forget_deletes_a_lease_only_if_it_is_not_held() {
     seeds(1).check(|sim: &mut Sim<Store>| {
         sim.joining(3, start_one_of_three);
         ends_within(sim, 60, async move |run: Run<Store>| -> Result {
@@ -435,16 +446,16 @@ fn a_lease_without_an_owner_can_be_forgotten() {
     });
 }
 
-/// Other nodes wait as long for that as they allow.
+/// Forgetting the lease has to wait until it expires, so the remote client needs a long enough timeout.
 #[test]
-fn a_long_lease_of_a_failed_owner_can_be_forgotten() {
+fn remote_forget_waits_for_the_lease_of_a_failed_holder_to_expire() {
     seeds(1).check(|sim: &mut Sim<Store>| {
         sim.joining(3, start_one_of_three);
         ends_within(sim, 300, async move |run: Run<Store>| -> Result {
             let owner = on(&run, 1);
             owned(&run, owner.lease("job").duration(Duration::from_secs(100))).await;
             run.kill(1);
-            let node = run.node(0).expect("it runs");
+            let node = run.node(0).expect("the node is running");
             let remote = RemoteStore::new(&node, node.id());
             let early = remote.clone().within(Duration::from_secs(20)).forget_lease("job").await;
             assert!(early.is_err_and(|error| error.to_string().contains("may still have it")));
@@ -455,9 +466,10 @@ fn a_long_lease_of_a_failed_owner_can_be_forgotten() {
     });
 }
 
-/// Leases whose numbers stay have filled the store. Else a job runs nowhere, and nobody knows why.
+/// Leases with `once` numbers have filled the store. Without a log line, a job would not run and nothing
+/// would say why.
 #[test]
-fn the_log_says_why_a_lease_cannot_be_taken() -> Result {
+fn failure_to_acquire_a_lease_in_a_full_store_is_logged() -> Result {
     lines::keep();
     let directory = std::env::temp_dir().join(format!("devts-lease-full-{}", std::process::id()));
     devts::block_on(async {
@@ -465,7 +477,8 @@ fn the_log_says_why_a_lease_cannot_be_taken() -> Result {
         let (done, all) = channel();
         let is_full = || lines::contain("the store is full");
         for number in 0.. {
-            let (name, done) = (format!("{}/{number}", "long".repeat(50_000)), done.clone());
+            let name = format!("{}/{number}", "long".repeat(50_000));
+            let done = done.clone();
             StoreHandle::from(node.clone()).lease(&name).spawn(async move |lease| {
                 done.send(lease.once(1).await?)?;
                 Ok(())
@@ -477,15 +490,17 @@ fn the_log_says_why_a_lease_cannot_be_taken() -> Result {
                 break;
             }
         }
-        StoreHandle::from(node.clone()).put("a", vec![0; 1 << 20]).await?; // leases take no space of the users
+        // Leases do not count towards the limit of the map.
+        StoreHandle::from(node.clone()).put("a", vec![0; 1 << 20]).await?;
         Ok(node.stop().await?)
     })?;
     Ok(std::fs::remove_dir_all(directory)?)
 }
 
-/// A node learns nothing of its first grant, which ends, and is cut off again while it tries once more.
+/// A node's first grant is committed, but the response is lost and the grant expires. The node is partitioned
+/// again during its retry, and must not take the old grant for a valid lease.
 #[test]
-fn an_old_grant_is_no_lease() {
+fn late_discovery_of_an_expired_grant_does_not_create_a_second_holder() {
     seeds(1).check(|sim: &mut Sim<Store>| {
         sim.joining(3, start_one_of_three);
         ends_within(sim, 200, async move |run: Run<Store>| -> Result {
@@ -524,7 +539,7 @@ fn an_old_grant_is_no_lease() {
             for _ in 0..1000 {
                 run.sleep(Duration::from_millis(10)).await;
                 let others = leases.with(|leases| leases.iter().filter(|other| other.is_valid()).count());
-                assert!(!lease.is_valid() || others == 0, "two nodes have the lease");
+                assert!(!lease.is_valid() || others == 0, "two nodes hold the lease");
             }
             Ok(())
         });

@@ -1,4 +1,4 @@
-//! A state that is longer than a message: it is on disks, in snapshots and in backups.
+//! Tests of a state machine that is larger than the message limit: on disk, in snapshots and in backups.
 
 use crate::lines;
 use crate::store::{ends_within, leader};
@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 const SECOND: Duration = Duration::from_secs(1);
-/// So many pages of this length make the state.
+/// The number and the size of the pages in the state.
 const PAGES: u8 = 20;
 const PAGE: usize = 1_000_000;
 
@@ -37,20 +37,20 @@ fn page(number: u8) -> Bytes {
     (0..=250).map(|byte| byte ^ number).collect::<Vec<u8>>().repeat(PAGE / 251).into()
 }
 
-/// Three nodes. Each starts with an empty disk after its number has changed.
+/// Starts three nodes. Incrementing a node's entry in the result gives it an empty disk at its next start.
 fn replaceable(sim: &mut Sim<Store<Book>>) -> Shared<[u32; 3]> {
     let disks = Shared::<[u32; 3]>::default();
     let used = disks.clone();
     sim.joining(3, move |place| {
         let directory = format!("store-{}", used.with(|disks| disks[place.node()]));
-        let disk = place.runtime().disk(directory.as_ref()).expect("a simulated disk can be opened");
+        let disk = place.runtime().disk(directory.as_ref()).expect("simulated disks always open");
         devts::join(place.seeds(), Store::on(disk).machine::<Book>()).expect(3)
     });
     disks
 }
 
 fn on(run: &Run<Store<Book>>, at: usize) -> StoreHandle<Book> {
-    StoreHandle::from(run.node(at).expect("it runs"))
+    StoreHandle::from(run.node(at).expect("the node is running"))
 }
 
 async fn fill(store: &StoreHandle<Book>) -> Result {
@@ -60,24 +60,28 @@ async fn fill(store: &StoreHandle<Book>) -> Result {
     Ok(())
 }
 
-/// The number of writes, if the node has all pages.
+/// Returns the number of writes, if the node has all pages intact.
 async fn writes(store: StoreHandle<Book>) -> Result<Option<u64>> {
     let is_whole = |book: &Book| (0..PAGES).all(|number| book.pages.get(&number) == Some(&page(number)));
     Ok(store.read(move |book| is_whole(book).then_some(book.writes)).await?)
 }
 
-/// The snapshot takes ten seconds, in which the log grows by more than a leader keeps otherwise, and the connection breaks.
+/// The snapshot takes about ten seconds. Meanwhile the log grows by more than a leader normally keeps, and
+/// the connection is reset once.
 #[test]
-fn a_new_disk_gets_a_long_state_once_while_writes_go_on() {
+fn large_snapshot_is_sent_only_once_under_continuous_writes() {
     seeds(1).check(|sim: &mut Sim<Store<Book>>| {
         let disks = replaceable(sim);
         ends_within(sim, 60, async move |run: Run<Store<Book>>| -> Result {
             fill(&on(&run, 0)).await?;
             lines::keep();
             let at = leader(&run).await;
-            let (new, store) = ((at + 1) % 3, on(&run, at));
-            let (from, to) = (MachineId(at).into(), MachineId(new).into());
-            let (latency, jitter) = (Duration::from_millis(1), Duration::ZERO);
+            let new = (at + 1) % 3;
+            let store = on(&run, at);
+            let from = MachineId(at).into();
+            let to = MachineId(new).into();
+            let latency = Duration::from_millis(1);
+            let jitter = Duration::ZERO;
             run.apply(&Fault::Slow { from, to, both: true, latency, jitter, rate: Some(3 << 20) })?;
             run.kill(new);
             disks.with(|disks| disks[new] += 1);
@@ -91,9 +95,9 @@ fn a_new_disk_gets_a_long_state_once_while_writes_go_on() {
                 run.sleep(SECOND).await;
             }
             assert_eq!(writes(on(&run, new)).await?, Some(last));
-            assert_eq!(lines::here("the state of `book`"), 1, "snapshots");
+            assert_eq!(lines::here("the state of `book`"), 1, "only one snapshot may be sent");
             for (id, status) in status(store.node()).await {
-                assert_eq!(status?.term, 1, "node {id} has seen another election");
+                assert_eq!(status?.term, 1, "node {id} saw an unexpected election");
             }
             (0..3).for_each(|at| run.power_off(at));
             (0..3).for_each(|at| run.start(at));
@@ -107,7 +111,7 @@ fn a_new_disk_gets_a_long_state_once_while_writes_go_on() {
 }
 
 #[test]
-fn a_new_store_begins_with_the_backup_of_a_long_state() {
+fn large_state_is_restored_from_a_backup() {
     seeds(1).check(|sim: &mut Sim<Store<Book>>| {
         let disks = replaceable(sim);
         ends_within(sim, 60, async move |run: Run<Store<Book>>| -> Result {
@@ -116,7 +120,7 @@ fn a_new_store_begins_with_the_backup_of_a_long_state() {
             let backup = RemoteStore::new(store.node(), on(&run, 1).node().id()).backup().await?;
             (0..3).for_each(|at| run.kill(at));
             disks.set([1; 3]);
-            let machine = run.cluster().machine(2).expect("it exists");
+            let machine = run.cluster().machine(2).expect("the host exists");
             (0..3).for_each(|at| run.start(at));
             let file = Runtime::disk(&machine, "store-1".as_ref())?.open("backup")?;
             file.write_at(0, &backup)?;

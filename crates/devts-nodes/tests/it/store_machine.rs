@@ -1,4 +1,5 @@
-//! A state of a user's own in simulated clusters: it is linearizable, and each command happens once.
+//! Tests that a state machine is linearizable, and that each command is applied at most once, in simulated
+//! clusters.
 
 use crate::store::{ends_within, leader};
 use devts::sim::{Faults, Place, Run, Shared, Sim, seeds};
@@ -10,7 +11,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
-/// The sum of each counter, and all that a command can see.
+/// Named counters. It also stores the last `At`, so that a difference between nodes shows in the state.
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct Tally {
     sums: BTreeMap<String, u64>,
@@ -21,9 +22,9 @@ struct Tally {
 #[derive(Debug, Serialize, Deserialize)]
 enum Order {
     Add(String, u64),
-    /// Makes the state as long as this.
+    /// Replaces the ballast, to make the state large.
     Fill(String),
-    /// Makes only the log longer.
+    /// Grows the Raft log without growing the state.
     Noise(String),
     Panic,
 }
@@ -34,7 +35,7 @@ impl Machine for Tally {
     type Reply = u64;
 
     fn apply(&mut self, order: Order, at: &mut At) -> u64 {
-        assert!(at.index() > self.last.0 && at.time() >= self.last.1, "the log goes forward");
+        assert!(at.index() > self.last.0 && at.time() >= self.last.1, "index or time went backwards");
         self.last = (at.index(), at.time(), at.random());
         match order {
             Order::Add(name, amount) => {
@@ -47,15 +48,16 @@ impl Machine for Tally {
                 0
             }
             Order::Noise(text) => text.len() as u64,
-            Order::Panic => panic!("a mistake of the program"),
+            Order::Panic => panic!("bug in user code"),
         }
     }
 }
 
 fn start(place: &Place, directory: &str, check: &Check<Tally>) -> Builder<Store<Tally>> {
-    let disk = place.runtime().disk(Path::new(directory)).expect("a simulated disk can be opened");
+    let disk = place.runtime().disk(Path::new(directory)).expect("simulated disks always open");
     let store = Store::on(disk).machine::<Tally>().check(check);
-    devts::join(place.seeds(), store).expect(3).on_panic(OnPanic::Continue) // a command that panics stops it nevertheless
+    // A panicking command stops the node even with `OnPanic::Continue`.
+    devts::join(place.seeds(), store).expect(3).on_panic(OnPanic::Continue)
 }
 
 fn checked(sim: &mut Sim<Store<Tally>>) {
@@ -65,10 +67,12 @@ fn checked(sim: &mut Sim<Store<Tally>>) {
     sim.always("the tally is linearizable", move || check.verdict());
 }
 
-/// The same with nodes that start with an empty disk after their number has changed.
+/// Like `checked`, but incrementing a node's entry in the result gives it an empty disk at its next start.
 fn replaceable(sim: &mut Sim<Store<Tally>>) -> Shared<[u32; 3]> {
-    let (check, disks) = (Check::<Tally>::default(), Shared::<[u32; 3]>::default());
-    let (seen, used) = (check.clone(), disks.clone());
+    let check = Check::<Tally>::default();
+    let disks = Shared::<[u32; 3]>::default();
+    let seen = check.clone();
+    let used = disks.clone();
     sim.joining(3, move |place| {
         start(place, &format!("store-{}", used.with(|disks| disks[place.node()])), &seen)
     });
@@ -76,7 +80,7 @@ fn replaceable(sim: &mut Sim<Store<Tally>>) -> Shared<[u32; 3]> {
     disks
 }
 
-/// Commands and reads through any node.
+/// Issues random commands and reads through random nodes.
 async fn client(run: Run<Store<Tally>>, answered: Shared<u64>) -> Result {
     while !run.is_over() {
         run.sleep(Duration::from_millis(20 + run.below(150))).await;
@@ -94,7 +98,7 @@ async fn client(run: Run<Store<Tally>>, answered: Shared<u64>) -> Result {
 }
 
 #[test]
-fn a_machine_is_linearizable() {
+fn state_machine_is_linearizable() {
     let answered = Shared::<u64>::default();
     seeds(3).check(|sim: &mut Sim<Store<Tally>>| {
         checked(sim);
@@ -105,16 +109,17 @@ fn a_machine_is_linearizable() {
             sim.workload(move |run| client(run, answered));
         }
     });
-    assert!(answered.get() > 300, "{} answers are too few to find anything", answered.get());
+    assert!(answered.get() > 300, "too little coverage: only {} responses", answered.get());
 }
 
-/// Long commands cause compactions, checkpoints and snapshots, while everything fails. The third node keeps its disk: without any old disk the store begins
-/// anew.
+/// Large commands trigger compactions, checkpoints and snapshots under all faults. The third node keeps its
+/// disk, because three empty disks would bootstrap a new store.
 #[test]
-fn a_machine_is_linearizable_while_its_log_and_its_disks_are_replaced() {
+fn state_machine_is_linearizable_across_compactions_and_disk_replacements() {
     let answered = Shared::<u64>::default();
     seeds(2).check(|sim: &mut Sim<Store<Tally>>| {
-        let (disks, answered) = (replaceable(sim), answered.clone());
+        let disks = replaceable(sim);
+        let answered = answered.clone();
         sim.cold_start();
         sim.faults(Faults::all());
         sim.workload(move |run| client(run, answered));
@@ -136,16 +141,17 @@ fn a_machine_is_linearizable_while_its_log_and_its_disks_are_replaced() {
             Ok(())
         });
     });
-    assert!(answered.get() > 50, "{} answers are too few to find anything", answered.get());
+    assert!(answered.get() > 50, "too little coverage: only {} responses", answered.get());
 }
 
-/// Commands fill the log several times. A node with an empty disk gets the state from another one, and all read it from their disks after a loss of power.
+/// Commands fill the log several times over. A node with an empty disk then gets the state in a snapshot, and
+/// all nodes recover it from disk after a power loss.
 #[test]
-fn a_state_is_in_checkpoints_and_goes_to_new_disks() {
+fn state_survives_checkpoints_snapshots_and_power_loss() {
     seeds(3).check(|sim: &mut Sim<Store<Tally>>| {
         let disks = replaceable(sim);
         ends_within(sim, 60, async move |run: Run<Store<Tally>>| -> Result {
-            let tally = |at| StoreHandle::from(run.node(at).expect("it runs"));
+            let tally = |at| StoreHandle::from(run.node(at).expect("the node is running"));
             for number in 1..=20 {
                 tally(0).apply(Order::Fill("x".repeat(900_000))).await?;
                 assert_eq!(tally(1).apply(Order::Add("a".into(), 1)).await?, number);
@@ -164,14 +170,16 @@ fn a_state_is_in_checkpoints_and_goes_to_new_disks() {
     });
 }
 
-/// The node of a caller computes the reply, so it must hear at once that the command is committed. No caller is refused for the others.
+/// The caller's node computes the reply, so it must learn of the commit immediately. Concurrent callers are
+/// batched instead of refused.
 #[test]
-fn commands_through_a_follower_wait_for_no_heartbeat_and_not_for_each_other() {
+fn commands_through_a_follower_complete_without_waiting_for_a_heartbeat() {
     seeds(1).check(|sim: &mut Sim<Store<Tally>>| {
         checked(sim);
         ends_within(sim, 20, async move |run: Run<Store<Tally>>| -> Result {
             run.sleep(Duration::from_secs(5)).await;
-            let tally = StoreHandle::from(run.node((leader(&run).await + 1) % 3).expect("it runs"));
+            let tally =
+                StoreHandle::from(run.node((leader(&run).await + 1) % 3).expect("the node is running"));
             for callers in [1, 1, 1, 1, 1200] {
                 let begun = run.now();
                 try_join_all((0..callers).map(|_| tally.apply(Order::Add("a".into(), 1)))).await?;
@@ -184,14 +192,15 @@ fn commands_through_a_follower_wait_for_no_heartbeat_and_not_for_each_other() {
     });
 }
 
-/// A restart of the same program would fail at the same command. So a node that applies it stops, and no majority is left that could tell its result.
+/// Every node that applies the command stops, and a restart of the same binary would stop again. So no quorum
+/// is left that could serve its result.
 #[test]
-fn a_command_that_panics_stops_the_nodes_before_it_has_a_result() {
+fn panicking_command_stops_the_nodes_and_returns_no_reply() {
     seeds(2).check(|sim: &mut Sim<Store<Tally>>| {
         checked(sim);
         sim.allow_panics();
         ends_within(sim, 60, async move |run: Run<Store<Tally>>| -> Result {
-            let tally = StoreHandle::from(run.node(0).expect("it runs"));
+            let tally = StoreHandle::from(run.node(0).expect("the node is running"));
             tally.apply(Order::Add("a".into(), 1)).await?;
             let failed = tally.apply(Order::Panic).await;
             assert!(matches!(failed, Err(StoreError::Stopped | StoreError::Unknown)), "{failed:?}");
@@ -201,22 +210,23 @@ fn a_command_that_panics_stops_the_nodes_before_it_has_a_result() {
     });
 }
 
-/// After an error of the disk a node begins with its last checkpoint again.
+/// After a disk error, a node restarts from its last checkpoint and is behind for a while.
 #[test]
-fn a_local_read_sees_no_earlier_state_than_the_one_before() {
+fn local_reads_are_monotonic_across_disk_errors() {
     seeds(2).check(|sim: &mut Sim<Store<Tally>>| {
         checked(sim);
         ends_within(sim, 120, async move |run: Run<Store<Tally>>| -> Result {
             run.sleep(Duration::from_secs(5)).await;
-            let [here, other] = [0, 1].map(|at| StoreHandle::from(run.node(at).expect("it runs")));
+            let [here, other] =
+                [0, 1].map(|at| StoreHandle::from(run.node(at).expect("the node is running")));
             let mut seen = 0;
             for number in 0..200 {
                 if number % 50 == 10 {
-                    run.cluster().machine(0).expect("it exists").disk().fail_next_sync();
+                    run.cluster().machine(0).expect("the host exists").disk().fail_next_sync();
                 }
                 _ = other.apply(Order::Add("a".into(), 1)).await;
                 let now = here.read_local(|tally| tally.sums.get("a").copied().unwrap_or_default()).await?;
-                assert!(std::mem::replace(&mut seen, now) <= now, "{now} is an earlier state");
+                assert!(std::mem::replace(&mut seen, now) <= now, "the state went back to {now}");
                 run.sleep(Duration::from_millis(run.below(50))).await;
             }
             assert!(seen > 100, "{seen}");

@@ -1,4 +1,4 @@
-//! Mistakes in a state machine, wrong clocks and pauses do as little damage as possible, and are reported.
+//! Tests that bugs in a state machine, wrong clocks and pauses are contained and reported.
 
 use crate::lines;
 use crate::store_hosts::{SECOND, start, start_all, start_in, stop_all, with_hosts};
@@ -21,7 +21,7 @@ struct Ledger<const FACTOR: u64 = 1> {
 #[derive(Serialize, Deserialize)]
 enum Entry {
     Add(u64),
-    /// Adds another number each time it is applied.
+    /// Non-deterministic: adds a different number each time it is applied.
     AddAnything,
     Grow(String),
     Panic,
@@ -212,13 +212,13 @@ fn first_command_after_a_restart_gets_its_reply_although_the_node_needs_a_snapsh
             let restarted = start::<Ledger>(&hosts[absent]).await?;
             restarted.apply(Entry::Add(1)).await?;
             assert_eq!(restarted.read(|ledger| ledger.sum).await?, 1);
-            assert_eq!(lines::here("has got the state"), 1, "the scenario needs a snapshot");
+            assert_eq!(lines::here("received a snapshot"), 1, "the scenario needs a snapshot");
             Ok(())
         });
     }
 }
 
-/// The pause hits while the disks are writing.
+/// The nodes are paused in the middle of a disk write.
 #[test]
 fn writes_resume_promptly_after_a_majority_was_paused() {
     for seed in 0..6 {

@@ -1,4 +1,4 @@
-//! A machine whose program changes, and its limits: a few nodes in virtual time.
+//! Tests of state machines with mixed binaries, and of their size limits, in virtual time.
 
 use crate::lines;
 use crate::store_hosts::{start_all, with_hosts};
@@ -40,7 +40,7 @@ impl Machine for Stock {
     }
 }
 
-/// The same in the next program, which also knows rice.
+/// The next version of `Stock`, which adds rice.
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct Later {
     tea: u64,
@@ -69,7 +69,7 @@ impl Machine for Later {
     }
 }
 
-/// The same with a mistake, unless this is 1.
+/// A version of `Stock` with a bug in `apply`, unless `TIMES` is 1.
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct Times<const TIMES: u64> {
     tea: u64,
@@ -95,7 +95,7 @@ async fn start<M: Machine>(runtime: &Arc<dyn Runtime>, at: u16) -> Result<StoreH
 }
 
 #[test]
-fn a_new_command_waits_until_all_nodes_know_it() {
+fn new_command_is_rejected_until_all_nodes_are_upgraded() {
     block_on(1, async |runtime| {
         let nodes =
             try_join3(start::<Stock>(&runtime, 1), start::<Stock>(&runtime, 2), start::<Later>(&runtime, 3));
@@ -111,7 +111,7 @@ fn a_new_command_waits_until_all_nodes_know_it() {
         let two = start::<Later>(&runtime, 2).await?;
         assert_eq!(new.apply(LaterOrder::Rice(3)).await?, 3);
         assert_eq!(two.read(|stock| (stock.tea, stock.rice)).await?, (2, 3));
-        // The earlier program stops rather than lose the rice.
+        // The old binary must stop instead of dropping the `rice` field.
         one.node().stop().await?;
         if let Ok(old) = start::<Stock>(&runtime, 1).await {
             assert!(old.node().stopped().await.is_err());
@@ -123,7 +123,7 @@ fn a_new_command_waits_until_all_nodes_know_it() {
 }
 
 #[test]
-fn a_node_whose_state_differs_stops() {
+fn node_with_a_diverged_state_stops() {
     block_on(2, async |runtime| {
         let nodes = try_join3(
             start::<Stock>(&runtime, 1),
@@ -140,9 +140,10 @@ fn a_node_whose_state_differs_stops() {
     .unwrap();
 }
 
-/// With a rule that stops the minority, at least two of them would stop.
+/// No state has a majority, so no node may stop. A rule that stops every minority would take down the whole
+/// store.
 #[test]
-fn nodes_whose_states_all_differ_go_on_and_log_it() {
+fn divergence_without_a_majority_is_logged_and_stops_no_node() {
     block_on(5, async |runtime| {
         lines::keep();
         let nodes = try_join3(
@@ -160,10 +161,10 @@ fn nodes_whose_states_all_differ_go_on_and_log_it() {
     .unwrap();
 }
 
-#[expect(clippy::disallowed_types, reason = "the test is about this mistake")]
+#[expect(clippy::disallowed_types, reason = "the test needs a non-deterministic iteration order")]
 type Unsorted = std::collections::HashSet<u64>;
 
-/// Each node has them in another order.
+/// A state whose iteration order differs between nodes.
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct Unordered(Unsorted);
 
@@ -179,7 +180,7 @@ impl Machine for Unordered {
 }
 
 #[test]
-fn a_state_without_an_order_stops_no_node() {
+fn different_hash_set_orders_are_logged_and_stop_no_node() {
     block_on(6, async |runtime| {
         lines::keep();
         let nodes = try_join3(
@@ -188,7 +189,7 @@ fn a_state_without_an_order_stops_no_node() {
             start::<Unordered>(&runtime, 3),
         );
         let (one, two, three) = nodes.await?;
-        // With two keys a majority has the same order.
+        // With only two keys, a majority of the nodes has the same order by chance.
         for keys in [2, 10] {
             for key in 0..keys {
                 one.apply(key).await?;
@@ -204,7 +205,7 @@ fn a_state_without_an_order_stops_no_node() {
     .unwrap();
 }
 
-/// Its price is lost at each restart.
+/// A state with a field that is not serialized, and so is lost on every restart.
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct Forgetful {
     takings: u64,
@@ -226,7 +227,7 @@ impl Machine for Forgetful {
 
 /// All nodes would store the same wrong state, so no comparison between them could find it.
 #[test]
-fn a_node_logs_that_a_restart_would_change_its_state() {
+fn dependence_on_an_unserialized_field_is_logged() {
     block_on(10, async |runtime| {
         lines::keep();
         let check = Check::default();
@@ -235,7 +236,7 @@ fn a_node_logs_that_a_restart_would_change_its_state() {
         for (takings, lines) in [(1, 0), (3, 1)] {
             assert_eq!(store.apply(()).await?, takings);
             runtime.sleep(61 * SECOND).await;
-            assert_eq!(lines::here("give another state than the one that runs"), lines);
+            assert_eq!(lines::here("does not reproduce the running state"), lines);
             assert_eq!(check.verdict().is_ok(), lines == 0);
         }
         Result::Ok(())
@@ -243,10 +244,10 @@ fn a_node_logs_that_a_restart_would_change_its_state() {
     .unwrap();
 }
 
-/// A node of the next program cannot ask the others, for less time than a failure takes, and for longer. If it took them for failed, both would stop at its
-/// command.
+/// The node with the new binary is partitioned, first briefly and then for longer than failure detection
+/// takes. If it treated the two old nodes as absent and submitted its new command, both would stop on it.
 #[test]
-fn a_new_command_waits_for_nodes_that_do_not_answer() {
+fn new_command_is_not_submitted_while_old_nodes_are_unreachable() {
     let world = World::new(7);
     let ended = world.block_on(async {
         let machines = ["n1", "n2", "n3"].map(|name| world.machine(name));
@@ -279,7 +280,8 @@ fn a_new_command_waits_for_nodes_that_do_not_answer() {
 fn node_that_does_not_respond_is_not_taken_for_an_old_binary() {
     with_hosts(7, async |world, hosts| {
         let (new, old) = join(start_all::<Later>(&hosts[..2]), start_all::<Stock>(&hosts[2..3])).await;
-        let (new, old) = (new?.remove(0), old?.remove(0));
+        let new = new?.remove(0);
+        let old = old?.remove(0);
         assert_eq!(new.apply(LaterOrder::Tea(1)).await?, 1);
         let hang = old.node().call(|_, cx| Box::pin(cx.sleep(20 * SECOND)));
         let apply = async {
@@ -291,9 +293,9 @@ fn node_that_does_not_respond_is_not_taken_for_an_old_binary() {
     });
 }
 
-/// Its directory is still in use, so its hook `joined` waits.
+/// The fourth node's directory is still locked, so it is stuck in its `joined` hook.
 #[test]
-fn a_node_that_is_starting_holds_up_no_command() {
+fn starting_node_does_not_delay_commands() {
     block_on(9, async |runtime| {
         let nodes =
             try_join3(start::<Stock>(&runtime, 1), start::<Stock>(&runtime, 2), start::<Stock>(&runtime, 3));
@@ -313,7 +315,7 @@ fn a_node_that_is_starting_holds_up_no_command() {
     .unwrap();
 }
 
-/// Starts a node on a machine of its own.
+/// Starts a node on its own simulated host.
 async fn apart<M: Machine>(machine: &sim::Machine) -> Result<StoreHandle<M>> {
     let runtime: Arc<dyn Runtime> = Arc::new(machine.clone());
     let store = Store::on(runtime.disk(Path::new("store"))?).machine::<M>();
@@ -343,9 +345,10 @@ impl Machine for Counted {
     }
 }
 
-/// It applies the commands of many minutes in one turn, which a large state must not hold up.
+/// After a restart, the node applies many minutes' worth of commands in one turn. It must not encode the
+/// state for each of those minutes.
 #[test]
-fn a_node_that_starts_again_looks_at_the_state_once() {
+fn replay_after_a_restart_does_not_encode_the_state_repeatedly() {
     block_on(8, async |runtime| {
         let counted = alone::<Counted>(&runtime, "store").await?;
         for _ in 0..50 {
@@ -362,15 +365,16 @@ fn a_node_that_starts_again_looks_at_the_state_once() {
     .unwrap();
 }
 
-/// A turn applies only so many entries. The next one follows at once, also without a message of another node.
+/// One turn applies a limited number of entries. The next turn must follow immediately, even without a
+/// message from another node.
 #[test]
-fn a_node_that_starts_again_applies_its_whole_log() {
+fn restarted_node_applies_its_committed_log_without_peers() {
     block_on(11, async |runtime| {
         let nodes =
             try_join3(start::<Stock>(&runtime, 1), start::<Stock>(&runtime, 2), start::<Stock>(&runtime, 3));
         let (one, two, three) = nodes.await?;
         try_join_all((0..5000).map(|_| one.apply(Order::Tea(1)))).await?;
-        one.apply(Order::Tea(0)).await?; // with it the disk learns that the others are committed
+        one.apply(Order::Tea(0)).await?; // this append also persists the commit index of the others
         try_join3(one.node().stop(), two.node().stop(), three.node().stop()).await?;
         let disk = runtime.disk(Path::new("store-1"))?;
         let alone = devts::join((), Store::on(disk).machine::<Stock>()).expect(1).runtime(runtime.clone());
@@ -416,7 +420,7 @@ async fn alone<M: Machine>(runtime: &Arc<dyn Runtime>, directory: &str) -> Resul
 }
 
 #[test]
-fn a_full_state_takes_only_what_makes_room() {
+fn full_state_accepts_only_commands_that_free_space() {
     block_on(3, async |runtime| {
         lines::keep();
         let pile = alone::<Pile>(&runtime, "store").await?;
@@ -429,7 +433,7 @@ fn a_full_state_takes_only_what_makes_room() {
             }
         };
         assert!(error == StoreError::Full && (9..12).contains(&added), "{error} after {added} MB");
-        assert_eq!(lines::here("its `MAX_BYTES` are 8388608"), 1);
+        assert_eq!(lines::here("its `MAX_BYTES` of 8388608"), 1);
         pile.put("key", text.clone()).await?; // the map has a limit of its own
         assert_eq!(pile.apply(Change::Clear).await?, 0);
         assert_eq!(pile.apply(Change::Add(text)).await?, 1);
@@ -441,7 +445,7 @@ fn a_full_state_takes_only_what_makes_room() {
 }
 
 #[test]
-fn observers_see_each_change_and_others_see_the_store() {
+fn observe_leases_status_and_backup_work_with_a_state_machine() {
     block_on(4, async |runtime| {
         let stock = alone::<Stock>(&runtime, "store").await?;
         let mut boxes = stock.observe(|stock| stock.tea / 10).await?;
@@ -458,11 +462,11 @@ fn observers_see_each_change_and_others_see_the_store() {
 
         stock.lease("count").spawn(async |_lease| pending().await);
         stock.node().sleep(SECOND).await;
-        let Some(Leases::Current(found)) = leases(stock.node()).await? else { panic!("the node leads") };
+        let Some(Leases::Current(found)) = leases(stock.node()).await? else { panic!("expected a leader") };
         assert_eq!((found.len(), &*found[0].name), (1, "count"));
         assert_eq!(status(stock.node()).await.len(), 1);
 
-        // A new store begins with the state of a backup.
+        // A store that is restored from a backup has the same state.
         let backup = RemoteStore::new(stock.node(), stock.node().id()).backup().await?;
         let disk = runtime.disk(Path::new("new"))?;
         let file = disk.open("backup")?;

@@ -1,4 +1,5 @@
-//! Every due time of a schedule gets exactly one outcome, through stops, crashes and mistakes. In virtual time.
+//! Tests that every due time of a schedule gets exactly one outcome, across stops, crashes and
+//! misconfiguration, in virtual time.
 
 use crate::lines;
 use crate::store::{ends_within, on, on_each_process, start, start_alone};
@@ -41,7 +42,7 @@ fn restart_if_down(run: &Run<Store>, node: usize) {
 }
 
 fn schedule(run: &Run<Store>, node: usize, expression: &str) -> Schedule {
-    on(run, node).lease("job").schedule(expression, "UTC").expect("it is valid")
+    on(run, node).lease("job").schedule(expression, "UTC").expect("the schedule is valid")
 }
 
 /// Spawns a job that takes `seconds`.
@@ -71,7 +72,7 @@ async fn at(run: &Run<Store>, second: u32) {
 }
 
 async fn stop(run: &Run<Store>, node: usize) -> Result {
-    Ok(run.node(node).expect("it runs").stop().await?)
+    Ok(run.node(node).expect("the node is running").stop().await?)
 }
 
 async fn runs(run: &Run<Store>) -> Runs {
@@ -85,7 +86,7 @@ async fn runs(run: &Run<Store>) -> Runs {
     }
 }
 
-/// Completed, failed, interrupted and skipped.
+/// Returns the numbers of completed, failed, interrupted and skipped runs.
 fn totals(runs: &Runs) -> [u64; 4] {
     [runs.completed, runs.failed, runs.interrupted, runs.skipped]
 }
@@ -113,7 +114,7 @@ fn stopping_node_starts_no_new_run() {
     simulate(1, |run| async move {
         let attempts = Attempts::default();
         spawn(&run, 0, schedule(&run, 0, "*/10 * * * * *").missed(Missed::All), 12, &attempts);
-        let other_work = run.node(0).expect("it runs").delay_stop(SECOND * 40);
+        let other_work = run.node(0).expect("the node is running").delay_stop(SECOND * 40);
         at(&run, 11).await;
         let store = on(&run, 0);
         let late = async {
@@ -124,7 +125,7 @@ fn stopping_node_starts_no_new_run() {
         };
         futures_util::future::join(stop(&run, 0), late).await.0?;
         assert_eq!(due_times(&attempts), [10]);
-        assert_eq!(lines::here("has the lease \"late\""), 0);
+        assert_eq!(lines::here("acquired the lease \"late\""), 0);
         Ok(())
     });
 }
@@ -165,7 +166,7 @@ fn run_completes_when_all_nodes_stop_before_its_start_is_committed() {
         let attempts = Attempts::default();
         for node in 0..3 {
             spawn(&run, node, schedule(&run, node, NIGHTLY), 1, &attempts);
-            run.cluster().machine(node).expect("it exists").disk().set_speed(Some(4096 * 20)); // 50 ms per fsync
+            run.cluster().machine(node).expect("the host exists").disk().set_speed(Some(4096 * 20)); // 50 ms per fsync
         }
         at(&run, 20).await;
         run.sleep(SECOND / 50).await;
@@ -198,7 +199,7 @@ fn standby_delays_its_stop_only_if_the_run_needs_its_vote() {
 #[test]
 fn job_that_stops_its_own_node_does_not_wait_for_the_grace_period() {
     simulate(3, |run| async move {
-        let node = run.node(0).expect("it runs");
+        let node = run.node(0).expect("the node is running");
         let stopping = node.clone();
         schedule(&run, 0, NIGHTLY).spawn(async move |_lease, _due| Ok(stopping.stop().await?));
         node.stopped().await?;
@@ -213,7 +214,7 @@ fn job_that_stops_its_own_node_does_not_wait_for_the_grace_period() {
 fn crash_is_recorded_logged_and_counted_by_the_survivors() {
     simulate(3, |run| async move {
         let (attempts, owner) = nightly(&run, 3, |schedule| schedule).await;
-        let id = run.node(owner).expect("it runs").id();
+        let id = run.node(owner).expect("the node is running").id();
         run.kill(owner);
         at(&run, 60).await;
         let runs = runs(&run).await;
@@ -237,7 +238,7 @@ fn crash_is_recorded_although_no_other_node_has_the_schedule() {
     simulate(3, |run| async move {
         spawn(&run, 0, schedule(&run, 0, NIGHTLY), 100, &Attempts::default());
         at(&run, 60).await;
-        assert_eq!(totals(&runs(&run).await), [0; 4], "a long run is left alone");
+        assert_eq!(totals(&runs(&run).await), [0; 4], "a long run must not be reported as interrupted");
         run.kill(0);
         at(&run, 90).await;
         assert_eq!(totals(&runs(&run).await), [0, 0, 1, 0]);
@@ -285,17 +286,18 @@ fn errors_panics_and_timeouts_are_retried_with_backoff_until_the_limit() {
         schedule(&run, 0, NIGHTLY).retries(2).timeout(SECOND * 4).spawn(async move |_lease, _due| {
             noted.with(|starts| starts.push(clock.now().as_secs()));
             match noted.with(|starts| starts.len()) {
-                1 => Err(Error::msg("planted error")),
-                2 => std::panic::resume_unwind(Box::new("planted panic")),
+                1 => Err(Error::msg("injected error")),
+                2 => std::panic::resume_unwind(Box::new("injected panic")),
                 _ => pending().await,
             }
         });
         at(&run, 100).await;
-        assert_eq!(starts.get(), [20, 26, 37], "each delay follows a second without the lease");
+        assert_eq!(starts.get(), [20, 26, 37], "each retry waits 1 s for the lease, plus its delay");
         let runs = runs(&run).await;
         assert_eq!(totals(&runs), [0, 1, 0, 0]);
         assert_eq!((runs.recent[0].attempts, &*runs.recent[0].cause), (3, "it exceeded its timeout of 4s"));
-        for line in ["planted error. Retry 1 of 2", "panicked: planted panic. Retry 2", "will not be retried"]
+        for line in
+            ["injected error. Retry 1 of 2", "panicked: injected panic. Retry 2", "will not be retried"]
         {
             assert_eq!(lines::here(line), 1, "{line}");
         }
@@ -473,11 +475,13 @@ fn every_due_time_has_exactly_one_outcome_under_faults() {
                     let finished = finished.clone();
                     let schedule =
                         StoreHandle::from(node.clone()).lease("job").schedule("*/3 * * * * *", "UTC");
-                    schedule.expect("it is valid").retries(retries).spawn(async move |_lease, due| {
-                        node.sleep(SECOND * 2).await;
-                        finished.with(|finished| finished.insert(due.wall().as_secs()));
-                        Ok(())
-                    });
+                    schedule.expect("the schedule is valid").retries(retries).spawn(
+                        async move |_lease, due| {
+                            node.sleep(SECOND * 2).await;
+                            finished.with(|finished| finished.insert(due.wall().as_secs()));
+                            Ok(())
+                        },
+                    );
                 })
                 .await
             });

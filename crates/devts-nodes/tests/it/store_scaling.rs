@@ -8,7 +8,7 @@ use devts_nodes::store::{Store, StoreHandle, status};
 use futures_util::future::try_join_all;
 use std::time::Duration;
 
-/// Three voters, followed by two spares.
+/// Starts three voters, followed by two spares.
 async fn five(world: &World, hosts: &[sim::Machine]) -> Result<Vec<StoreHandle<Stock>>> {
     let mut stores = start_all(&hosts[..3]).await?;
     assert_eq!(stores[0].apply(Order::Tea(1)).await?, 1);
@@ -17,7 +17,7 @@ async fn five(world: &World, hosts: &[sim::Machine]) -> Result<Vec<StoreHandle<S
     Ok(stores)
 }
 
-/// The indexes of the stores that vote.
+/// Returns the indexes of the nodes that are voters.
 async fn voters(stores: &[StoreHandle<Stock>]) -> Vec<usize> {
     let all = status(stores[4].node()).await;
     let votes = |at: &usize| {
@@ -85,7 +85,7 @@ fn rolling_restart_moves_no_vote() {
         }
         world.sleep(3 * SECOND).await;
         assert_eq!(voters(&stores).await, [0, 1, 2]);
-        assert_eq!(crate::lines::here("a vote"), 0);
+        assert_eq!(crate::lines::here("to voter"), 0);
         Ok(())
     });
 }

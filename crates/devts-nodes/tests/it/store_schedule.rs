@@ -1,4 +1,4 @@
-//! Work at the times of a cron expression, in virtual time. It begins on 2026-01-01 at 00:00 UTC.
+//! Tests of cron schedules in virtual time, which starts on 2026-01-01 at 00:00 UTC.
 
 use crate::store::{ends_within, on, on_each_process, start, start_alone};
 use devts::sim::{Fault, Faults, MachineId, Run, Shared, Sim, seeds};
@@ -7,13 +7,13 @@ use devts_nodes::store::{Due, Leases, Missed, Schedule, Store, StoreHandle, leas
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// 2026-01-01.
+/// The start of virtual time, in seconds since the Unix epoch.
 const START: u64 = 1_767_225_600;
 const SECOND: Duration = Duration::from_secs(1);
 
-/// A schedule for each tenth second of the run.
+/// Returns a schedule that is due every ten seconds.
 fn every_ten(run: &Run<Store>, name: &str) -> Schedule {
-    on(run, 0).lease(name).schedule("*/10 * * * * *", "UTC").expect("it is valid")
+    on(run, 0).lease(name).schedule("*/10 * * * * *", "UTC").expect("the schedule is valid")
 }
 
 fn second(due: &Due) -> u64 {
@@ -26,9 +26,9 @@ async fn at(run: &Run<Store>, second: u32) {
 
 const CHOICES: [Missed; 3] = [Missed::Newest, Missed::All, Missed::Skip];
 
-/// No node has the lease from second 15 until 45.
+/// No node holds the lease between seconds 15 and 45.
 #[test]
-fn missed_times_run_as_chosen() {
+fn missed_times_follow_the_configured_policy() {
     seeds(1).check(|sim: &mut Sim<Store>| {
         sim.joining(1, start_alone);
         ends_within(sim, 100, async move |run: Run<Store>| -> Result {
@@ -52,9 +52,9 @@ fn missed_times_run_as_chosen() {
     });
 }
 
-/// The machine is suspended from second 15 on for an hour, as its clock sees it.
+/// At second 15 the wall clock jumps by an hour, as after a suspend.
 #[test]
-fn a_time_that_is_long_past_is_skipped() {
+fn skip_policy_skips_times_missed_during_a_suspend() {
     seeds(1).check(|sim: &mut Sim<Store>| {
         sim.joining(1, start_alone);
         ends_within(sim, 100, async move |run: Run<Store>| -> Result {
@@ -67,7 +67,7 @@ fn a_time_that_is_long_past_is_skipped() {
             at(&run, 15).await;
             run.apply(&Fault::WallJump { node: MachineId(0), by_ms: 3_600_000 })?;
             at(&run, 35).await;
-            assert_eq!(done.get(), [10, 3620, 3630], "not that of second 20");
+            assert_eq!(done.get(), [10, 3620, 3630], "the run due at second 20 must be skipped");
             Ok(())
         });
     });
@@ -80,13 +80,14 @@ fn a_long_run_delays_the_next_and_a_failed_one_is_not_repeated() {
         sim.joining(1, start_alone);
         ends_within(sim, 100, async move |run: Run<Store>| -> Result {
             let done = CHOICES.map(|missed| {
-                let (done, run) = (Shared::<Vec<u64>>::default(), run.clone());
+                let done = Shared::<Vec<u64>>::default();
+                let run = run.clone();
                 let noted = done.clone();
                 every_ten(&run, &format!("{missed:?}")).missed(missed).spawn(async move |_lease, due| {
                     noted.with(|done| done.push(second(&due)));
                     match noted.with(|done| done.len()) {
                         1 => run.sleep(SECOND * 25).await,
-                        2 => return Err(Error::msg("planted")),
+                        2 => return Err(Error::msg("injected")),
                         _ => {}
                     }
                     Ok(())
@@ -101,22 +102,23 @@ fn a_long_run_delays_the_next_and_a_failed_one_is_not_repeated() {
     });
 }
 
-/// At 03:00 it is 02:00 again. The clock is set so that the time between takes none here.
+/// Daylight saving time ends, so 02:30 occurs twice. The test jumps the clock to skip the hour in between.
 #[test]
-fn a_repeated_hour_repeats_intervals_alone() {
+fn repeated_dst_hour_reruns_intervals_but_not_fixed_times() {
     seeds(1).check(|sim: &mut Sim<Store>| {
         sim.joining(1, start_alone);
         ends_within(sim, 100, async move |run: Run<Store>| -> Result {
             let set = |time: Duration| {
                 run.apply(&Fault::WallJump { node: MachineId(0), by_ms: time.as_millis() as i64 })
             };
-            set(SECOND * 3600 * (297 * 24) + SECOND * (29 * 60 + 45) - run.now())?; // 2026-10-25 at 02:29:45 in Berlin
+            // Jump to 2026-10-25, 02:29:45 in Berlin.
+            set(SECOND * 3600 * (297 * 24) + SECOND * (29 * 60 + 45) - run.now())?;
             let store = on(&run, 0);
             let done = ["30 2 * * *", "30 * * * *"].map(|expression| {
                 let done = Shared::<Vec<String>>::default();
                 let noted = done.clone();
                 let schedule = store.lease(expression).schedule(expression, "Europe/Berlin");
-                schedule.expect("it is valid").spawn(async move |_lease, due| {
+                schedule.expect("the schedule is valid").spawn(async move |_lease, due| {
                     noted.with(|done| done.push(due.to_string()));
                     Ok(())
                 });
@@ -134,7 +136,7 @@ fn a_repeated_hour_repeats_intervals_alone() {
 }
 
 #[test]
-fn the_status_has_the_last_and_the_next_run() {
+fn lease_info_reports_the_last_and_the_next_run() {
     seeds(1).check(|sim: &mut Sim<Store>| {
         sim.joining(1, start_alone);
         ends_within(sim, 100, async move |run: Run<Store>| -> Result {
@@ -144,7 +146,7 @@ fn the_status_has_the_last_and_the_next_run() {
                 Ok(())
             });
             let runs = async || -> Result<_> {
-                match leases(&run.node(0).expect("it runs")).await? {
+                match leases(&run.node(0).expect("the node is running")).await? {
                     Some(Leases::Current(leases)) => Ok([leases[0].last_run, leases[0].next_run]
                         .map(|time| time.map(|time| time.millis() / 1000 - START))),
                     other => panic!("{other:?}"),
@@ -153,7 +155,7 @@ fn the_status_has_the_last_and_the_next_run() {
             at(&run, 8).await;
             assert_eq!(runs().await?, [None, Some(10)]);
             at(&run, 12).await;
-            assert_eq!(runs().await?, [None, Some(10)], "it runs");
+            assert_eq!(runs().await?, [None, Some(10)], "the run is still in progress");
             at(&run, 18).await;
             assert_eq!(runs().await?, [Some(10), Some(20)]);
             task.cancel();
@@ -165,12 +167,12 @@ fn the_status_has_the_last_and_the_next_run() {
     });
 }
 
-/// Lets each process of a node compete for the schedule.
+/// Spawns the schedule on a node, and again after each of its restarts.
 async fn compete(run: Run<Store>, at: usize, all: Shared<BTreeMap<u64, u32>>) -> Result {
     on_each_process(&run, at, |node| {
         let all = all.clone();
         let schedule = StoreHandle::from(node).lease("job").schedule("*/3 * * * * *", "UTC");
-        schedule.expect("it is valid").spawn(async move |_lease, due| {
+        schedule.expect("the schedule is valid").spawn(async move |_lease, due| {
             all.with(|all| *all.entry(due.wall().as_secs()).or_default() += 1);
             Ok(())
         });
@@ -179,11 +181,12 @@ async fn compete(run: Run<Store>, at: usize, all: Shared<BTreeMap<u64, u32>>) ->
 }
 
 #[test]
-fn scheduled_work_runs_once_for_each_time() {
+fn each_due_time_runs_at_most_once_under_faults() {
     seeds(1).check(|sim: &mut Sim<Store>| {
         sim.joining(3, start);
         sim.cold_start();
-        // A clock that is a day ahead uses up the times until then.
+        // Only half of the seeds have clock jumps, because a clock that is a day ahead consumes all due times
+        // of that day.
         sim.faults(Faults::all().clocks(sim.seed().is_multiple_of(2)));
         let all = Shared::<BTreeMap<u64, u32>>::default();
         for at in 0..3 {

@@ -1,4 +1,5 @@
-//! What a `Store` finds in its directory at startup: leftovers, other nodes and backups.
+//! Tests of what a `Store` may find in its directory at startup: leftover files, another node's lock, and
+//! backups.
 
 use crate::lines;
 use crate::store_files::start;
@@ -47,7 +48,7 @@ fn store_refuses_a_directory_that_has_lost_its_log() -> Result {
     let directory = Directory::new("lost-log");
     devts::block_on(async {
         visit(&directory.0).await?;
-        // Without the manifest, the directory is as the previous release leaves it.
+        // Without the manifest, the directory looks like one written by the previous release.
         for lost in ["log-0", "devts.manifest"] {
             fs::remove_file(directory.0.join(lost))?;
             let error = refusal(&directory.0).await;
@@ -104,7 +105,7 @@ fn unreadable_backup_fails_only_a_new_store() -> Result {
 }
 
 #[test]
-fn two_nodes_of_one_process_in_one_directory_are_named() -> Result {
+fn sharing_a_directory_within_one_process_is_reported() -> Result {
     lines::keep();
     let directory = Directory::new("shared");
     devts::block_on(async {

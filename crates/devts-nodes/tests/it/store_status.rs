@@ -1,4 +1,4 @@
-//! What nodes of other kinds see of a `Store`: who leads and votes, its gauges, its leases and its map.
+//! Tests of what other nodes can see of a `Store`: its leader and voters, its gauges, its leases and its map.
 
 use crate::store::start;
 use devts::sim::{Faults, Run, Shared, Sim, seeds};
@@ -13,7 +13,7 @@ async fn known(node: &NodeHandle<Store>) -> Vec<(NodeId, Status)> {
 }
 
 #[test]
-fn nodes_know_who_leads_who_votes_and_who_has_a_lease() {
+fn status_reports_the_leader_the_voters_and_lease_holders() {
     seeds(2).check(|sim: &mut Sim<Store>| {
         sim.joining(3, start);
         sim.cold_start();
@@ -21,10 +21,10 @@ fn nodes_know_who_leads_who_votes_and_who_has_a_lease() {
         sim.lasting(Duration::from_secs(30));
         let done = Shared::<bool>::default();
         let is_done = done.clone();
-        sim.eventually("all was compared", Duration::ZERO, move || is_done.get());
+        sim.eventually("the workload has completed", Duration::ZERO, move || is_done.get());
         sim.workload(async move |run: Run<Store>| {
             run.sleep(Duration::from_secs(5)).await;
-            let nodes = [0, 1, 2].map(|at| run.node(at).expect("it runs"));
+            let nodes = [0, 1, 2].map(|at| run.node(at).expect("the node is running"));
             let [asked, holder, _] = &nodes;
             StoreHandle::from(holder.clone()).lease("job").spawn(async |_lease| pending().await);
             run.sleep(Duration::from_secs(2)).await;
@@ -43,7 +43,7 @@ fn nodes_know_who_leads_who_votes_and_who_has_a_lease() {
             let leader = nodes
                 .iter()
                 .position(|node| before.iter().any(|(id, status)| *id == node.id() && status.leads));
-            let leader = leader.expect("one leads");
+            let leader = leader.expect("there is a leader");
             let others = || (0..3).filter(|at| *at != leader);
             others().for_each(|at| run.kill(at));
             run.sleep(Duration::from_secs(8)).await;
@@ -56,13 +56,15 @@ fn nodes_know_who_leads_who_votes_and_who_has_a_lease() {
     });
 }
 
-/// The gauges have the same, and the manual lists them.
+/// Checks that the gauges agree with the status, and that `docs/reference/metrics.md` lists exactly these
+/// gauges.
 async fn check_gauges(nodes: &[NodeHandle<Store>], holder: &NodeHandle<Store>) -> Result {
     let page = include_str!("../../../../docs/reference/metrics.md");
     let mut leaders = 0;
     for node in nodes {
         let gauges = node.stats().await?.gauges;
-        let value = |name: &str| gauges.iter().find(|gauge| gauge.name == name).expect("it is set").value;
+        let value =
+            |name: &str| gauges.iter().find(|gauge| gauge.name == name).expect("the gauge is set").value;
         leaders += value("devts_store_leads");
         assert_eq!(value("devts_store_voters"), 3);
         assert_eq!(value("devts_store_leases"), u64::from(node.id() == holder.id()));
@@ -81,7 +83,7 @@ struct Quiet;
 impl devts::Node for Quiet {}
 
 #[test]
-fn other_nodes_read_a_map_of_several_messages() -> Result {
+fn remote_scan_returns_a_map_that_spans_several_pages() -> Result {
     let directory = std::env::temp_dir().join(format!("devts-store-pages-{}", std::process::id()));
     devts::block_on(async {
         let node = devts::join((), Store::open(&directory)?).expect(1).await?;
@@ -101,7 +103,7 @@ fn other_nodes_read_a_map_of_several_messages() -> Result {
 }
 
 #[test]
-fn watchers_of_all_keys_get_no_changes_of_leases() -> Result {
+fn watching_all_keys_does_not_expose_leases() -> Result {
     let directory = std::env::temp_dir().join(format!("devts-store-watch-{}", std::process::id()));
     devts::block_on(async {
         let node = devts::join((), Store::open(&directory)?).expect(1).await?;

@@ -1,4 +1,4 @@
-//! Releases that change a state machine: upgrades and rollbacks work, whenever checkpoints happen.
+//! Tests that upgrades and rollbacks of a state machine work, regardless of when checkpoints are taken.
 
 use crate::store_hosts::{SECOND, start, start_all, start_in, stop_all, with_hosts};
 use devts::Result;
@@ -17,7 +17,7 @@ enum Order {
     ResetBonus,
 }
 
-/// The first release, and one that only changes the `Default`.
+/// The first release. Varying `BONUS` gives a release that only changes the default.
 #[derive(Serialize, Deserialize)]
 struct Shop<const BONUS: u64> {
     #[serde(default = "bonus::<BONUS>")]
@@ -100,7 +100,7 @@ impl Machine for Tiered {
     }
 }
 
-/// A release that has removed `bonus`, or one from before it was added.
+/// A release without `bonus`: either after its removal, or from before it was added.
 #[derive(Default, Serialize, Deserialize)]
 struct WithoutBonus {
     #[serde(default, skip_serializing)]
@@ -150,7 +150,7 @@ fn changed_default_does_not_rewrite_history() {
 }
 
 #[test]
-fn nodes_with_different_defaults_found_a_store_with_one_state() {
+fn nodes_with_different_defaults_bootstrap_with_the_same_state() {
     with_hosts(2, async |_, hosts| {
         let (old, new) = try_join(start_all::<Shop<10>>(&hosts[..2]), start::<Shop<25>>(&hosts[2])).await?;
         new.apply(Order::Register("ada".into())).await?;

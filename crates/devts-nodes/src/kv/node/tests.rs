@@ -1,4 +1,5 @@
-//! What only the node itself sees: its remote watchers, and what its state has beside the map.
+//! Tests that need the private state of a `Kv`: remote watchers, tombstone eviction and the order of TTL
+//! versions.
 
 use super::*;
 use crate::{Entry, RemoteKv, Saw};
@@ -9,7 +10,7 @@ struct Quiet;
 impl Node for Quiet {}
 
 #[test]
-fn a_remote_watcher_that_ends_leaves_nothing_behind() -> devts::Result {
+fn remote_watcher_is_unregistered_when_dropped_or_disconnected() -> devts::Result {
     devts::block_on(async {
         let node = devts::join((), Kv::default()).await?;
         let guest = devts::join(node.address(), Quiet).guest().await?;
@@ -20,10 +21,11 @@ fn a_remote_watcher_that_ends_leaves_nothing_behind() -> devts::Result {
                 }
                 node.sleep(Duration::from_millis(10)).await;
             }
-            Err(devts::Error::msg(format!("there never were {wanted} watchers")))
+            Err(devts::Error::msg(format!("timed out waiting for {wanted} watchers")))
         };
         let remote = RemoteKv::new(&guest, node.id());
-        let (one, _two) = (remote.watch("").await?, remote.watch("").await?);
+        let one = remote.watch("").await?;
+        let _two = remote.watch("").await?;
         has_watchers(2).await?;
         drop(one);
         has_watchers(1).await?;
@@ -33,9 +35,10 @@ fn a_remote_watcher_that_ends_leaves_nothing_behind() -> devts::Result {
     })
 }
 
-/// The clock of a node was ahead, and all remembered deletes are from that time. The next one must not be forgotten at once.
+/// A node's clock was ahead, so all tombstones are in the future. The next tombstone must not be evicted
+/// immediately.
 #[test]
-fn a_delete_is_remembered_after_a_clock_was_ahead() {
+fn new_tombstone_is_not_evicted_after_a_clock_was_ahead() {
     let mut map = Kv::default().map;
     let mut delete = |key: String, stamp| {
         let entry = Entry { version: Version { stamp, node: 1, boot: 1 }, value: None, saw: Saw::default() };
@@ -47,9 +50,9 @@ fn a_delete_is_remembered_after_a_clock_was_ahead() {
     assert!(delete("new".into(), stamp).0);
 }
 
-/// The clock of the joiner is late, and other nodes may remember more deletes than its donor.
+/// The joiner's clock is behind, and other nodes may still have tombstones that its donor has evicted.
 #[test]
-fn a_joiner_replaces_the_deletes_that_its_donor_has_forgotten() -> devts::Result {
+fn joiner_stamps_writes_after_tombstones_that_its_donor_evicted() -> devts::Result {
     let mut donor = Kv::default();
     let mut write = |key: u64, millis, value| {
         let version = Version { stamp: Stamp::at(Duration::from_millis(millis)), node: 1, boot: 1 };
@@ -67,21 +70,22 @@ fn a_joiner_replaces_the_deletes_that_its_donor_has_forgotten() -> devts::Result
     Ok(())
 }
 
-/// A write of another life than the earlier ones, at this time.
+/// Builds a write at wall time `millis`. The writer's node id varies with the time.
 fn written(map: &KvMap, key: &str, millis: u64, lifetime: Option<Duration>) -> Write {
     let stamp = map.stamp([key], Duration::from_millis(millis));
     let value = (key.to_owned(), Some(millis.to_string().into()));
     map.prepare_for(lifetime, Version { stamp, node: 1 + millis % 3, boot: 1 }, [value]).unwrap().remove(0)
 }
 
-/// Nodes of earlier releases know only this order, so it alone must decide.
+/// Older releases know nothing about TTLs and only compare versions, so the version order alone must give the
+/// right result.
 #[test]
-fn the_end_of_an_entry_loses_to_its_renewal_and_both_to_every_write_that_has_seen_it() {
+fn expiry_loses_to_renewal_and_both_lose_to_a_later_write() {
     let lifetime = Duration::from_secs(1);
     let mut map = Kv::default().map;
     let first = written(&map, "k", 1_000_000, Some(lifetime));
     map.apply(first.clone()).unwrap();
-    // The clock of the next writer is late.
+    // The next writer's clock is behind.
     let next = written(&map, "k", 0, None).entry;
     for renewed in
         [first.entry.renewed(lifetime, Duration::ZERO), first.entry.renewed(lifetime, Duration::MAX)]
@@ -99,7 +103,7 @@ fn the_end_of_an_entry_loses_to_its_renewal_and_both_to_every_write_that_has_see
 }
 
 #[test]
-fn ended_entries_do_not_displace_remembered_deletes() {
+fn expired_keys_do_not_evict_tombstones_of_deletes() {
     let mut map = Kv::default().map;
     let version = Version { stamp: Stamp::at(Duration::from_millis(1)), node: 1, boot: 1 };
     map.apply(map.prepare(version, [("deleted".to_owned(), None)]).unwrap().remove(0)).unwrap();

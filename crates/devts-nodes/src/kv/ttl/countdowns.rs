@@ -15,7 +15,7 @@ use crate::kv::entry::{Entry, Saw, Version};
 use crate::kv::map::{Snapshot, Write};
 use std::time::Duration;
 
-/// How much of its TTL one entry has left.
+/// The remaining TTL of one entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Countdown {
     pub(crate) key: String,
@@ -29,24 +29,27 @@ pub(crate) struct Countdown {
 pub(crate) struct Countdowns {
     /// The id of the node that took the snapshot.
     pub(crate) node: u64,
-    /// That node's wall time then.
+    /// That node's wall-clock time when it took the snapshot.
     pub(crate) wall: Duration,
     pub(crate) entries: Vec<Countdown>,
 }
 
-/// Whether this is a marker. No real write has such a version: see [`Entry::ended`].
+/// Returns whether this write is a marker. No real write has such a version (see
+/// [`Entry::expiry_tombstone`]).
 pub(crate) fn is_marker(write: &Write) -> bool {
     write.entry.version.continues() && write.entry.version.stamp == Stamp::default()
 }
 
-/// The markers for a snapshot that `node` takes at wall time `wall`. Empty if no entry has a TTL.
+/// Returns the markers for a snapshot that `node` takes at wall-clock time `wall`, or none if no entry has a
+/// TTL.
 pub(crate) fn encode(
     map: &Snapshot,
     node: u64,
     wall: Duration,
     countdown: impl Fn(&str, &Entry) -> (Source, Duration),
 ) -> Vec<(Write, i64)> {
-    // Each marker repeats the key, and a node that applies it hashes the key's value.
+    // Use the smallest entry as the carrier: each marker repeats its key, and a node that applies a marker
+    // hashes its value.
     let smallest = with_ttl(map).min_by_key(|(key, entry)| key.len() + entry.len());
     let Some((carrier, _)) = smallest else { return Vec::new() };
     let marker = |(boot, time): (u64, Duration)| {
@@ -67,7 +70,8 @@ pub(crate) fn encode(
     [(node, wall)].into_iter().chain(countdowns).map(marker).collect()
 }
 
-/// Reads the markers among the extra writes of a snapshot. `None` if there are none, or they do not match it.
+/// Decodes the markers among the extra writes of a snapshot. Returns `None` if there are no markers, or if
+/// they do not match the snapshot.
 pub(crate) fn decode(map: &Snapshot, extra: &[(Write, i64)]) -> Option<Countdowns> {
     let markers = extra.iter().filter(|(write, _)| is_marker(write));
     let mut markers = markers.map(|(write, number)| {

@@ -5,18 +5,19 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// Where a deadline comes from. The more reliable source sorts first.
+/// How a deadline was determined. More reliable sources sort first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) enum Source {
-    /// Monotonic clocks have counted down since a node received the write, whatever wall clocks say.
+    /// Counted down on monotonic clocks ever since a node received the write. Wall clocks were not involved.
     Measured,
-    /// The countdown was interrupted, and a wall clock has filled the gap. The error can have either sign.
+    /// The countdown was interrupted, and the downtime was taken from a wall clock. The deadline may be early
+    /// or late.
     Estimated,
     /// The time of the write is unknown, or known only by another node's wall clock.
     Assumed,
 }
 
-/// When one version of an entry expires.
+/// The time at which one version of an entry expires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Deadline {
     pub(crate) version: Version,
@@ -28,7 +29,7 @@ pub(crate) struct Deadline {
 #[derive(Debug, Default)]
 pub(crate) struct Deadlines {
     by_key: BTreeMap<String, Deadline>,
-    /// The deadlines that this node acts on, the earliest first.
+    /// The deadlines at which this node expires entries, earliest first.
     armed: BTreeSet<(Duration, String)>,
     /// Estimates that have not been compared with the deadlines of other members yet. They expire nothing,
     /// because a node that restarts with a wrong wall clock would delete live entries on all nodes.
@@ -36,7 +37,7 @@ pub(crate) struct Deadlines {
 }
 
 impl Deadlines {
-    /// The deadline of this version of a key.
+    /// Returns the deadline of this version of a key.
     pub(crate) fn get(&self, key: &str, version: Version) -> Option<Deadline> {
         self.by_key.get(key).copied().filter(|deadline| deadline.version == version)
     }
@@ -55,8 +56,8 @@ impl Deadlines {
         };
     }
 
-    /// Starts to act on an unchecked estimate, after replacing it by the median of itself and the estimates of
-    /// other members. One wrong wall clock then deletes nothing early.
+    /// Arms an unchecked deadline, after replacing it with the median of the local estimate and those of
+    /// other members. With the median, a single wrong wall clock cannot expire an entry early.
     pub(crate) fn arm(&mut self, key: &str, version: Version, others: &[Duration]) {
         if let Some(deadline) = self.by_key.get_mut(key).filter(|deadline| deadline.version == version)
             && let Some(key) = self.unchecked.take(key)
@@ -78,13 +79,13 @@ impl Deadlines {
         }
     }
 
-    /// The entries that have expired by `now`.
+    /// Returns the entries that have expired by `now`.
     pub(crate) fn due(&self, now: Duration) -> impl Iterator<Item = (String, Version)> {
         let due = self.armed.iter().take_while(move |(at, _)| *at <= now);
         due.map(|(_, key)| (key.clone(), self.by_key[key].version))
     }
 
-    /// The entries whose estimates are not armed yet.
+    /// Returns the entries whose deadlines are not armed yet.
     pub(crate) fn unchecked(&self) -> impl Iterator<Item = (String, Version)> {
         self.unchecked.iter().map(|key| (key.clone(), self.by_key[key].version))
     }

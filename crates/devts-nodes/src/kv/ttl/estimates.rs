@@ -1,7 +1,7 @@
 //! Checks estimated deadlines against those of other members, before this node acts on them.
 //!
-//! A node has only estimates for the entries from its own disk, and for those in a snapshot without countdowns.
-//! A member that kept running has measured their time, so its deadlines replace the estimates.
+//! A node can only estimate the deadlines of entries from its own disk, or from a snapshot without
+//! countdowns. A member that kept running has measured them, so its deadlines replace the estimates.
 
 use super::deadlines::{Deadline, Source};
 use crate::kv::entry::Version;
@@ -15,17 +15,17 @@ use std::time::Duration;
 const REQUEST_BYTES: usize = 32 << 10;
 /// An upper bound for the size of one entry in a request, without its key.
 const ENTRY_BYTES: usize = 64;
-/// How many members are asked at most, the longest-running first.
+/// The maximum number of members to query. The longest-running ones are preferred.
 const MAX_PEERS: usize = 16;
 
-/// Asks how much of their TTL these entries have left. The reply has `None` for those without a known deadline.
+/// Queries the remaining TTL of these entries. The response has `None` for an entry without a known deadline.
 #[derive(Debug, Serialize, Deserialize, Event)]
 #[event("kv.remaining", codec = "cbor", reply = Vec<Option<Remaining>>)]
 pub(crate) struct AskRemaining {
     entries: Vec<(String, Version)>,
 }
 
-/// How much of its TTL an entry has left.
+/// The remaining TTL of an entry, and how it was determined.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct Remaining {
     time: Duration,
@@ -40,7 +40,7 @@ impl Kv {
         ask.entries.iter().map(|(key, version)| deadlines.get(key, *version).map(remaining)).collect()
     }
 
-    /// Starts to check the unchecked estimates, unless a check is running.
+    /// Starts checking the unchecked deadlines with other members, unless a check is already running.
     pub(crate) fn check_estimates(&mut self, cx: &mut Context<Self>) {
         if !self.expiry.is_checking && self.expiry.deadlines.unchecked().next().is_some() {
             self.check_next_batch(peers(cx), cx);
@@ -84,7 +84,7 @@ impl Kv {
     }
 }
 
-/// The other `Kv` nodes that have a state.
+/// Returns the other `Kv` nodes that are ready, longest-running first.
 fn peers(cluster: &Cluster) -> VecDeque<NodeId> {
     let view = cluster.view();
     let is_peer = |member: &&Member| member.kind == Kv::kind() && member.ready && member.id != cluster.id();
@@ -93,8 +93,10 @@ fn peers(cluster: &Cluster) -> VecDeque<NodeId> {
     peers.iter().take(MAX_PEERS).map(|member| member.id).collect()
 }
 
-/// Asks one peer after the other until every entry has a measured deadline. Returns the peers that have not
-/// failed, so that a silent one costs only one timeout, and the deadlines that were found.
+/// Queries the peers one at a time until every entry has a measured deadline.
+///
+/// Returns the deadlines that were found, and the peers that have not failed. Later batches use only those
+/// peers, so an unresponsive peer costs a single timeout.
 async fn ask_peers(
     cluster: Cluster,
     mut peers: VecDeque<NodeId>,

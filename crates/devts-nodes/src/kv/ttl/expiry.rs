@@ -2,9 +2,10 @@
 //!
 //! Each node counts an entry's TTL down on its own monotonic clock, so wall clocks may differ. The countdown
 //! starts when the write arrives, and snapshots pass it on (`countdowns`). Where it was interrupted, a node
-//! estimates the deadline from wall clocks, and asks the other members for a better one (`estimates`).
+//! estimates the deadline from wall clocks, and queries the other members for a better one (`estimates`).
 //!
-//! The longest-running node deletes expired entries on all nodes. The others step in if it does not.
+//! The longest-running node emits the tombstones for expired entries. The other nodes take over if it does
+//! not.
 
 use super::countdowns::{self, Countdowns};
 use super::deadlines::{Deadline, Deadlines, Source};
@@ -15,29 +16,31 @@ use bytes::Bytes;
 use devts::{Cluster, Context, Member, Node};
 use std::time::Duration;
 
-/// How long a node waits for each one that has run longer, before it deletes in its place.
+/// A node delays expiry by this much for each longer-running node, so that normally only one node emits a
+/// tombstone.
 const TURN: Duration = Duration::from_secs(1);
-/// The clock skew that an estimate from another node's timestamp allows for.
+/// The clock skew that is assumed when a deadline is estimated from another node's timestamp.
 const SKEW: Duration = Duration::from_secs(24 * 3600);
-/// The most keys that one turn deletes.
+/// The maximum number of keys that one turn expires.
 const BATCH: usize = 1000;
 
 /// The expiry state of a `Kv`.
 #[derive(Debug, Default)]
 pub(crate) struct Expiry {
     pub(crate) deadlines: Deadlines,
-    /// The countdowns of snapshots that have not become deadlines yet. A node has no clock before it has joined.
+    /// Countdowns from snapshots that have not been converted to deadlines yet, because a node has no clock
+    /// until it has joined.
     pub(crate) received: Vec<Countdowns>,
     /// Whether estimates are being checked with other members.
     pub(crate) is_checking: bool,
 }
 
 impl Kv {
-    /// Sets a key for this time. Each later write replaces the lifetime, too.
+    /// Sets the value of a key, which expires after `ttl`. A later write replaces both the value and the TTL.
     ///
     /// # Errors
     ///
-    /// As [`Kv::put`].
+    /// The same as [`Kv::put`].
     pub fn put_with_ttl(
         &mut self,
         key: impl Into<String>,
@@ -48,13 +51,14 @@ impl Kv {
         self.write_for(Some(ttl), [(key.into(), Some(value.into()))], cx)
     }
 
-    /// Gives a key this time from now on, and returns false if it has no value. Its value is sent again.
+    /// Sets the TTL of a key to `ttl`, counted from now. Returns `false` if the key has no value.
     ///
-    /// If another node writes the key at the same time, that write stays, with its own lifetime.
+    /// The renewal replicates the whole value again. If another node writes the key concurrently, that write
+    /// wins, with its own TTL.
     ///
     /// # Errors
     ///
-    /// As [`Kv::put`].
+    /// The same as [`Kv::put`].
     pub fn touch(&mut self, key: &str, ttl: Duration, cx: &mut Context<Self>) -> Result<bool, KvError> {
         let Some(entry) = self.store().entry(key).filter(|entry| entry.value.is_some()) else {
             return Ok(false);
@@ -79,7 +83,7 @@ impl Kv {
         }
     }
 
-    /// The countdowns for a snapshot of this node, as markers.
+    /// Returns the remaining TTLs of the entries in a snapshot, encoded as markers.
     pub(crate) fn countdown_markers(&self, map: &Snapshot) -> Vec<(Write, i64)> {
         let Some(cluster) = &self.reports.cluster else { return Vec::new() };
         let now = cluster.now();
@@ -93,7 +97,7 @@ impl Kv {
 
     /// Gives every entry with a TTL a deadline, after snapshots were restored or merged.
     pub(crate) fn resume_countdowns(&mut self, is_start: bool) {
-        let Some(cluster) = self.reports.cluster.clone() else { return }; // `joined` follows
+        let Some(cluster) = self.reports.cluster.clone() else { return }; // `joined` calls this again
         for countdowns in std::mem::take(&mut self.expiry.received) {
             self.adopt_countdowns(countdowns, &cluster);
         }
@@ -118,8 +122,10 @@ impl Kv {
         }
     }
 
-    /// Estimates deadlines from the timestamps of the writes. Another node's clock may be wrong, so its writes
-    /// get up to their whole TTL again, unless this node `is_first` and no member can know better.
+    /// Estimates the missing deadlines from the timestamps of the writes.
+    ///
+    /// Another node's clock may be wrong, so its writes get up to their full TTL again. The exception is
+    /// `is_first`: this node has just started as the longest-running one, so no member can know better.
     fn estimate_missing_deadlines(&mut self, is_first: bool, cluster: &Cluster) {
         let now = cluster.now();
         let wall = cluster.wall();
@@ -139,7 +145,8 @@ impl Kv {
         }
     }
 
-    /// Deletes expired entries on all nodes. Those that do not fit the outgoing buffer follow later.
+    /// Emits tombstones for expired entries. If the outgoing buffer is full, the rest is left for the next
+    /// tick.
     pub(crate) fn end_entries(&mut self, cx: &mut Context<Self>) {
         let now = cx.now();
         if self.expiry.deadlines.due(now).next().is_none() {
@@ -158,11 +165,11 @@ impl Kv {
             self.expiry.deadlines.remove(&key);
         }
         if is_full {
-            cx.then(async {}, |kv, cx, ()| kv.end_entries(cx)); // other turns come in between
+            cx.then(async {}, |kv, cx, ()| kv.end_entries(cx)); // yield to other turns
         }
     }
 
-    /// The number of `Kv` nodes that have run longer than this one.
+    /// Returns the number of `Kv` nodes that have been running longer than this one.
     fn elders(&self, cluster: &Cluster) -> u32 {
         let own = (self.boot, cluster.id());
         let is_elder = |member: &&Member| member.kind == Kv::kind() && (member.boot, member.id) < own;

@@ -1,11 +1,13 @@
-//! `Lease`: what the work of a lease can do with it.
+//! `Lease`: the handle to a held lease that is passed to the work.
 
 use crate::store::error::StoreError;
 use crate::store::lease::renew::HeldLease;
 use crate::store::machine::Machine;
 use std::marker::PhantomData;
 
-/// A lease that this node has. The work gets it.
+/// A lease that this node has acquired. It is passed to the closure of
+/// [`LeaseBuilder::spawn`](crate::store::LeaseBuilder::spawn) or
+/// [`Schedule::spawn`](crate::store::Schedule::spawn).
 #[derive(Debug)]
 pub struct Lease<M: Machine = ()> {
     held: HeldLease,
@@ -23,49 +25,90 @@ impl<M: Machine> Lease<M> {
         Lease { held, machine: PhantomData }
     }
 
-    /// A number that is greater than those of all earlier holders.
+    /// Returns the fencing token: a number that is greater than that of every previous holder.
     ///
-    /// Give it to what the work changes, such as a database, and let that refuse smaller numbers than it has seen. A process that was paused can
-    /// still send what it was about to send, after another one has got the lease.
+    /// A process that was paused can still send a request after another node has acquired the lease. To guard
+    /// against that, send the token with each request, and make the receiver (such as a database) reject
+    /// tokens lower than the highest it has seen.
     pub fn fence(&self) -> u64 {
         self.held.fence()
     }
 
-    /// Whether the lease is still valid.
+    /// Returns whether the lease is still valid.
     ///
-    /// After a jump of the wall clock by about the duration of the lease, the machine may have been suspended. Then this is false until the lease
-    /// has been renewed. That happens at once, so ask again a second later before you give up.
+    /// If the wall clock jumps by about the lease duration or more, the host may have been suspended. This
+    /// then returns `false` until the lease is renewed. The renewal starts immediately, so check again a
+    /// second later before you give up.
     pub fn is_valid(&self) -> bool {
         self.held.is_valid()
     }
 
-    /// Gives the lease back on purpose, so that another node can take it at once. The work is dropped at its next `.await`, as after a loss of the lease.
-    /// This node competes again after a second, or up to a minute if that repeats.
+    /// Releases the lease, so that another node can acquire it immediately.
+    ///
+    /// The work is dropped at its next `.await`, as if the lease had been lost. This node competes again
+    /// after a backoff, which starts at one second and grows to a minute if the lease is given up repeatedly.
     pub fn give_up(&self) {
         self.held.give_up();
     }
 
-    /// Whether this is the first call with this number or a greater one, on any node that has had the lease. For jobs that must not run twice:
-    /// number them, such as with the hour.
+    /// Claims a number, and returns `true` if neither it nor a greater one has been claimed under this lease,
+    /// on any node.
     ///
-    /// If the node fails after this has returned true, nobody runs the job with this number. A call that is cancelled can be repeated. After a
-    /// number that is too great, such as one from a clock that was ahead, the job runs again with greater ones, or after
-    /// [`renumber`](crate::store::LeaseBuilder::renumber).
+    /// Use it for jobs that must run at most once: give each run an increasing number, such as the current
+    /// hour. If the node fails after this has returned `true`, no other node runs the job for that number.
+    ///
+    /// After a number that is too high, for example from a clock that was ahead, this returns `false` until
+    /// the numbers catch up or are reset with [`renumber`](crate::store::LeaseBuilder::renumber).
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn example(lease: devts_nodes::store::Lease, node: devts::Cluster) -> devts::Result {
+    /// let hour = node.wall().as_secs() / 3600;
+    /// if lease.once(hour).await? {
+    ///     println!("sending the digest for hour {hour}");
+    /// }
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
-    /// `LeaseLost` if another node may have the lease.
+    ///
+    /// Transient errors are retried for as long as the lease is valid. Returns [`StoreError::LeaseLost`] if
+    /// the lease has expired or was released, and [`StoreError::Stopped`] if the node is stopping.
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is cancel safe. If a cancelled call has committed its number, the next call with the same
+    /// number still returns `true`. So does a call by the next holder, provided that this node released the
+    /// lease instead of failing.
     pub async fn once(&self, number: u64) -> Result<bool, StoreError> {
         self.held.once(number).await
     }
 
-    /// Runs a closure that blocks, on a thread for such work. No other node gets the lease before it has returned, even if the work that waits
-    /// for it is dropped.
+    /// Runs a blocking closure on the runtime's blocking thread pool, and keeps renewing the lease until it
+    /// returns.
     ///
-    /// A node that stops does not wait for it: then the lease ends when its duration is over. So a closure that can take longer must ask
+    /// The lease can still expire while the closure runs, if this node stops or loses contact with the
+    /// quorum. A closure that can run for longer than the lease duration must therefore check
     /// [`is_valid`](Lease::is_valid) between its steps.
     ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn example(lease: devts_nodes::store::Lease) -> devts::Result {
+    /// lease.unblock(|| std::fs::copy("orders.db", "orders.db.bak")).await??;
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Errors
-    /// `LeaseLost` if the lease is no longer valid, and `Stopped`. The closure has not run then.
+    ///
+    /// Returns [`StoreError::LeaseLost`] if the lease is no longer valid, and [`StoreError::Stopped`] if the
+    /// node is stopping. The closure has not run in either case.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future does not interrupt a closure that has started. It runs to completion, and the
+    /// lease is not released before it returns.
     pub async fn unblock<T, F>(&self, closure: F) -> Result<T, StoreError>
     where
         T: Send + 'static,

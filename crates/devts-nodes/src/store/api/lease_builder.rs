@@ -1,4 +1,4 @@
-//! `LeaseBuilder`: configures a lease, and starts to compete for it.
+//! `LeaseBuilder`: configures a lease, and starts competing for it.
 
 use super::lease::Lease;
 use super::schedule::Schedule;
@@ -10,7 +10,10 @@ use devts::Task;
 use std::marker::PhantomData;
 use std::time::Duration;
 
-/// A lease that a node can compete for. [`spawn`](LeaseBuilder::spawn) begins.
+/// Configures a lease. Created by [`StoreHandle::lease`](crate::store::StoreHandle::lease).
+///
+/// Call [`spawn`](LeaseBuilder::spawn) to run continuous work under the lease, or
+/// [`schedule`](LeaseBuilder::schedule) to run a cron job.
 #[derive(Debug)]
 pub struct LeaseBuilder<M: Machine = ()> {
     lease: LeaseClient,
@@ -28,10 +31,11 @@ impl<M: Machine> LeaseBuilder<M> {
         LeaseBuilder { lease, machine: PhantomData }
     }
 
-    /// Sets for how long the lease is valid without a renewal, from 1 s to a year. Default: 10 s.
+    /// Sets how long the lease stays valid without a renewal. It is clamped to between 1 s and a year.
+    /// Default: 10 s.
     ///
-    /// After the failure of its node the work begins elsewhere that much later, and a fifth more, since clocks can run at different rates. A lease with
-    /// less than 6 s can end while the store itself recovers from a failure.
+    /// If the holder fails, another node takes over after 1.2 times this duration. The margin allows for
+    /// clock drift. A lease shorter than 6 s can expire while the store itself recovers from a failure.
     #[must_use]
     pub fn duration(mut self, duration: Duration) -> LeaseBuilder<M> {
         self.lease.set_duration(duration);
@@ -45,14 +49,43 @@ impl<M: Machine> LeaseBuilder<M> {
         self.duration(duration)
     }
 
-    /// Runs the work whenever this node has the lease.
+    /// Spawns a task that competes for the lease, and runs `work` whenever this node holds it.
     ///
-    /// The work is dropped at its next `.await` when the lease is lost, and when the node stops, even if the work has stopped it. Another node
-    /// begins only after that, unless the process is paused or the work blocks its thread: [`Lease::fence`] is for that case. Tasks that the work has
-    /// spawned go on, so end them once [`Lease::is_valid`] is false.
+    /// What happens next depends on how the work ends:
     ///
-    /// If the work ends with an error or panics, the node gives the lease back and competes for it again after a second, or up to a minute while the
-    /// work fails at once. The same follows [`Lease::give_up`]. If the work ends without an error, the node no longer competes.
+    /// - If it returns `Ok`, the lease is released and this node stops competing.
+    /// - If it returns an error, panics or calls [`Lease::give_up`], the lease is released. This node
+    ///   competes again after a backoff, which starts at one second and grows to a minute while the work
+    ///   keeps failing quickly.
+    /// - If the lease is lost, the work is dropped and this node competes again.
+    ///
+    /// Dropping the returned [`Task`] has no effect. Cancelling it drops the work and releases the lease.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn relay_outbox(fencing_token: u64) -> devts::Result { Ok(()) }
+    /// # fn example(store: devts_nodes::store::StoreHandle) {
+    /// use std::time::Duration;
+    ///
+    /// let node = store.node().clone();
+    /// store.lease("outbox").spawn(async move |lease| {
+    ///     loop {
+    ///         relay_outbox(lease.fence()).await?;
+    ///         node.sleep(Duration::from_secs(1)).await;
+    ///     }
+    /// });
+    /// # }
+    /// ```
+    ///
+    /// # Cancel safety
+    ///
+    /// The work must tolerate being dropped at any `.await`. That happens when the lease is lost and when the
+    /// node stops, even if the work itself requested the stop.
+    ///
+    /// Another node starts its work only afterwards, unless this process is paused or the work blocks its
+    /// thread. Use [`Lease::fence`] to guard against that. Tasks that the work has spawned keep running, so
+    /// make them exit once [`Lease::is_valid`] returns `false`.
     pub fn spawn<F, W>(self, work: F) -> Task
     where
         F: FnOnce(Lease<M>) -> W + Clone + Send + 'static,
@@ -63,6 +96,15 @@ impl<M: Machine> LeaseBuilder<M> {
 
     /// Creates a [`Schedule`], which runs a job at the times of a cron expression in a time zone.
     ///
+    /// The expression has five fields, or six with the seconds first. [`Schedule::missed`] controls what
+    /// happens to due times that pass while the job cannot run.
+    ///
+    /// When daylight saving time skips a fixed time such as `30 2 * * *`, the job runs at the end of the gap.
+    /// When the time is repeated, the job runs only the first time. Intervals, which have `*` or `/` in the
+    /// minute or the hour, simply follow the clock.
+    ///
+    /// # Examples
+    ///
     /// ```
     /// # use devts_nodes::store::{Store, StoreHandle};
     /// # fn main() -> devts::Result { devts::block_on(async {
@@ -70,7 +112,7 @@ impl<M: Machine> LeaseBuilder<M> {
     /// # let node = devts::join((), Store::open(&directory)?).expect(1).await?;
     /// let store = StoreHandle::from(node.clone());
     /// store.lease("report").schedule("0 3 * * *", "Europe/Berlin")?.spawn(async |_lease, due| {
-    ///     println!("the report of {due:.10}");
+    ///     println!("writing the report for {due:.10}");
     ///     Ok(())
     /// });
     /// # node.stop().await?;
@@ -78,30 +120,45 @@ impl<M: Machine> LeaseBuilder<M> {
     /// # Ok(()) }) }
     /// ```
     ///
-    /// The page `docs/one-owner.md` of the repository says what happens to missed times, and when clocks change.
-    ///
     /// # Errors
-    /// If the zone is unknown, or the expression is invalid or means different times in different cron dialects.
+    ///
+    /// Fails if the time zone is unknown, or if the expression is invalid, never comes due, or means
+    /// different times in different cron dialects.
     pub fn schedule(self, expression: &str, zone: &str) -> Result<Schedule<M>, ScheduleError> {
         Schedule::new(self.lease, expression, zone)
     }
 
-    /// Removes what the store keeps of this lease: the last number of [`Lease::once`], and the outcomes of its
-    /// schedule. So names that are not used again, such as those with a date, do not fill the store.
+    /// Deletes the stored state of this lease: the last number of [`Lease::once`], and the outcomes of its
+    /// schedule.
     ///
-    /// Returns false if a node has the lease. If the last owner has failed, that takes up to the duration of the lease to find out.
+    /// Use it for names that are not reused, such as those with a date, so that they do not fill the store.
+    ///
+    /// Returns `false` if a node holds the lease. If the last holder has failed, this first waits for its
+    /// lease to expire, which takes 1.2 times the lease duration.
     ///
     /// # Errors
-    /// See [`StoreError`]. It can be repeated after each of them.
+    ///
+    /// Fails like [`StoreHandle::put`](crate::store::StoreHandle::put). It is safe to retry after any error.
+    ///
+    /// # Cancel safety
+    ///
+    /// A cancelled call may have deleted none, part or all of the state. It is safe to retry.
     pub async fn forget(&self) -> Result<bool, StoreError> {
         self.lease.forget().await
     }
 
-    /// Lets the numbers of [`Lease::once`] begin anew, also while a node has the lease. For jobs that are numbered in another way now, such as by the
-    /// hour in place of the minute, or after a clock was ahead.
+    /// Resets the last number of [`Lease::once`], even while a node holds the lease.
+    ///
+    /// Use it after a clock was ahead, or when a job changes its numbering, for example from minutes to
+    /// hours.
     ///
     /// # Errors
-    /// See [`StoreError`]. It can be repeated after each of them.
+    ///
+    /// Fails like [`StoreHandle::put`](crate::store::StoreHandle::put). It is safe to retry after any error.
+    ///
+    /// # Cancel safety
+    ///
+    /// A cancelled call may or may not have reset the number.
     pub async fn renumber(&self) -> Result<(), StoreError> {
         self.lease.renumber().await
     }

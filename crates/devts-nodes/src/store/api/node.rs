@@ -30,22 +30,43 @@ use std::time::Duration;
 
 /// The interval at which the server checks its timers.
 const TICK: Duration = Duration::from_millis(50);
-/// The interval at which gauges are updated, and abandoned runs are looked for.
+/// The interval at which gauges are updated and abandoned runs are detected.
 const GAUGES: Duration = Duration::from_secs(1);
 
-/// A node of a small map that a majority agrees on. See the [module](crate::store).
+/// A node of a linearizable store that is replicated with Raft.
+///
+/// Pass it to [`devts::join()`], and use it through a [`StoreHandle`](crate::store::StoreHandle). `M` is an
+/// optional [state machine](Machine). See the [module documentation](crate::store) for an overview.
 #[derive(Debug)]
 pub struct Store<M: Machine = ()> {
-    /// Never locked. The mutex only makes `Store` `Sync`, which the erased state machine is not.
+    /// The mutex is only here to make `Store` `Sync`: `Server` contains the user's state machine, which need
+    /// only be `Send`. It is never locked, because every access has `&mut self` and uses `Mutex::get_mut`.
     server: Mutex<Server>,
     machine: PhantomData<fn() -> M>,
 }
 
 impl Store {
-    /// A node that keeps its data in this directory. Creates it if it does not exist.
+    /// Creates a node that stores its data in `directory`, which is created if it does not exist.
+    ///
+    /// Each node needs its own directory. Never restore a directory from a copy, because the node could then
+    /// vote twice in one term. Use [`RemoteStore::backup`](crate::store::RemoteStore::backup) instead.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// use devts_nodes::store::{Store, StoreHandle};
+    ///
+    /// # async fn example() -> devts::Result {
+    /// let seeds = "127.0.0.1:4001,127.0.0.1:4002,127.0.0.1:4003";
+    /// let node = devts::join(seeds, Store::open("data/node-1")?).bind(4001).expect(3).await?;
+    /// let store = StoreHandle::from(node);
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
-    /// If the directory cannot be created. Whether its data can be used turns out when the node joins.
+    ///
+    /// Fails if the directory cannot be created. Problems with its contents are reported later, when the node
+    /// joins.
     pub fn open(directory: impl AsRef<Path>) -> io::Result<Store> {
         let directory = &std::path::absolute(&directory).unwrap_or_else(|_| directory.as_ref().into());
         let named = |error: io::Error| {
@@ -54,28 +75,30 @@ impl Store {
         Ok(Store::new(directory.into(), rt::directory(directory).map_err(named)?))
     }
 
-    /// A node that keeps its data on this disk, such as that of a simulated machine.
+    /// Creates a node that stores its data on `disk`, such as a simulated disk.
     pub fn on(disk: Arc<dyn Disk>) -> Store {
         Store::new(PathBuf::new(), disk)
     }
 
-    /// The same with a state of your own beside the map. All nodes of the store need it.
+    /// Adds a replicated [state machine](Machine) next to the map. All nodes of the store must use the same
+    /// one.
     #[must_use]
     pub fn machine<M: Machine>(self) -> Store<M> {
         const { assert!(!M::NAME.is_empty(), "the `NAME` of a `Machine` must not be empty") };
-        const { assert!(M::MAX_BYTES <= 2 << 30, "the `MAX_BYTES` of a `Machine` are at most 2 GiB") };
+        const { assert!(M::MAX_BYTES <= 2 << 30, "the `MAX_BYTES` of a `Machine` must not exceed 2 GiB") };
         let server = self.server.into_inner().unwrap_or_else(PoisonError::into_inner);
         let (directory, disk) = server.into_storage();
         Store::new(directory, disk)
     }
 
-    /// The kind of a store without a machine. Programs that call it name no type.
+    /// Returns the node kind of a store without a state machine. As an inherent method, it needs no type
+    /// annotation.
     #[doc(hidden)]
     pub fn kind() -> &'static str {
         STORE
     }
 
-    /// Whether the members of this kind belong to a store, with a machine or without one.
+    /// Returns whether nodes of this kind belong to a store, with or without a state machine.
     #[doc(hidden)]
     pub fn is_kind(kind: &str) -> bool {
         is_store_kind(kind)
@@ -94,7 +117,7 @@ impl<M: Machine> Store<M> {
         self.server.get_mut().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Lets a test verify all that this node does. See [`Check`].
+    /// Reports this node's commands and reads to a linearizability checker, for tests. See [`Check`].
     #[must_use]
     pub fn check(mut self, check: &Check<M>) -> Store<M> {
         self.server().machine().set_verifier(Arc::new(check.clone()));

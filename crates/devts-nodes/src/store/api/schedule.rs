@@ -13,7 +13,7 @@ use std::future::Future;
 use std::marker::PhantomData;
 use std::time::Duration;
 
-/// Longer settings are reduced to this, so that arithmetic on them cannot overflow.
+/// Durations are clamped to this value, so that arithmetic on them cannot overflow.
 const LONGEST: Duration = Duration::from_secs(365 * 24 * 3600);
 
 /// A job that runs at the times of a cron expression. Created by [`LeaseBuilder::schedule`](crate::store::LeaseBuilder::schedule).
@@ -55,7 +55,8 @@ impl<M: Machine> Schedule<M> {
     ) -> Result<Schedule<M>, ScheduleError> {
         let options = Options {
             missed: Missed::default(),
-            // With the time to record and the node's `stop_timeout`, this fits Kubernetes' default of 30 s.
+            // Together with recording the outcome and the node's `stop_timeout`, this fits into Kubernetes'
+            // default grace period of 30 s.
             grace: Duration::from_secs(20),
             timeout: None,
             retries: 0,
@@ -64,7 +65,7 @@ impl<M: Machine> Schedule<M> {
         Ok(Schedule { lease, times: Times::new(expression, zone)?, options, machine: PhantomData })
     }
 
-    /// Sets what happens to times that came due while the job could not run. Default: the newest of them runs.
+    /// Sets the policy for due times that passed while the job could not run. Default: [`Missed::Newest`].
     pub fn missed(mut self, missed: Missed) -> Schedule<M> {
         self.options.missed = missed;
         self
@@ -110,6 +111,14 @@ impl<M: Machine> Schedule<M> {
     ///
     /// Several schedules on one lease form a single job that runs at the times of all of them. If two are due
     /// in the same second, only one runs, and a warning is logged.
+    ///
+    /// See [`Schedule`] for an example.
+    ///
+    /// # Cancel safety
+    ///
+    /// The job must tolerate being dropped at any `.await`. That happens when the lease is lost, the
+    /// [timeout](Schedule::timeout) or the [grace period](Schedule::grace_period) expires, or the returned
+    /// task is cancelled. Dropping the [`Task`] without cancelling it has no effect.
     pub fn spawn<F, W>(self, work: F) -> Task
     where
         F: FnOnce(Lease<M>, Due) -> W + Clone + Send + 'static,

@@ -1,4 +1,4 @@
-//! Tests that need private messages or records: lost responses, and data of an earlier release.
+//! Tests that need private messages or records: lost responses, and data written by a previous release.
 
 use super::handle::StoreHandle;
 use super::node::Store;
@@ -19,10 +19,10 @@ use std::path::Path;
 use std::time::Duration;
 
 const SECOND: Duration = Duration::from_secs(1);
-/// This command arrives late.
+/// The command that is delivered after its term has ended.
 const LATE: u64 = 1_000_000;
 
-/// How often each command has happened.
+/// Counts how often each command has been applied.
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct Counts(BTreeMap<u64, u32>);
 
@@ -39,10 +39,10 @@ impl Machine for Counts {
 }
 
 fn on(run: &Run<Store<Counts>>, at: usize) -> StoreHandle<Counts> {
-    StoreHandle::from(run.node(at).expect("it runs"))
+    StoreHandle::from(run.node(at).expect("the node is running"))
 }
 
-/// The place of the node that leads, and its term.
+/// Waits for a leader, and returns its node index and its term.
 async fn leader(run: &Run<Store<Counts>>) -> (usize, u64) {
     loop {
         for at in 0..run.len() {
@@ -57,11 +57,15 @@ async fn leader(run: &Run<Store<Counts>>) -> (usize, u64) {
     }
 }
 
-/// What the leader sends no longer reaches the caller's node. Then the leader fails: on slow disks, so that some commands are on the third disk by then, and
-/// others are not. After that the next leader gets a command that a slow link has held up since the term before.
+/// Drops all traffic from the leader to the caller's node, then kills the leader. The disks are slow, so by
+/// then the third node has only some of the commands. Finally delivers a delayed command from the old term to
+/// the new leader.
+///
+/// Returns the number of callers that received a reply.
 async fn lose_answers(run: &Run<Store<Counts>>, round: u64) -> devts::Result<usize> {
     let (at, term) = leader(run).await;
-    let (caller, link) = ((at + 1) % 3, [at, (at + 1) % 3].map(MachineId));
+    let caller = (at + 1) % 3;
+    let link = [at, (at + 1) % 3].map(MachineId);
     let store = on(run, caller);
     run.apply(&Fault::one_way(link[0], link[1]))?;
     let fail = async {
@@ -72,10 +76,10 @@ async fn lose_answers(run: &Run<Store<Counts>>, round: u64) -> devts::Result<usi
     let (replies, ()) = join(join_all(commands), fail).await;
     run.apply(&Fault::Heal)?;
     let (next, _) = leader(run).await;
-    let command = to_cbor(&LATE).expect("a number can be encoded").into();
+    let command = to_cbor(&LATE).expect("a number always encodes").into();
     let late = Sent::Command { id: run.random(), time: Duration::ZERO, command };
-    let late = to_cbor(&late).expect("numbers and bytes can be encoded");
-    let node = run.node(next).expect("it runs");
+    let late = to_cbor(&late).expect("numbers and bytes always encode");
+    let node = run.node(next).expect("the node is running");
     node.request(node.id(), Commands { term, values: vec![late.into()] }).await?;
     run.start(at);
     run.sleep(2 * SECOND).await;
@@ -83,31 +87,30 @@ async fn lose_answers(run: &Run<Store<Counts>>, round: u64) -> devts::Result<usi
 }
 
 #[test]
-fn a_command_whose_answer_is_lost_happens_once() {
+fn command_is_applied_once_when_its_response_is_lost() {
     seeds(2).check(|sim: &mut Sim<Store<Counts>>| {
-        let (check, ends) = (Check::<Counts>::default(), Shared::<bool>::default());
-        let (seen, is_over) = (check.clone(), ends.clone());
+        let check = Check::<Counts>::default();
+        let ends = Shared::<bool>::default();
+        let seen = check.clone();
+        let is_over = ends.clone();
         sim.joining(3, move |place| {
-            place.disk().set_speed(Some(4096 * 50)); // a sync takes 20 ms
-            let disk = place.runtime().disk(Path::new("store")).expect("a simulated disk can be opened");
+            place.disk().set_speed(Some(4096 * 50)); // an fsync takes 20 ms
+            let disk = place.runtime().disk(Path::new("store")).expect("simulated disks always open");
             devts::join(place.seeds(), Store::on(disk).machine::<Counts>().check(&seen)).expect(3)
         });
         sim.faults(Faults::none());
         sim.lasting(150 * SECOND);
         sim.always("the counts are linearizable", move || check.verdict());
-        sim.eventually("the workload has ended", Duration::ZERO, move || is_over.get());
+        sim.eventually("the workload has completed", Duration::ZERO, move || is_over.get());
         sim.workload(async move |run: Run<Store<Counts>>| {
             let mut replies = 0;
             for round in 0..8 {
                 replies += lose_answers(&run, round).await?;
             }
-            assert!(
-                replies > 40,
-                "only {replies} of 80 callers have found out what became of their commands"
-            );
+            assert!(replies > 40, "only {replies} of 80 callers received a reply");
             let counts = on(&run, 0).read(|counts| counts.0.clone()).await?;
-            assert!(counts.values().all(|count| *count == 1), "a command has happened twice: {counts:?}");
-            assert!(!counts.contains_key(&LATE), "a command of an earlier term has happened");
+            assert!(counts.values().all(|count| *count == 1), "a command was applied twice: {counts:?}");
+            assert!(!counts.contains_key(&LATE), "a command from an earlier term was applied");
             ends.set(true);
             Ok(())
         });
@@ -134,11 +137,12 @@ impl<const START: u64> Machine for Sum<START> {
     }
 }
 
-/// The journal of a single node of a release that did not store the initial state, after it has added 1 and 2.
+/// Writes a single-node journal with the commands 1 and 2, in the format of a release that did not store the
+/// initial state.
 fn write_journal_without_initial_state(disk: std::sync::Arc<dyn devts::rt::Disk>) -> devts::Result {
     const DISK: u64 = 7;
     let owner = Owner { cluster: String::new(), kind: "raft-store/sum".into(), node: None };
-    let identity = Identity { node: devts::NodeId::new(1).expect("it is not zero"), disk: DISK };
+    let identity = Identity { node: devts::NodeId::new(1).expect("the id is not zero"), disk: DISK };
     let (mut journal, _) = Journal::open(disk, &owner, identity)?;
     let add = |amount: u64| -> devts::Result<Entry> {
         let sent = Sent::Command { id: amount, time: Duration::ZERO, command: to_cbor(&amount)?.into() };

@@ -17,9 +17,9 @@ use devts::toolkit::{unblock_disk, warn_throttled};
 use futures_util::future::{BoxFuture, join_all};
 use std::time::Duration;
 
-/// So many values of an observer that reads slowly are kept.
+/// The number of values that are buffered for a slow observer.
 const OBSERVED: usize = 16;
-/// For so long a caller waits for an answer of nodes that may not know its command, before it asks again.
+/// The timeout of one query that checks whether a peer can decode a command.
 const PATIENCE: Duration = Duration::from_millis(500);
 
 impl Client {
@@ -40,18 +40,19 @@ impl Client {
     fn check_command(&self, name: &str, encoded: Result<Bytes, String>) -> Result<Bytes, StoreError> {
         match encoded {
             Ok(command) if command.len() <= VALUE_MAX => Ok(command),
-            Ok(_) => Err(StoreError::Invalid { text: "a command has at most 1 MiB" }),
+            Ok(_) => Err(StoreError::Invalid { text: "the command exceeds the limit of 1 MiB" }),
             Err(error) => {
                 let text = format!("cannot encode a command of `{name}`: {error}");
                 warn_throttled(self.node(), module_path!(), "command", text);
-                Err(StoreError::Invalid { text: "the command cannot be encoded: the log has the reason" })
+                Err(StoreError::Invalid { text: "the command cannot be encoded: see the node's log" })
             }
         }
     }
 
     /// Retries until the server admits the command, then waits for its reply.
     async fn submit(&self, mut call: Call) -> Result<Box<dyn AnyReply>, StoreError> {
-        // A command that is sent later would hardly get its answer in time.
+        // Stop retrying after three quarters of the timeout. A command sent later would probably time out in
+        // flight, which turns a definite failure into `Unknown`.
         let last = call.end - self.time / 4;
         loop {
             let again = call.clone();
@@ -71,7 +72,8 @@ impl Client {
         }
     }
 
-    /// Waits until a majority is there, and all members know the command. A node that meets an unknown one in the log stops.
+    /// Waits until a quorum is present and every peer has confirmed that it can decode the command. A node
+    /// that finds an unknown command in the Raft log has to stop.
     async fn until_known(&self, command: &Bytes, end: Duration) -> Result<(), StoreError> {
         loop {
             let look = |server: &mut Server, _: &mut _| {
@@ -105,7 +107,7 @@ impl Client {
         }
     }
 
-    /// A linearizable read of the state.
+    /// Performs a linearizable read of the state.
     pub(crate) async fn read<T, F>(&self, read: F) -> Result<T, StoreError>
     where
         T: Send + 'static,
@@ -161,7 +163,7 @@ impl Client {
         self.see_here(observe).await?
     }
 
-    /// The map for a backup, with every acknowledged write, and the index of its last entry.
+    /// Returns the map for a backup, including every acknowledged write, and the index of its last entry.
     ///
     /// The map normally holds an earlier state and the commands after it. Once states have diverged, replaying
     /// those could produce yet another state, so the served state is encoded instead. That blocks the node for as
@@ -184,13 +186,14 @@ impl Client {
         let (base, _) = base.map_err(|why| {
             let text = format!("cannot back up the state of `{}`: {why}", machine_type.name);
             warn_throttled(self.node(), module_path!(), "backup", text);
-            StoreError::Invalid { text: "the state cannot be stored: the log has the reason" }
+            StoreError::Invalid { text: "the state cannot be stored: see the node's log" }
         })?;
         map.machine.replace_base(base);
         Ok((applied, map))
     }
 
-    /// Reads on this node, once its state is no earlier one than it has shown before. After an error of the disk it is, for a while.
+    /// Reads the local state, once it is at least as recent as any state that was read before. After a disk
+    /// error, the replica restarts from its last checkpoint and is behind for a while.
     async fn see_here<T, F>(&self, see: F) -> Result<T, StoreError>
     where
         T: Send + 'static,

@@ -19,29 +19,31 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The time until a call gives up, unless another one is set.
+/// The default timeout of a call.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
-/// The pause before a refused call is tried again.
+/// The delay before a refused call is retried.
 pub(crate) const RETRY: Duration = Duration::from_millis(50);
-/// The time after which a reader looks at the map again.
+/// How long a reader waits to be woken before it checks the applied index again.
 const REACH: Duration = Duration::from_secs(1);
 
-/// The id of a write that another node gets, and the answer as this node sees it.
+/// The id of a write that is forwarded to the leader, and a feed that yields its outcome from the local Raft
+/// log.
 type Sent = (u64, Feed<Answer>);
 
 type Entries = Vec<(String, Versioned)>;
 
-/// The way of a call to the leader.
+/// The leader that a call is sent to, and the resources that the call holds meanwhile.
 struct Route {
     leader: NodeId,
-    /// For a write through another node.
+    /// Set for a write that is forwarded to another node.
     sent: Option<Sent>,
-    /// While a call of a user waits for another node, it counts there.
+    /// Counts a forwarded user call towards the limit of calls in flight.
     permit: Option<Arc<()>>,
 }
 
 impl Route {
-    /// For a read, or a write to this part of the map. Leases do not wait for calls of users.
+    /// Prepares a read, or a write to the given part of the map. Lease writes need no permit, so that user
+    /// traffic cannot starve renewals.
     fn to(leader: NodeId, written: Option<Part>, server: &mut Server, cx: &mut Cx) -> Result<Route, Refused> {
         if leader == cx.id() {
             return Ok(Route { leader, sent: None, permit: None });
@@ -73,13 +75,13 @@ impl Client {
         &self.node
     }
 
-    /// Sets the time until a call gives up.
+    /// Sets the timeout of a call.
     pub(crate) fn within(mut self, time: Duration) -> Client {
         self.time = time;
         self
     }
 
-    /// Validates a write of the user, commits it, and returns its version.
+    /// Validates a user's write, commits it, and returns its version.
     pub(crate) fn put(self, write: Write) -> BoxFuture<'static, Result<u64, StoreError>> {
         Box::pin(async move {
             validate(&write)?;
@@ -102,7 +104,7 @@ impl Client {
         Box::pin(self.see(move |server| (entries(server, &prefix), server.watch(prefix))))
     }
 
-    /// Asks the leader for the index that a linearizable read must wait for.
+    /// Requests from the leader the index that a linearizable read must wait for.
     fn read_index(&self, end: Duration) -> BoxFuture<'_, Result<u64, StoreError>> {
         Box::pin(async move {
             match self.ask(Ask::Read, end).await? {
@@ -112,7 +114,8 @@ impl Client {
         })
     }
 
-    /// Reads on this node, once its map has all that was acknowledged before the call.
+    /// Performs a linearizable read: runs `read` once this node has applied every write that was acknowledged
+    /// before the call.
     pub(crate) async fn see<T, F>(&self, read: F) -> Result<T, StoreError>
     where
         T: Send + 'static,
@@ -123,7 +126,7 @@ impl Client {
         self.see_at(index, end, read).await
     }
 
-    /// Reads on this node, once it has the entries up to this index.
+    /// Runs `read` once this node has applied the entry at `index`.
     pub(crate) async fn see_at<T, F>(&self, index: u64, end: Duration, mut read: F) -> Result<T, StoreError>
     where
         T: Send + 'static,
@@ -142,7 +145,7 @@ impl Client {
                 let is_full = self.node.with(|server, _| server.is_disk_full()).await?;
                 return Err(if is_full { StoreError::StorageFull } else { StoreError::NoMajority });
             }
-            // The answer may be lost while the disk fails.
+            // The wake-up can get lost during a disk error, hence the timeout.
             match self.node.request(self.node.id(), Reach(index)).timeout(REACH).await {
                 Ok(()) => {}
                 Err(RequestError::Stopped) => return Err(StoreError::Stopped),
@@ -151,7 +154,7 @@ impl Client {
         }
     }
 
-    /// Writes within this time, and returns the version.
+    /// Commits a write within the given timeout, and returns its version.
     pub(crate) async fn write(&self, write: Write, time: Duration) -> Result<u64, StoreError> {
         match self.ask(Ask::Write(write), self.node.now() + time).await? {
             Answer::Wrote(Outcome::Done(version)) => Ok(version),
@@ -160,7 +163,8 @@ impl Client {
         }
     }
 
-    /// Asks the leader. Tries again while it is certain that nothing has happened.
+    /// Sends a request to the leader. Retries until the deadline, but only while the request is certain to
+    /// have had no effect.
     pub(crate) async fn ask(&self, ask: Ask, end: Duration) -> Result<Answer, StoreError> {
         let mut refused = StoreError::NoMajority;
         let written = match &ask {
@@ -174,7 +178,7 @@ impl Client {
             let found = self.node.with(find).await?;
             let left = end.saturating_sub(self.node.now());
             if left.is_zero() {
-                return Err(refused); // a request without time would fail, and hide the reason
+                return Err(refused); // a request with a zero timeout would hide the real cause
             }
             if let Some(route) = found {
                 let answer = match route {
@@ -191,7 +195,11 @@ impl Client {
         }
     }
 
-    /// Writes through another node, which may fail before it answers. Then this node sees in its own log what has become of the write.
+    /// Forwards a write to the leader.
+    ///
+    /// The leader reports the write's log position before it is committed. If the leader then fails, this
+    /// node learns the outcome from the entry that it applies at that position, and the caller is spared an
+    /// `Unknown`.
     async fn propose(
         &self,
         leader: NodeId,
@@ -222,13 +230,13 @@ impl Client {
             _ => self.node.request(leader, ask.clone()).timeout(left).await,
         };
         if let Err(RequestError::NoHandler { .. }) = answer {
-            answer = self.node.request(leader, ask.clone()).timeout(left).await; // an earlier release leads
+            answer = self.node.request(leader, ask.clone()).timeout(left).await; // an older leader
         }
         match answer {
             Ok(answer) => Ok(answer),
             Err(RequestError::Stopped) => Err(StoreError::Stopped),
             Err(RequestError::Busy { .. } | RequestError::Full { .. }) => Ok(Answer::Refused(Refused::Busy)),
-            // A read can be repeated always.
+            // A read is always safe to retry.
             Err(error) if !error.may_have_run() || matches!(ask, Ask::Read) => {
                 Ok(Answer::Refused(Refused::NotLeader))
             }
@@ -237,7 +245,7 @@ impl Client {
     }
 }
 
-/// All but the leases.
+/// Returns the user's entries with this prefix. Leases are hidden.
 fn entries(server: &Server, prefix: &str) -> Entries {
     let entries = server
         .map_at(0)
@@ -250,9 +258,9 @@ fn entries(server: &Server, prefix: &str) -> Entries {
 fn validate(write: &Write) -> Result<(), StoreError> {
     let value = write.value.as_ref().map_or(0, Bytes::len);
     let text = match &write.key {
-        key if key.starts_with('\0') => "a key cannot begin with the character 0",
-        key if key.len() > KEY_MAX => "a key has at most 1 KiB",
-        _ if value > VALUE_MAX => "a value has at most 1 MiB",
+        key if key.starts_with('\0') => "the key must not start with a NUL character",
+        key if key.len() > KEY_MAX => "the key exceeds the limit of 1 KiB",
+        _ if value > VALUE_MAX => "the value exceeds the limit of 1 MiB",
         _ => return Ok(()),
     };
     Err(StoreError::Invalid { text })

@@ -8,12 +8,15 @@ use jiff::{Timestamp, ZonedDateTime};
 use std::fmt;
 use std::time::Duration;
 
-/// A time at which scheduled work is due. As text it has the date and time of its zone, such as `2026-10-25T03:00:00+01:00`, and `{due:.10}` is the date.
+/// A time at which a scheduled job is due.
+///
+/// It is displayed in the schedule's time zone, such as `2026-10-25T03:00:00+01:00`. Use `{due:.10}` to
+/// format only the date.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Due(ZonedDateTime);
 
 impl Due {
-    /// The time since the Unix epoch, as [`Cluster::wall`](devts::Cluster::wall) has it.
+    /// Returns the time since the Unix epoch, comparable with [`Cluster::wall`](devts::Cluster::wall).
     pub fn wall(&self) -> Duration {
         Duration::from_secs(self.secs())
     }
@@ -49,8 +52,8 @@ impl fmt::Display for ScheduleError {
         match self {
             ScheduleError::Expression { expression, cause } => write!(
                 f,
-                "cannot use the cron expression {expression:?}: {cause}. It needs minute, hour, day of the month, month and weekday, such as \
-                 \"30 3 * * MON-FRI\""
+                "invalid cron expression {expression:?}: {cause}. Expected minute, hour, day of the month, \
+                 month and weekday, such as \"30 3 * * MON-FRI\""
             ),
             ScheduleError::Zone(zone) => {
                 write!(f, "there is no time zone {zone:?}: use a name such as \"Europe/Berlin\", or \"UTC\"")
@@ -87,7 +90,7 @@ impl Times {
         dialect::check(&normalized).map_err(|cause| refused(&cause))?;
         let description = format!("{normalized} {zone}");
         let times = Times { cron, zone: find_zone(jiff::tz::db(), zone)?, description };
-        times.after(0).map(|_| times).ok_or_else(|| refused("no date fits"))
+        times.after(0).map(|_| times).ok_or_else(|| refused("no date matches"))
     }
 
     fn at(&self, secs: u64) -> Option<ZonedDateTime> {
@@ -95,17 +98,17 @@ impl Times {
         Some(at.to_zoned_datetime(self.zone.clone()))
     }
 
-    /// The first due time after `secs`.
+    /// Returns the first due time after `secs`.
     pub(crate) fn after(&self, secs: u64) -> Option<Due> {
         self.cron.find_next_occurrence(&self.at(secs)?, false).ok().map(Due)
     }
 
-    /// The last due time at or before `secs`.
+    /// Returns the last due time at or before `secs`.
     pub(crate) fn until(&self, secs: u64) -> Option<Due> {
         self.cron.find_previous_occurrence(&self.at(secs)?, true).ok().map(Due)
     }
 
-    /// `secs` in this time zone, whether or not the expression matches it.
+    /// Converts `secs` to this time zone, whether or not the expression matches it.
     pub(crate) fn due(&self, secs: u64) -> Option<Due> {
         self.at(secs).map(Due)
     }
@@ -127,11 +130,12 @@ mod tests {
     use super::{ScheduleError, Times, find_zone};
     use jiff::tz::TimeZoneDatabase;
 
-    /// 2026-03-28 and 2026-10-24, 12:00 UTC. In the next nights clocks change in Berlin: 02:00 becomes 03:00, and 03:00 becomes 02:00.
+    /// Noon UTC on the days before Berlin changes its clocks: 02:00 becomes 03:00 in spring, and 03:00
+    /// becomes 02:00 in autumn.
     const SPRING: u64 = 1_774_699_200;
     const AUTUMN: u64 = 1_792_843_200;
 
-    /// The due times of the next day.
+    /// Returns the due times in the 24 hours after `from`.
     fn day(expression: &str, zone: &str, from: u64) -> Vec<String> {
         let times = Times::new(expression, zone).unwrap();
         let mut all = Vec::new();
@@ -147,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fixed_time_comes_once_in_the_night_of_a_clock_change() {
+    fn fixed_time_runs_once_across_a_dst_change() {
         let night = |expression, from| day(expression, "Europe/Berlin", from);
         assert_eq!(night("30 2 * * *", SPRING), ["03-29T03:00:00+02:00"]);
         assert_eq!(night("0,30 2 * * *", SPRING), ["03-29T03:00:00+02:00"]);
@@ -156,9 +160,9 @@ mod tests {
         assert_eq!(night("30 2 * * *", AUTUMN + 24 * 3600), ["10-26T02:30:00+01:00"]);
     }
 
-    /// Those with `*` or `/` in the minute or the hour.
+    /// An interval is an expression with `*` or `/` in the minute or the hour.
     #[test]
-    fn intervals_go_on_through_a_clock_change() {
+    fn intervals_continue_across_a_dst_change() {
         for (zone, from) in [("Europe/Berlin", SPRING), ("Europe/Berlin", AUTUMN), ("UTC", AUTUMN)] {
             assert_eq!(day("*/30 * * * *", zone, from).len(), 48);
             assert_eq!(day("5 * * * *", zone, from).len(), 24);
@@ -168,13 +172,13 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_schedule_is_refused_with_its_cause() {
+    fn invalid_schedule_is_rejected_with_its_cause() {
         let text = |expression, zone| Times::new(expression, zone).unwrap_err().to_string();
         for (expression, cause) in [
             ("0 25 * * *", "25"),
             ("0 3 * *", "fields"),
             ("", "empty"),
-            ("0 0 30 2 *", "no date fits"),
+            ("0 0 30 2 *", "no date matches"),
             ("x", ""),
         ] {
             let text = text(expression, "UTC");
@@ -190,7 +194,7 @@ mod tests {
         assert!(find_zone(&TimeZoneDatabase::none(), "US/Northern").is_err());
     }
 
-    /// The first three due times of 2026, which starts on a Thursday.
+    /// Returns the first three due times of 2026, which starts on a Thursday.
     fn first_three(expression: &str) -> Vec<String> {
         let times = Times::new(expression, "UTC").unwrap();
         let all = std::iter::successors(times.after(1_767_225_600), |due| times.after(due.secs()));

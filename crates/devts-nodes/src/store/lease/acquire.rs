@@ -1,4 +1,5 @@
-//! Acquiring a lease: a node waits until the lease is free or has expired, takes it, and runs the work.
+//! Acquiring a lease: a node waits until the lease is free or has expired, claims it with a compare-and-swap,
+//! and runs the work.
 
 use super::renew::{Claim, Ended, HeldLease};
 use super::{LeaseClient, PAUSE};
@@ -18,7 +19,8 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The pause after the work has failed. It doubles up to the longest while the work lasts less.
+/// The initial backoff after the work has failed. It doubles up to the maximum, and is reset by work that
+/// runs for longer than the current backoff.
 const AFTER_FAILURE: Duration = Duration::from_secs(1);
 const LONGEST_PAUSE: Duration = Duration::from_secs(60);
 /// How often continuous work checks whether a schedule holds its lease.
@@ -42,7 +44,8 @@ impl LeaseClient {
         devts::untraced(|| node.spawn(task))
     }
 
-    /// Runs the work whenever this node has the lease, until the work returns `Ok` or the node is asked to stop.
+    /// Runs the work whenever this node holds the lease, until the work returns `Ok` or the node is asked to
+    /// stop.
     pub(crate) async fn compete(&self, mut work: LeaseWork) {
         let node = self.store.node();
         let name = self.name();
@@ -51,16 +54,16 @@ impl LeaseClient {
             let began = node.now();
             match claim {
                 Err(StoreError::Stopped) => return,
-                Err(error) => self.warn("take", format_args!("no lease {name:?}: {error}")),
+                Err(error) => self.warn("take", format_args!("cannot acquire the lease {name:?}: {error}")),
                 Ok(claim) => {
-                    log_line(node, Level::Info, module_path!(), format_args!("has the lease {name:?}"));
+                    log_line(node, Level::Info, module_path!(), format_args!("acquired the lease {name:?}"));
                     match claim.run(&mut work).await {
                         Ended::Returned(Ok(())) | Ended::Stopped => return,
                         Ended::Returned(Err(error)) => {
                             self.warn("work", format_args!("the work of lease {name:?} failed: {error}"));
                         }
                         Ended::GivenUp => {
-                            let text = format!("has given up the lease {name:?}");
+                            let text = format!("gave up the lease {name:?}");
                             log_line(node, Level::Info, module_path!(), text);
                         }
                         Ended::Lost => {
@@ -102,18 +105,26 @@ impl LeaseClient {
         }
     }
 
-    /// Waits until this node has the lease. Fails once the node has stopped.
+    /// Waits until this node has acquired the lease. Fails if the node stops, or if the stored grant cannot
+    /// be decoded.
     async fn take(&self) -> std::result::Result<Claim, StoreError> {
         let store = &self.store;
         let (ownership, mut found, mut changes) = self.enter().await?;
+        // The claim exists before the first write, so that dropping this future releases a grant that is in
+        // flight.
         let mut claim = Claim { lease: HeldLease::new(self.clone(), ownership.clone()), running: None };
+        // When this node first saw the current version of the grant. The holder sent that version earlier,
+        // and counts its lease from then. So measuring the expiry from here errs on the safe side, and needs
+        // no synchronized clocks.
         let mut seen = Moment::of(store.node());
-        // When the first attempt with an unknown result was sent. Its grant may become known much later.
+        // When the first write with an unknown outcome was sent. We may learn much later that it succeeded.
+        // The lease must then count from this time, because other nodes may have been counting since.
         let mut unknown: Option<Moment> = None;
         let mut failures = 0;
         loop {
             let grant = found.as_ref().map(Grant::read).transpose()?;
             let free = match &grant {
+                // The grant is ours, so one of our writes with an unknown outcome was applied.
                 Some(grant) if grant.holder == ownership.holder => {
                     let version = version(found.as_ref());
                     claim.running = Some(ownership.hold(grant.clone(), version, unknown.unwrap_or(seen)));
@@ -140,12 +151,15 @@ impl LeaseClient {
                 }
                 continue;
             }
+            // The lease is free or has expired. The compare-and-swap fails if the holder has renewed it or
+            // another node has claimed it, so a stale local replica cannot produce two holders.
             let grant = self.grant(ownership.holder, grant.unwrap_or_default());
             let version = version(found.as_ref());
             ownership.attempt(grant.clone());
             let write = grant.write(self.key.clone(), Only::Version(version));
             match store.write(write, self.duration.min(TIMEOUT)).await {
                 Ok(version) => {
+                    // The lease counts from before the write was sent, not from the response.
                     claim.running = Some(ownership.hold(grant, version, now));
                     return Ok(claim);
                 }
@@ -164,7 +178,7 @@ impl LeaseClient {
                         let name = self.name();
                         self.warn(
                             "contest",
-                            format_args!("cannot take the lease {name:?}, still trying: {error}"),
+                            format_args!("cannot acquire the lease {name:?}, retrying: {error}"),
                         );
                     }
                     store.node().sleep(PAUSE).await;
@@ -173,7 +187,7 @@ impl LeaseClient {
         }
     }
 
-    /// What the store has of the lease, after this node has missed changes.
+    /// Reads the stored grant again, after the change feed has lagged.
     async fn read_again(&self) -> std::result::Result<Option<Versioned>, StoreError> {
         let key = self.key.clone();
         Ok(self.store.node().with(move |server, _| server.watched_value(&key)).await?)
@@ -194,9 +208,11 @@ impl LeaseClient {
         Ok(self.store.node().with(enter).await?)
     }
 
-    /// A new grant, with what stays of the one before. Its fence is its version.
+    /// Builds a new grant, which inherits the `once` number and the plan of the previous one. `fence` is 0
+    /// because the fencing token is the version of this write, which is not known yet.
     fn grant(&self, holder: [u8; 8], Grant { once, plan, .. }: Grant) -> Grant {
-        let (node, duration) = (self.store.node().id().get(), self.duration.as_millis() as u64);
+        let node = self.store.node().id().get();
+        let duration = self.duration.as_millis() as u64;
         let since = self.store.node().wall().as_millis() as u64;
         Grant { holder, node, fence: 0, duration, once, since, renewed: since, plan }
     }

@@ -52,7 +52,7 @@ impl LeaseClient {
             let (Some(found), mut changes) = store.see(find).await? else { return Ok(true) };
             let grant = Grant::read(&found)?;
             if !grant.is_free() {
-                // An owner that still works writes the lease again.
+                // A live holder renews the lease before it expires, which makes the delete below fail.
                 let is_other = |change: Option<Fed<Change>>| match change {
                     Some(Fed::Item(change)) => change.key != self.key,
                     missed => missed.is_some(),
@@ -77,7 +77,8 @@ impl LeaseClient {
         let mut found = self.store.see(move |server| server.map_at(0)?.get(&key).cloned()).await?;
         while let Some(now) = found {
             let grant = Grant::read(&now)?;
-            // The holder sees that somebody has written its lease, and goes on with that.
+            // This write changes the version, so the fencing token must be stored explicitly. The holder's
+            // next renewal conflicts, finds its own id in the new grant, and adopts it.
             let fence = if grant.fence == 0 { now.version } else { grant.fence };
             let new = Grant { fence, once: None, ..grant };
             match self.store.write(new.write(self.key.clone(), Only::Version(now.version)), TIMEOUT).await {

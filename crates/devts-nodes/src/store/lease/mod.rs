@@ -1,8 +1,16 @@
 //! Leases: work that runs on one node at a time.
 //!
-//! A lease is a key in the map. Its holder rewrites the key before the lease's duration has passed, measured from
-//! before the previous write was sent. Another node takes over once it has seen no new version for longer than
-//! that. Clocks of different nodes are never compared.
+//! A lease is a key in the map. Its holder renews it with a compare-and-swap.
+//!
+//! Mutual exclusion rests on two timers, and clocks of different nodes are never compared:
+//!
+//! * The holder considers the lease valid for its duration, counted from just before it *sent* the last
+//!   successful renewal.
+//! * Another node takes over only after it has seen no new version for 1.2 times the duration, counted from
+//!   when it *received* the last one.
+//!
+//! The holder's timer starts earlier and is shorter, so its work is dropped before the next holder's starts,
+//! as long as the clock rates differ by less than the margin.
 
 mod acquire;
 mod admin;
@@ -16,10 +24,10 @@ use std::fmt::Display;
 use std::pin::pin;
 use std::time::Duration;
 
-/// The default time for which a lease is valid without a renewal.
+/// The default lease duration.
 const DURATION: Duration = Duration::from_secs(10);
 const LONGEST: Duration = Duration::from_secs(365 * 24 * 3600);
-/// The pause after an error.
+/// The delay before a failed write is retried.
 pub(crate) const PAUSE: Duration = Duration::from_millis(200);
 
 /// A named lease, whether or not this node holds it.
@@ -47,12 +55,13 @@ impl LeaseClient {
         self.key.strip_prefix(LEASES).unwrap_or_default()
     }
 
-    /// The time for one attempt to write the lease. If the disk of the leader hangs, the next attempt reaches another one.
+    /// Returns the timeout for one write of the lease. It leaves time for a second attempt, which reaches a
+    /// new leader if the old one's disk hangs.
     pub(crate) fn patience(&self) -> Duration {
         (self.duration / 2).min(TIMEOUT)
     }
 
-    /// Logs a problem, and later ones of its kind once an hour.
+    /// Logs a warning, at most once an hour per lease and `kind`.
     pub(crate) fn warn(&self, kind: &str, text: impl Display) {
         let kind = format!("{kind} {}", self.key);
         warn_throttled(self.store.node(), module_path!(), &kind, text);

@@ -1,4 +1,4 @@
-//! Ownership a lease: it is renewed while its work runs, and released afterwards.
+//! Holding a lease: it is renewed while its work runs, and released afterwards.
 
 use super::{LeaseClient, PAUSE};
 use crate::store::error::StoreError;
@@ -22,10 +22,11 @@ pub(crate) struct HeldLease {
     ownership: Arc<Ownership>,
 }
 
-/// A node competes for a lease, or works with it. The end of that gives the lease back, also if the task is cancelled.
+/// A guard for a lease that this node is acquiring or holds. Dropping it releases the lease, even if the task
+/// is cancelled.
 pub(crate) struct Claim {
     pub(crate) lease: HeldLease,
-    /// The work. `None` while the node competes.
+    /// Marks the work as running. `None` until the lease is acquired.
     pub(crate) running: Option<Running>,
 }
 
@@ -37,6 +38,7 @@ impl Drop for Claim {
     }
 }
 
+/// Why the work of a lease has ended.
 pub(crate) enum Ended {
     Returned(Result),
     GivenUp,
@@ -49,7 +51,8 @@ impl HeldLease {
         HeldLease { of, ownership }
     }
 
-    /// The lease under an ownership that another task of this node may have acquired, with that task's duration.
+    /// Wraps an ownership that another task of this node may have acquired. The duration is the one that task
+    /// configured.
     pub(crate) fn resume(lease: &LeaseClient, ownership: Arc<Ownership>) -> HeldLease {
         HeldLease { of: LeaseClient { duration: ownership.duration, ..lease.clone() }, ownership }
     }
@@ -66,17 +69,17 @@ impl HeldLease {
         &self.of
     }
 
-    /// The greatest number that [`once`](HeldLease::once) has committed.
+    /// Returns the greatest number that [`once`](HeldLease::once) has committed.
     pub(crate) fn last_number(&self) -> Option<u64> {
         self.ownership.last_number()
     }
 
-    /// Keeps the lease from being given back until the result is dropped.
+    /// Prevents the lease from being released until the returned guard is dropped.
     pub(crate) fn retain(&self) -> std::result::Result<Running, StoreError> {
         self.ownership.begin_closure().ok_or(StoreError::LeaseLost)
     }
 
-    /// Why the work is being dropped before it has returned.
+    /// Returns the reason why the work is being dropped before it has completed.
     pub(crate) fn why_dropped(&self) -> &'static str {
         if self.ownership.is_given_up() {
             "it gave up the lease"
@@ -104,7 +107,7 @@ impl HeldLease {
     pub(crate) fn is_valid(&self) -> bool {
         let is_certain = self.is_certain();
         if !is_certain {
-            self.ownership.waker.wake(); // the next poll renews the lease
+            self.ownership.waker.wake(); // trigger a renewal right away
         }
         is_certain && self.has_time()
     }
@@ -113,23 +116,27 @@ impl HeldLease {
         self.ownership.give_up();
     }
 
+    /// Returns whether the work may continue, judging by the monotonic clock alone.
     fn has_time(&self) -> bool {
         let may_work =
             !self.ownership.is_stopping() && !self.ownership.is_given_up() && !self.ownership.has_ended();
         may_work && self.of.store.node().now() < self.until()
     }
 
-    /// When the lease ends, if it is not renewed.
+    /// Returns the monotonic time at which the lease expires unless it is renewed.
     fn until(&self) -> Duration {
         self.ownership.renewed().now + self.of.duration
     }
 
-    /// The longest time that can have passed since the last renewal was sent.
+    /// Returns an upper bound for the time since the last successful renewal was sent.
     fn age(&self) -> Duration {
         Moment::of(self.of.store.node()).since(self.ownership.renewed())
     }
 
-    /// Whether the lease has time left even if the machine was suspended for as long as its clocks differ. Else only another renewal can tell.
+    /// Returns whether the lease is valid even if the host was suspended.
+    ///
+    /// The monotonic clock may stop during a suspend, which looks the same as a jump of the wall clock. If
+    /// this returns `false`, only a successful renewal can show that the lease is still ours.
     fn is_certain(&self) -> bool {
         self.age() < self.of.duration
     }
@@ -165,10 +172,11 @@ impl HeldLease {
     {
         let mut closure = closure;
         while self.has_time() {
-            let (lease, running) = (self.clone(), self.retain()?);
+            let lease = self.clone();
+            let running = self.retain()?;
             let work = move || {
                 let _running = running;
-                // The closure may have waited for the node and for a thread.
+                // Check again: the lease may have expired while the closure waited for a turn and a thread.
                 if lease.is_valid() { Ok(closure()) } else { Err(closure) }
             };
             let result = self.of.store.node().with(move |_, cx| cx.unblock(work)).await?;
@@ -176,29 +184,34 @@ impl HeldLease {
                 Ok(value) => return Ok(value),
                 Err(closure) => closure,
             };
-            self.of.store.node().sleep(PAUSE).await; // the lease may only have to be renewed
+            self.of.store.node().sleep(PAUSE).await; // a pending renewal may make the lease valid again
         }
         Err(StoreError::LeaseLost)
     }
 
-    /// The next call of [`once`](HeldLease::once) may be hours away, so the renewals look for skipped numbers.
+    /// Warns if [`once`](HeldLease::once) keeps rejecting numbers. This runs with each renewal, because the
+    /// next call of `once` may be hours away.
     fn log_skipped(&self) {
         if let Some((number, last)) = self.ownership.skipped(self.node().now()) {
             let name = self.of.name();
             self.of.warn(
                 "skipped",
                 format_args!(
-                    "the lease {name:?} skips the number {number}, since it has done {last}. Either the clock of a node was ahead, or the job is \
-                     numbered in another way now, such as by the hour in place of the minute: `devts leases ADDRESS --renumber {name}` lets the \
-                     numbers begin anew"
+                    "the lease {name:?} skips the number {number}, because {last} was already used. Either a \
+                     node's clock was ahead, or the job's numbering has changed, for example from minutes to \
+                     hours. Run `devts leases ADDRESS --renumber {name}` to reset the numbers"
                 ),
             );
         }
     }
 
-    /// Writes the lease again, unless a write of this holder came between: then it learns of that one.
+    /// Renews the lease with a compare-and-swap, and optionally commits a `once` number with it.
     async fn renew(&self, number: Option<u64>) -> std::result::Result<(), StoreError> {
-        let (store, ownership, sent) = (&self.of.store, &self.ownership, Moment::of(self.of.store.node()));
+        let store = &self.of.store;
+        let ownership = &self.ownership;
+        // Read the clocks before sending. Other nodes start their expiry timers only when they see the write, so
+        // our lease always runs out first.
+        let sent = Moment::of(store.node());
         let (grant, version) = ownership.renewal(sent, number);
         let write = grant.write(self.of.key.clone(), Only::Version(version));
         match store.write(write, self.of.patience()).await {
@@ -207,16 +220,22 @@ impl HeldLease {
                 ownership.extend(sent);
                 Ok(())
             }
+            // The version has changed but the grant is still ours: a concurrent renewal, one with an unknown
+            // outcome, or `renumber` wrote it. We adopt the version without extending the lease, since we
+            // cannot tell when that write was sent. The caller retries.
             Err(StoreError::Changed { now: Some(now) }) if ownership.sees(&now) => Ok(()),
             Err(StoreError::Changed { .. }) => Err(StoreError::LeaseLost),
             Err(error) => Err(error),
         }
     }
 
-    /// Waits until a quarter of the duration may have passed since the last renewal, or the schedule has gone on. The clocks are read at each poll: a
-    /// timer may be late after a pause.
+    /// Waits until a quarter of the duration may have passed since the last renewal, or until there is a new
+    /// plan to publish.
+    ///
+    /// The clocks are read on every poll, because the timer can fire late after a suspend.
     async fn due(&self) {
-        let (node, quarter) = (self.of.store.node(), self.of.duration / 4);
+        let node = self.of.store.node();
+        let quarter = self.of.duration / 4;
         let mut timer = pin!(node.sleep(quarter.saturating_sub(self.age())));
         poll_fn(|cx| match self.age() >= quarter || self.ownership.has_news() {
             true => Poll::Ready(()),
@@ -238,7 +257,7 @@ impl HeldLease {
         }
     }
 
-    /// Waits until the duration is over.
+    /// Waits until the lease expires. Renewals move the deadline in the meantime.
     async fn end(&self) {
         let node = self.of.store.node();
         loop {
@@ -250,8 +269,8 @@ impl HeldLease {
         }
     }
 
-    /// Keeps the lease until all closures have returned, then gives it back, so that another node can take it at once. Else it ends with its
-    /// duration.
+    /// Keeps renewing the lease until all blocking closures have returned, then releases it so that another
+    /// node can acquire it immediately. If the release cannot be committed, the lease simply expires.
     async fn give_back(self) {
         let has_ended = poll_fn(|cx| {
             self.ownership.waker.register(cx.waker());
@@ -261,12 +280,13 @@ impl HeldLease {
         let node = self.of.store.node();
         let end = node.now() + self.of.duration;
         while let Some((release, version)) = self.ownership.release().filter(|_| node.now() < end) {
-            // Somebody may have let the numbers begin anew. Then this node must not write the earlier ones again.
+            // Make the release conditional on the version. Otherwise it could overwrite a concurrent
+            // `renumber` with the old number.
             let release = Write { only: Only::Version(version), ..release };
             match self.of.store.write(release, self.of.patience()).await {
                 Err(StoreError::Changed { now: Some(now) }) if self.ownership.sees(&now) => {}
                 Ok(_) | Err(StoreError::Changed { .. }) => break,
-                Err(StoreError::Stopped) => return, // the node gives it back as it stops
+                Err(StoreError::Stopped) => return, // the `stopping` hook releases the lease
                 Err(_) => node.sleep(PAUSE).await,
             }
         }
@@ -275,14 +295,17 @@ impl HeldLease {
 }
 
 impl Claim {
-    /// Runs the work as long as the lease is valid, and drops it.
+    /// Polls the work for as long as the lease is valid, then drops the work and releases the lease.
     pub(crate) async fn run<W: Future<Output = Result>>(self, work: impl FnOnce(HeldLease) -> W) -> Ended {
         let lease = self.lease.clone();
         let node = lease.of.store.node();
         let work = async { work(lease.clone()).await };
         let ended = {
-            let (mut end, mut keep, mut work) =
-                (pin!(lease.end()), pin!(lease.keep()), pin!(AssertUnwindSafe(work).catch_unwind()));
+            let mut end = pin!(lease.end());
+            let mut keep = pin!(lease.keep());
+            let mut work = pin!(AssertUnwindSafe(work).catch_unwind());
+            // The work, the renewals and the expiry timer share one task, and the work is polled last. So
+            // every poll of the work is directly preceded by a check that the lease is valid.
             poll_fn(|cx| {
                 lease.ownership.waker.register(cx.waker());
                 if lease.ownership.is_stopping() {
@@ -295,7 +318,8 @@ impl Claim {
                 {
                     return Poll::Ready(Ended::Lost);
                 }
-                // The machine may have been suspended. The lease is being renewed, and each step of the work waits for that.
+                // The host may have been suspended. Do not poll the work until the renewal that is now in
+                // flight has succeeded.
                 if !lease.is_certain() {
                     return Poll::Pending;
                 }
@@ -307,8 +331,9 @@ impl Claim {
             })
             .await
         };
+        // Release the lease only now that the work has been dropped.
         drop(self);
-        // Work often fails because its node stops.
+        // Work often fails because its node is stopping. Report that as a stop, not as a failure.
         if node.with(|_, _| ()).await.is_ok() { ended } else { Ended::Stopped }
     }
 }

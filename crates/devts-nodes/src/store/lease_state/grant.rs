@@ -1,4 +1,4 @@
-//! What the map holds about a lease.
+//! `Grant`: the value that represents a lease in the replicated map.
 
 use crate::store::error::StoreError;
 use crate::store::storage::map::{Only, Versioned, Write};
@@ -6,57 +6,63 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// The due times around which a [`Schedule`](crate::store::Schedule) is, in seconds since the Unix epoch. 0: none.
+/// The progress of a [`Schedule`](crate::store::Schedule), as due times in seconds since the Unix epoch. 0
+/// means none.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Plan {
-    /// The next one, or the one whose work runs.
+    /// The due time that the holder is waiting for or currently running.
     pub(crate) next: u64,
-    /// The last one whose work has succeeded.
+    /// The due time of the last run that completed.
     pub(crate) last: u64,
 }
 
-/// The value of a lease's key. New fields follow the last, so that nodes of earlier releases can read it.
+/// The value of a lease's key. New fields must be appended, so that older releases can still decode it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Grant {
-    /// A random number of the holder. 0: the lease is free.
+    /// A random id for this acquisition of the lease. All zeros if the lease is free.
     pub(crate) holder: [u8; 8],
     /// The holder's node.
     pub(crate) node: u64,
-    /// The version with which the holder got the lease. 0: that of this value.
+    /// The fencing token: the version of the write that acquired the lease. 0 means that this value is that
+    /// write.
     pub(crate) fence: u64,
-    /// For how long the lease is valid, in milliseconds.
+    /// The lease duration in milliseconds.
     pub(crate) duration: u64,
     /// The greatest number of [`Lease::once`](crate::store::Lease::once), and the holder that wrote it.
     pub(crate) once: Option<(u64, u64)>,
-    /// When the holder got the lease and when it last renewed it, in milliseconds by its wall clock. For people only.
+    /// When the lease was acquired and last renewed, in milliseconds on the holder's wall clock. Only used
+    /// for display.
     pub(crate) since: u64,
     pub(crate) renewed: u64,
-    /// Follows the others if there is a schedule.
+    /// Encoded after the other fields, and only if the lease has a schedule.
     #[serde(skip)]
     pub(crate) plan: Plan,
 }
 
 impl Grant {
-    /// An unknown value is an error, never a free lease.
+    /// Decodes a grant. An undecodable value is an error, and must never be mistaken for a free lease.
     pub(crate) fn read(value: &Versioned) -> std::result::Result<Grant, StoreError> {
-        let text = "the lease was written by a newer version of devts: use that one on all nodes";
+        let text = "the lease was written by a newer version of devts: upgrade this node";
         let (grant, rest) =
             postcard::take_from_bytes(&value.value).map_err(|_| StoreError::Invalid { text })?;
         Ok(Grant { plan: postcard::from_bytes(rest).unwrap_or_default(), ..grant })
     }
 
-    /// Whether nobody has the lease.
+    /// Returns whether the lease has been released.
     pub(crate) fn is_free(&self) -> bool {
         self.holder == [0; 8]
     }
 
-    /// Once there was no new version for this time, nobody has the lease: a holder writes it again before that. A fifth is for clocks that are being
-    /// corrected: chrony lets them run up to a twelfth slow or fast.
+    /// Returns how long other nodes must see no renewal before they may take over.
+    ///
+    /// The margin of 20 % covers clock drift: while chrony slews a clock, it can run up to a twelfth too slow
+    /// or too fast.
     pub(crate) fn expiry(&self) -> Duration {
         Duration::from_millis(self.duration + self.duration / 5)
     }
 
-    /// The write that gives the lease back. The key stays only for the numbers of `once` and for a schedule.
+    /// Returns the write that releases the lease. It applies only while the grant still has our holder id.
+    /// The key is deleted unless it has to preserve a `once` number or a schedule's plan.
     pub(crate) fn release(&self, key: String) -> Write {
         let only = Only::Begins(self.holder.to_vec().into());
         match (self.once, self.plan.next) {
@@ -65,7 +71,7 @@ impl Grant {
         }
     }
 
-    /// The write that puts it into the map.
+    /// Returns the write that stores this grant under the given condition.
     pub(crate) fn write(&self, key: String, only: Only) -> Write {
         Write { key, value: Some(self.bytes()), only }
     }
@@ -84,9 +90,9 @@ mod tests {
     use super::{Grant, Plan};
     use crate::store::storage::map::Versioned;
 
-    /// Else leases with ever new names would fill the store.
+    /// Otherwise leases with unique names would eventually fill the store.
     #[test]
-    fn a_lease_that_was_given_back_leaves_only_the_numbers_of_once() {
+    fn release_deletes_the_grant_unless_it_has_a_once_number() {
         let left = |once| {
             let grant = Grant { holder: [1; 8], node: 1, fence: 1, duration: 1, once, ..Grant::default() };
             grant.release("job".into()).value
@@ -95,9 +101,9 @@ mod tests {
         assert!(left(Some((5, 6))).is_some());
     }
 
-    /// Every later release must read these bytes, also with further fields.
+    /// All future releases must be able to read these bytes, and tolerate appended fields.
     #[test]
-    fn a_grant_is_stored_as_it_was() {
+    fn grant_encoding_is_stable() {
         let grant = Grant {
             holder: [9; 8],
             node: 2,

@@ -14,20 +14,23 @@ use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
-/// With [`Missed::Skip`], a due time is missed after this many seconds, such as after a suspend.
+/// With [`Missed::Skip`], a run is skipped if it is more than this many seconds late, for example after a
+/// suspend.
 const LATE: u64 = 60;
 
-/// What a schedule does with times that came due while no node had the lease, or during an earlier run.
+/// The policy for due times that passed while no node held the lease, or while an earlier run was in
+/// progress.
 ///
 /// Times that do not run are recorded as [`RunOutcome::Skipped`](crate::store::RunOutcome::Skipped).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Missed {
-    /// The newest of them runs at once.
+    /// Run only the most recent missed time, immediately.
     #[default]
     Newest,
-    /// Each of them runs, the oldest first.
+    /// Run every missed time, oldest first.
     All,
-    /// None of them runs. A time is missed after a minute, such as when the machine was suspended.
+    /// Skip all missed times. A run is also skipped if it would start more than a minute late, for example
+    /// after a suspend.
     Skip,
 }
 
@@ -47,13 +50,13 @@ pub(crate) type JobWork = Box<dyn Fn(Arc<Ownership>, Due) -> BoxFuture<'static, 
 pub(crate) struct Job {
     pub(crate) times: Times,
     pub(crate) options: Options,
-    /// The mutex only makes the user's closure `Sync`.
+    /// The mutex is only here to make the user's closure `Sync`.
     work: Mutex<JobWork>,
     cancelled: Shared<oneshot::Receiver<()>>,
 }
 
 impl Job {
-    /// The job is cancelled when the returned sender is dropped.
+    /// Creates a job, which is cancelled when the returned sender is dropped.
     pub(crate) fn new(times: Times, options: Options, work: JobWork) -> (Arc<Job>, oneshot::Sender<()>) {
         let (alive, cancelled) = oneshot::channel();
 
@@ -68,7 +71,8 @@ impl Job {
         _ = self.cancelled.clone().await;
     }
 
-    /// The first due time after `cursor` that this job does not skip. Before `idle_since` it could not run.
+    /// Returns the first due time after `cursor` that this job's [`Missed`] policy does not skip.
+    /// `idle_since` is when the job last became able to run.
     pub(crate) fn next_run(&self, cursor: u64, idle_since: u64, now: u64) -> Option<u64> {
         let after = |secs| self.times.after(secs).map(|due| due.secs());
         match self.options.missed {
@@ -93,7 +97,7 @@ pub(crate) struct Group {
 }
 
 impl Group {
-    /// The jobs that have not been cancelled.
+    /// Returns the jobs that have not been cancelled.
     pub(crate) fn jobs(&self) -> Vec<Arc<Job>> {
         let mut jobs = self.jobs.lock().unwrap_or_else(PoisonError::into_inner);
         jobs.retain(|job| job.strong_count() > 0);
@@ -122,7 +126,7 @@ impl Jobs {
         group
     }
 
-    /// Whether a scheduled job runs on this node.
+    /// Returns whether a scheduled job is running on this node.
     pub(crate) fn is_running(&self) -> bool {
         Arc::strong_count(&self.attempts) > 1
     }

@@ -44,17 +44,17 @@ pub(crate) fn key(name: &str) -> String {
     format!("{PREFIX}{name}")
 }
 
-/// The key of the grant that belongs to a ledger.
+/// Returns the key of the grant that belongs to a ledger.
 pub(crate) fn grant_key(name: &str) -> String {
     format!("{LEASES}{name}")
 }
 
-/// All readable ledgers, with the names of their leases.
+/// Returns all readable ledgers, with the names of their leases.
 pub(crate) fn all(map: &Map) -> impl Iterator<Item = (&str, Ledger)> {
     map.scan(PREFIX).filter_map(|(key, value)| Some((key.strip_prefix(PREFIX)?, Ledger::decode(value).ok()?)))
 }
 
-/// The write that deletes the ledger of a lease, if it has one.
+/// Returns the write that deletes the ledger of a lease, if it has one.
 pub(crate) fn delete(map: &Map, name: &str) -> Option<Write> {
     let key = key(name);
     let version = map.get(&key)?.version;
@@ -62,7 +62,7 @@ pub(crate) fn delete(map: &Map, name: &str) -> Option<Write> {
 }
 
 impl Ledger {
-    /// An unknown format is an error, so that it is never overwritten.
+    /// Decodes a ledger. An unknown format is an error, so that it is never overwritten.
     pub(crate) fn decode(value: &Versioned) -> Result<Ledger, StoreError> {
         let text = "the runs of this schedule were recorded by a newer version of devts: upgrade this node";
         let ledger = value.value.strip_prefix(HEADER).and_then(|bytes| postcard::from_bytes(bytes).ok());
@@ -112,7 +112,7 @@ mod tests {
         Runs { current: Some(run), ..Runs::default() }
     }
 
-    /// Every later release must read these bytes.
+    /// All future releases must be able to read these bytes.
     #[test]
     fn stored_format_is_stable_and_is_not_a_grant() {
         let mut runs = running(2);

@@ -9,10 +9,11 @@ use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// A new owner gets this time for numbers that are done already.
+/// How long `once` may reject old numbers before that is logged. A new holder often replays a few of them
+/// while it catches up.
 const CATCH_UP: Duration = Duration::from_secs(10);
 
-/// Both clocks of a machine. While it is suspended, one of them may stand still.
+/// A reading of the monotonic clock and the wall clock. One of them may stop while the host is suspended.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Moment {
     pub(crate) now: Duration,
@@ -24,49 +25,52 @@ impl Moment {
         Moment { now: node.now(), wall: node.wall() }
     }
 
-    /// The longest time that can have passed since an earlier moment: the machine may have been suspended for as long as its clocks differ.
+    /// Returns an upper bound for the time since `earlier`. Any divergence of the two clocks is counted as
+    /// time spent suspended.
     pub(crate) fn since(self, earlier: Moment) -> Duration {
         let difference = (self.wall + earlier.now).abs_diff(earlier.wall + self.now);
         self.now.saturating_sub(earlier.now) + difference
     }
 }
 
-/// See the module.
+/// The local state of one acquisition of a lease.
 #[derive(Debug)]
 pub(crate) struct Ownership {
     pub(crate) key: String,
     /// How long the lease is valid without a renewal.
     pub(crate) duration: Duration,
-    /// A random number. No other holder has the same.
+    /// A random id that identifies this acquisition in the grant. Never all zeros.
     pub(crate) holder: [u8; 8],
     inside: Mutex<Inside>,
     is_stopping: AtomicBool,
     is_given_up: AtomicBool,
-    /// Of the task that runs the work and renews the lease.
+    /// Wakes the task that runs the work and renews the lease.
     pub(crate) waker: AtomicWaker,
 }
 
 #[derive(Debug, Default)]
 struct Inside {
-    /// What this holder last wrote.
+    /// The latest grant that this holder has written, or has seen with its own id.
     grant: Grant,
-    /// Whether the map may have a grant of this holder.
+    /// Whether the map may contain a grant of this holder, which would have to be released.
     may_have: bool,
-    /// That of the schedule, which the map gets with the next renewal.
+    /// The schedule's current plan, which the next renewal publishes.
     plan: Plan,
     /// The last known version of the lease's key.
     version: u64,
-    /// When the last renewal was sent. The lease is valid from there.
+    /// When the last successful renewal was sent. The lease duration counts from this moment.
     renewed: Moment,
-    /// The last number of `once` whose caller knows that it is the first. The map has a greater one after a call that was cancelled.
+    /// The last `once` number for which a caller has received `true`. After a cancelled call, the grant has a
+    /// greater one.
     answered: Option<(u64, u64)>,
-    /// While `once` is called only with numbers below the last one.
+    /// Set while `once` is being called only with numbers below the last committed one.
     skipped: Option<Skipped>,
-    /// The work, the closures of `unblock`, and an attempt of a schedule. Without any the lease has ended for good.
+    /// The number of [`Running`] guards. Once it has dropped to 0 it never rises again, because the lease may
+    /// have been released.
     running: u32,
 }
 
-/// A number of `once` that is below the last one.
+/// A number that `once` has rejected because a greater one was already committed.
 #[derive(Debug)]
 struct Skipped {
     number: u64,
@@ -74,7 +78,8 @@ struct Skipped {
     is_logged: bool,
 }
 
-/// The work of a lease runs, or a closure of [`Lease::unblock`](crate::store::Lease::unblock).
+/// A guard that prevents the release of a lease. The work, each closure of
+/// [`Lease::unblock`](crate::store::Lease::unblock) and each attempt of a schedule holds one.
 #[derive(Debug)]
 pub(crate) struct Running(Arc<Ownership>);
 
@@ -87,15 +92,14 @@ impl Drop for Running {
 
 impl Ownership {
     pub(crate) fn new(key: String, duration: Duration, holder: u64) -> Ownership {
-        let (inside, is_stopping, is_given_up, waker) = Default::default();
         Ownership {
             key,
             duration,
             holder: holder.max(1).to_le_bytes(),
-            inside,
-            is_stopping,
-            is_given_up,
-            waker,
+            inside: Mutex::default(),
+            is_stopping: AtomicBool::new(false),
+            is_given_up: AtomicBool::new(false),
+            waker: AtomicWaker::new(),
         }
     }
 
@@ -103,15 +107,16 @@ impl Ownership {
         self.inside.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    // ---- getting the lease, and giving it back -------------------------------------------------------------------
+    // ---- acquiring and releasing ----
 
-    /// This grant is about to be written.
+    /// Records a grant before it is written, so that it is released even if the outcome of the write is never
+    /// known.
     pub(crate) fn attempt(&self, grant: Grant) {
         let mut inside = self.lock();
         (inside.answered, inside.plan, inside.grant, inside.may_have) = (grant.once, grant.plan, grant, true);
     }
 
-    /// The map has no grant of this holder, and will not get one.
+    /// Records that the map contains no grant of this holder, and that none is in flight.
     pub(crate) fn has_none(&self) {
         self.lock().may_have = false;
     }
@@ -120,7 +125,8 @@ impl Ownership {
         self.lock().may_have
     }
 
-    /// This node has the lease: the map has the grant, in this version. It was sent at `renewed`.
+    /// Records that the lease was acquired with this version, by a write that was sent at `renewed`. Returns
+    /// the guard for the work.
     pub(crate) fn hold(self: &Arc<Ownership>, grant: Grant, version: u64, renewed: Moment) -> Running {
         self.attempt(Grant { fence: version, ..grant });
         let mut inside = self.lock();
@@ -128,7 +134,8 @@ impl Ownership {
         Running(self.clone())
     }
 
-    /// Begins a closure, unless the lease may already have been given back.
+    /// Returns another guard, or `None` if the lease may already have been released. The check and the
+    /// increment share one lock, so they cannot race with the release.
     pub(crate) fn begin_closure(self: &Arc<Ownership>) -> Option<Running> {
         let mut inside = self.lock();
         if inside.running == 0 {
@@ -138,7 +145,8 @@ impl Ownership {
         Some(Running(self.clone()))
     }
 
-    /// Ends the work. [`has_ended`](Ownership::has_ended) follows.
+    /// Signals that the node is stopping. [`has_ended`](Ownership::has_ended) becomes true once the work has
+    /// been dropped.
     pub(crate) fn stop(&self) {
         self.is_stopping.store(true, SeqCst);
         self.waker.wake();
@@ -148,7 +156,7 @@ impl Ownership {
         self.is_stopping.load(SeqCst)
     }
 
-    /// Ends the work, for this holder does not want the lease.
+    /// Signals that the work has given up the lease.
     pub(crate) fn give_up(&self) {
         self.is_given_up.store(true, SeqCst);
         self.waker.wake();
@@ -158,19 +166,23 @@ impl Ownership {
         self.is_given_up.load(SeqCst)
     }
 
-    /// Whether no work runs, and all its closures have returned.
+    /// Returns whether the work has ended and all its blocking closures have returned.
     pub(crate) fn has_ended(&self) -> bool {
         self.lock().running == 0
     }
 
-    /// The write that gives the lease back, if this node may have it, and the version that it replaces. A number of `once` that no caller knows is free again.
+    /// Returns the write that releases the lease and the last known version, unless there is nothing to
+    /// release.
+    ///
+    /// The write rolls back a `once` number that was committed but never returned to a caller, so the next
+    /// holder can claim it.
     pub(crate) fn release(&self) -> Option<(Write, u64)> {
         let inside = self.lock();
         let grant = Grant { once: inside.answered, plan: inside.plan, ..inside.grant.clone() };
         inside.may_have.then(|| (grant.release(self.key.clone()), inside.version))
     }
 
-    // ---- while this node has it ----------------------------------------------------------------------------------
+    // ---- while the lease is held ----
 
     pub(crate) fn fence(&self) -> u64 {
         self.lock().grant.fence
@@ -184,7 +196,8 @@ impl Ownership {
         self.lock().renewed
     }
 
-    /// The next renewal, maybe with a new number of `once`, and the version that it replaces.
+    /// Returns the grant for the next renewal, optionally with a new `once` number, and the version that it
+    /// must replace.
     pub(crate) fn renewal(&self, sent: Moment, number: Option<u64>) -> (Grant, u64) {
         let inside = self.lock();
         let before = &inside.grant;
@@ -198,36 +211,37 @@ impl Ownership {
         self.lock().plan
     }
 
-    /// The next owner of the lease, and people, see this soon.
+    /// Sets the plan, and triggers a renewal that publishes it to the next holder and to operators.
     pub(crate) fn set_plan(&self, plan: Plan) {
         self.lock().plan = plan;
         self.waker.wake();
     }
 
-    /// Whether the map has an earlier plan.
+    /// Returns whether the plan has changed since the last renewal.
     pub(crate) fn has_news(&self) -> bool {
         let inside = self.lock();
         inside.plan != inside.grant.plan
     }
 
-    /// Learns what the map has. Returns whether this holder has the lease there.
+    /// Adopts a stored grant if it belongs to this holder, and returns whether it does.
     pub(crate) fn sees(&self, found: &Versioned) -> bool {
         let grant = Grant::read(found).ok().filter(|grant| grant.holder == self.holder);
         grant.map(|grant| self.learn(found.version, grant)).is_some()
     }
 
-    /// The map has this grant of the same holder, in this version.
+    /// Adopts a grant of this holder, unless a later version is already known. Concurrent renewals can
+    /// complete out of order.
     pub(crate) fn learn(&self, version: u64, grant: Grant) {
         let mut inside = self.lock();
         if version > inside.version {
             if grant.once.is_none() {
-                inside.answered = None; // the numbers begin anew
+                inside.answered = None; // `renumber` has reset the numbers
             }
             (inside.version, inside.grant) = (version, grant);
         }
     }
 
-    /// A renewal that was sent at this time has succeeded.
+    /// Extends the lease after a successful renewal that was sent at `sent`. It is never shortened.
     pub(crate) fn extend(&self, sent: Moment) {
         let mut inside = self.lock();
         if sent.now > inside.renewed.now {
@@ -235,9 +249,11 @@ impl Ownership {
         }
     }
 
-    /// Whether a caller of `once` is the first with its number, and the greatest number of all. `None` if the map has none as great.
+    /// Returns the result of `once` for this number, or `None` if the number has yet to be committed or the
+    /// lease has ended.
     ///
-    /// An earlier caller may have written the number, and been cancelled before it knew that.
+    /// The result is `true` exactly once per committed number. It goes to the first caller that gets here,
+    /// which need not be the one that wrote the number, since that one may have been cancelled.
     pub(crate) fn number(&self, number: u64, now: Duration) -> Option<bool> {
         let mut inside = self.lock();
         let done = inside.grant.once.filter(|(last, _)| *last >= number && inside.running > 0)?;
@@ -253,7 +269,8 @@ impl Ownership {
         Some(is_first)
     }
 
-    /// A skipped number that the log has yet to mention, and the last one. An owner that looks at earlier numbers first reaches the last one soon.
+    /// Returns a rejected number that should be logged, and the last committed one. Each episode is reported
+    /// once, and only after [`CATCH_UP`].
     pub(crate) fn skipped(&self, now: Duration) -> Option<(u64, u64)> {
         let mut inside = self.lock();
         let (last, _) = inside.grant.once?;

@@ -133,7 +133,7 @@ impl Runs {
         }
     }
 
-    /// The attempt that has started and not ended.
+    /// Returns the attempt that is in progress, if any.
     pub(crate) fn running(&self) -> Option<&CurrentRun> {
         self.current.as_ref().filter(|run| run.awaits_retry.is_none())
     }
@@ -151,7 +151,7 @@ impl Runs {
         self.add(RunRecord { outcome, due, last_due: due, count: 1, attempts: attempt, node, cause });
     }
 
-    /// The most recent due time that completed, in seconds.
+    /// Returns the most recent due time that completed, in seconds.
     pub(crate) fn last_completed(&self) -> Option<u64> {
         let record = self.recent.iter().rfind(|record| record.outcome == RunOutcome::Completed)?;
         Some(secs(record.due))

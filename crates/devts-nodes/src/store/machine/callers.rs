@@ -1,8 +1,12 @@
-//! The callers of a node whose commands wait: for the way to the leader, and then for their place in the log.
+//! Tracks this node's commands from submission until they are applied, and resends them without ever applying
+//! one twice.
 //!
-//! A command happens once. It counts only in the term for which it was sent, so it never comes once this node has applied an entry of a later one. And
-//! calls between two nodes keep their order: it is in the leader's log no later than the end that the leader reports for the same batch, or for a
-//! later one. A command that this node has not seen by then is sent again.
+//! A command is resent only after this node has applied the Raft log past the last position that the command
+//! could have. Two invariants bound that position:
+//!
+//! * A command is valid only in the term for which it was sent. So it cannot follow an entry of a later term.
+//! * Calls between two nodes are delivered in order. So if the command is in the leader's log at all, it is
+//!   at or before the last index that the leader reports for the same batch or any later one.
 
 use crate::store::error::StoreError;
 use crate::store::storage::record::Position;
@@ -11,51 +15,53 @@ use futures_channel::oneshot::{Receiver, Sender, channel};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-/// So many bytes of commands can wait. Later callers try again until their time is up.
+/// The maximum size of all pending commands. Further callers retry until their deadline.
 const MAX_BYTES: usize = 8 << 20;
-/// A batch has so many bytes, and one more command.
+/// The target size of a batch. The last command may exceed it.
 const BATCH: usize = 256 << 10;
 
-/// The reply of a command, once this node has applied it. It ends without one if the node stops.
+/// Receives the reply once this node has applied the command. It is closed without a reply if the node stops.
 pub(crate) type Ending<R> = Receiver<Result<R, StoreError>>;
 
 struct Caller<R> {
     value: Bytes,
     reply: Sender<Result<R, StoreError>>,
-    /// When its time is up.
+    /// The deadline of the call.
     end: Duration,
-    /// Once it is sent: the command is in the log up to here, or nowhere.
+    /// The last log position that the command can have. `None` while the command is not in flight.
     latest: Option<Position>,
     /// A snapshot was installed after the command was sent, and may contain it.
     may_be_skipped: bool,
 }
 
-/// After all entries of a term, and before those of later ones.
+/// Returns a position that sorts after all entries of `term`, and before all entries of later terms.
 fn end_of(term: u64) -> Position {
     Position { term: term + 1, index: 0 }
 }
 
-/// Commands on their way to the leader of a term.
+/// A batch of commands that is in flight to the leader of a term.
 pub(crate) struct Batch {
     term: u64,
     ids: Vec<u64>,
-    /// Those of earlier batches of the term that have got no answer.
+    /// Commands from earlier batches of this term whose response was lost. The response to this batch bounds
+    /// their position too.
     unanswered: Vec<u64>,
 }
 
-/// See the module.
+/// The pending commands of this node.
 pub(crate) struct Callers<R> {
-    /// By the ids of their commands.
+    /// The callers, by command id.
     callers: BTreeMap<u64, Caller<R>>,
     bytes: usize,
-    /// The commands to send. Their callers may be gone.
+    /// The ids of the commands to send. Some of their callers may have timed out.
     queue: VecDeque<u64>,
-    /// The term of the batch that is on its way. The next one of this term waits for its end.
+    /// The term of the batch in flight. Only one batch per term is in flight at a time.
     sends: Option<u64>,
-    /// A term, and its commands that have got no answer.
+    /// A term, and the commands sent in it whose response was lost.
     unanswered: (u64, Vec<u64>),
-    /// Why the last batch was not taken as a whole. Then the next one waits for a tick.
+    /// Why the leader refused part of the last batch.
     refused: Option<StoreError>,
+    /// Whether the next batch has to wait for a tick, because the last one was refused or lost.
     pauses: bool,
 }
 
@@ -71,7 +77,7 @@ impl<R> Callers<R> {
         self.bytes < MAX_BYTES
     }
 
-    /// Adds a command, with the value of its entry.
+    /// Queues a command. `value` is the payload of its log entry.
     pub(crate) fn add(&mut self, id: u64, value: Bytes, end: Duration) -> Ending<R> {
         let (reply, ending) = channel();
         self.bytes += value.len();
@@ -80,7 +86,7 @@ impl<R> Callers<R> {
         ending
     }
 
-    /// Ends a call, if it is one of this node.
+    /// Completes a call, if the command with this id was submitted on this node.
     pub(crate) fn end(&mut self, id: u64, reply: Result<R, StoreError>) {
         if let Some(caller) = self.callers.remove(&id) {
             self.bytes -= caller.value.len();
@@ -88,12 +94,15 @@ impl<R> Callers<R> {
         }
     }
 
-    /// The next batch for the leader of this term, and its values. One without any only asks where the log ends.
+    /// Returns the next batch for the leader of this term, and its payloads. An empty batch only queries the
+    /// leader's last index.
     pub(crate) fn next(&mut self, term: u64) -> Option<(Batch, Vec<Bytes>)> {
         if self.pauses || self.sends == Some(term) {
             return None;
         }
-        let (mut ids, mut values, mut bytes) = (Vec::new(), Vec::new(), 0);
+        let mut ids = Vec::new();
+        let mut values = Vec::new();
+        let mut bytes = 0;
         while bytes < BATCH
             && let Some(id) = self.queue.pop_front()
         {
@@ -113,7 +122,8 @@ impl<R> Callers<R> {
         Some((Batch { term, ids, unanswered }, values))
     }
 
-    /// The receiver has taken the first commands of a batch, and refused the others. If it leads in that term, its log ends at this index now.
+    /// Handles the response to a batch: the first `taken` commands were appended, and the rest is queued
+    /// again. `last` is the receiver's last log index, if it is the leader of the batch's term.
     pub(crate) fn answered(
         &mut self,
         mut batch: Batch,
@@ -140,12 +150,13 @@ impl<R> Callers<R> {
         self.sends.take_if(|sends| *sends == term);
     }
 
-    /// A batch has got no answer.
+    /// Handles a batch whose response was lost. Any of its commands may have been appended.
     pub(crate) fn lost(&mut self, batch: Batch) {
         self.answered(batch, usize::MAX, None, None);
     }
 
-    /// The caller of a command that was sent for this term, and has no place yet.
+    /// Returns the caller of a command that was sent in this term and has no tighter bound on its position
+    /// yet.
     fn sent(&mut self, id: u64, term: u64) -> Option<&mut Caller<R>> {
         self.callers.get_mut(&id).filter(|caller| caller.latest == Some(end_of(term)))
     }
@@ -154,7 +165,8 @@ impl<R> Callers<R> {
         self.callers.entry(id).and_modify(|caller| caller.latest = Some(latest));
     }
 
-    /// Queues the commands that will never come, since this node has applied so much, and ends the calls whose time is up.
+    /// Requeues the commands that can no longer appear after `applied`, and fails the calls that have timed
+    /// out or were cancelled.
     pub(crate) fn tick(&mut self, applied: Position, now: Duration) {
         let mut ended = Vec::new();
         for (id, caller) in &mut self.callers {
@@ -193,7 +205,7 @@ mod tests {
 
     const END: Duration = Duration::from_secs(10);
 
-    /// The commands that go to the leader of this term, once the node has applied so much.
+    /// Advances the applied position, and returns the next batch with its concatenated payloads.
     fn sent_at(callers: &mut Callers<()>, term: u64, index: u64) -> Option<(super::Batch, String)> {
         callers.tick(Position { term, index }, Duration::ZERO);
         let (batch, values) = callers.next(term)?;
@@ -201,12 +213,12 @@ mod tests {
     }
 
     #[test]
-    fn a_command_without_an_answer_is_sent_again_only_after_the_end_of_the_log() {
+    fn unacknowledged_command_is_resent_only_after_the_leaders_last_index_is_applied() {
         let mut callers = Callers::default();
         let _endings = [callers.add(1, "a".into(), END), callers.add(2, "b".into(), END)];
         let (batch, values) = sent_at(&mut callers, 1, 5).unwrap();
         assert_eq!(values, "ab");
-        assert!(sent_at(&mut callers, 1, 5).is_none(), "one batch is on its way at a time");
+        assert!(sent_at(&mut callers, 1, 5).is_none(), "only one batch may be in flight");
         callers.lost(batch);
         let (batch, values) = sent_at(&mut callers, 1, 5).unwrap();
         assert_eq!(values, "");
@@ -217,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn a_late_answer_for_an_earlier_term_changes_nothing() {
+    fn late_response_from_an_earlier_term_is_ignored() {
         let mut callers = Callers::default();
         let _ending = callers.add(1, "a".into(), END);
         let (early, _) = sent_at(&mut callers, 1, 5).unwrap();
@@ -241,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn an_error_tells_whether_the_command_was_taken() {
+    fn timeout_is_unknown_only_for_commands_that_the_leader_accepted() {
         let mut callers = Callers::default();
         let mut endings = [callers.add(1, "a".into(), END), callers.add(2, "b".into(), END)];
         let (batch, _) = sent_at(&mut callers, 1, 5).unwrap();

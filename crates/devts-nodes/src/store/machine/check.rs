@@ -1,4 +1,5 @@
-//! `Check`: a test in the simulator verifies that a machine is linearizable. The log is the order to verify, so it needs no search.
+//! `Check`: a linearizability checker for simulation tests. The Raft log supplies the order to verify, so no
+//! search is needed.
 
 use super::erased::{AnyMachine, AnyReply, downcast_state};
 use super::format::decode;
@@ -9,11 +10,17 @@ use devts::Cbor;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// Verifies what the nodes of a simulated cluster do. All of them share it: clones have the same record.
+/// A linearizability checker for a state machine in a simulated cluster.
 ///
-/// - Each node has the same state and reply after each command, also after a restart. So has a fresh machine.
-/// - Each command happens once, or not at all if its error says so.
-/// - A command or a read that begins after the end of another one comes after that.
+/// Give it to every node with [`Store::check`](crate::store::Store::check). Clones share their state. It
+/// verifies that:
+///
+/// - After each command, every node has the same state and reply as a reference instance, even across
+///   restarts.
+/// - Each command is applied at most once, and never after an error that says it was not applied.
+/// - A command or read that starts after another one has completed is ordered after it.
+///
+/// # Examples
 ///
 /// ```
 /// use devts::sim::{Faults, Sim, seeds};
@@ -23,7 +30,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 ///     let check = Check::<M>::default();
 ///     let seen = check.clone();
 ///     sim.joining(3, move |place| {
-///         let disk = place.runtime().disk("store".as_ref()).expect("a simulated disk can be opened");
+///         let disk = place.runtime().disk("store".as_ref()).expect("simulated disks always open");
 ///         devts::join(place.seeds(), Store::on(disk).machine::<M>().check(&seen)).expect(3)
 ///     });
 ///     sim.faults(Faults::all());
@@ -35,17 +42,17 @@ pub struct Check<M: Machine>(Arc<Mutex<Record<M>>>);
 
 #[derive(Debug, Default)]
 struct Record<M> {
-    /// Applies each command as the first node does.
+    /// The reference instance. It applies each command when the first node does.
     model: M,
     /// A hash of the state and the reply after each command, by its index.
     results: BTreeMap<u64, u64>,
-    /// The last index that a caller knew when a call began.
+    /// For each command id, the highest index that any caller had seen when the call started.
     began: BTreeMap<u64, u64>,
-    /// The index of each command that has happened.
+    /// The log index of each applied command, by id.
     happened: BTreeMap<u64, u64>,
-    /// The calls with an error after which nothing has happened.
+    /// Calls that failed and were definitely not applied.
     denied: BTreeSet<u64>,
-    /// The greatest index that a caller knows of.
+    /// The highest index that any caller has seen.
     known: u64,
     wrong: Option<String>,
 }
@@ -65,10 +72,11 @@ impl<M: Machine> Record<M> {
 }
 
 impl<M: Machine> Check<M> {
-    /// The first mistake, if there was one.
+    /// Returns `Ok` if no violation has been observed so far.
     ///
     /// # Errors
-    /// Its text.
+    ///
+    /// Returns a description of the first violation.
     pub fn verdict(&self) -> Result<(), String> {
         self.lock().wrong.clone().map_or(Ok(()), Err)
     }
@@ -110,20 +118,26 @@ impl<M: Machine> Verifier for Check<M> {
     }
 
     fn applied(&self, id: u64, at: &At, command: &[u8], state: &dyn AnyMachine, reply: &dyn AnyReply) {
-        let (index, mut record) = (at.index, self.lock());
+        let index = at.index;
+        let mut record = self.lock();
         let result = result(downcast_state::<M>(state), reply);
         if !record.results.contains_key(&index) {
             let Ok(command) = decode::<M::Command>(command) else { return };
             let reply = record.model.apply(command, &mut at.clone());
             let expected = self::result(&record.model, &reply);
             record.results.insert(index, expected);
-            let (began, earlier) = (record.began.get(&id).copied(), record.happened.insert(id, index));
-            record.verify(earlier.is_none(), || format!("command {index} is the same as {earlier:?}"));
+            let began = record.began.get(&id).copied();
+            let earlier = record.happened.insert(id, index);
             record
-                .verify(began < Some(index), || format!("command {index} began after the end of {began:?}"));
+                .verify(earlier.is_none(), || format!("command {index} was already applied at {earlier:?}"));
+            record.verify(began < Some(index), || {
+                format!(
+                    "command {index} is ordered before index {began:?}, which completed before it started"
+                )
+            });
             let is_denied = record.denied.contains(&id);
             record
-                .verify(!is_denied, || format!("command {index} has happened after an error that denies it"));
+                .verify(!is_denied, || format!("command {index} was applied after it had definitely failed"));
         }
         let is_same = record.results[&index] == result;
         record.verify(is_same, || format!("two nodes differ after command {index}: {reply:?}"));
@@ -138,7 +152,7 @@ impl<M: Machine> Verifier for Check<M> {
             Some(error) => {
                 record.denied.insert(id);
                 record.verify(index.is_none(), || {
-                    format!("command {index:?} has happened, and its caller got: {error}")
+                    format!("command {index:?} was applied, but its caller got a definite failure: {error}")
                 });
             }
         }
@@ -147,7 +161,9 @@ impl<M: Machine> Verifier for Check<M> {
     fn read(&self, known: u64, index: u64) {
         let mut record = self.lock();
         record.known = record.known.max(index);
-        record.verify(known <= index, || format!("a read at {index} began after the end of {known}"));
+        record.verify(known <= index, || {
+            format!("stale read: it saw index {index} after {known} had completed")
+        });
     }
 }
 

@@ -41,7 +41,7 @@ impl Clocks {
         self.peers.contains_key(&disk)
     }
 
-    /// The median of all clocks. `agreed` is the time of the last command.
+    /// Returns the median of all clocks. `agreed` is the time of the last command.
     ///
     /// Of two middle values this takes the earlier one, because a timestamp from the future cannot be taken back.
     /// The exception is a clock that has evidently been set back, which would freeze the time just the same.

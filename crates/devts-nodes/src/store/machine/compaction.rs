@@ -10,7 +10,7 @@ use bytes::Bytes;
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// Fewer bytes of commands are not worth a compaction.
+/// The minimum size of the stored commands that justifies a compaction.
 const LEAST: usize = 1 << 20;
 /// The largest state that a turn encodes routinely. A larger one is sampled from a replay on another thread.
 const ROUTINE_LEN: usize = 2 << 20;
@@ -18,11 +18,12 @@ const ROUTINE_LEN: usize = 2 << 20;
 const EXCEPTIONAL_LEN: usize = 32 << 20;
 /// All nodes sample the state after the first command of each such period, by the commands' timestamps.
 const PERIOD: Duration = Duration::from_secs(60);
-/// The period doubles at twice this length of the state, and with each further doubling.
+/// The period doubles when the state reaches twice this size, and again with each further doubling.
 const LONG: usize = 16 << 20;
-/// The least time between two samples. After a restart a node may apply the commands of many minutes at once.
+/// The minimum interval between two samples. After a restart, a node may apply many minutes' worth of
+/// commands at once.
 const PAUSE: Duration = Duration::from_secs(1);
-/// How many samples are kept for nodes that are a little behind.
+/// The number of samples that are kept for comparison with lagging nodes.
 const SAMPLES: usize = 64;
 
 /// A compaction that also takes a sample. All nodes choose the same commands for this, so they can compare.
@@ -32,14 +33,14 @@ struct Sampling {
     served: Option<Bytes>,
 }
 
-/// The compactions of a state. This is reset when the state is replaced.
+/// The compaction schedule of a state. It is reset when the state is replaced.
 #[derive(Default)]
 pub(crate) struct Compaction {
     max_bytes: usize,
-    /// The index up to which the last one went, and whether it failed.
+    /// The last index that the previous compaction covered, and whether that compaction failed.
     tried: u64,
     fails: bool,
-    /// After a failure the next one begins no earlier.
+    /// The earliest time for the next compaction after a failure.
     rests: Duration,
     planned: Option<Sampling>,
     next_sample: Duration,
@@ -53,7 +54,7 @@ fn period(encoded: &Encoded) -> Duration {
     PERIOD * (1 << (encoded.state_len() / LONG).max(1).ilog2())
 }
 
-/// An estimate of the running state's encoded length.
+/// Estimates the encoded size of the running state.
 fn running_len(encoded: &Encoded) -> usize {
     encoded.state_len() + encoded.commands_len()
 }
@@ -71,7 +72,7 @@ impl Compaction {
         Compaction { max_bytes, ..Compaction::default() }
     }
 
-    /// The compaction that is due, if any.
+    /// Returns the compaction that is due, if any.
     pub(crate) fn next(
         &mut self,
         running: &Loaded,
@@ -104,12 +105,12 @@ impl Compaction {
         self.rests = now + 9 * (now - started);
     }
 
-    /// The command after which the newest sample was taken.
+    /// Returns the index of the command after which the newest sample was taken.
     pub(crate) fn last_sampled(&self) -> Option<u64> {
         self.samples.front().map(|(index, _)| *index)
     }
 
-    /// The sample of the state after this command, if this node has taken one.
+    /// Returns the sample of the state after this command, if this node has taken one.
     pub(crate) fn sample(&self, index: u64) -> Option<Sample> {
         self.samples.iter().find(|(at, _)| *at == index).map(|(_, sample)| *sample)
     }
@@ -150,24 +151,25 @@ impl Compaction {
         self.planned = Some(Sampling { index: encoded.last(), served });
     }
 
-    /// Why the state takes only commands that make room.
+    /// Returns the error for new commands, if the state currently accepts only commands that free up space.
     pub(crate) fn refusal(&self, encoded: &Encoded) -> Option<StoreError> {
         if self.fails {
-            return Some(StoreError::Invalid { text: "the state cannot be stored: the log has the reason" });
+            return Some(StoreError::Invalid { text: "the state cannot be stored: see the node's log" });
         }
         if encoded.state_len() > self.max_bytes {
             return Some(StoreError::Full);
         }
-        // Commands can come faster than a compaction ends.
+        // Apply backpressure when commands arrive faster than they can be compacted.
         (running_len(encoded) > self.max_bytes / 4 * 5).then_some(StoreError::Busy)
     }
 
-    /// Whether the last one has seen all commands.
+    /// Returns whether the last compaction covered all commands.
     pub(crate) fn is_current(&self, encoded: &Encoded) -> bool {
         encoded.last() <= self.tried.max(encoded.base().index)
     }
 
-    /// Whether the commands are long beside the state, or may change whether it takes others.
+    /// Returns whether to compact: either the commands are large relative to the state, or commands are being
+    /// refused and a new measurement may change that.
     fn is_due(&self, encoded: &Encoded, now: Duration) -> bool {
         let len = encoded.state_len();
         let is_long = encoded.commands_len() >= (len / 2).min(self.max_bytes.saturating_sub(len)).max(LEAST);

@@ -1,4 +1,4 @@
-//! The state machine without its type. All other code reaches the user's `Machine` through this file.
+//! Type erasure for the state machine. All other code reaches the user's `Machine` through this file.
 
 use super::filter::Field;
 use super::format::{decode, decode_hiding, encode};
@@ -73,20 +73,20 @@ impl MachineType {
         }
     }
 
-    /// Whether this is `()`, which stands for a store without a state machine.
+    /// Returns whether this is `()`, which stands for a store without a state machine.
     pub(crate) fn is_none(self) -> bool {
         self.name.is_empty()
     }
 }
 
-/// The kind of the nodes of a store without a machine.
+/// The node kind of a store without a state machine.
 pub(crate) const STORE: &str = "raft-store";
 
 const NAME_MAX: usize = 200;
 
-/// `raft-store/` and the name of a machine.
+/// Concatenates `raft-store/` and the name of a state machine into a padded buffer.
 const fn with_name(name: &str) -> [u8; STORE.len() + 1 + NAME_MAX] {
-    assert!(name.len() <= NAME_MAX, "the `NAME` of a `Machine` has at most 200 bytes");
+    assert!(name.len() <= NAME_MAX, "the `NAME` of a `Machine` must not exceed 200 bytes");
     let mut kind = [b'/'; STORE.len() + 1 + NAME_MAX];
     let (store, rest) = kind.split_at_mut(STORE.len());
     store.copy_from_slice(STORE.as_bytes());
@@ -109,7 +109,7 @@ impl<M: Machine> Kind<M> {
     };
 }
 
-/// Whether nodes of this kind belong to a store, with or without a state machine.
+/// Returns whether nodes of this kind belong to a store, with or without a state machine.
 pub(crate) fn is_store_kind(kind: &str) -> bool {
     kind.strip_prefix(STORE).is_some_and(|name| name.is_empty() || name.starts_with('/'))
 }

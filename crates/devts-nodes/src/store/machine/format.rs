@@ -1,4 +1,4 @@
-//! Commands and states as disks and other nodes have them: in CBOR, with the names of their fields.
+//! The encoding of commands and states on disk and on the wire: CBOR with named fields.
 
 use super::filter::{Field, Filtered};
 use bytes::Bytes;
@@ -9,14 +9,17 @@ use std::marker::PhantomData;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
-/// The value of a command's entry, in CBOR. Later fields need `#[serde(default)]`, and earlier releases skip them. They stop at a later variant.
+/// The CBOR payload of a command's log entry.
+///
+/// New fields need `#[serde(default)]`, and older releases ignore them. A new variant makes older releases
+/// stop.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Sent {
     Command {
-        /// A random number of the call.
+        /// A random id that identifies the call.
         id: u64,
         time: Duration,
-        /// In CBOR.
+        /// The user's command, encoded as CBOR.
         command: Bytes,
     },
 }
@@ -47,12 +50,12 @@ pub(super) fn decode_hiding<T: DeserializeOwned>(
     guard(|| from_cbor_seed(bytes, Filtered::new(PhantomData, hides)).map_err(|error| error.to_string()))
 }
 
-/// Encodes a value, without a check of what others will read.
+/// Encodes a value without verifying that it round-trips.
 pub(crate) fn encode<T: Serialize + DeserializeOwned>(value: &T) -> Result<Bytes, String> {
     guard(|| to_cbor_unchecked(value).map_err(|error| error.to_string())).map(Bytes::from)
 }
 
-/// Encodes a value of the user, and fails unless other nodes will read it as it is.
+/// Encodes a user's value, and fails unless other nodes will decode it unchanged.
 pub(crate) fn encode_checked<T: Serialize + DeserializeOwned>(value: &T) -> Result<Bytes, String> {
     let bytes = guard(|| to_cbor(value).map_err(|error| error.to_string()))?;
     decode::<T>(&bytes)?;
@@ -86,15 +89,15 @@ mod tests {
     const COMMAND: &[u8] =
         b"\xa1\x67Command\xa3\x62id\x07\x64time\xa2\x64secs\x19\x01\x2c\x65nanos\x05\x67command\x46\xa1\x63tea\x01";
     const STATE: &[u8] = b"\xa2\x65state\x46\xa1\x63tea\x02\x64time\xa2\x64secs\x19\x01\x2c\x65nanos\x05";
-    /// The same of a later release, with another field.
+    /// The same values as written by a hypothetical later release, with an additional field.
     const LATER_COMMAND: &[u8] =
         b"\xa1\x67Command\xa4\x62id\x07\x63new\x01\x64time\xa2\x64secs\x19\x01\x2c\x65nanos\x05\x67command\x46\xa1\x63tea\x01";
     const LATER_STATE: &[u8] =
         b"\xa3\x65state\x46\xa1\x63tea\x02\x63new\x01\x64time\xa2\x64secs\x19\x01\x2c\x65nanos\x05";
 
-    /// Every later release must read these bytes, and write the same. And `apply` must get the same numbers there.
+    /// All future releases must read and write these exact bytes, and give `apply` the same random numbers.
     #[test]
-    fn commands_and_states_are_as_they_were() {
+    fn command_and_state_encodings_are_stable() {
         let time = Duration::new(300, 5);
         let sent = Sent::Command { id: 7, time, command: encode(&Stock { tea: 1 }).unwrap() };
         assert_eq!(to_cbor(&sent).unwrap(), COMMAND);
@@ -109,7 +112,7 @@ mod tests {
         assert_eq!([at.random(), at.random()], [0x896c_0d1a_9bb5_b720, 0x08f6_64b1_7b9b_e7c7]);
     }
 
-    /// Every later release must read these bytes.
+    /// All future releases must be able to read these bytes.
     #[test]
     fn head_with_field_usage_keeps_its_format() {
         const HEAD: &[u8] = b"\xa3\x65state\x40\x64time\xa2\x64secs\x00\x65nanos\x00\
@@ -130,9 +133,10 @@ mod tests {
         Named { a: f64 },
     }
 
-    /// Nodes of different releases compare digests of their states, and one whose bytes differ would stop.
+    /// Nodes of different releases compare digests of their encoded states, and a node whose encoding differs
+    /// would stop.
     #[test]
-    fn each_kind_of_value_has_the_same_bytes_for_ever() {
+    fn cbor_encoding_of_user_values_is_stable() {
         let kinds = vec![Kind::Unit, Kind::New(-2), Kind::Named { a: 0.5 }];
         let state = (kinds, BTreeMap::from([(1_u8, Some(300_u16)), (2, None)]), true);
         let expected = b"\x83\x83\x64Unit\xa1\x63New\x21\xa1\x65Named\xa1\x61a\xfb\x3f\xe0\0\0\0\0\0\0\xa2\x01\x19\x01\x2c\x02\xf6\xf5";
@@ -140,20 +144,20 @@ mod tests {
     }
 
     #[test]
-    fn an_earlier_program_refuses_what_it_would_lose() {
+    fn old_binary_rejects_unknown_fields() {
         let later = to_cbor(&Later { tea: 1, rice: 2 }).unwrap();
         assert!(decode::<Stock>(&later).unwrap_err().ends_with("unknown field `rice`"));
         assert_eq!(decode::<Later>(&to_cbor(&Stock { tea: 1 }).unwrap()), Ok(Later { tea: 1, rice: 0 }));
     }
 
-    /// It is written, and never read.
+    /// Has a field that is serialized but never deserialized.
     #[derive(Debug, Default, Serialize, Deserialize)]
     struct Lossy {
         #[serde(skip_deserializing)]
         tea: u64,
     }
 
-    /// Each time it is read, it panics.
+    /// Panics when it is deserialized.
     #[derive(Debug, Serialize, Deserialize)]
     #[serde(from = "Stock")]
     struct Panics {
@@ -162,12 +166,12 @@ mod tests {
 
     impl From<Stock> for Panics {
         fn from(_: Stock) -> Panics {
-            panic!("a mistake of the program")
+            panic!("bug in user code")
         }
     }
 
     #[test]
-    fn what_cannot_be_read_again_is_not_written() {
+    fn encoding_fails_for_values_that_do_not_round_trip() {
         assert!(encode_checked(&Lossy::default()).is_err());
         assert!(encode_checked(&Panics { tea: 1 }).is_err());
         assert!(decode::<Panics>(&to_cbor(&Stock { tea: 1 }).unwrap()).unwrap_err().contains("panicked"));

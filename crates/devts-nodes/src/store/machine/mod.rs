@@ -22,7 +22,13 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::time::Duration;
 
-/// A state of your own that a majority of the nodes agrees on, and the commands that change it. Use it with [`Store::machine`](crate::store::Store::machine).
+/// A deterministic state machine that a store replicates with Raft.
+///
+/// Every node applies the same commands in the same order. Add it with
+/// [`Store::machine`](crate::store::Store::machine), change it with [`StoreHandle::apply`], and query it with
+/// [`StoreHandle::read`](super::StoreHandle::read).
+///
+/// # Examples
 ///
 /// ```
 /// use devts_nodes::store::{At, Machine, Store, StoreHandle};
@@ -52,7 +58,8 @@ use std::time::Duration;
 ///
 /// # fn main() -> devts::Result { devts::block_on(async {
 /// # let directory = std::env::temp_dir().join(format!("devts-machine-{}", std::process::id()));
-/// let node = devts::join((), Store::open(&directory)?.machine::<Bank>()).expect(1).await?;         // most often 3 nodes
+/// // A production store usually has three nodes.
+/// let node = devts::join((), Store::open(&directory)?.machine::<Bank>()).expect(1).await?;
 /// let bank = StoreHandle::from(node.clone());
 /// let savings = bank.apply(Order::Pay { from: "wages".into(), to: "savings".into(), amount: 5 }).await?;
 /// assert_eq!(savings, 5);
@@ -82,35 +89,47 @@ use std::time::Duration;
 /// [`StoreHandle::apply`]: super::StoreHandle::apply
 /// [`StoreError::NotYet`]: super::StoreError::NotYet
 pub trait Machine: Default + Serialize + DeserializeOwned + Send + 'static {
-    /// Its name, 1 to 200 bytes. The kind of its nodes is `raft-store/` with this name.
+    /// The name of the state machine, 1 to 200 bytes long. The store's nodes have the kind
+    /// `raft-store/<NAME>`.
     const NAME: &'static str;
-    /// The most bytes of the state in CBOR: up to 2 GiB. It is measured now and then, as if each command added its own length. So
-    /// the last commands can exceed that, and one that adds much more must check for room itself.
+    /// The maximum size of the state, encoded as CBOR. The default is 256 MiB, and it can be raised to 2 GiB.
     ///
-    /// A node needs memory for the state twice, and for its encoding up to five times.
+    /// This is a soft limit. The size is measured at each compaction, and in between each command is assumed
+    /// to add its own length. So the state can overshoot, and a command that adds much more than its length
+    /// must check the size itself.
+    ///
+    /// A node needs memory for two copies of the state, and up to five copies of its encoding.
     const MAX_BYTES: usize = 256 << 20;
-    /// What changes the state: at most 1 MiB.
+    /// The input that changes the state. An encoded command can have up to 1 MiB.
     type Command: Serialize + DeserializeOwned + Send + 'static;
-    /// What the caller gets.
+    /// The result of a command, which is returned to the caller. It is never sent over the network.
     type Reply: fmt::Debug + Send + 'static;
 
-    /// Applies a command. Each node does so twice, for its callers and for the state that it stores, and again after a restart. So the result must follow
-    /// from the state, the command and `at` alone: without clocks, random numbers, files, or the order of a `HashMap`. Each field that it needs must be serialized.
+    /// Applies a command to the state, and returns the reply.
     ///
-    /// Nodes compare their states about once a minute, large ones less often, and log any difference. A node stops only
-    /// if a majority is known to serve one and the same other state.
+    /// This must be deterministic. Each node applies a command twice, once to the state that serves callers
+    /// and once to the state that it stores, and again after a restart. The result may depend only on the
+    /// state, the command and `at`: not on clocks, random numbers, files or the iteration order of a
+    /// `HashMap`. Every field that it depends on must be serialized.
+    ///
+    /// Nodes compare their states about once a minute, large ones less often, and log any difference. A node
+    /// stops only if a majority is known to agree on a different state.
     ///
     /// It must not panic. If it does, each node stops with an error at this command, and resumes there once it runs a
     /// corrected binary.
     fn apply(&mut self, command: Self::Command, at: &mut At) -> Self::Reply;
 
-    /// Whether a command only removes data. Once the state has more than [`MAX_BYTES`](Machine::MAX_BYTES), others are refused as [`StoreError::Full`](super::StoreError::Full).
+    /// Returns whether a command only removes data. The default is `false`.
+    ///
+    /// While the state exceeds [`MAX_BYTES`](Machine::MAX_BYTES), all other commands fail with
+    /// [`StoreError::Full`](super::StoreError::Full).
     fn makes_room(_command: &Self::Command) -> bool {
         false
     }
 }
 
-/// What a command can use beside the state. It is the same on all nodes.
+/// The deterministic context of a command: its log index, its time and random numbers. It is the same on all
+/// nodes.
 #[derive(Clone, Debug)]
 pub struct At {
     index: u64,
@@ -119,12 +138,12 @@ pub struct At {
 }
 
 impl At {
-    /// The place in the log, as an id for something new. Later commands have greater ones.
+    /// Returns the command's index in the Raft log. Indexes are unique and increasing, so they make good ids.
     pub fn index(&self) -> u64 {
         self.index
     }
 
-    /// When the command was issued, as the time since the Unix epoch.
+    /// Returns the time at which the command was issued, as a duration since the Unix epoch.
     ///
     /// This is the median of the wall clocks of the store's nodes, so with three nodes or more, one wrong clock does
     /// not move it. It never goes back: if an earlier command had a later time, this is that time.
@@ -132,14 +151,14 @@ impl At {
         self.time
     }
 
-    /// The next random number. Not for secrets.
+    /// Returns the next pseudo-random number. It is not cryptographically secure.
     pub fn random(&mut self) -> u64 {
         self.random = hash_words(&[self.random]);
         self.random
     }
 }
 
-/// The command of a store without a machine: there is none.
+/// The uninhabited command type of a store without a state machine.
 #[doc(hidden)]
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Never {}

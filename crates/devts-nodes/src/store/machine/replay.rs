@@ -1,4 +1,5 @@
-//! Makes a state from an earlier one and the commands after it. That takes long for a long state, so it happens beside the turns.
+//! Rebuilds a state from a stored base and the commands after it. This is slow for a large state, so it runs
+//! on a blocking thread.
 
 use super::At;
 use super::digest::Digest;
@@ -14,10 +15,10 @@ use std::cell::RefCell;
 use std::fmt;
 use std::time::Duration;
 
-/// The head of a stored state. Later fields need `#[serde(default)]`, and earlier releases skip them.
+/// The metadata of a stored state. New fields need `#[serde(default)]`, and older releases ignore them.
 #[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Head {
-    /// Only read: the state, unless it has an entry of its own.
+    /// The state itself, in data that embeds it here. It is still read, but always written empty.
     pub(crate) state: Bytes,
     /// The time of the last command.
     pub(crate) time: Duration,
@@ -27,7 +28,8 @@ pub(crate) struct Head {
 }
 
 impl Head {
-    /// The encoded state: the one inside this head if there is one, else the one that is stored beside it.
+    /// Returns the encoded state: the embedded one if there is one, otherwise the one that is stored
+    /// separately.
     fn state_or<'a>(&'a self, beside: &'a Bytes) -> &'a Bytes {
         if self.state.is_empty() { beside } else { &self.state }
     }
@@ -57,7 +59,7 @@ pub(crate) struct Done {
 }
 
 impl Loaded {
-    /// The default state, before any command.
+    /// Returns the default state, before any command.
     pub(crate) fn initial(machine_type: MachineType) -> Loaded {
         Loaded { machine_type, state: (machine_type.default)(), time: Duration::ZERO }
     }
@@ -70,7 +72,9 @@ impl Loaded {
         if machine_type.is_none() {
             return match *encoded == Encoded::default() {
                 true => Ok(Loaded::initial(machine_type)),
-                false => Err("the data is that of a `Store` with a machine: add `.machine::<..>()`".into()),
+                false => {
+                    Err("the data belongs to a `Store` with a state machine: add `.machine::<..>()`".into())
+                }
             };
         }
         if !encoded.has_base() {
@@ -89,7 +93,8 @@ impl Loaded {
         Ok(loaded)
     }
 
-    /// A replacement for the base from which `self` was read, if reading it has filled in any field.
+    /// Returns a replacement for the base that `self` was decoded from, if decoding filled in any field with
+    /// its default.
     ///
     /// If the state cannot be stored, this returns `None`, and the next compaction reports the reason.
     fn base_with_new_fields(&self, base: &Base, in_use: FieldSet) -> Option<Base> {
@@ -115,7 +120,7 @@ impl Loaded {
         Ok(())
     }
 
-    /// The state in a base, and the fields that it is known to use.
+    /// Decodes the state in a base. Also returns the fields that it is known to use.
     fn read(machine_type: MachineType, base: &Base) -> Result<(Loaded, FieldSet), String> {
         Loaded::decode(machine_type, base).map_err(|why| {
             format!(
@@ -138,11 +143,11 @@ impl Loaded {
         Ok((Loaded { machine_type, state, time: head.time }, in_use))
     }
 
-    /// Applies the value of the entry with this index.
+    /// Applies the command in the log entry at `index`.
     pub(crate) fn apply(&mut self, index: u64, value: &[u8]) -> Result<Done, String> {
         let applied = guard(|| {
             let Sent::Command { id, time, command } =
-                Codec::Cbor.decode(value).map_err(|_| "it is of a later release of devts")?;
+                Codec::Cbor.decode(value).map_err(|_| "it was written by a newer release of devts")?;
             self.time = self.time.max(time);
             let at = At { index, time: self.time, random: id };
             let reply = self.state.apply_encoded(&command, &mut at.clone())?;
@@ -150,8 +155,9 @@ impl Loaded {
         });
         applied.map_err(|why| {
             format!(
-                "cannot apply command {index} of `{}`: {why}. The store resumes at this command once the node runs a \
-                 binary that can apply it", self.machine_type.name
+                "cannot apply command {index} of `{}`: {why}. The store resumes at this command once the node \
+                 runs a binary that can apply it",
+                self.machine_type.name
             )
         })
     }
@@ -182,7 +188,7 @@ pub(super) fn compact(
     Ok(Compacted { base, digest, replayed })
 }
 
-/// Makes a base of an encoded state, after checking that the state survives a round trip.
+/// Builds a base from an encoded state, after checking that the state survives a round trip.
 ///
 /// Each value is dropped before the next one is made, to keep the peak memory low.
 pub(crate) fn to_base(
@@ -197,7 +203,7 @@ pub(crate) fn to_base(
     drop(written);
     let state = into_bytes(copy)?;
     if Digest::of(&state).content != digest.content {
-        return Err("it is read back as another value".into());
+        return Err("it changes when it is serialized and deserialized".into());
     }
     let fields = FieldUsage::of(machine_type, &state, digest, &present, in_use);
     let head = encode(&Head { state: Bytes::new(), time, fields: Some(fields) })?;
@@ -232,7 +238,7 @@ mod tests {
     use serde::{Deserialize, Serialize};
     use std::time::Duration;
 
-    /// `Twice` is read back as `Once`.
+    /// Does not round-trip: `Twice` is deserialized as `Once`.
     #[derive(Debug, PartialEq, Serialize, Deserialize)]
     #[serde(untagged)]
     enum Amount {
@@ -258,7 +264,7 @@ mod tests {
         }
     }
 
-    /// A state of 2 boxes after 300 s that is within its head, and these commands.
+    /// Builds a stored state with `tea: 2` at 300 s, embedded in its head, followed by these commands.
     fn stored(commands: &[u64]) -> Encoded {
         let head = b"\xa2\x65state\x46\xa1\x63tea\x02\x64time\xa2\x64secs\x19\x01\x2c\x65nanos\x00";
         let mut encoded = Encoded::default();
@@ -271,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn a_state_is_the_same_after_each_compaction() {
+    fn compaction_preserves_the_state() {
         let stock = MachineType::of::<Stock>();
         let tea = |loaded: &Loaded| downcast_state::<Stock>(&*loaded.state).tea;
         let mut encoded = stored(&[10, 100, 1000]);
@@ -284,8 +290,8 @@ mod tests {
     }
 
     #[test]
-    fn a_state_that_would_be_misread_replaces_no_commands() {
+    fn compaction_fails_if_the_state_does_not_round_trip() {
         let refused = compact(MachineType::of::<Stock>(), &stored(&[0]), 1, None).err();
-        assert_eq!(refused.as_deref(), Some("it is read back as another value"));
+        assert_eq!(refused.as_deref(), Some("it changes when it is serialized and deserialized"));
     }
 }

@@ -83,7 +83,7 @@ impl RunningMachine {
         catch(|| read(self.state())).map_err(|message| StoreError::Panicked { message })
     }
 
-    /// The timestamp of the last command.
+    /// Returns the timestamp of the last command.
     pub(crate) fn time(&self) -> Duration {
         self.running.time
     }
@@ -120,12 +120,14 @@ impl RunningMachine {
         self.shown
     }
 
-    /// The disk was replaced, so log indexes may start again.
+    /// Forgets the highest index seen. Called when the disk was replaced, since log indexes may then start
+    /// over.
     pub(crate) fn reset_shown(&mut self) {
         self.shown = 0;
     }
 
-    /// Handles the entry that the replica has applied, if it is a command. Fails if this program cannot.
+    /// Runs an applied log entry on the state machine, if it is a command. Fails if this binary cannot apply
+    /// the command.
     pub(crate) fn applied(
         &mut self,
         applied: &Applied,
@@ -156,12 +158,13 @@ impl RunningMachine {
         discard(node, std::mem::replace(&mut self.running, loaded));
     }
 
-    /// Looks after the callers. The replica has applied so much.
+    /// Requeues lost commands and times out callers. `applied` is the replica's last applied position.
     pub(crate) fn tick(&mut self, applied: Position, now: Duration) {
         self.callers.tick(applied, now);
     }
 
-    /// Shows the observers the state with the entries up to this index, unless they have seen a later one before the disk failed.
+    /// Notifies the observers of the state at index `applied`, unless they saw a later state before a disk
+    /// error.
     pub(crate) fn show(&mut self, applied: u64, node: &Cluster) {
         if applied > self.shown {
             self.shown = applied;
@@ -169,7 +172,7 @@ impl RunningMachine {
         }
     }
 
-    /// Adds an observer, and forgets those that nobody follows.
+    /// Adds an observer, and removes those whose feed has been dropped.
     pub(crate) fn follow(&mut self, observer: Observer, node: &Cluster) {
         self.tell(node);
         self.observers.push(observer);
@@ -210,7 +213,7 @@ impl RunningMachine {
             Err(why) => {
                 self.compaction.failed(running.index, running.started, node.now());
                 let name = self.machine_type.name;
-                let text = format!("cannot store the state of `{name}`, so it takes no commands: {why}");
+                let text = format!("cannot store the state of `{name}`, so commands are rejected: {why}");
                 warn_throttled(node, module_path!(), "state", text);
                 return None;
             }
@@ -220,8 +223,9 @@ impl RunningMachine {
         if replayed.is_some_and(|replayed| replayed.content != digest.content) {
             self.has_diverged = true;
             let text = format!(
-                "the stored state of `{}` and the commands up to {} give another state than the one that runs, so a restart would change it. `apply` must \
-                 follow from the state and the command alone, and each field that it needs must be serialized",
+                "replaying the commands up to {1} on the stored state of `{0}` does not reproduce the running \
+                 state, so a restart would change it. `apply` must be deterministic, and every field that it \
+                 depends on must be serialized",
                 self.machine_type.name, base.index
             );
             warn_throttled(node, module_path!(), "replay", &text);
@@ -229,7 +233,8 @@ impl RunningMachine {
         }
         if base.state.len() > self.machine_type.max_bytes {
             let text = format!(
-                "the state of `{}` has {} bytes, and its `MAX_BYTES` are {}: it takes only commands that make room",
+                "the state of `{}` has {} bytes and exceeds its `MAX_BYTES` of {}: only commands for which \
+                 `makes_room` is true are accepted",
                 self.machine_type.name,
                 base.state.len(),
                 self.machine_type.max_bytes
@@ -242,8 +247,7 @@ impl RunningMachine {
     fn tell(&mut self, node: &Cluster) {
         self.observers.retain_mut(|sees| {
             guard(|| Ok(sees(&*self.running.state))).unwrap_or_else(|why| {
-                let text =
-                    format!("an observer of `{}` gets no further values: {why}", self.machine_type.name);
+                let text = format!("closed an observer of `{}`: {why}", self.machine_type.name);
                 warn_throttled(node, module_path!(), "observer", text);
                 false
             })

@@ -1,4 +1,4 @@
-//! Positions, voters and entries as the Raft core has them, and as disks and messages do.
+//! Converts positions, configurations and entries between `noraft`'s types and our serialized types.
 
 use crate::store::storage::record::{DiskId, Entry, Position, Voters};
 use noraft::{ClusterConfig, LogEntries, LogEntry, LogIndex, LogPosition, Term};

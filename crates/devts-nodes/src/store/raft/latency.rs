@@ -5,23 +5,24 @@ use devts::Cluster;
 use devts::toolkit::warn_throttled;
 use std::time::Duration;
 
-/// A leader whose write takes longer, and four times as long as the one before, loses its office: its disk may hang.
+/// A write that takes longer than this, and four times as long as the previous one, is considered hung. The
+/// leader then stops sending heartbeats, so that another node is elected.
 const HANGS: Duration = Duration::from_secs(2);
-/// The log mentions writes that take longer.
+/// Writes that take longer than this are logged.
 const SLOW: Duration = Duration::from_millis(500);
-/// Longer writes count as this.
+/// The upper bound for the measured latency.
 const LONGEST: Duration = Duration::from_secs(5);
 
-/// A node that runs observes the time at every tick. A longer gap means that the process was paused.
+/// A running node observes the time on every tick. A longer gap means that the process was paused.
 const PAUSED: Duration = Duration::from_millis(250);
 
-/// How long the disk takes.
+/// Tracks how long writes to the journal take.
 #[derive(Debug, Default)]
 pub(crate) struct DiskLatency {
     began: Duration,
-    /// For the last write.
+    /// The duration of the last write.
     took: Duration,
-    /// When the next message is due that does not wait for the disk.
+    /// When the next heartbeat is due during the current write.
     next: Duration,
     /// When the node was last seen running.
     observed: Duration,
@@ -43,30 +44,31 @@ impl DiskLatency {
         }
     }
 
-    /// The time that a candidate needs in addition: it stores its own vote, and then each voter its own.
+    /// Returns the extra time that an election needs for two fsyncs in sequence: the candidate's own vote,
+    /// then each voter's.
     pub(crate) fn of_votes(&self) -> Duration {
         2 * self.took
     }
 
-    /// Whether a write that still runs takes so long that the disk may hang.
+    /// Returns whether the current write is taking so long that the disk may be hung.
     pub(crate) fn may_hang(&self, now: Duration) -> bool {
         now >= self.began + HANGS.max(4 * self.took)
     }
 
-    /// A write has ended.
+    /// Records the end of a write, and warns if it was slow.
     pub(crate) fn end(&mut self, node: &Cluster) {
         self.observe(node.now());
         let took = self.observed - self.began;
         self.took = took.min(LONGEST);
         if took > SLOW {
             let text = format!(
-                "the disk of its store is slow: a write took {took:.1?}. Leases with a duration of less than ten times that can end"
+                "the store's disk is slow: a write took {took:.1?}. Leases shorter than ten times that may expire"
             );
             warn_throttled(node, module_path!(), "slow disk", text);
         }
     }
 
-    /// Whether a heartbeat is due during a write.
+    /// Returns whether a heartbeat is due during a write. If so, schedules the next one.
     pub(crate) fn is_heartbeat_due(&mut self, now: Duration) -> bool {
         let is_due = now >= self.next && !self.may_hang(now);
         if is_due {

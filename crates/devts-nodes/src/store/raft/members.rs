@@ -1,4 +1,4 @@
-//! The peers of a node: which disk and which store each of them has.
+//! Tracks a node's peers: the disk that each of them has, and the store that it belongs to.
 
 use super::message::Hello;
 use crate::store::storage::record::{DiskId, Voters};
@@ -9,21 +9,21 @@ use log::Level;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// The pause between two looks at the members.
+/// The interval between two reviews of the membership.
 const PAUSE: Duration = Duration::from_millis(250);
 
-/// The time between two log lines about what is missing.
+/// The interval between two log lines about a missing quorum.
 const REPORT: Duration = Duration::from_secs(5);
 
-/// The other nodes of this kind, as they have introduced themselves.
+/// The other nodes of this kind, as described by their `Hello` messages.
 #[derive(Debug, Default)]
 pub(crate) struct Members {
     known: BTreeMap<NodeId, Hello>,
-    /// The last node of each disk that this one has met.
+    /// The last node that was seen with each disk.
     last: BTreeMap<DiskId, Member>,
     /// The peers that have the same command schema as this node.
     verified: BTreeSet<NodeId>,
-    /// The disks whose nodes have stopped as they were asked to.
+    /// The disks whose nodes have left gracefully.
     left: BTreeSet<DiskId>,
     /// The nodes that have announced their stop, with their disks and the time of the first announcement.
     stopping: BTreeMap<NodeId, (DiskId, Duration)>,
@@ -33,20 +33,20 @@ pub(crate) struct Members {
     next: Duration,
     /// When quorum was lost, or when we last logged that.
     waits_since: Option<Duration>,
-    /// Whether the log has warned of that. Later lines about it are no warnings.
+    /// Whether the loss of quorum has been logged as a warning. Reminders are logged at info level.
     has_warned: bool,
 
-    /// Whether another store in the cluster has decided more than that of this node.
+    /// Whether the cluster contains a second store that has applied more entries than ours.
     is_behind: bool,
 }
 
 impl Members {
-    /// The member that has this disk.
+    /// Returns the member that has this disk.
     pub(crate) fn node(&self, disk: DiskId) -> Option<NodeId> {
         self.known.iter().find(|(_, hello)| hello.disk == disk).map(|(node, _)| *node)
     }
 
-    /// The disk of this member.
+    /// Returns the disk of this member.
     pub(crate) fn disk(&self, node: NodeId) -> Option<DiskId> {
         self.known.get(&node).map(|hello| hello.disk)
     }
@@ -55,31 +55,31 @@ impl Members {
         self.stopping.entry(node).or_insert((disk, now));
     }
 
-    /// When the running node with this disk announced its stop, if it has.
+    /// Returns when the running node with this disk announced its stop, if it has.
     pub(crate) fn stopping_since(&self, disk: DiskId) -> Option<Duration> {
         self.stopping.values().find(|(stopping, _)| *stopping == disk).map(|(_, since)| *since)
     }
 
-    /// The disks that belong to no store, including `me`.
+    /// Returns the disks that belong to no store yet, including `me`.
     pub(crate) fn blank(&self, me: DiskId) -> BTreeSet<DiskId> {
         let others = self.known.values().filter(|hello| hello.founders.is_empty());
         others.map(|hello| hello.disk).chain([me]).collect()
     }
 
-    /// Whether every peer has reported exactly these blank disks.
+    /// Returns whether every peer has reported exactly these blank disks.
     pub(crate) fn all_report(&self, blank: &BTreeSet<DiskId>) -> bool {
         self.known.values().all(|hello| hello.blank == *blank)
     }
 
-    /// Whether a peer has this disk and belongs to this store. A blank disk counts too: it has yet to join, and may
-    /// be one of the first voters.
+    /// Returns whether a peer has this disk and belongs to this store. A blank disk counts too, because it
+    /// may be an initial voter that has yet to join.
     pub(crate) fn may_vote(&self, disk: DiskId, founders: &BTreeSet<DiskId>) -> bool {
         self.known
             .values()
             .any(|hello| hello.disk == disk && (hello.founders.is_empty() || hello.founders == *founders))
     }
 
-    /// Whether a peer is known to belong to this store, and so needs no further `Hello`.
+    /// Returns whether a peer is known to belong to this store, and so needs no further `Hello`.
     pub(crate) fn has_joined(&self, node: NodeId, founders: &BTreeSet<DiskId>) -> bool {
         self.known.get(&node).is_some_and(|hello| !hello.founders.is_empty() && hello.founders == *founders)
     }
@@ -91,7 +91,7 @@ impl Members {
         }
         self.left.remove(&hello.disk);
         self.has_newcomer |= self.known.get(&node).is_none_or(|before| before.founders != hello.founders);
-        // A disk that is in a new process is no longer in the old one.
+        // If the disk has moved to a new process, forget the old process.
         self.known.retain(|_, other| other.disk != hello.disk);
         let blank = hello.blank.clone();
         if self.known.insert(node, hello).is_none_or(|before| before.blank != blank) {
@@ -99,12 +99,12 @@ impl Members {
         }
     }
 
-    /// Whether a peer has joined the store or restarted since the last call.
+    /// Returns whether a peer has joined the store or restarted since the last call.
     pub(crate) fn take_newcomer(&mut self) -> bool {
         std::mem::take(&mut self.has_newcomer)
     }
 
-    /// Whether the periodic review of the membership is due. If so, schedules the next one.
+    /// Returns whether the periodic review of the membership is due. If so, schedules the next one.
     pub(crate) fn start_review(&mut self, now: Duration) -> bool {
         let is_due = now >= self.next;
         if is_due {
@@ -134,8 +134,8 @@ impl Members {
         self.verified.insert(node);
     }
 
-    /// The peers that may not know every command of this binary. A node that has not introduced itself yet is
-    /// treated as absent.
+    /// Returns the peers that may not know every command of this binary. A node that has not sent a `Hello`
+    /// yet is treated as absent.
     pub(crate) fn unverified(&self) -> Vec<NodeId> {
         self.nodes().filter(|node| !self.verified.contains(node)).collect()
     }
@@ -169,7 +169,7 @@ impl Members {
         }
     }
 
-    /// The name of a disk in log lines.
+    /// Returns a description of a disk for log lines.
     pub(crate) fn name(&self, disk: DiskId) -> String {
         match self.last.get(&disk) {
             Some(node) => format!("node {} at {}", short(node.id), node.address),
@@ -177,22 +177,22 @@ impl Members {
         }
     }
 
-    /// The members that have introduced themselves.
+    /// Returns the members that have sent a `Hello`.
     pub(crate) fn nodes(&self) -> impl Iterator<Item = NodeId> {
         self.known.keys().copied()
     }
 
-    /// The disks of the other members that belong to this store.
+    /// Returns the disks of the other members that belong to this store.
     pub(crate) fn of_store(&self, founders: &BTreeSet<DiskId>) -> BTreeSet<DiskId> {
         self.known.values().filter(|hello| hello.founders == *founders).map(|hello| hello.disk).collect()
     }
 
-    /// The node has stopped as it was asked to.
+    /// Records that a node has left gracefully.
     pub(crate) fn leaves(&mut self, node: NodeId) {
         self.left.extend(self.last.iter().filter(|(_, last)| last.id == node).map(|(disk, _)| *disk));
     }
 
-    /// The member has gone, or is another process, which has to introduce itself.
+    /// Forgets a member that has gone or restarted. A new process has to send its own `Hello`.
     pub(crate) fn forget(&mut self, node: NodeId) {
         self.known.remove(&node);
         self.verified.remove(&node);
@@ -201,7 +201,7 @@ impl Members {
     }
 }
 
-/// A node as the log has it.
+/// Returns the abbreviated node id for log lines.
 pub(crate) fn short(node: NodeId) -> Name {
     Names::among([]).of(node)
 }

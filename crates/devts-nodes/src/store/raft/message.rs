@@ -6,18 +6,19 @@ use devts::Event;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// Introduces a node's disk.
+/// Announces a node's disk, and the store that the disk belongs to.
 #[derive(Clone, Debug, Serialize, Deserialize, Event)]
 #[event("raft-store.hello")]
 pub(crate) struct Hello {
     pub(crate) disk: DiskId,
-    /// The first voters of its store. Empty if the disk belongs to none.
+    /// The initial voters of the sender's store, which identify that store. Empty if the disk belongs to
+    /// none.
     pub(crate) founders: BTreeSet<DiskId>,
-    /// The disks that could found a store with this one.
+    /// The blank disks that the sender sees, and could bootstrap a store with.
     pub(crate) blank: BTreeSet<DiskId>,
-    /// How much its map has, if it sees a majority of its store.
+    /// The sender's applied index, if it sees a quorum of its store.
     pub(crate) decides: Option<u64>,
-    /// Whether the receiver introduces itself, too.
+    /// Whether the receiver should respond with its own `Hello`.
     #[serde(rename = "ask")]
     pub(crate) wants_answer: bool,
 }
@@ -26,7 +27,7 @@ pub(crate) struct Hello {
 #[derive(Clone, Debug, Serialize, Deserialize, Event)]
 #[event("raft-store.raft")]
 pub(crate) struct Packet {
-    /// A hash of the store's first voters.
+    /// A hash of the store's initial voters.
     #[serde(rename = "store")]
     pub(crate) store_id: u64,
     pub(crate) from: DiskId,
@@ -36,51 +37,42 @@ pub(crate) struct Packet {
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum Body {
-    /// A candidate, whose log ends there, asks for a vote.
-    Vote {
-        last: Position,
-    },
-    Voted {
-        granted: bool,
-    },
-    Append {
-        after: Position,
-        entries: Vec<Entry>,
-        commit: u64,
-        round: u64,
-    },
-    /// The sender's log ends there. `round` is the greatest that it had from the leader of this term.
-    Appended {
-        last: Position,
-        round: u64,
-    },
-    /// The map after the entry at this position, for a node whose log ends before that of the leader begins.
-    Snapshot {
-        at: Position,
-        voters: Voters,
-        map: Map,
-    },
+    /// Raft's RequestVote. `last` is the candidate's last log position.
+    Vote { last: Position },
+    /// The response to `Vote`.
+    Voted { granted: bool },
+    /// Raft's AppendEntries. The follower echoes `round` in its response.
+    Append { after: Position, entries: Vec<Entry>, commit: u64, round: u64 },
+    /// The response to `Append`. `last` is the follower's last log position, and `round` the highest that it
+    /// has received in this term.
+    Appended { last: Position, round: u64 },
+    /// Raft's InstallSnapshot: the map as of position `at`, for a follower that needs entries which the
+    /// leader has discarded.
+    Snapshot { at: Position, voters: Voters, map: Map },
 }
 
-/// Asks the leader to do something.
+/// A client request to the leader.
 #[derive(Clone, Debug, Serialize, Deserialize, Event)]
 #[event("raft-store.ask", reply = Answer)]
 pub(crate) enum Ask {
     Write(Write),
-    /// For an index: a map with the entries until there has all that was acknowledged before.
+    /// Requests a read index. A replica that has applied that index has every write that was acknowledged
+    /// before the request.
     Read,
 }
 
-/// The same as [`Ask::Write`]. The caller also gets the [`Place`] of the write at once. Earlier releases do not know it.
+/// Like [`Ask::Write`], but the leader also sends the write's [`Place`] immediately. Older releases have no
+/// handler for it.
 #[derive(Clone, Debug, Serialize, Deserialize, Event)]
 #[event("raft-store.propose", reply = Answer)]
 pub(crate) struct Propose {
     pub(crate) write: Write,
-    /// A random number.
+    /// A random id that matches the `Place` to this write.
     pub(crate) id: u64,
 }
 
-/// The place of a write in the log. If the leader fails before it answers, the caller's node sees there what has become of the write.
+/// The log position of a proposed write. If the leader fails before it responds, the sender learns the
+/// outcome by applying that position.
 #[derive(Clone, Debug, Serialize, Deserialize, Event)]
 #[event("raft-store.place")]
 pub(crate) struct Place {
@@ -92,35 +84,37 @@ pub(crate) struct Place {
 pub(crate) enum Answer {
     Wrote(Outcome),
     Read(u64),
-    /// Nothing has happened, for this reason.
+    /// The request was refused and had no effect.
     Refused(Refused),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Refused {
-    /// Another node leads, or none, or this one does not know yet what is committed.
+    /// This node is not the leader, or is a new leader that has not applied an entry of its own term yet.
     NotLeader,
-    /// The disk of the leader is full.
+    /// The leader's disk is full.
     StorageFull,
     /// The map would be too large.
     Full,
-    /// Too many writes wait for a majority.
+    /// Too many writes are waiting to be committed.
     Busy,
 }
 
-/// Asks a node whether it leads a majority, for a follower that gets no heartbeats of its leader. Earlier releases do not know it.
+/// Queries whether a node still leads a quorum. A follower sends it when heartbeats stop, before it starts an
+/// election. Older releases have no handler for it.
 #[derive(Clone, Debug, Serialize, Deserialize, Event)]
 #[event("raft-store.leads", reply = bool)]
 pub(crate) struct AskLeads;
 
-/// Asks a voter whether its log is further than one that ends there, and it can lead. Earlier releases do not know it.
+/// Queries whether a voter has a log that is more recent than `last`, and is able to lead. Older releases
+/// have no handler for it.
 #[derive(Clone, Debug, Serialize, Deserialize, Event)]
 #[event("raft-store.further", reply = bool)]
 pub(crate) struct AskFurther {
     pub(crate) last: Position,
 }
 
-/// Asks the own node to answer once its map contains the entry with this index.
+/// A request to the local node, which responds once it has applied the entry at this index.
 #[derive(Clone, Debug, Serialize, Deserialize, Event)]
 #[event("raft-store.reach", reply = ())]
 pub(crate) struct Reach(pub(crate) u64);

@@ -1,7 +1,11 @@
-//! Random runs of replicas alone: messages are lost, doubled and late, machines lose power between any two steps, and the voters change. All replicas
-//! apply the same writes, a term has one leader, and a read has all that was acknowledged before it.
+//! A randomized test of `Replica` without the node around it. Messages are lost, duplicated and delayed,
+//! hosts lose power between any two steps, and the voters change.
 //!
-//! Run more after a change of `replica`: `DEVTS_SEEDS=20000 cargo test --release -p devts-nodes --lib replicas_agree`.
+//! It checks that all replicas apply the same writes, that each term has at most one leader, and that a read
+//! reflects every write that was acknowledged before it.
+//!
+//! After changing `replica`, run more seeds: `DEVTS_SEEDS=20000 cargo test --release -p devts-nodes --lib
+//! replicas_agree`.
 
 use super::message::Packet;
 use super::replica::{Output, Replica};
@@ -16,18 +20,18 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 const STEPS: u64 = 6000;
 const MACHINES: u64 = 5;
-/// A longer log is replaced by the map.
+/// The log size in bytes that triggers a checkpoint.
 const MAX_LOG: usize = 1000;
 const MAX_PACKETS: usize = 100;
 
 #[derive(Default)]
 struct Machine {
-    /// `None` while it is off.
+    /// `None` while the host is powered off.
     replica: Option<Replica>,
     disk: Found,
-    /// What is being stored, and the checkpoint that follows.
+    /// The output that is being persisted, and the checkpoint that follows it.
     writing: Option<(Output, Option<Vec<u8>>)>,
-    /// The entries of callers that wait.
+    /// The log positions of writes that have not been acknowledged yet.
     writers: BTreeSet<Position>,
     readers: Vec<Reader>,
 }
@@ -36,13 +40,13 @@ struct Reader {
     term: u64,
     round: u64,
     index: u64,
-    /// What was acknowledged when it asked.
+    /// The highest acknowledged index when the read started.
     acknowledged: u64,
 }
 
 impl Machine {
     fn start(&mut self, id: DiskId) {
-        self.replica = Some(match read(&self.disk).expect("the disk has whole records") {
+        self.replica = Some(match read(&self.disk).expect("the disk contains only complete records") {
             Some(saved) => Replica::restart(id, saved, 0),
             None => Replica::new_store(id, [1, 2, 3].into()),
         });
@@ -55,7 +59,7 @@ impl Machine {
         }
     }
 
-    /// Power is lost. The last write may be on the disk, or not.
+    /// Simulates a power loss. `is_stored` decides whether the write in progress reached the disk.
     fn crash(&mut self, is_stored: bool) {
         if let Some((mut output, checkpoint)) = self.writing.take().filter(|_| is_stored) {
             self.store(output.take_records()(), checkpoint);
@@ -64,7 +68,7 @@ impl Machine {
     }
 }
 
-/// What is known of all machines.
+/// The global history that the invariants are checked against.
 #[derive(Default)]
 struct Facts {
     entries: BTreeMap<u64, (u64, Option<Write>)>,
@@ -100,7 +104,7 @@ struct World {
     rng: TestRng,
     machines: BTreeMap<DiskId, Machine>,
     network: VecDeque<(DiskId, Packet)>,
-    /// These machines reach only each other.
+    /// One side of a network partition.
     cut: BTreeSet<DiskId>,
     facts: Facts,
 }
@@ -119,10 +123,10 @@ impl World {
         self.rng.next_u64() % bound
     }
 
-    /// Begins with what the replica wants done, as a `Store` does.
+    /// Processes the replica's output in the same way as `Server::advance`.
     fn advance(&mut self, id: DiskId) {
         loop {
-            let machine = self.machines.get_mut(&id).expect("it exists");
+            let machine = self.machines.get_mut(&id).expect("the host exists");
             let Some(replica) = machine.replica.as_mut().filter(|replica| replica.has_output()) else {
                 return;
             };
@@ -140,9 +144,9 @@ impl World {
         }
     }
 
-    /// The disk has what was being written.
+    /// Completes the write in progress.
     fn stored(&mut self, id: DiskId) {
-        let machine = self.machines.get_mut(&id).expect("it exists");
+        let machine = self.machines.get_mut(&id).expect("the host exists");
         if let Some((mut output, checkpoint)) = machine.writing.take() {
             machine.store(output.take_records()(), checkpoint);
             self.perform(id, output);
@@ -151,14 +155,14 @@ impl World {
     }
 
     fn perform(&mut self, id: DiskId, output: Output) {
-        let machine = self.machines.get_mut(&id).expect("it exists");
+        let machine = self.machines.get_mut(&id).expect("the host exists");
         let Some(replica) = &mut machine.replica else { return };
-        assert!(output.losers.is_empty(), "all disks keep what they have acknowledged");
+        assert!(output.losers.is_empty(), "no disk loses acknowledged entries in this test");
         self.network.extend(output.packets);
         while let Some(applied) = replica.apply_next(output.commit) {
             let entry = (applied.position.term, applied.write.map(|(write, _)| write));
             let known = self.facts.entries.entry(applied.position.index).or_insert_with(|| entry.clone());
-            assert_eq!(*known, entry, "entry {} was decided twice", applied.position.index);
+            assert_eq!(*known, entry, "two different entries were committed at {}", applied.position.index);
             self.facts.check_map(replica);
             if machine.writers.remove(&applied.position) {
                 self.facts.acknowledged = self.facts.acknowledged.max(applied.position.index);
@@ -168,7 +172,7 @@ impl World {
         self.network.extend(packets);
     }
 
-    /// Delivers a message, mostly the oldest. Some are lost, and some stay to come again.
+    /// Delivers a message, usually the oldest. Some messages are dropped, and some are duplicated.
     fn deliver(&mut self) {
         let Some(last) = self.network.len().checked_sub(1) else { return };
         let at = if self.below(5) == 0 { self.below(last as u64 + 1) as usize } else { 0 };
@@ -180,17 +184,18 @@ impl World {
             return;
         }
         if let Some(replica) = self.machines.get_mut(&to).and_then(|machine| machine.replica.as_mut())
-            && replica.receive(packet).expect("all disks are whole").is_some()
+            && replica.receive(packet).expect("committed entries never conflict").is_some()
         {
             self.facts.check_map(replica);
         }
         self.advance(to);
     }
 
-    /// Something that a caller, time or the node of a leader does.
+    /// Performs the action that `kind` selects: a timeout, a write, a read or a configuration change.
     fn act(&mut self, id: DiskId, kind: u64) {
-        let (random, acknowledged) = (self.rng.next_u64(), self.facts.acknowledged);
-        let machine = self.machines.get_mut(&id).expect("it exists");
+        let random = self.rng.next_u64();
+        let acknowledged = self.facts.acknowledged;
+        let machine = self.machines.get_mut(&id).expect("the host exists");
         let Some(replica) = &mut machine.replica else { return };
         if machine.writing.is_some() && kind < 18 {
             self.network.extend(replica.heartbeat_during_write());
@@ -199,7 +204,8 @@ impl World {
             0..18 if replica.is_leader() || random % 60 == 0 => replica.time_is_up(),
             18.. if !replica.is_ready() => {}
             18..34 => {
-                let (key, value) = (["a", "b"][random as usize % 2].into(), Some(random.to_string().into()));
+                let key = ["a", "b"][random as usize % 2].into();
+                let value = Some(random.to_string().into());
                 let only = if random % 3 == 0 { Only::Version(acknowledged) } else { Only::Always };
                 machine.writers.extend(replica.propose(Write { key, value, only }));
             }
@@ -224,16 +230,18 @@ impl World {
     }
 
     fn step(&mut self) {
-        let (kind, id, other) = (self.below(1000), 1 + self.below(MACHINES), 1 + self.below(MACHINES));
+        let kind = self.below(1000);
+        let id = 1 + self.below(MACHINES);
+        let other = 1 + self.below(MACHINES);
         match kind {
             0..600 => self.deliver(),
             600..920 => self.stored(id),
             920..970 => (1..=MACHINES).for_each(|id| self.act(id, kind - 920)),
             970..990 if self.machines[&id].replica.is_none() => {
-                self.machines.get_mut(&id).expect("it exists").start(id);
+                self.machines.get_mut(&id).expect("the host exists").start(id);
                 self.advance(id);
             }
-            990..992 => self.machines.get_mut(&id).expect("it exists").crash(other % 2 == 0),
+            990..992 => self.machines.get_mut(&id).expect("the host exists").crash(other % 2 == 0),
             992..994 => self.cut = [id, other].into(),
             994.. => self.cut.clear(),
             _ => {}
@@ -247,7 +255,8 @@ impl World {
 
 #[test]
 fn replicas_agree() {
-    let (mut entries, mut reads) = (0, 0);
+    let mut entries = 0;
+    let mut reads = 0;
     let seeds = from_seeds("cargo test -p devts-nodes --lib replicas_agree", |seed| {
         let mut world = World::new(seed);
         (0..STEPS).for_each(|_| world.step());
@@ -255,6 +264,6 @@ fn replicas_agree() {
     });
     assert!(
         seeds == 1 || entries > 20 * seeds && reads > 5 * seeds,
-        "{entries} entries and {reads} reads in {seeds} runs are too few to find anything"
+        "too little coverage: only {entries} entries and {reads} reads in {seeds} runs"
     );
 }

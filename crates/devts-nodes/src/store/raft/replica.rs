@@ -1,7 +1,17 @@
-//! One replica of the log and the map: a Raft core without I/O, and the writes that belong to its entries.
+//! One replica of the Raft log and the map, without I/O. It wraps the `noraft` core, and stores the payloads
+//! of its entries.
 //!
-//! A call changes the replica in memory and adds to its [`Output`]. The owner stores the output's records, then sends its packets, then applies
-//! what is committed. So a message never says more than the disk has.
+//! Every input changes the replica in memory and adds to its [`Output`]. The caller must handle an output in
+//! this order:
+//!
+//! 1. Persist the records. Raft is only safe if a vote or an acknowledgement survives a crash of its sender.
+//! 2. Send the packets. A message therefore never claims more than the disk has.
+//! 3. Apply the committed entries. The leader counts itself towards the quorum, so its own copy must be
+//!    durable first.
+//!
+//! On top of `noraft`, the replica numbers the leader's messages with *rounds*, which followers echo. A round
+//! proves that a response was sent after a given moment. That confirms leadership for reads, limits
+//! retransmissions, and distinguishes a follower that has lost data from a delayed response.
 
 use super::convert::{from_config, from_core, to_config, to_core, to_entries};
 use super::message::{Body, Packet};
@@ -14,38 +24,42 @@ use noraft::{Log, LogIndex, Message, Node, Term};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use writes::Writes;
 
-/// A message has entries of about so many bytes at most, and at least one.
+/// The maximum payload size of one `Append`. A message always carries at least one entry, however large.
 const MAX_APPEND: usize = 1 << 20;
-/// So many bytes of records can wait for the disk before a follower drops further entries.
+/// The maximum size of the records that wait for the disk. Beyond it, a follower drops incoming entries.
 const MAX_UNWRITTEN: usize = 8 << 20;
-/// So many messages wait for that. Further ones are dropped, as a network does.
+/// The maximum number of packets that wait for the disk. Further ones are dropped, which Raft tolerates like
+/// any message loss.
 const MAX_UNSENT: usize = 4096;
 
-/// What has to be done, in this order.
+/// The side effects that the replica requests, in the order in which they must be performed.
 #[derive(Debug, Default)]
 pub(crate) struct Output {
-    /// Replaces all that the disk has. It can be long, so the thread of the disk encodes it.
+    /// A full state that replaces the contents of the journal. It can be large, so it is encoded on the disk
+    /// thread.
     state: Option<Saved>,
-    /// The records to store with one commit, after that.
+    /// The records that follow `state`. They are persisted as one group commit.
     records: Vec<u8>,
     pub(crate) packets: Vec<(DiskId, Packet)>,
-    /// These followers need the map.
+    /// The followers that need a snapshot.
     pub(crate) snapshots: BTreeSet<DiskId>,
-    /// These disks have lost what they had acknowledged, and get it again.
+    /// The followers that have lost acknowledged entries and are being repaired. Only used for logging.
     pub(crate) losers: BTreeSet<DiskId>,
     /// Entries up to this index can be applied once the records are stored.
     pub(crate) commit: u64,
 }
 
 impl Output {
-    /// Whether there is something to store.
+    /// Returns whether there is anything to persist.
     pub(crate) fn has_records(&self) -> bool {
         self.state.is_some() || !self.records.is_empty()
     }
 
-    /// Takes the records, as a function that returns their bytes.
+    /// Takes the records. They are returned as a closure, so that the caller can encode them on another
+    /// thread.
     pub(crate) fn take_records(&mut self) -> impl FnOnce() -> Vec<u8> + use<> {
-        let (state, records) = (self.state.take(), std::mem::take(&mut self.records));
+        let state = self.state.take();
+        let records = std::mem::take(&mut self.records);
         move || {
             let Some(state) = state else { return records };
             let mut all = encode(&Record::State(state));
@@ -55,14 +69,15 @@ impl Output {
     }
 }
 
-/// A leader numbers its rounds of heartbeats and its messages with entries. Answers repeat the number.
+/// A sequence number for a leader's heartbeats and appends, which followers echo in their responses. It is
+/// only meaningful within its term.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct Round {
     term: u64,
     number: u64,
 }
 
-/// See the module.
+/// The Raft state of one disk: its log, its vote and its map.
 #[derive(Debug)]
 pub(crate) struct Replica {
     me: DiskId,
@@ -71,41 +86,42 @@ pub(crate) struct Replica {
     writes: Writes,
     map: Map,
     applied: u64,
-    /// Digests of the map after the last entries, with their indexes.
+    /// The digests of the map after the most recent entries, with their indexes, newest first.
     digests: VecDeque<(u64, u64)>,
-    /// The disk knows that the entries up to this index are committed. The core learns that again from the leader.
+    /// The commit index that was recovered from the journal. `noraft` does not restore it, but relearns it
+    /// from the leader.
     stored: u64,
     output: Output,
-    /// Where the log on the disk ends while the last output is being stored.
+    /// The last log position that is durable while the most recently taken output is being written.
     on_disk: Position,
-    /// Where it ends after that.
+    /// The last log position that will be durable once that write completes.
     taken: Position,
-    /// The time until the next election, or heartbeat of the leader, begins again.
+    /// Whether the election timer, or the leader's heartbeat timer, has to be reset.
     restarts_timer: bool,
     /// The bytes of records since the last checkpoint.
     since_checkpoint: usize,
-    /// The number of the last round, or of the last message with entries.
+    /// The last round that this replica has started as the leader.
     round: u64,
-    /// The greatest that a leader has sent.
+    /// The highest round received from a leader.
     heard: Round,
-    /// The same of what followers have answered.
+    /// The highest round that each follower has echoed.
     confirmed: BTreeMap<DiskId, Round>,
-    /// The last message that went to a follower alone, since it had answered that it lacks entries.
+    /// The round of the last catch-up message to each follower.
     repeated: BTreeMap<DiskId, Round>,
-    /// The number of the last round when a follower acknowledged further entries.
+    /// For each follower, the current round at the time its match index last advanced.
     acknowledged: BTreeMap<DiskId, u64>,
-    /// These followers get what their disks have lost.
+    /// The followers that are being repaired after losing acknowledged entries.
     refilled: BTreeSet<DiskId>,
 }
 
 impl Replica {
-    /// The first replica of a disk, with an empty map.
+    /// Creates the replica for a blank disk, with an empty map.
     #[cfg(test)]
     pub(super) fn new_store(me: DiskId, founders: BTreeSet<DiskId>) -> Replica {
         Replica::begin(me, founders, Saved::default())
     }
 
-    /// The first replica of a disk, with an initial map.
+    /// Creates the replica for a blank disk, with an initial map. Its first output persists that state.
     pub(crate) fn begin(me: DiskId, founders: BTreeSet<DiskId>, initial: Saved) -> Replica {
         let voters = Voters { voters: founders.clone(), ..Voters::default() };
         let saved = Saved { founders, voters, ..initial };
@@ -114,7 +130,8 @@ impl Replica {
         replica
     }
 
-    /// Continues with what the disk has. So many bytes of it follow the last checkpoint.
+    /// Restores a replica from its journal. `since_checkpoint` is the size of the records after the last
+    /// checkpoint.
     pub(crate) fn restart(me: DiskId, stored: Stored, since_checkpoint: usize) -> Replica {
         let Stored { saved, committed } = stored;
         let entries = to_entries(saved.start, &saved.entries);
@@ -147,7 +164,7 @@ impl Replica {
         replica
     }
 
-    // ---- what it knows -----------------------------------------------------------------------------------------
+    // ---- accessors ----
 
     pub(crate) fn me(&self) -> DiskId {
         self.me
@@ -157,7 +174,8 @@ impl Replica {
         &self.founders
     }
 
-    /// The number of the store, which each packet has.
+    /// Returns the id of the store. Every packet carries it, so that two stores in one cluster ignore each
+    /// other's Raft messages.
     pub(crate) fn store_id(&self) -> u64 {
         hash_words(&self.founders.iter().copied().collect::<Vec<_>>())
     }
@@ -170,19 +188,19 @@ impl Replica {
         self.map
     }
 
-    /// The map contains the entries up to this index.
+    /// Returns the index of the last applied entry.
     pub(crate) fn applied(&self) -> u64 {
         self.applied
     }
 
-    /// The position of the last entry in the map.
+    /// Returns the position of the last applied entry.
     pub(crate) fn applied_at(&self) -> Position {
         let term = self.raft.log().entries().get_term(LogIndex::new(self.applied));
-        let term = term.expect("the log begins before the next entry").get();
+        let term = term.expect("the log is never trimmed past the applied index").get();
         Position { term, index: self.applied }
     }
 
-    /// Where the log ends.
+    /// Returns the position of the last entry in the log.
     pub(crate) fn last(&self) -> Position {
         from_core(self.raft.log().last_position())
     }
@@ -191,17 +209,21 @@ impl Replica {
         self.raft.current_term().get()
     }
 
-    /// Whether it has the role of the leader. Another replica may have it in a later term.
+    /// Returns whether this replica believes that it is the leader. It may already have been deposed in a
+    /// later term.
     pub(crate) fn is_leader(&self) -> bool {
         self.raft.role().is_leader()
     }
 
-    /// Whether this replica leads and has applied all entries of earlier leaders, since an entry of its own term follows them.
+    /// Returns whether this replica is the leader and has applied an entry of its own term.
+    ///
+    /// Until then its commit index may be behind that of the previous leader, so it must not serve reads.
     pub(crate) fn is_ready(&self) -> bool {
         self.is_leader() && self.applied_at().term == self.term()
     }
 
-    /// The leader, as far as this replica knows.
+    /// Returns the presumed leader: the node that this replica follows or has voted for. This is only a hint
+    /// for routing.
     pub(crate) fn leader(&self) -> Option<DiskId> {
         match self.raft.role().is_candidate() {
             true => None,
@@ -209,8 +231,10 @@ impl Replica {
         }
     }
 
-    /// Whether a message only continues what this replica knows: it can be dropped, since the leader sends its entries again. The first one of a
-    /// new leader cannot, or nobody here would know who leads.
+    /// Returns whether a packet may be dropped under load.
+    ///
+    /// The leader retransmits appends, so they can be dropped. The first append of a new leader cannot,
+    /// because it is how this replica learns who leads.
     pub(crate) fn can_wait(&self, packet: &Packet) -> bool {
         let leader = self.leader() == Some(packet.from);
         let is_known = packet.term < self.term() || packet.term == self.term() && leader;
@@ -221,7 +245,8 @@ impl Replica {
         from_config(self.raft.config())
     }
 
-    /// Whether these disks can decide anything.
+    /// Returns whether the disks that satisfy `has` form a quorum. During joint consensus, that takes a
+    /// majority of both the old and the new voters.
     pub(crate) fn is_majority(&self, has: impl Fn(DiskId) -> bool) -> bool {
         let config = self.raft.config();
         let most = |of: &BTreeSet<noraft::NodeId>| {
@@ -230,9 +255,9 @@ impl Replica {
         most(&config.voters) && most(&config.new_voters)
     }
 
-    // ---- input -------------------------------------------------------------------------------------------------
+    // ---- input ----
 
-    /// Adds a write to the log. `None` if this replica does not lead.
+    /// Appends a write to the log. Returns `None` if this replica is not the leader.
     pub(crate) fn propose(&mut self, write: Write) -> Option<Position> {
         let at = self.raft.propose_command();
         (!at.is_invalid()).then(|| {
@@ -241,20 +266,25 @@ impl Replica {
         })
     }
 
-    /// Begins a round of heartbeats, for a read. Once a majority has [confirmed](Replica::confirmed_round) it, a map with the entries up to the
-    /// returned index is as new as the read. The replica must be [ready](Replica::is_ready).
+    /// Starts a heartbeat round for a ReadIndex read, and returns the round and the read index.
+    ///
+    /// The read index is valid once a quorum has [confirmed](Replica::confirmed_round) the round. The replica
+    /// must be [ready](Replica::is_ready).
     pub(crate) fn begin_round(&mut self) -> (u64, u64) {
         self.raft.heartbeat();
         self.round += 1;
         (self.round, self.committed())
     }
 
-    /// A leader tells the followers what is committed, without waiting for the next heartbeat.
+    /// Broadcasts the commit index now, instead of with the next heartbeat.
     pub(crate) fn announce(&mut self) {
         self.raft.heartbeat();
     }
 
-    /// The last round that a majority has answered. So no other replica led when it began.
+    /// Returns the highest round that a quorum has echoed in this term.
+    ///
+    /// No later leader can have been elected before that round started: its election quorum would overlap
+    /// with this one, and the common voter would have rejected our term.
     pub(crate) fn confirmed_round(&self) -> u64 {
         let term = self.raft.current_term().get();
         let round = |id: &noraft::NodeId| match self.confirmed.get(&id.get()) {
@@ -262,6 +292,8 @@ impl Replica {
             Some(round) if round.term == term => round.number,
             _ => 0,
         };
+        // The lower median is the highest round that a majority has reached. An empty set, as outside of
+        // joint consensus, imposes no bound.
         let most = |of: &BTreeSet<noraft::NodeId>| {
             let mut rounds: Vec<u64> = of.iter().map(round).collect();
             rounds.sort_unstable();
@@ -271,7 +303,7 @@ impl Replica {
         most(&config.voters).min(most(&config.new_voters)).min(self.round)
     }
 
-    /// Time is up: a leader sends heartbeats, and another replica asks for votes.
+    /// Handles the expiry of the timer: a leader sends heartbeats, and any other replica starts an election.
     pub(crate) fn time_is_up(&mut self) {
         self.drain();
         if !self.is_overloaded() {
@@ -280,29 +312,35 @@ impl Replica {
         }
     }
 
-    /// Whether so much waits for the disk that no more should follow.
+    /// Returns whether too much output is waiting for the disk. This bounds memory while a disk hangs.
     fn is_overloaded(&self) -> bool {
         self.output.records.len() > MAX_UNWRITTEN || self.output.packets.len() >= MAX_UNSENT
     }
 
-    /// Handles a message. Returns the map that one in it replaced.
+    /// Handles a Raft message. If it installs a snapshot, returns the map that was replaced.
+    ///
+    /// Fails if the sender's log conflicts with an entry that is committed here.
     pub(crate) fn receive(&mut self, packet: Packet) -> Result<Option<Map>, Conflict> {
         self.drain();
         if self.is_overloaded() && self.can_wait(&packet) {
-            self.restarts_timer = true; // the leader is there, and sends them again
+            self.restarts_timer = true; // the leader is alive, and will retransmit the entries
             return Ok(None);
         }
-        let (from, term) = (noraft::NodeId::new(packet.from), Term::new(packet.term));
+        let from = noraft::NodeId::new(packet.from);
+        let term = Term::new(packet.term);
         let message = match packet.body {
             Body::Vote { last } => Message::RequestVoteCall { from, term, last_position: to_core(last) },
             Body::Voted { granted } => Message::RequestVoteReply { from, term, vote_granted: granted },
             Body::Append { after, entries, commit, round } => {
                 let list = to_entries(after, &entries);
+                // A deposed leader can legitimately have entries that were overwritten since. A current
+                // leader must have every committed entry.
                 if packet.term >= self.term() {
                     self.compare(&list, packet.from)?;
                 }
                 if after.index <= self.last().index {
-                    self.learn(&list, entries); // the log takes no others, and they would pile up while a snapshot arrives
+                    // `noraft` rejects entries after a gap. Their payloads would pile up during a snapshot transfer.
+                    self.learn(&list, entries);
                 }
                 self.heard = self.heard.max(Round { term: packet.term, number: round });
                 Message::AppendEntriesCall { from, term, commit_index: LogIndex::new(commit), entries: list }
@@ -314,13 +352,16 @@ impl Replica {
             }
             Body::Snapshot { at, voters, map } => {
                 self.compare(&to_entries(at, &[]), packet.from)?;
-                // An entry of a leader that this one has replaced would else look as if it were newer.
+                // `noraft` rejects a snapshot from a term that it has not seen yet. So adopt the sender's term
+                // first, using a message that has no other effect.
                 self.handle(&Message::RequestVoteReply { from, term, vote_granted: false });
                 return Ok(self.install(at, &voters, map));
             }
         };
         let had = self.matched(packet.from);
         self.handle(&message);
+        // Remember the round in which the match index advanced. A shorter log in the response to any later
+        // round means that the follower has lost data.
         if self.matched(packet.from) > had {
             self.acknowledged.insert(packet.from, self.round);
             self.refilled.remove(&packet.from);
@@ -333,7 +374,8 @@ impl Replica {
         self.drain();
     }
 
-    /// Takes the map of another replica, unless this one is further. That of an earlier leader is committed, too.
+    /// Installs a snapshot unless this replica has already applied that far, and returns the replaced map. A
+    /// snapshot from a deposed leader is safe too, since it contains only committed entries.
     fn install(&mut self, at: Position, voters: &Voters, map: Map) -> Option<Map> {
         if at.index <= self.applied || !self.raft.handle_snapshot_installed(to_core(at), to_config(voters)) {
             return None;
@@ -341,13 +383,14 @@ impl Replica {
         let old = std::mem::replace(&mut self.map, map);
         self.applied = at.index;
         self.writes.forget(at);
-        // Answers that wait here would make the leader send the map again.
+        // The new state supersedes the pending records. The pending responses are dropped as well: they
+        // report the old, short log, and would make the leader send the snapshot again.
         self.output = Output { state: Some(self.saved(at.index)), ..Output::default() };
         self.drain();
         Some(old)
     }
 
-    /// Changes the voters. `false` if that cannot begin now.
+    /// Proposes a configuration change. Returns `false` if it cannot start now.
     pub(crate) fn change(&mut self, voters: &Voters) -> bool {
         self.drain();
         let begun = !self.raft.propose_config(to_config(voters)).is_invalid();
@@ -355,7 +398,7 @@ impl Replica {
         begun
     }
 
-    /// Whether the last change of voters is committed and complete.
+    /// Returns whether the last configuration change is committed and joint consensus has ended.
     pub(crate) fn is_steady(&self) -> bool {
         let log = self.raft.log();
         let committed = log.get_position_and_config(self.raft.commit_index());
@@ -363,24 +406,25 @@ impl Replica {
             && committed.is_some_and(|(_, config)| config == self.raft.config())
     }
 
-    /// The index of the last entry that this replica knows as committed.
+    /// Returns the highest index that this replica knows to be committed.
     pub(crate) fn committed(&self) -> u64 {
         self.raft.commit_index().get().max(self.stored)
     }
 
-    /// A follower has the entries up to this index, as far as this leader knows.
+    /// Returns a follower's match index, or 0 if this replica is not the leader.
     pub(super) fn matched(&self, disk: DiskId) -> u64 {
         self.raft.follower_match_index(noraft::NodeId::new(disk)).map_or(0, LogIndex::get)
     }
 
-    // ---- output ------------------------------------------------------------------------------------------------
+    // ---- output ----
 
-    /// Whether the time until the next election or heartbeat has begun again.
+    /// Returns whether the timer has to be reset, and clears that flag.
     pub(crate) fn take_restart(&mut self) -> bool {
         std::mem::take(&mut self.restarts_timer)
     }
 
-    /// Takes what has to be done.
+    /// Takes the pending output. The previous output must have been persisted, which is what lets `on_disk`
+    /// advance here.
     pub(crate) fn take_output(&mut self) -> Output {
         self.drain();
         let state = self.output.state.as_ref().map(|Saved { map, .. }| map.bytes() + map.machine.state_len());
@@ -389,7 +433,7 @@ impl Replica {
         std::mem::take(&mut self.output)
     }
 
-    /// Whether there is something to store or to send.
+    /// Returns whether there is anything to persist, send or apply.
     pub(crate) fn has_output(&self) -> bool {
         let Output { packets, snapshots, .. } = &self.output;
         !self.raft.actions().is_empty()

@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
-/// The leader's pause between two heartbeats.
+/// The interval between a leader's heartbeats.
 pub(crate) const HEARTBEAT: Duration = Duration::from_millis(200);
 
-/// A follower that has not heard of a leader for this time, and up to twice as long, asks for votes.
+/// The minimum election timeout. The actual timeout is randomized between this and twice as much.
 pub(crate) const ELECTION: Duration = Duration::from_secs(1);
 
-/// So often in a row a node leaves the election to one with a further log. That one may have a reason not to lead.
+/// How many times in a row a node defers to a peer with a more recent log. It is limited because that peer
+/// may never campaign.
 const MAX_YIELDED: u32 = 3;
 
 #[derive(Debug, Default)]
@@ -28,7 +29,7 @@ impl ElectionTimer {
         self.deadline = deadline;
     }
 
-    /// Whether this node should campaign now, given whether a peer has a more recent log.
+    /// Returns whether this node should campaign now, given whether a peer has a more recent log.
     pub(crate) fn should_campaign(&mut self, is_behind: bool) -> bool {
         self.yielded = if is_behind { (self.yielded + 1) % (MAX_YIELDED + 1) } else { 0 };
         self.yielded == 0

@@ -4,7 +4,7 @@ use crate::store::storage::record::DiskId;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// A follower gets no other snapshot for this time after the last one.
+/// The minimum delay between two snapshots to the same follower.
 const RETRY: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Default)]

@@ -9,17 +9,18 @@ use log::Level;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// A disk that is away for this time loses its vote if another can have it.
+/// A voter that has been absent for this long is replaced, if a spare is available.
 const LOST: Duration = Duration::from_secs(10);
 
-/// What a leader has seen of the disks. Empty on other nodes.
+/// The leader's bookkeeping for configuration changes. Empty on other nodes.
 #[derive(Debug, Default)]
 pub(crate) struct Votes {
-    /// Since when each disk is away.
+    /// When each absent disk was first seen to be absent.
     away: BTreeMap<DiskId, Duration>,
-    /// The voters at the last look.
+    /// The voters at the previous review.
     voters: Option<BTreeSet<DiskId>>,
-    /// What was committed at the last look. While writes go on, a follower always lacks the last ones.
+    /// The commit index at the previous review. A spare that has reached it counts as caught up, because
+    /// under continuous writes it never has the latest entries.
     committed: Option<u64>,
 }
 
@@ -33,8 +34,11 @@ pub(crate) struct Shortage {
 }
 
 impl Votes {
-    /// Lets new disks follow, and changes one vote at a time. An even number of voters tolerates no more failures than one voter less. So a ready
-    /// disk gets a vote then, even above `expect`.
+    /// Proposes the next configuration change, if one is needed: adds new disks as learners, and moves one
+    /// vote at a time.
+    ///
+    /// An even number of voters tolerates no more failures than one voter fewer. So in that case a caught-up
+    /// learner is promoted, even if that exceeds `expect`.
     pub(crate) fn rebalance(
         &mut self,
         replica: &mut Replica,
@@ -57,18 +61,23 @@ impl Votes {
         }
         let before = std::mem::replace(before, voters.clone());
         for peer in voters.difference(&before).filter_map(|disk| members.node(*disk)) {
-            let text = format!("has given the disk of node {} a vote", short(peer));
+            let text = format!("promoted node {} to voter", short(peer));
             log_line(node, Level::Info, module_path!(), text);
         }
         let is_lost = |disk: &DiskId| self.away.get(disk).is_some_and(|since| now >= *since + LOST);
-        // The first disks of the store, then the older ones: if the store gets smaller, the nodes that were added last leave it.
+        // Prefer the founders as voters, then older disks. When a store is scaled down, the nodes that were
+        // added last are removed first.
         let rank = |disk: &DiskId| (!replica.founders().contains(disk), *disk);
         let last = voters.iter().copied().filter(|disk| *disk != me).max_by_key(rank);
         let has_all = |disk: &DiskId| committed.is_some_and(|index| replica.matched(*disk) >= index);
         let stays = |disk: &DiskId| there.contains(disk) && members.stopping_since(*disk).is_none();
         let ready = others.iter().copied().filter(|disk| stays(disk) && has_all(disk)).min_by_key(rank);
-        let (is_large, is_even) = (voters.len() > node.expected(), voters.len().is_multiple_of(2));
+        let is_large = voters.len() > node.expected();
+        let is_even = voters.len().is_multiple_of(2);
         let leaving = last.filter(|disk| is_large && members.has_left(*disk));
+        // Choose the voter to demote and the learner to promote. In order of priority: keep the quorum
+        // through announced stops, drop a surplus voter that is gone, replace a lost voter, fill a vacancy,
+        // and move a vote back to a preferred disk.
         let (from, to) = match (leaving.or(voters.iter().copied().find(is_lost)), ready) {
             (_, Some(ready)) if shortage.is_some() => (shortage.map(|shortage| shortage.voter), Some(ready)),
             (Some(lost), _) if is_large => (Some(lost), None),

@@ -12,13 +12,13 @@ use devts::{Error, Event, Reply};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// Asks a node for a piece of a backup. Fields go by their names, so that other releases can ask, too.
+/// Requests one piece of a backup. CBOR has named fields, which keeps the request compatible across releases.
 #[derive(Debug, Serialize, Deserialize, Event)]
 #[event("raft-store.backup", codec = "cbor", reply = Piece)]
 pub(crate) struct AskBackup {
-    /// The time for the answer, in milliseconds.
+    /// The timeout in milliseconds.
     pub(crate) time: u64,
-    /// The id of the file, and the offset in it. `None`: the first piece of a new one.
+    /// The id of the backup and the offset to continue at. `None` starts a new backup.
     pub(crate) from: Option<(u64, usize)>,
 }
 
@@ -34,18 +34,20 @@ impl AskBackup {
         };
         match server.open_backup().as_mut().filter(|open| open.id() == id) {
             Some(open) => reply.send(open.piece(offset, cx.now())),
-            None => reply.fail(Error::msg("the node has begun another backup, or has restarted: try again")),
+            None => {
+                reply.fail(Error::msg("backup aborted: the node restarted or started another one; retry"))
+            }
         }
     }
 }
 
-/// A backup with all that was acknowledged before.
+/// Creates a backup that includes every write acknowledged before the call.
 async fn make(store: Client) -> Result<Bytes, StoreError> {
     let (index, map) = store.map_for_backup().await?;
     Ok(unblock_disk(store.node(), move || write(index, &map)).await.into())
 }
 
-/// The first piece of a file. The node keeps that if others follow.
+/// Returns the first piece of a backup, and keeps the backup open if more pieces follow.
 fn first_piece(server: &mut Server, file: Bytes, cx: &mut Cx) -> Piece {
     let mut open = OpenBackup::new(cx.random(), file);
     let first = open.piece(0, cx.now());

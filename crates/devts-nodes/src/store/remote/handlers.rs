@@ -1,4 +1,4 @@
-//! The requests that other nodes send to a store, and how its nodes answer them.
+//! The requests that other nodes send to a store, and their handlers.
 
 use crate::kv::remote::{self, Followed, PAGE};
 use crate::store::client::{Client, TIMEOUT};
@@ -18,46 +18,48 @@ use serde::{Deserialize, Serialize};
 use std::pin::pin;
 use std::time::Duration;
 
-/// Asks for entries. Fields go by their names, so that other releases can ask, too.
+/// Requests one entry, or a page of entries. CBOR has named fields, which keeps the request compatible across
+/// releases.
 #[derive(Debug, Serialize, Deserialize, Event)]
 #[event("raft-store.read", codec = "cbor", reply = Page)]
 pub(crate) struct Read {
-    /// A key, or the start of keys.
+    /// The key, or the key prefix if `is_prefix` is set.
     pub(super) key: String,
     pub(super) is_prefix: bool,
-    /// The last key of the page before.
+    /// The last key of the previous page.
     pub(super) after: Option<String>,
-    /// The time for the answer, in milliseconds.
+    /// The timeout in milliseconds.
     pub(super) time: u64,
 }
 
-/// A part of the entries, sorted by key.
+/// One page of entries, sorted by key.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Page {
     pub(super) entries: Vec<(String, Versioned)>,
     pub(super) more: bool,
 }
 
-/// Sets a key, or deletes it. The reply is the new version, or `None` if the key has another version than this.
+/// Sets or deletes a key. The response is the new version, or `None` if `if_version` did not match.
 #[derive(Debug, Serialize, Deserialize, Event)]
 #[event("raft-store.write", codec = "cbor", reply = Option<u64>)]
 pub(crate) struct WriteFor {
     pub(super) key: String,
     pub(super) value: Option<Bytes>,
     pub(super) if_version: Option<u64>,
-    /// The time for the answer, in milliseconds.
+    /// The timeout in milliseconds.
     pub(super) time: u64,
 }
 
-/// Lets the store forget a lease. The reply is false if a node has it.
+/// Deletes the stored state of a lease. The response is `false` if a node holds the lease.
 #[derive(Debug, Serialize, Deserialize, Event)]
 #[event("raft-store.forget", codec = "cbor", reply = bool)]
 pub(crate) struct Forget {
     pub(super) name: String,
-    /// The time for the answer, in milliseconds. Earlier releases have none.
+    /// The timeout in milliseconds. Older releases do not send it.
     #[serde(default = "minute")]
     pub(super) time: u64,
-    /// Whether only the numbers are forgotten, also if a node has the lease. Earlier releases forget the lease, unless a node has it.
+    /// Whether to reset only the `once` number, even if the lease is held. Older releases ignore this and try
+    /// to delete the lease.
     #[serde(default)]
     pub(super) numbers: bool,
 }
@@ -66,7 +68,7 @@ fn minute() -> u64 {
     60_000
 }
 
-/// Opens a channel for all later changes of these keys.
+/// Opens a channel that streams all later changes of keys with this prefix.
 #[derive(Debug, Serialize, Deserialize, Event)]
 #[event("raft-store.follow", codec = "cbor")]
 pub(crate) struct Follow {
@@ -92,7 +94,8 @@ impl Read {
                 more: false,
             });
         }
-        let (mut page, mut bytes) = (Page::default(), 0);
+        let mut page = Page::default();
+        let mut bytes = 0;
         for (key, value) in store.scan(&self.key).await? {
             if self.after.as_ref().is_some_and(|after| key <= *after) {
                 continue;
@@ -138,7 +141,8 @@ impl Forget {
                 Either::Left((Ok(forgotten), _)) => reply.send(forgotten),
                 Either::Left((Err(error), _)) => reply.fail(error_code::encode(&error)),
                 Either::Right(_) => reply.fail(Error::msg(
-                    "the last owner of the lease may still have it: allow a quarter more time than the duration of the lease",
+                    "timed out: the last holder of the lease may still have it. Use a timeout of at least \
+                     1.25 times the lease duration",
                 )),
             }
         });

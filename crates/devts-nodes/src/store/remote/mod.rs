@@ -1,4 +1,5 @@
-//! `RemoteStore`: the map of a store, for nodes of other kinds. They ask any node of the store, which asks the leader.
+//! `RemoteStore`: a client for nodes of other kinds. It can use any node of the store, which forwards
+//! requests to the leader.
 
 pub(crate) mod backup;
 pub(crate) mod handlers;
@@ -13,12 +14,15 @@ use devts::{ChannelError, Cluster, NodeId, RequestError};
 use handlers::{Follow, Forget, Page, Read, WriteFor};
 use std::time::Duration;
 
-/// The time in which the store has to answer.
+/// The default timeout that the store's node applies to a request.
 const TIME: Duration = Duration::from_secs(10);
-/// The time for the way of the question and the answer. Without an answer nobody knows whether a write has happened.
+/// The extra time that the client allows for the round trip. If it timed out before the node did, it would
+/// not learn whether a write was applied.
 const WAY: Duration = Duration::from_secs(2);
 
-/// Access to the map of a [`Store`](crate::store::Store) from a node of another kind, such as a guest.
+/// A client for the map of a [`Store`](crate::store::Store), for use by nodes of other kinds, such as guests.
+///
+/// # Examples
 ///
 /// ```
 /// use devts_nodes::store::{RemoteStore, Store};
@@ -30,7 +34,7 @@ const WAY: Duration = Duration::from_secs(2);
 /// let node = devts::join((), Store::open(&directory)?).expect(1).await?;
 /// let guest = devts::join(node.address(), Quiet).guest().await?;
 /// let store = RemoteStore::new(&guest, node.id());
-/// let version = store.write("limit", Some("100".into()), Some(0)).await?;     // only if it has no value
+/// let version = store.write("limit", Some("100".into()), Some(0)).await?; // only if the key is absent
 /// assert_eq!(store.get("limit").await?.map(|found| found.version), version);
 /// assert_eq!(store.write("limit", None, Some(0)).await?, None);
 /// # guest.stop().await?; node.stop().await?;
@@ -40,8 +44,14 @@ const WAY: Duration = Duration::from_secs(2);
 ///
 /// # Errors
 ///
-/// All methods fail as [`Cluster::request`] does. `Remote` has the text of a [`StoreError`](crate::store::StoreError), followed by an
-/// error code from which [`RemoteStore::may_have_happened`] determines whether a write can be retried.
+/// Requests fail in the same ways as [`Cluster::request`]. [`RequestError::Remote`] contains the text of a
+/// [`StoreError`](crate::store::StoreError), followed by an error code. Use
+/// [`RemoteStore::may_have_happened`] to find out whether a failed write can be retried.
+///
+/// # Cancel safety
+///
+/// If the future of a write is dropped, the write is applied at most once, possibly later. Reads have no side
+/// effects.
 #[derive(Clone, Debug)]
 pub struct RemoteStore {
     cluster: Cluster,
@@ -49,26 +59,28 @@ pub struct RemoteStore {
     time: Duration,
 }
 
-#[allow(clippy::missing_errors_doc, reason = "the type has them for all methods")]
+#[allow(clippy::missing_errors_doc, reason = "errors are documented on the type")]
 impl RemoteStore {
-    /// The map of the store to which this node belongs.
+    /// Creates a client that sends its requests to `node`, which can be any node of the store.
     pub fn new(cluster: &Cluster, node: NodeId) -> RemoteStore {
         RemoteStore { cluster: cluster.clone(), node, time: TIME }
     }
 
-    /// Sets the time in which the store has to answer. Default: 10 s.
+    /// Sets the timeout of a request. Default: 10 s.
     #[must_use]
     pub fn within(mut self, time: Duration) -> RemoteStore {
         self.time = time;
         self
     }
 
-    /// The newest value of a key.
+    /// Returns the value and the version of a key. The read is linearizable.
     pub async fn get(&self, key: &str) -> Result<Option<Versioned>, RequestError> {
         Ok(self.read(key, false, None).await?.entries.pop().map(|(_, value)| value))
     }
 
-    /// All keys that begin with `prefix` with their newest values, sorted by key. Read in pages, so writes may come in between.
+    /// Returns all entries whose key starts with `prefix`, sorted by key.
+    ///
+    /// The entries are fetched in pages, so the result is not a consistent snapshot.
     pub async fn scan(&self, prefix: &str) -> Result<Vec<(String, Versioned)>, RequestError> {
         let mut entries: Vec<(String, Versioned)> = Vec::new();
         loop {
@@ -80,9 +92,10 @@ impl RemoteStore {
         }
     }
 
-    /// Sets a key, or deletes it. Returns the new version.
+    /// Sets a key, or deletes it if `value` is `None`. Returns the new version.
     ///
-    /// With `if_version` it writes only if the key has this version, and else returns `None`. 0: only if it has no value.
+    /// With `if_version`, the write is a compare-and-swap, and returns `None` if the key has a different
+    /// version. Version 0 means that the key must not exist.
     pub async fn write(
         &self,
         key: impl Into<String>,
@@ -93,7 +106,8 @@ impl RemoteStore {
         self.cluster.request(self.node, write).timeout(self.time.saturating_add(WAY)).await
     }
 
-    /// Whether a write that failed with this error may have happened, or may still happen. If not, it can be repeated.
+    /// Returns whether a write that failed with this error may have been applied, or may still be applied. If
+    /// not, it is safe to retry.
     ///
     /// ```
     /// # use devts::{NodeId, RequestError};
@@ -110,13 +124,17 @@ impl RemoteStore {
         }
     }
 
-    /// The same as [`LeaseBuilder::forget`](super::LeaseBuilder::forget), [within](RemoteStore::within) the set time: after the failure of its owner
-    /// that must be a quarter more than the duration of the lease.
+    /// Deletes the stored state of a lease, like [`LeaseBuilder::forget`](super::LeaseBuilder::forget).
+    ///
+    /// If the last holder has failed, the [timeout](RemoteStore::within) must be at least 1.25 times the
+    /// lease duration.
     pub async fn forget_lease(&self, name: impl Into<String>) -> Result<bool, RequestError> {
         self.forget(name.into(), false).await
     }
 
-    /// The same as [`LeaseBuilder::renumber`](super::LeaseBuilder::renumber). Returns false if a node has the lease and this one runs an earlier release.
+    /// Resets the `once` number of a lease, like [`LeaseBuilder::renumber`](super::LeaseBuilder::renumber).
+    ///
+    /// Returns `false` if the lease is held and the contacted node runs a release that cannot renumber.
     pub async fn renumber_lease(&self, name: impl Into<String>) -> Result<bool, RequestError> {
         self.forget(name.into(), true).await
     }
@@ -126,10 +144,13 @@ impl RemoteStore {
         self.cluster.request(self.node, forget).timeout(self.time.saturating_add(WAY)).await
     }
 
-    /// The content of a file with the map, the leases and the state of a machine. A new store begins with the file `backup` in the directory
-    /// of one node. The set time is that for each piece of 4 MiB.
+    /// Returns a backup of the map, the leases and the state machine.
+    ///
+    /// To restore it, start a new store with empty directories, and put the bytes into a file named `backup`
+    /// in one of them. The [timeout](RemoteStore::within) applies to each piece of 4 MiB.
     pub async fn backup(&self) -> Result<Bytes, RequestError> {
-        let (mut file, mut from) = (Vec::new(), None);
+        let mut file = Vec::new();
+        let mut from = None;
         loop {
             let ask = AskBackup { time: self.millis(), from };
             let piece = self.cluster.request(self.node, ask).timeout(self.time.saturating_add(WAY)).await?;
@@ -141,14 +162,16 @@ impl RemoteStore {
         }
     }
 
-    /// Streams the later changes of keys that begin with `prefix`, as [`StoreHandle::watch`](crate::store::StoreHandle::watch) does.
+    /// Streams all later changes of keys that start with `prefix`, like
+    /// [`StoreHandle::watch`](crate::store::StoreHandle::watch).
     ///
-    /// It waits until the node has the watcher, so no change after this call is missed. `PeerGone` means that the node has stopped or failed: watch another
-    /// one.
+    /// Returns once the node has registered the watcher, so no later change is missed. If the stream returns
+    /// `PeerGone`, the node has stopped or failed: watch another node.
     pub async fn watch(&self, prefix: impl Into<String>) -> Result<RemoteChanges, ChannelError> {
         use RequestError::{Busy, Full, Timeout, Unreachable};
         let changes = RemoteChanges(self.cluster.open(self.node, Follow { prefix: prefix.into() }).await?);
-        // A node handles calls in their order, so it has the watcher once it answers this one.
+        // A node handles calls in order, so any response to this request proves that the watcher is
+        // registered.
         while let Err(Busy { .. } | Full { .. } | Timeout { .. } | Unreachable { .. }) =
             self.cluster.request(self.node, AskStatus {}).await
         {

@@ -136,7 +136,7 @@ impl Drop for Attempt {
     }
 }
 
-/// The output of whichever future completes first. `preferred` wins a tie.
+/// Returns the output of whichever future completes first. `preferred` wins a tie.
 pub(crate) async fn first<T>(preferred: impl Future<Output = T>, other: impl Future<Output = T>) -> T {
     select(pin!(preferred), pin!(other)).await.factor_first().0
 }

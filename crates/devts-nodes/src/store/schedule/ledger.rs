@@ -6,7 +6,7 @@ use crate::store::lease_state::ledger::{Ledger, key};
 use crate::store::storage::map::{Only, Write};
 
 impl Ledger {
-    /// A linearizable read. The ledger is empty if the schedule has never run.
+    /// Loads the ledger with a linearizable read. It is empty if the schedule has never run.
     pub(crate) async fn load(lease: &LeaseClient) -> Result<Ledger, StoreError> {
         let key = key(lease.name());
         let found = lease.store.see(move |server| server.map_at(0)?.get(&key).cloned()).await?;

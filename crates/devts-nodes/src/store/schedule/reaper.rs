@@ -60,7 +60,7 @@ impl Reaper {
     }
 }
 
-/// If the write fails, the run is still open, and a later round tries again.
+/// Records an abandoned run as interrupted. If the write fails, the run stays open and a later pass retries.
 async fn interrupt(store: Client, name: String, mut ledger: Ledger) {
     let Some(run) = ledger.runs.current.clone() else { return };
     ledger.runs.end_attempt(RunOutcome::Interrupted, ABANDONED);

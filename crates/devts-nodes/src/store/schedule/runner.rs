@@ -1,4 +1,4 @@
-//! What the owner of a lease does for its schedules: it takes over the ledger, then runs or skips each due time.
+//! Runs schedules on the node that holds the lease: takes over the ledger, then runs or skips each due time.
 
 use super::attempt::Attempt;
 use crate::store::error::StoreError;
@@ -39,7 +39,7 @@ pub(crate) async fn run(lease: HeldLease, group: Arc<Group>) -> devts::Result {
     Ok(())
 }
 
-/// All times are in seconds since the Unix epoch.
+/// The state of the schedule loop. All times are in seconds since the Unix epoch.
 struct Runner {
     lease: HeldLease,
     group: Arc<Group>,
@@ -181,7 +181,7 @@ impl Runner {
             self.idle_since = self.idle_since.min(now);
             let runs =
                 jobs.iter().filter_map(|job| Some((job.next_run(self.cursor, self.idle_since, now)?, job)));
-            // Without a job, this task has been cancelled or the calendar has ended.
+            // If there is no job, this task was cancelled or the schedule has no further due times.
             let (due, job) = runs.min_by_key(|(due, _)| *due).ok_or(StoreError::Stopped)?;
             self.skip_until(&jobs, now.min(due - 1)).await?;
             self.publish(due);
@@ -207,7 +207,8 @@ impl Runner {
         }
     }
 
-    /// Whether a due time may run. The same time comes up again when the clock is behind an earlier owner's.
+    /// Returns whether a due time may run. The same time comes up again if our clock is behind that of a
+    /// previous owner.
     async fn is_unused(&mut self, due: u64) -> Result<bool, StoreError> {
         if self.lease.last_number().is_none_or(|last| last < due) {
             // A time that was settled recently already has its outcome. If `settled` is more than `SKEW` ahead, a

@@ -1,4 +1,5 @@
-//! What a node does for a schedule while another node owns the lease.
+//! Standby duties for a schedule whose lease another node holds: preserving the quorum during shutdown, and
+//! detecting conflicting schedules.
 
 use crate::store::client::Client;
 use crate::store::lease::{LeaseClient, PAUSE};
@@ -18,7 +19,7 @@ use std::time::Duration;
 const POLL: Duration = Duration::from_secs(60);
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Asks a node whether it runs a scheduled job, and whether it is about to stop.
+/// Queries whether a node is running a scheduled job, and whether it is about to stop.
 #[derive(Debug, Serialize, Deserialize, Event)]
 #[event("raft-store.activity", codec = "cbor", reply = Activity)]
 pub(crate) struct AskActivity {}

@@ -1,4 +1,5 @@
-//! What follows once the replica's records are durable: its messages are sent, and committed entries are applied.
+//! Handles the replica's output once its records are durable: sends its packets, and applies committed
+//! entries.
 
 use super::Server;
 use super::context::{Cx, TooLarge};
@@ -9,21 +10,23 @@ use devts::toolkit::{log_line, warn_throttled};
 use log::Level;
 use std::ops::ControlFlow;
 
-/// A turn applies entries of so many bytes. After a restart there can be millions.
+/// The maximum size of the entries that one turn applies. After a restart there can be millions of entries.
 const TURN_BYTES: usize = 8 << 20;
-/// A shorter entry counts as so many bytes there.
+/// The minimum size that an entry is charged against that budget.
 const LEAST_ENTRY: usize = 4 << 10;
 
 impl Server {
-    /// `Break`: this turn has done enough, and a later one goes on.
+    /// Sends the packets and applies the entries of a persisted output. Returns `Break` if the turn's budget
+    /// is used up, after scheduling another turn.
     pub(super) fn handle_output(&mut self, output: Output, cx: &mut Cx) -> ControlFlow<()> {
         for (to, packet) in output.packets {
             self.send(to, packet, cx);
         }
         for disk in output.losers {
             let text = format!(
-                "the disk of {} has lost writes that it had acknowledged, and gets them again. An old copy does that, and a disk that does not \
-                 keep what it has synced: look for the cause, since on two disks at a time it loses data",
+                "the disk of {} has lost writes that it had acknowledged; sending them again. It was either \
+                 restored from an old copy, or does not honor fsync. Find the cause: if two disks do this at \
+                 the same time, committed data can be lost",
                 self.members.name(disk)
             );
             log_line(cx, Level::Warn, module_path!(), text);
@@ -37,10 +40,11 @@ impl Server {
         ControlFlow::Continue(())
     }
 
-    /// Applies the next entries up to this index, as many as a turn can.
+    /// Applies entries up to `commit`, within the budget of one turn.
     fn apply(&mut self, commit: u64, cx: &mut Cx) {
         let Some(replica) = &mut self.replica else { return };
-        let (mut bytes, last_command) = (0, replica.map().machine.last());
+        let mut bytes = 0;
+        let last_command = replica.map().machine.last();
         while bytes < TURN_BYTES
             && let Some(applied) = replica.apply_next(commit)
         {
@@ -52,19 +56,19 @@ impl Server {
             bytes += applied.write.map_or(0, |(write, _)| write.len()).max(LEAST_ENTRY);
         }
         if replica.map().machine.last() > last_command {
-            replica.announce(); // the nodes of the callers compute the replies
+            replica.announce(); // callers on followers get their reply only once their node applies the command
         }
         self.machine.show(replica.applied(), cx);
         self.readers.applied(replica.applied());
     }
 
-    /// The next messages replace one that is lost.
+    /// Sends a packet on a best-effort basis. Raft retransmits lost messages.
     pub(crate) fn send(&self, to: DiskId, packet: Packet, cx: &mut Cx) {
         if let Some(node) = self.members.node(to)
             && let Err(TooLarge { len, max }) = cx.send_packet(node, packet)
         {
             let text = format!(
-                "{} lacks entries, and gets no others: the map has {len} bytes, and a message at most {max}",
+                "{} cannot catch up: the snapshot has {len} bytes, but a message is limited to {max}",
                 self.members.name(to)
             );
             warn_throttled(cx, module_path!(), "large state", text);

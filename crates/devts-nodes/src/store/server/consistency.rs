@@ -11,12 +11,13 @@ use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// The pause between two comparisons.
+/// The interval between two comparisons.
 pub(crate) const COMPARE: Duration = Duration::from_secs(2);
-/// For so long a node waits for the answers.
+/// How long a node waits for the responses.
 const PATIENCE: Duration = Duration::from_secs(1);
 
-/// Asks for a digest of the map after an entry, and the index of that. It is not after this one. Earlier releases do not know the event.
+/// Requests the most recent `(index, digest)` of the map at or before `until`. Older releases have no handler
+/// for it.
 #[derive(Clone, Debug, Serialize, Deserialize, Event)]
 #[event("raft-store.digest", reply = Option<(u64, u64)>)]
 pub(crate) struct AskDigest {
@@ -24,15 +25,17 @@ pub(crate) struct AskDigest {
 }
 
 impl Server {
-    /// The digest of the map at the last index up to `until`, and that index.
+    /// Returns the most recent digest of the map at or before index `until`, as `(index, digest)`.
     pub(crate) fn digest(&self, until: u64) -> Option<(u64, u64)> {
         self.replica.as_ref()?.digest(until)
     }
 
-    /// Asks the others for their maps. The node whose map fewer nodes have stops, and of two nodes the one that does not lead.
+    /// Compares the map's digest with those of the peers. This node stops if it is in the minority, or on a
+    /// tie if it is not the leader.
     pub(crate) fn compare_maps(&mut self, cx: &mut Cx) {
         let Some(replica) = &self.replica else { return };
-        let (until, node) = (replica.applied(), cx.handle());
+        let until = replica.applied();
+        let node = cx.handle();
         let others =
             self.members.of_store(replica.founders()).into_iter().filter_map(|disk| self.members.node(disk));
         let others: Vec<NodeId> = others.collect();
@@ -58,23 +61,26 @@ impl Server {
         });
     }
 
-    /// The leader lacks what this node knows as committed.
+    /// Stops the node because the leader's log conflicts with a committed entry.
     pub(super) fn contradict(&mut self, Conflict { with, index }: Conflict, cx: &Cx) {
         let other = self.members.name(with);
         let text = format!(
-            "the write {index} on the disk of this node is acknowledged, and the disk of {other}, which leads, has another one there"
+            "entry {index} is committed on this node, but the leader, {other}, has a different entry there"
         );
         self.give_up(&text, cx);
     }
 
-    /// Nobody here can tell which of two disks has the data that is needed.
+    /// Stops the node after replicas have diverged. Only an operator can decide which of them has the right
+    /// data.
     fn give_up(&mut self, why: &str, cx: &Cx) {
-        let text = "So disks were replaced by old copies, or have lost data. This node stops, so that nobody gets two different answers. To go on with \
-             what the other nodes have, start it with an empty directory";
+        let text = "Disks were restored from old copies, or have lost data. This node stops to avoid serving \
+                    inconsistent results. To continue with the data of the other nodes, restart it with an \
+                    empty directory";
         self.halt(format!("{why}. {text}"), cx);
     }
 
-    /// Stops the node with an error. It neither stores nor answers anything from now on.
+    /// Stops the node with an error. The replica and the journal are closed first, so that nothing more is
+    /// persisted or served.
     pub(super) fn halt(&mut self, why: String, cx: &Cx) {
         (self.replica, self.journal) = (None, JournalState::Closed);
         cx.stop_with_error(why);

@@ -26,18 +26,18 @@ use std::ops::ControlFlow;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-/// The pause before the disk is tried again after an error.
+/// The delay before the disk is retried after an error.
 const DISK_RETRY: Duration = Duration::from_secs(1);
-/// A longer log is replaced by the map: on the disk once it is also longer than that.
+/// The size to which the in-memory log is trimmed, and the minimum journal size for a checkpoint.
 const MAX_LOG: usize = 4 << 20;
 
-/// The journal, and what the disk held, or why this program cannot continue with that.
+/// An open journal, with the disk's contents or the reason why this binary cannot use them.
 type Opened = (Journal, Result<Held, String>);
 
-/// The content of a disk, with the state of its machine.
+/// The contents of a disk, with the decoded state machine.
 enum Held {
     Nothing,
-    /// It belongs to no store, and has what a new one begins with.
+    /// The disk belongs to no store yet, and has a backup to bootstrap one from.
     Backup(Box<Saved>, Loaded),
     Replica(Box<Replica>, Loaded),
 }
@@ -48,7 +48,7 @@ impl Server {
         Box::pin(async move {
             if cx.expected() == 0 {
                 return Err(devts::Error::msg(
-                    "a `Store` needs the number of its nodes: add `.expect(3)` to `join`",
+                    "a `Store` needs to know its number of voters: add `.expect(3)` to `join`",
                 ));
             }
             let opened = self.open_disk(cx).await;
@@ -58,9 +58,10 @@ impl Server {
         })
     }
 
-    /// Opens the journal, once no other process has it.
+    /// Opens the journal, waiting until no other process has it locked.
     fn open_disk(&self, cx: &mut Cx) -> impl Future<Output = Result<Opened, DataError>> + use<> {
-        let (disk, new) = (self.disk.clone(), identity(cx));
+        let disk = self.disk.clone();
+        let new = identity(cx);
         let now = cx.wall();
         let machine_type = self.machine_type;
         open_when_unlocked(Cluster::clone(cx), self.directory.clone(), move || {
@@ -68,12 +69,13 @@ impl Server {
         })
     }
 
-    /// The remedy differs from that of other nodes: an old copy of the directory would give votes twice.
+    /// Adds advice to a storage error. Unlike other nodes, a store must not be restored from a copy of its
+    /// directory, since it could then vote twice.
     fn explain(&self, source: DataError) -> devts::Error {
         let directory = self.directory.clone();
         let what = match &source {
             DataError::Damaged { file, .. } if file == backup::FILE => {
-                let text = "is no whole backup of a store: copy it again";
+                let text = "is not a complete backup of a store: copy it again";
                 return devts::Error::msg(format!("`{}` {text}", directory.join(file).display()));
             }
             DataError::Damaged { file, at } => format!("`{file}` is damaged at byte {at}"),
@@ -81,17 +83,17 @@ impl Server {
             _ => return JoinError::Data { directory, source }.into(),
         };
         devts::Error::msg(format!(
-            "data in {}: {what}. Start this node with an empty directory, and it gets the data from the others. Never put a copy of the \
-             directory back: its votes could be given twice",
+            "data in {}: {what}. Start this node with an empty directory, and it will get the data from the \
+             other nodes. Never restore a copy of the directory, because the node could then vote twice",
             directory.display()
         ))
     }
 
-    /// Continues with what the journal held.
+    /// Resumes from the contents of a journal that has just been opened.
     fn opened(&mut self, (journal, held): Opened, cx: &Cx) -> Result<(), String> {
         self.log_contents(&journal, &held, cx);
         if std::mem::replace(&mut self.me, journal.identity().disk) != journal.identity().disk {
-            self.members = Members::default(); // they know this node with another disk
+            self.members = Members::default(); // the disk id has changed, so redo the handshakes
             self.votes = Votes::default();
             self.watchers.begin_anew();
             self.machine.reset_shown();
@@ -133,15 +135,16 @@ impl Server {
         }
     }
 
-    /// Follows the log with this replica, and with the state that its map has.
+    /// Installs a replica, and the state machine that was decoded from its map.
     pub(crate) fn begin(&mut self, replica: Replica, loaded: Loaded, cx: &Cx) {
         self.machine.restore(loaded, cx);
         self.replica = Some(replica);
     }
 
-    /// Forgets what the disk may lack, as a restart does, and tries to open it again.
+    /// Recovers from a disk error as from a crash. The in-memory state may be ahead of the disk, so it is
+    /// dropped and the journal is reopened.
     fn failed(&mut self, error: &io::Error, cx: &mut Cx) {
-        let text = format!("the disk of its store failed, trying again: {error}");
+        let text = format!("the store's disk failed, reopening it: {error}");
         log_line(cx, Level::Error, module_path!(), text);
         if let Some(replica) = self.replica.take() {
             let applied = replica.applied();
@@ -154,7 +157,8 @@ impl Server {
     }
 
     fn reopen(&mut self, cx: &mut Cx) {
-        let (pause, open) = (cx.sleep(DISK_RETRY), self.open_disk(cx));
+        let pause = cx.sleep(DISK_RETRY);
+        let open = self.open_disk(cx);
         let opened = async move {
             pause.await;
             open.await
@@ -162,14 +166,15 @@ impl Server {
         cx.then(opened, |server, cx, opened| match opened {
             Ok(opened) => _ = server.opened(opened, cx).map_err(|why| server.halt(why, cx)),
             Err(error) => {
-                let text = format!("cannot open its store again, still trying: {error}");
+                let text = format!("cannot reopen the store's disk, retrying: {error}");
                 warn_throttled(cx, module_path!(), "open", text);
                 server.reopen(cx);
             }
         });
     }
 
-    /// Begins with what the replica wants done, if nothing else is being written.
+    /// Processes the replica's output, unless a write is in progress. Output accumulates during a write, and
+    /// is then persisted as one group commit.
     ///
     /// Replication batches the writes of many callers, and under load each completed batch starts the next one.
     /// If it inherited the span of the current turn, that caller's trace would never complete.
@@ -185,7 +190,8 @@ impl Server {
             }
             let mut output = replica.take_output();
             let state = (!self.writes_checkpoint && replica.is_long(MAX_LOG)).then(|| replica.checkpoint());
-            // A snapshot leaves the commands of a follower's callers in doubt, so with a machine the log is kept for longer.
+            // A snapshot leaves the outcome of a follower's pending commands unknown, so a store with a state
+            // machine keeps more of its log.
             replica
                 .shorten(MAX_LOG, self.machine_type.max_bytes / 4, |disk| self.members.node(disk).is_some());
             if !self.machine_type.is_none() {
@@ -211,18 +217,21 @@ impl Server {
         self.readers.answer(self.replica.as_ref(), cx.now());
     }
 
-    /// Writes a checkpoint beside the records: a slow disk would keep a leader from its heartbeats.
+    /// Writes a checkpoint concurrently with further appends, so that it does not hold up the leader's
+    /// heartbeats on a slow disk.
     fn write_checkpoint(&mut self, (checkpoint, state): Begun, cx: &mut Cx) {
         self.writes_checkpoint = true;
         cx.then(unblock_disk(cx, move || checkpoint.store_encoded(&state)), |server, cx, stored| {
             server.writes_checkpoint = false;
             if let Err(error) = stored {
-                let text = format!("cannot store a checkpoint, so the log of its store grows: {error}");
+                let text =
+                    format!("cannot write a checkpoint, so the store's journal keeps growing: {error}");
                 warn_throttled(cx, module_path!(), "checkpoint", text);
             }
         });
     }
 
+    /// Handles the result of a journal write. `output` is only acted on once its records are durable.
     fn written(&mut self, written: io::Result<Option<Begun>>, output: Output, cx: &mut Cx) {
         let Some(journal) = self.journal.get().cloned() else { return };
         match written {
@@ -231,7 +240,7 @@ impl Server {
                     self.write_checkpoint(checkpoint, cx);
                 }
                 if self.journal.is_writing() {
-                    self.latency.end(cx); // else it has waited for room
+                    self.latency.end(cx); // time spent waiting for free space is not latency
                 }
                 self.journal = JournalState::Idle(journal);
                 if !std::mem::replace(&mut self.is_founded, true) {
@@ -243,14 +252,15 @@ impl Server {
             }
             Err(error) if is_full(&error) => {
                 if !self.journal.is_full() {
-                    let text = "the disk of its store is full, waiting for room";
+                    let text = "the store's disk is full, waiting for free space";
                     log_line(cx, Level::Error, module_path!(), text);
-                    // Nothing leaves this node, so another one soon leads. The writes that wait here may never get a majority.
+                    // This node sends nothing now, so another one will soon be elected. The pending writes
+                    // may never be committed, so drop their replies.
                     self.writers = Writers::default();
                 }
                 self.journal = JournalState::Full(journal.clone());
-                let (pause, again) =
-                    (cx.sleep(DISK_RETRY), unblock_disk(cx, move || write(&journal, &[], None)));
+                let pause = cx.sleep(DISK_RETRY);
+                let again = unblock_disk(cx, move || write(&journal, &[], None));
                 let written = async move {
                     pause.await;
                     again.await
@@ -262,14 +272,16 @@ impl Server {
     }
 }
 
-// ---- these calls wait for the disk ---------------------------------------------------------------------------
+// ---- opening the journal ----
 
-/// Younger disks have greater ids.
+/// Generates the identity for a new disk. The id starts with the wall-clock time, so newer disks have greater
+/// ids.
 fn identity(cx: &mut Cx) -> Identity {
     Identity { node: cx.id(), disk: cx.wall().as_secs() << 32 | cx.random() >> 32 }
 }
 
-/// The data belongs to a store, whatever the name of its cluster and the id of its node are.
+/// Opens the journal and decodes its contents, blocking the thread. The data is not tied to a cluster name or
+/// a node id, only to the node kind.
 fn open(
     machine_type: MachineType,
     disk: Arc<dyn Disk>,
@@ -295,7 +307,8 @@ fn open(
     Ok((journal, held))
 }
 
-/// Loads the machine of a disk. Persists the base if that has taken values from the defaults of this binary.
+/// Decodes the stored state machine. If that filled in defaults from this binary, persists the result so that
+/// they cannot change later.
 fn load(machine_type: MachineType, journal: &mut Journal, stored: &mut Stored) -> Result<Loaded, String> {
     let head = stored.saved.map.machine.base().head.clone();
     let loaded = Loaded::of(machine_type, &mut stored.saved.map.machine)?;

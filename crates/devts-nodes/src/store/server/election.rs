@@ -12,9 +12,11 @@ use devts::toolkit::warn_throttled;
 use futures_util::future::{join, join_all};
 use std::time::Duration;
 
-/// A leader that a majority has confirmed within this time answers so to a follower that does not hear it. That one waits as long for answers.
+/// A leader reports that it still leads if a quorum has confirmed it within this time. It is also the timeout
+/// for the queries before an election.
 pub(crate) const CONFIRMED: Duration = Duration::from_millis(500);
-/// After the leader has left the view, the voters ask one after the other, with this pause. At the same time none would get a majority.
+/// After the leader has left the view, the voters campaign one after the other, this far apart, to avoid a
+/// split vote.
 const SUCCESSION: Duration = Duration::from_millis(200);
 
 impl Server {
@@ -25,7 +27,7 @@ impl Server {
         self.timer.set(cx.now() + timeout);
     }
 
-    /// A member has gone. If it led, an election follows soon.
+    /// Handles a member that has left or failed. If it was the leader, brings the next election forward.
     pub(super) fn lose(&mut self, node: NodeId, cx: &Cx) {
         if self.leader(cx.id()) == Some(node) {
             let pause = SUCCESSION * self.voters_before_me(node);
@@ -34,22 +36,27 @@ impl Server {
         self.members.forget(node);
     }
 
-    /// The number of voters that are there, apart from one, and have a lower disk id.
+    /// Returns the number of present voters with a lower disk id than ours, not counting `except`.
     fn voters_before_me(&self, except: NodeId) -> u32 {
         let voters = self.replica.as_ref().map(Replica::voters).unwrap_or_default().voters;
         let is_there = |disk: &DiskId| self.members.node(*disk).is_some_and(|node| node != except);
         voters.range(..self.me).filter(|disk| is_there(disk)).count() as u32
     }
 
-    /// A leader sends heartbeats. Another node asks for votes, unless its leader answers that it still leads: a pause of this node or a large message
-    /// may have delayed the heartbeats.
+    /// Handles the expiry of the timer. A leader sends heartbeats.
+    ///
+    /// Any other node first queries its peers, similar to Raft's PreVote. It does not campaign if the leader
+    /// responds that it still leads, because a pause of this node or a large message may merely have delayed
+    /// the heartbeats.
     pub(crate) fn time_is_up(&mut self, cx: &mut Cx) {
-        let (leader, sees_majority) = (self.leader(cx.id()), self.sees_majority());
+        let leader = self.leader(cx.id());
+        let sees_majority = self.sees_majority();
         let Some(replica) = self.replica.as_mut().filter(|_| !self.journal.is_full()) else { return };
         if replica.is_leader() {
             return replica.time_is_up();
         }
-        // Only the founder has the initial state, or the backup. So no other disk leads before it has entries.
+        // Only the founder has the initial state or the backup, so no other node may lead before it has
+        // replicated entries.
         let may_lead = replica.last().index > 0 || replica.founders().first() == Some(&self.me);
         if !sees_majority {
             return;
@@ -57,12 +64,14 @@ impl Server {
         if !may_lead {
             let founder = replica.founders().first().map(|disk| self.members.name(*disk)).unwrap_or_default();
             let text = format!(
-                "the store waits for {founder}, which has founded it and has its initial state. If its directory is lost, start all nodes again with \
-                 new ones"
+                "the store is waiting for its founder, {founder}, which has the initial state. If that node's \
+                 directory is lost, restart all nodes with empty directories"
             );
             return warn_throttled(cx, module_path!(), "founder", text);
         }
-        let (node, deadline, last) = (cx.handle(), self.timer.deadline(), replica.last());
+        let node = cx.handle();
+        let deadline = self.timer.deadline();
+        let last = replica.last();
         let voters: Vec<NodeId> =
             replica.voters().voters.into_iter().filter_map(|disk| self.members.node(disk)).collect();
         let asked = async move {
@@ -75,7 +84,8 @@ impl Server {
             (leads, further.contains(&Ok(true)))
         };
         cx.then(asked, move |server, cx, (leads, is_behind)| {
-            let is_silent = server.timer.deadline() == deadline; // else there was a heartbeat, or the leader has left
+            // If the deadline has moved during the queries, a heartbeat arrived or the leader left.
+            let is_silent = server.timer.deadline() == deadline;
             let Some(replica) = server.replica.as_mut().filter(|_| is_silent && !leads) else { return };
             if server.timer.should_campaign(is_behind) {
                 replica.time_is_up();
@@ -84,7 +94,8 @@ impl Server {
         });
     }
 
-    /// Heartbeats and their answers do not wait for a slow disk. Else the followers would elect one leader after the other.
+    /// Keeps heartbeats and their responses flowing during a slow write. Otherwise a slow disk would cause
+    /// one election after another.
     pub(crate) fn heartbeat_during_write(&mut self, cx: &mut Cx) {
         if !self.journal.is_writing() || !self.latency.is_heartbeat_due(cx.now()) {
             return;
@@ -94,7 +105,8 @@ impl Server {
         packets.into_iter().for_each(|(to, packet)| self.send(to, packet, cx));
     }
 
-    /// Whether this node should lead rather than one whose log ends there.
+    /// Returns whether this node is able to lead, and has a more recent log than a candidate whose log ends
+    /// at `last`.
     pub(crate) fn should_lead(&self, last: Position, now: Duration) -> bool {
         let may_hang = self.journal.is_writing() && self.latency.may_hang(now);
         let can_lead = |replica: &&Replica| {

@@ -18,7 +18,7 @@ impl Server {
             self.review_membership(cx);
         }
         if self.members.take_newcomer() {
-            self.poll_peers(cx); // commands wait for the responses
+            self.poll_peers(cx); // poll now, because commands are held until the new peer has responded
         }
         self.machine.tick(self.replica.as_ref().map(Replica::applied_at).unwrap_or_default(), cx.now());
         self.advance(cx);

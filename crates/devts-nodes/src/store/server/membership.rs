@@ -1,4 +1,4 @@
-//! Membership: peers introduce their disks, bootstrap a new store, and join an existing one.
+//! Membership: peers exchange their disk ids, bootstrap a new store, and join an existing one.
 
 use super::Server;
 use super::context::{Cx, Outgoing};
@@ -38,23 +38,23 @@ impl Server {
         }
     }
 
-    /// How much is in the map, if this node sees a majority of its store, and that one goes on.
+    /// Returns the applied index, if this node belongs to a store that can serve requests.
     fn decides(&self) -> Option<u64> {
         (self.is_founded && self.goes_on()).then(|| self.applied())
     }
 
-    /// Whether a majority is there, and this is not the store that stops because it has met another one.
+    /// Returns whether a quorum is present, and this store has not yielded to a second store in the cluster.
     pub(super) fn goes_on(&self) -> bool {
         !self.members.is_behind() && self.sees_majority()
     }
 
-    /// Whether enough members are there to decide anything. Those of another store do not count.
+    /// Returns whether a quorum of the voters is present. Members of another store do not count.
     pub(crate) fn sees_majority(&self) -> bool {
         let Some(replica) = &self.replica else { return false };
         replica.is_majority(|disk| disk == self.me || self.members.may_vote(disk, replica.founders()))
     }
 
-    /// Another member introduces itself. A new disk joins the store of the other.
+    /// Handles a peer's `Hello`. If this node's disk is blank, it joins the peer's store.
     pub(crate) fn on_hello(&mut self, hello: Hello, cx: &mut Cx) {
         if self.journal.get().is_none() {
             return;
@@ -62,21 +62,24 @@ impl Server {
         if hello.disk == self.me {
             cx.send(cx.from(), Outgoing::Hello(self.introduce(false)));
             if hello.wants_answer {
-                return; // it may be the process that had this directory before: only a running copy answers
+                // This may be a delayed message from the previous process with this directory. Only a response
+                // proves that a second copy is running.
+                return;
             }
             let text = format!(
-                "node {} has a copy of this node's directory, and two nodes with one vote can lose data. Start one of them \
-                 with an empty directory",
+                "node {} has a copy of this node's directory, and two nodes that share a vote can lose data. \
+                 Start one of them with an empty directory",
                 short(cx.from())
             );
             return cx.stop_with_error(text);
         }
-        // A store without a majority may never go on, and the disk would be bound to it.
+        // Join only a store that has a quorum. One without may never recover, and this disk would be bound to
+        // it for good.
         if self.replica.is_none() && hello.decides.is_some() {
             self.start_replica(hello.founders.clone(), Saved::default(), None, cx);
             if self.backup.take().is_some() {
-                let text = "joins a store that begins without its file `backup`. For a new store with that map start all nodes with empty \
-                            directories, and this one with the file";
+                let text = "joining an existing store, and ignoring the file `backup`. To restore it, start all \
+                            nodes with empty directories, and put the file into this node's directory";
                 log_line(cx, Level::Warn, module_path!(), text);
             }
         }
@@ -106,14 +109,15 @@ impl Server {
         self.restart_timer(cx);
     }
 
-    /// Tells the others that this disk belongs to a store now.
+    /// Notifies the peers that this disk now belongs to a store.
     pub(crate) fn announce(&self, cx: &mut Cx) {
         for node in self.members.nodes() {
             cx.send(node, Outgoing::Hello(self.introduce(false)));
         }
     }
 
-    /// Whether this node has founded the store, and a majority has joined it by now. Then it leads: an election among all could take seconds.
+    /// Returns whether this node is the founder and a quorum has joined. It then campaigns immediately,
+    /// because a contested first election could take seconds.
     fn can_begin(&self) -> bool {
         let Some(replica) = &self.replica else { return false };
         let joined = self.members.of_store(replica.founders());
@@ -121,20 +125,21 @@ impl Server {
         replica.term() == 0 && replica.founders().first() == Some(&self.me) && replica.is_majority(has_joined)
     }
 
-    /// With two stores in one cluster a lease would have two owners. So the one that has decided less refuses all calls.
+    /// Checks for a second store in the cluster. With two stores a lease could have two holders, so the one
+    /// with the shorter log refuses all calls.
     fn compare_stores(&mut self, cx: &Cx) {
         let Some(replica) = &self.replica else { return };
         if let Some(other) = self.members.compare_stores(replica.applied(), replica.founders()) {
             let text = format!(
-                "node {} has the data of another store, whose log has more entries: this one refuses all calls. Decide which store you need, \
-                 stop the nodes of the other one, and start them with empty directories",
+                "node {} belongs to a second store with a longer log, so this store refuses all calls. Decide \
+                 which store to keep, then restart the nodes of the other one with empty directories",
                 short(other)
             );
             log_line(cx, Level::Error, module_path!(), text);
         }
     }
 
-    /// Introduces this node to new members, founds the store, and changes its voters.
+    /// Periodically sends `Hello` to new members, bootstraps the store, and adjusts its voters.
     pub(super) fn review_membership(&mut self, cx: &mut Cx) {
         if !self.members.start_review(cx.now()) {
             return;
@@ -144,7 +149,8 @@ impl Server {
         self.members.retain_nodes(&others);
         let founders = self.replica.as_ref().map(Replica::founders).cloned().unwrap_or_default();
         for node in &others {
-            // A member without a store has to hear of this one, or of the other members without one. Two stores compare how far they are.
+            // Keep sending until the peer has joined this store. A blank peer needs to learn about this store
+            // or the other blank disks, and a peer of another store needs our applied index.
             if !self.members.has_joined(*node, &founders) {
                 cx.send(*node, Outgoing::Hello(self.introduce(true)));
             }
@@ -161,7 +167,7 @@ impl Server {
         self.change_voters(cx);
     }
 
-    /// Which votes are missing, if the store decides nothing without them.
+    /// Returns a log message that names the missing voters, if there is no quorum without them.
     fn missing_votes(&self) -> Option<String> {
         let voters = self.replica.as_ref()?.voters();
         let is_missing = |disk: &&DiskId| **disk != self.me && self.members.node(**disk).is_none();
@@ -173,8 +179,8 @@ impl Server {
             .collect();
         (!self.sees_majority()).then(|| {
             format!(
-                "the store decides nothing, since more than half of its {} votes are needed, and these are missing: {}. Start these nodes again, \
-                 with their directories",
+                "the store has no quorum: it needs more than half of its {} voters, and these are missing: {}. \
+                 Restart these nodes with their existing directories",
                 voters.voters.len(),
                 missing.join(", ")
             )
@@ -190,17 +196,22 @@ impl Server {
         }
     }
 
-    /// Founds the store if exactly the expected nodes are there, all are new, all see the same, and this one has the lowest disk id. So two
-    /// stores can only be founded if more nodes than expected start for the first time. Returns what is missing.
+    /// Bootstraps the store if this node is the founder. Otherwise returns a log message about what it is
+    /// waiting for.
+    ///
+    /// Exactly the expected number of nodes must be present, all with blank disks, and all must report the
+    /// same set of disks. The disk with the lowest id is the founder. Two stores can therefore only arise if
+    /// more nodes than expected start with blank disks.
     fn try_to_found(&mut self, members: usize, cx: &mut Cx) -> Option<String> {
-        let (blank, expected) = (self.members.blank(self.me), cx.expected());
+        let blank = self.members.blank(self.me);
+        let expected = cx.expected();
         let all_see_the_same = self.members.all_report(&blank);
         if members == expected
             && blank.len() == expected
             && blank.first() == Some(&self.me)
             && all_see_the_same
         {
-            let text = format!("founds a store of {expected} nodes");
+            let text = format!("bootstrapping a new store with {expected} nodes");
             log_line(cx, Level::Info, module_path!(), text);
             match self.backup.take() {
                 Some((backup, loaded)) => self.start_replica(blank, backup, Some(loaded), cx),
@@ -213,7 +224,8 @@ impl Server {
         }
         let new = blank.len();
         Some(format!(
-            "the first start of a store waits for exactly {expected} nodes, all with new disks: {members} are there, {new} of them with a new disk"
+            "the first start of a store waits for exactly {expected} nodes with empty directories: {members} are \
+             there, {new} of them with an empty directory"
         ))
     }
 }

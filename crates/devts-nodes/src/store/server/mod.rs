@@ -42,8 +42,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How many calls of users may wait for another node. A peer accepts 256 requests from this node, and the rest
-/// is reserved for lease renewals and elections.
+/// The maximum number of user calls in flight to other nodes. A peer accepts 256 requests from this node, and
+/// the rest is reserved for lease renewals and elections.
 const MAX_CALLS: usize = 192;
 
 #[derive(Debug)]
@@ -71,7 +71,7 @@ pub(crate) struct Server {
     timer: ElectionTimer,
     transfers: Transfers,
     writers: Writers,
-    /// Each call of a user that waits for another node holds a clone.
+    /// A semaphore: each user call that is in flight to another node holds a clone.
     calls: Arc<()>,
     readers: Readers,
     watchers: Watchers,
@@ -110,41 +110,41 @@ impl Server {
         }
     }
 
-    /// The directory and the disk of a server that has not started.
+    /// Returns the directory and the disk of a server that has not started.
     pub(crate) fn into_storage(self) -> (PathBuf, Arc<dyn Disk>) {
         (self.directory, self.disk)
     }
 
-    /// The entries up to this index are in the map of this node. 0 if it has none.
+    /// Returns the index of the last applied entry, or 0 if this node has no replica.
     pub(crate) fn applied(&self) -> u64 {
         self.replica.as_ref().map_or(0, Replica::applied)
     }
 
-    /// The map, if it contains the entry with this index.
+    /// Returns the map, if the entry at `index` has been applied.
     pub(crate) fn map_at(&self, index: u64) -> Option<&Map> {
         let replica = self.replica.as_ref()?;
         (replica.applied() >= index).then(|| replica.map())
     }
 
-    /// The node that leads, as far as this one knows.
+    /// Returns the node that this one believes to be the leader.
     pub(crate) fn leader(&self, me: NodeId) -> Option<NodeId> {
         let leader = self.replica.as_ref()?.leader()?;
         if leader == self.me { Some(me) } else { self.members.node(leader) }
     }
 
-    /// Whether this node leads, and a majority has confirmed that within this time.
+    /// Returns whether this node is the leader, and a quorum has confirmed that within the given time.
     pub(crate) fn leads_majority(&self, now: Duration, within: Duration) -> bool {
         let Some(replica) = self.replica.as_ref().filter(|replica| replica.is_leader()) else { return false };
         let is_alone = !self.journal.is_full() && replica.is_majority(|disk| disk == self.me);
         is_alone || now < self.readers.confirmed_at() + within
     }
 
-    /// What the call of a user keeps while it waits for another node. `None`: too many wait already.
+    /// Returns a permit for a user call to another node, or `None` if too many calls are in flight.
     pub(crate) fn permit(&self) -> Option<Arc<()>> {
         (Arc::strong_count(&self.calls) <= MAX_CALLS).then(|| self.calls.clone())
     }
 
-    /// Whether this node is a voter, and the peers in `staying` are no quorum without it.
+    /// Returns whether this node is a voter, and the peers in `staying` do not form a quorum without it.
     pub(crate) fn is_vote_needed(&self, staying: &BTreeSet<NodeId>) -> bool {
         let stays = |disk| self.members.node(disk).is_some_and(|peer| staying.contains(&peer));
         self.replica
@@ -161,7 +161,8 @@ impl Server {
         self.watchers.add(prefix)
     }
 
-    /// The value of a key, unless the map is older than what watchers have seen, as it is after a disk error.
+    /// Returns the value of a key, or `None` while the map is behind what watchers have seen, as it is after
+    /// a disk error.
     pub(crate) fn watched_value(&self, key: &str) -> Option<Versioned> {
         self.map_at(self.watchers.told()).and_then(|map| map.get(key)).cloned()
     }

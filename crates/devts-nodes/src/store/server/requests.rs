@@ -8,7 +8,7 @@ use crate::store::storage::record::Position;
 use devts::Reply;
 
 impl Server {
-    /// Why this node cannot read, or write this.
+    /// Returns the reason why this node cannot serve the given write, or a read if `write` is `None`.
     pub(crate) fn refusal(&self, write: Option<&Write>) -> Option<Refused> {
         let Some(replica) = self.replica.as_ref().filter(|replica| replica.is_ready()) else {
             return Some(Refused::NotLeader);
@@ -21,11 +21,16 @@ impl Server {
         }
     }
 
-    /// Adds a write that is not refused to the log, and returns its place. The reply gets its outcome.
+    /// Appends a write that has passed [`Server::refusal`], and returns its log position. `reply` gets the
+    /// outcome once the entry is applied.
     pub(crate) fn add(&mut self, write: Write, reply: Option<Reply<Answer>>) -> Position {
-        let (part, len) = (Part::of(&write.key), write.len());
-        let at =
-            self.replica.as_mut().and_then(|replica| replica.propose(write)).expect("other nodes refuse");
+        let part = Part::of(&write.key);
+        let len = write.len();
+        let at = self
+            .replica
+            .as_mut()
+            .and_then(|replica| replica.propose(write))
+            .expect("only a leader admits writes");
         self.writers.add(at, (part, len), reply);
         at
     }
@@ -41,7 +46,7 @@ impl Server {
         Some(at)
     }
 
-    /// Answers with a read index, once a quorum has confirmed that this node still leads.
+    /// Responds with a read index, once a quorum has confirmed that this node is still the leader.
     pub(crate) fn begin_read(&mut self, reply: Reply<Answer>, cx: &mut Cx) {
         let refused = self.refusal(None);
         let Some(replica) = self.replica.as_mut().filter(|_| refused.is_none()) else {
@@ -51,7 +56,7 @@ impl Server {
         self.advance(cx);
     }
 
-    /// Answers once this node has applied the entry at `index`.
+    /// Responds once this node has applied the entry at `index`.
     pub(crate) fn wait_until_applied(&mut self, index: u64, reply: Reply<()>) {
         self.readers.wait_for(index, reply);
         self.readers.applied(self.applied());

@@ -21,7 +21,8 @@ use std::collections::BTreeMap;
 
 const PIECE: usize = 64 << 10;
 
-/// Opens a channel for the state of a machine. The values of its parts follow, in pieces. The follower drops its end once it has taken them.
+/// Opens a channel for a snapshot with a state machine. The values of its parts follow in pieces, and the
+/// follower closes the channel once it has handled the snapshot.
 #[derive(Debug, Serialize, Deserialize, Event)]
 #[event("raft-store.snapshot")]
 pub(crate) struct Offer {
@@ -31,7 +32,7 @@ pub(crate) struct Offer {
     parts: Vec<(String, u64, u64)>,
 }
 
-/// The state of the machine in a snapshot.
+/// Returns the encoded state machine in a snapshot packet.
 fn machine(packet: &mut Packet) -> Option<&mut Encoded> {
     match &mut packet.body {
         Body::Snapshot { map, .. } => Some(&mut map.machine),
@@ -39,13 +40,13 @@ fn machine(packet: &mut Packet) -> Option<&mut Encoded> {
     }
 }
 
-/// The length of a state with its commands, for the log.
+/// Formats the size of a state and its commands for a log line.
 fn length(state: &Encoded) -> String {
     format_size(state.state_len() + state.commands_len())
 }
 
 impl Server {
-    /// Sends a follower the map, unless it is getting one.
+    /// Sends a snapshot to a follower, unless one is in progress or was sent very recently.
     pub(super) fn send_snapshot(&mut self, to: DiskId, cx: &mut Cx) {
         let is_due = self.transfers.may_send(to, cx.now());
         let Some((replica, node)) = self.replica.as_ref().zip(self.members.node(to)).filter(|_| is_due)
@@ -58,15 +59,16 @@ impl Server {
             return self.send(to, packet, cx);
         }
         let len = length(&replica.map().machine);
-        let text = format!("sends node {} the state of `{}`, {len}", short(node), self.machine_type.name);
+        let text =
+            format!("sending the state of `{}` ({len}) to node {}", self.machine_type.name, short(node));
         log_line(cx, Level::Info, module_path!(), text);
         self.transfers.start_sending(to);
         cx.then(send(Cluster::clone(cx), node, packet), move |server, cx, _| {
-            server.transfers.finish_sending(to, cx.now()); // a follower that still lacks entries says so
+            server.transfers.finish_sending(to, cx.now()); // after a failure, Raft requests another snapshot
         });
     }
 
-    /// Takes a snapshot with the state of a machine, unless another one arrives or the disk has no room.
+    /// Receives a snapshot with a state machine, unless another one is being received or the disk is full.
     pub(crate) fn receive_snapshot(&mut self, offer: Offer, channel: Channel<(), Bytes>, cx: &mut Cx) {
         let node = Cluster::clone(cx);
         let machine_type = self.machine_type;
@@ -77,7 +79,8 @@ impl Server {
         let arrived = async move {
             let Offer { mut packet, parts } = offer;
             let mut encoded = receive(&channel, parts).await?;
-            let text = format!("has got the state from node {}, {}", short(channel.peer()), length(&encoded));
+            let text =
+                format!("received a snapshot ({}) from node {}", length(&encoded), short(channel.peer()));
             log_line(&node, Level::Info, module_path!(), text);
             let (loaded, encoded) =
                 unblock_disk(&node, move || (Loaded::of(machine_type, &mut encoded), encoded)).await;
@@ -88,9 +91,10 @@ impl Server {
             server.transfers.finish_receiving();
             match arrived {
                 Some((mut packet, Ok(loaded), _channel)) => {
-                    let (encoded, mut loaded) = (machine(&mut packet).cloned(), Some(loaded));
+                    let encoded = machine(&mut packet).cloned();
+                    let mut loaded = Some(loaded);
                     server.receive(packet, &mut loaded, cx);
-                    discard(cx, (encoded, loaded)); // the node may not have taken them
+                    discard(cx, (encoded, loaded)); // if the snapshot was not installed, these are the last references
                 }
                 Some((_, Err(why), _)) => server.halt(why, cx),
                 None => {}
@@ -139,7 +143,7 @@ async fn send(node: Cluster, to: NodeId, mut packet: Packet) -> Result<(), Chann
     sent
 }
 
-/// `None` if the channel ends early.
+/// Receives the parts of a state. Returns `None` if the channel closes early.
 async fn receive(channel: &Channel<(), Bytes>, parts: Vec<(String, u64, u64)>) -> Option<Encoded> {
     let mut entries = BTreeMap::new();
     for (key, version, len) in parts {

@@ -1,4 +1,4 @@
-//! What the server reports about itself: its status, and its gauges.
+//! The server's status report and its gauges.
 
 use super::Server;
 use super::context::Cx;
@@ -14,7 +14,7 @@ use devts::NodeId;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Each with its name, its description and its value.
+/// The name of a gauge, its help text, and a function that computes its value.
 type Gauge<T> = (&'static str, &'static str, fn(&T) -> u64);
 
 /// Sums over the replicated outcomes, so every node reports the runs of a node that has died.
@@ -28,12 +28,12 @@ const RUN_GAUGES: [Gauge<Runs>; 4] = [
 ];
 
 const GAUGES: [Gauge<Status>; 6] = [
-    ("devts_store_leads", "1 while this node leads a majority of its store", |status| status.leads.into()),
-    ("devts_store_voters", "votes in the store, as this node knows it", |status| status.voters),
-    ("devts_store_term", "number of the last election in the store", |status| status.term),
-    ("devts_store_applied", "number of the last write that this node has", |status| status.applied),
-    ("devts_store_writes_waiting", "writes that wait for a majority at this node", |status| status.waiting),
-    ("devts_store_leases", "leases with which this node works", |status| status.holds),
+    ("devts_store_leads", "1 if this node is the leader and has a quorum", |status| status.leads.into()),
+    ("devts_store_voters", "number of voters, as known to this node", |status| status.voters),
+    ("devts_store_term", "current Raft term", |status| status.term),
+    ("devts_store_applied", "index of the last Raft log entry applied on this node", |status| status.applied),
+    ("devts_store_writes_waiting", "writes at this node that wait for a quorum", |status| status.waiting),
+    ("devts_store_leases", "leases that this node holds", |status| status.holds),
 ];
 
 impl Server {
@@ -63,7 +63,7 @@ impl Server {
         let voters = self.replica.as_ref().map(Replica::voters).unwrap_or_default();
         let is_ready = self.replica.as_ref().is_some_and(Replica::is_ready) && self.goes_on();
         Status {
-            // Within this time no other node asks for votes.
+            // No follower starts an election within the minimum election timeout.
             leads: is_ready && self.leads_majority(now, ELECTION),
             votes: voters.voters.contains(&self.me),
             voters: voters.voters.len() as u64,
@@ -75,7 +75,7 @@ impl Server {
         }
     }
 
-    /// The outcomes of all schedules as this node knows them, by the name of their lease.
+    /// Returns the outcomes of all schedules in the local replica, by lease name.
     pub(crate) fn runs(&self) -> BTreeMap<String, Runs> {
         let ledgers = self.map_at(0).into_iter().flat_map(ledger::all);
         ledgers.map(|(name, ledger)| (name.to_owned(), ledger.runs)).collect()

@@ -15,17 +15,18 @@ use serde::{Deserialize, Serialize};
 use std::io::{self, ErrorKind};
 use std::time::Duration;
 
-/// A new store begins with the file of this name, in the directory of one node.
+/// The name of the file in a node's directory from which a new store is restored.
 pub(crate) const FILE: &str = "backup";
-/// The file begins with this and a hash of the rest: the index of the last entry in the map, and the map.
+/// The magic bytes. They are followed by a hash of the rest: the index of the last applied entry, and the
+/// map.
 const HEAD: &[u8; 16] = b"devts store 1\r\n\0";
 /// A wall clock before this time (2020-01-01) has not been set.
 const EARLIEST_VALID_TIME: Duration = Duration::from_secs(1_577_836_800);
 /// Without a usable clock, a restored store skips at least this many versions.
 const SKIPPED_VERSIONS: u64 = 1 << 32;
-/// A reply has so many bytes of the file.
+/// The size of the pieces in which a backup is transferred.
 const PIECE: usize = 4 << 20;
-/// A node keeps a longer file for this time after a piece.
+/// How long a node keeps a partly transferred backup after the last request.
 const PATIENCE: Duration = Duration::from_secs(30);
 
 /// A piece of a backup.
@@ -36,7 +37,7 @@ pub(crate) struct Piece {
     pub(crate) next: Option<(u64, usize)>,
 }
 
-/// A backup that is being read. A node keeps one, since it can be long.
+/// A backup that another node is downloading. A node keeps only one, because it can be large.
 #[derive(Debug)]
 pub(crate) struct OpenBackup {
     id: u64,
@@ -65,7 +66,7 @@ impl OpenBackup {
     }
 }
 
-/// The content of a backup.
+/// Encodes a backup file.
 pub(crate) fn write(index: u64, map: &Map) -> Vec<u8> {
     let mut file = encode(&(HEAD, [0_u8; 8], index, map));
     let (hash, body) = file[HEAD.len()..].split_at_mut(8);
@@ -92,7 +93,7 @@ pub(crate) fn find(disk: &dyn Disk, new: Identity) -> (Identity, Option<Backup>)
 }
 
 impl Backup {
-    /// The initial content of a store that is restored from this backup at wall-clock time `now`.
+    /// Returns the initial state of a store that is restored from this backup at wall-clock time `now`.
     pub(crate) fn restore(self, now: Duration) -> Result<Saved, DataError> {
         let content = self.content.map_err(|source| DataError::Io { file: FILE.into(), source })?;
         let (index, map) = parse(&content).ok_or_else(|| DataError::Damaged { file: FILE.into(), at: 0 })?;
@@ -110,7 +111,7 @@ fn parse(backup: &[u8]) -> Option<(u64, Map)> {
     postcard::from_bytes(body).ok()
 }
 
-/// The Raft log index at which a restored store starts. Versions and fencing tokens are log indexes.
+/// Returns the Raft log index at which a restored store starts. Versions and fencing tokens are log indexes.
 ///
 /// The index must exceed all that were used after the backup was taken, by the original store and by every
 /// earlier restore. The backup cannot know those, so the index is the wall-clock time in microseconds: no store

@@ -1,25 +1,28 @@
-//! The state of a machine as bytes: an earlier state, and the commands after it.
+//! The encoded state machine: a base state, and the commands that were applied after it.
 //!
-//! So a checkpoint, a snapshot or a backup is at hand after each entry, and no turn has to encode a long state for it. They have the parts as entries of
-//! the map:
+//! With this representation, a checkpoint, snapshot or backup can be taken after any entry without encoding a
+//! large state in a turn. They store the parts as entries of the map:
 //!
 //! | key | value | version |
 //! |---|---|---|
-//! | `\0machine` | the head of the state: see `machine::format` | |
+//! | `\0machine` | the metadata of the base state: see `machine::replay::Head` | |
 //! | `\0machine/state` | the state | the index of its last command |
-//! | `\0machine/` and a number | commands, each with its index (8) and its length (4), little endian | the index of the last one, as in the key |
+//! | `\0machine/<index>` | a chunk of commands | the index of its last command, as in the key |
+//!
+//! In a chunk, each command is preceded by its index (8 bytes) and its length (4 bytes), little endian.
 
 use super::map::{MACHINE, Versioned};
 use bytes::{Buf, BufMut, Bytes};
 use std::collections::BTreeMap;
 
 const STATE: &str = "\0machine/state";
-/// Commands are kept in chunks of at least so many bytes, which clones share.
+/// The minimum size of a sealed chunk of commands. Clones share sealed chunks.
 const CHUNK: usize = 256 << 10;
-/// A long state returns so many bytes of its memory at a time.
+/// The number of bytes that a large buffer returns to the allocator at a time.
 const RETURNED: usize = 16 << 20;
 
-/// The same bytes, which return their memory in steps. While the system takes a gibibyte back, no other thread gets any for a tenth of a second.
+/// Wraps a large buffer so that it is freed in steps. Freeing a gibibyte at once blocks the allocations of
+/// other threads for about 100 ms.
 pub(crate) fn long(bytes: Bytes) -> Bytes {
     Bytes::from_owner(Long(bytes.into()))
 }
@@ -41,24 +44,25 @@ impl Drop for Long {
     }
 }
 
-/// A state with the commands up to an index.
+/// An encoded state that includes all commands up to `index`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Base {
-    /// Empty in data of releases that did not store the initial state, and without a machine.
+    /// Empty without a state machine, and in data from releases that did not store the initial state.
     pub(crate) head: Bytes,
     pub(crate) state: Bytes,
     pub(crate) index: u64,
 }
 
-/// See the module.
+/// A base state and the commands after it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Encoded {
     base: Base,
-    /// By the index of their last command. The base may contain a part of the first one.
+    /// Sealed chunks, by the index of their last command. The first may start with commands that are already
+    /// in the base.
     chunks: BTreeMap<u64, Bytes>,
     /// The commands after the last chunk.
     open: Vec<u8>,
-    /// The index of the last command, and the bytes of all.
+    /// The index of the last command, and the total size of the stored commands.
     last: u64,
     added: usize,
 }
@@ -68,27 +72,27 @@ impl Encoded {
         &self.base
     }
 
-    /// Whether there is a state to which the commands apply.
+    /// Returns whether there is a base state for the commands to apply to.
     pub(crate) fn has_base(&self) -> bool {
         !self.base.head.is_empty()
     }
 
-    /// The length of the state before the commands.
+    /// Returns the size of the base state.
     pub(crate) fn state_len(&self) -> usize {
         self.base.head.len() + self.base.state.len()
     }
 
-    /// The length of the commands.
+    /// Returns the size of the stored commands.
     pub(crate) fn commands_len(&self) -> usize {
         self.added
     }
 
-    /// The index of the last command. 0 if there never was one.
+    /// Returns the index of the last command, or 0 if there has never been one.
     pub(crate) fn last(&self) -> u64 {
         self.last
     }
 
-    /// Adds the next command.
+    /// Appends a command.
     pub(crate) fn push(&mut self, index: u64, command: &[u8]) {
         let before = self.open.len();
         self.open.put_u64_le(index);
@@ -101,20 +105,23 @@ impl Encoded {
         }
     }
 
-    /// The commands that the base lacks, each with its index.
+    /// Returns the commands after the base, each with its index.
     pub(crate) fn commands(&self) -> impl Iterator<Item = (u64, &[u8])> {
         let chunks = self.chunks.values().map(|chunk| &chunk[..]).chain([&self.open[..]]);
         let commands = chunks.flat_map(|mut chunk| {
             std::iter::from_fn(move || {
-                let (index, len) = (chunk.try_get_u64_le().ok()?, chunk.get_u32_le());
+                let index = chunk.try_get_u64_le().ok()?;
+                let len = chunk.get_u32_le();
                 Some((index, chunk.split_off(..len as usize).expect("a chunk has whole commands")))
             })
         });
         commands.skip_while(|(index, _)| *index <= self.base.index)
     }
 
-    /// Takes a later state, and returns what that replaces.
+    /// Installs a newer base, and returns the old base and the chunks that are no longer needed.
     pub(crate) fn replace_base(&mut self, base: Base) -> (Base, BTreeMap<u64, Bytes>) {
+        // Commands may have arrived during the compaction. The open chunk can only go if the base covers all
+        // of them.
         if base.index >= self.last {
             self.open.clear();
         }
@@ -123,7 +130,7 @@ impl Encoded {
         (std::mem::replace(&mut self.base, base), std::mem::replace(&mut self.chunks, later))
     }
 
-    /// Takes the parts out of the entries of a map.
+    /// Extracts the parts of an encoded state from the entries of a map.
     pub(crate) fn take(entries: &mut BTreeMap<String, Versioned>) -> Encoded {
         let keys = entries.keys().filter(|key| key.starts_with(MACHINE)).cloned().collect::<Vec<_>>();
         let mut encoded = Encoded::default();
@@ -141,7 +148,7 @@ impl Encoded {
         encoded
     }
 
-    /// The parts as entries of a map.
+    /// Converts the parts into entries of a map.
     pub(crate) fn into_entries(self) -> impl Iterator<Item = (String, Versioned)> {
         let Encoded { base: Base { head, state, index }, chunks, open, last, .. } = self;
         let chunks = chunks.into_iter().chain([(last, open.into())]);
@@ -163,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn the_commands_after_each_state_are_kept() {
+    fn replacing_the_base_keeps_later_commands() {
         let command = |index: u64| vec![index as u8; CHUNK / 3];
         for until in 0..=10 {
             let mut encoded = Encoded::default();
@@ -178,9 +185,9 @@ mod tests {
         }
     }
 
-    /// Every later release must read these bytes.
+    /// All future releases must be able to read these bytes.
     #[test]
-    fn a_map_with_a_machine_is_as_it_was() {
+    fn encoding_of_a_map_with_a_state_machine_is_stable() {
         const MAP: &[u8] = b"\x03\x08\0machine\x04head\0\x0a\0machine/9\x0f\x09\0\0\0\0\0\0\0\x03\0\0\0tea\x09\x0e\0machine/state\x05state\x07";
         let mut map = Map::default();
         map.machine.push(7, b"rice");

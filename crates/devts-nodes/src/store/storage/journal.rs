@@ -6,22 +6,22 @@ use devts::rt::is_full;
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// What the journal of a store does.
+/// The state of a store's journal.
 #[derive(Debug)]
 pub(crate) enum JournalState {
-    /// The node has not begun, or its disk fails.
+    /// The node has not started yet, or its disk has failed.
     Closed,
     Idle(SharedJournal),
-    /// Further writes wait for this one.
+    /// A write is in progress. Further records wait for it.
     Writing(SharedJournal),
-    /// A write waits for room on the disk.
+    /// A write is waiting for free disk space.
     Full(SharedJournal),
 }
 
 pub(crate) type SharedJournal = Arc<Mutex<Journal>>;
 
 impl JournalState {
-    /// The journal, if it is open.
+    /// Returns the journal, if it is open.
     pub(crate) fn get(&self) -> Option<&SharedJournal> {
         match self {
             JournalState::Closed => None,
@@ -40,10 +40,11 @@ impl JournalState {
     }
 }
 
-/// A checkpoint that can be stored while the journal continues, and its state.
+/// A checkpoint that has been started, and the state to write into it. Appends can continue meanwhile.
 pub(crate) type Begun = (Checkpoint, Saved);
 
-/// Writes the records, and begins a checkpoint if there is a state that contains them.
+/// Appends and fsyncs the records. If `state` is given, also starts a checkpoint. The state must include the
+/// records.
 pub(crate) fn write(
     journal: &Mutex<Journal>,
     records: &[u8],
@@ -55,7 +56,7 @@ pub(crate) fn write(
     let Some(state) = state else { return Ok(None) };
     match journal.checkpoint() {
         Ok(checkpoint) => Ok(Some((checkpoint, state))),
-        Err(error) if is_full(&error) => Ok(None), // the records stay, and a later one replaces them
+        Err(error) if is_full(&error) => Ok(None), // the records are durable; checkpoint later
         Err(error) => Err(error),
     }
 }

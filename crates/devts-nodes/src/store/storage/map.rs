@@ -1,4 +1,4 @@
-//! The map that the nodes of a store agree on, and the writes that change it.
+//! The replicated map, and the writes that change it.
 
 use super::encoded::Encoded;
 use crate::hash::{hash_bytes, hash_words};
@@ -7,12 +7,13 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
-/// The keys of leases begin with this. Those of users cannot.
+/// The key prefix of leases. User keys cannot start with a NUL character.
 pub(crate) const LEASES: &str = "\0lease/";
-/// The key of a [`Machine`](crate::store::Machine): each write to it is a command.
+/// The reserved key of the [`Machine`](crate::store::Machine). Each write to it is a command.
 pub(crate) const MACHINE: &str = "\0machine";
 
-/// The entries of users, those of leases, or the commands of a machine. Each part has its own limits, so neither can crowd out the other.
+/// A namespace of the map. Each has its own limits, so that user entries, leases and commands cannot starve
+/// each other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Part {
     Users,
@@ -21,7 +22,7 @@ pub(crate) enum Part {
 }
 
 impl Part {
-    /// The part to which a key belongs.
+    /// Returns the part that a key belongs to.
     pub(crate) fn of(key: &str) -> Part {
         match key {
             MACHINE => Part::Machine,
@@ -36,21 +37,23 @@ impl Part {
 pub struct Versioned {
     /// The value.
     pub value: Bytes,
-    /// The number of the write. Later writes have greater numbers, and no two writes of a store have the same.
+    /// The Raft log index of the write that set the value. Versions are unique within a store, and later
+    /// writes have greater ones.
     pub version: u64,
 }
 
-/// What must hold for a write to happen.
+/// The precondition of a write.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Only {
     Always,
-    /// The key has this version. 0: it has no value. A command happens only in this term.
+    /// The key has this version, where 0 means that it does not exist. For a command, this is instead the
+    /// term in which it is valid.
     Version(u64),
-    /// The value begins with these bytes.
+    /// The value starts with these bytes.
     Begins(Bytes),
 }
 
-/// A write that the nodes agree on. `None` deletes the key.
+/// A write in the Raft log. A value of `None` deletes the key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Write {
     pub(crate) key: String,
@@ -59,40 +62,42 @@ pub(crate) struct Write {
 }
 
 impl Write {
-    /// The length of the entry that it makes.
+    /// Returns the size of the resulting entry, including overhead.
     pub(crate) fn len(&self) -> usize {
         len(&self.key, self.value.as_ref())
     }
 }
 
-/// What a write did.
+/// The result of applying a write.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Outcome {
-    /// It happened, and has this version.
+    /// The write was applied, and has this version.
     Done(u64),
-    /// Its condition did not hold. The key has this value.
+    /// The precondition did not hold. Contains the key's current value.
     Changed(Option<Versioned>),
 }
 
-/// What an entry counts beside its key and value.
+/// The size that is charged per entry in addition to its key and value.
 const OVERHEAD: usize = 32;
 
-/// The map. Nodes that have applied the same writes have the same.
+/// The replicated map. It is identical on all nodes that have applied the same writes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "BTreeMap<String, Versioned>", into = "BTreeMap<String, Versioned>")]
 pub(crate) struct Map {
     entries: BTreeMap<String, Versioned>,
-    /// The length of all entries, by their [`Part`].
+    /// The total size of the entries in each [`Part`].
     bytes: [usize; 3],
     /// The sum of the hashes of all entries.
     digest: u64,
-    /// Nodes compact it at different times, so it does not count in the digest.
+    /// The encoded state machine. It is not part of the digest, because nodes compact it at different times.
     pub(crate) machine: Box<Encoded>,
 }
 
 impl From<BTreeMap<String, Versioned>> for Map {
     fn from(mut entries: BTreeMap<String, Versioned>) -> Map {
-        let (machine, mut bytes, mut digest) = (Encoded::take(&mut entries).into(), [0; 3], 0_u64);
+        let machine = Encoded::take(&mut entries).into();
+        let mut bytes = [0; 3];
+        let mut digest = 0_u64;
         for (key, value) in &entries {
             bytes[Part::of(key) as usize] += len(key, Some(&value.value));
             digest = digest.wrapping_add(hash(key, value));
@@ -108,7 +113,7 @@ impl From<Map> for BTreeMap<String, Versioned> {
     }
 }
 
-/// About so many bytes has an entry in messages and on disks.
+/// Returns the approximate size of an entry in a message or on disk.
 fn len(key: &str, value: Option<&Bytes>) -> usize {
     OVERHEAD + key.len() + value.map_or(0, Bytes::len)
 }
@@ -118,7 +123,7 @@ fn hash(key: &str, value: &Versioned) -> u64 {
 }
 
 impl Map {
-    /// Equal maps have the same, whatever the state of their machine is.
+    /// Returns a hash of all entries, excluding the state machine.
     pub(crate) fn digest(&self) -> u64 {
         self.digest
     }
@@ -127,28 +132,28 @@ impl Map {
         self.entries.get(key)
     }
 
-    /// The length of a key's entry. 0 if there is none.
+    /// Returns the size of a key's entry, or 0 if it does not exist.
     pub(crate) fn len_of(&self, key: &str) -> usize {
         self.get(key).map_or(0, |found| len(key, Some(&found.value)))
     }
 
-    /// All entries whose keys begin with `prefix`, sorted by key.
+    /// Returns all entries whose key starts with `prefix`, sorted by key.
     pub(crate) fn scan<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = (&'a String, &'a Versioned)> {
         let from = (Bound::Included(prefix), Bound::Unbounded);
         self.entries.range::<str, _>(from).take_while(move |(key, _)| key.starts_with(prefix))
     }
 
-    /// The bytes of all entries.
+    /// Returns the total size of all entries.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes.iter().sum()
     }
 
-    /// The bytes of the entries in this part.
+    /// Returns the total size of the entries in one part.
     pub(crate) fn bytes_of(&self, part: Part) -> usize {
         self.bytes[part as usize]
     }
 
-    /// Applies the write with this number. It follows from the map and the write alone, so all nodes do the same.
+    /// Applies a write with the given version. This is deterministic, so all nodes get the same outcome.
     pub(crate) fn apply(&mut self, write: &Write, version: u64) -> Outcome {
         let found = self.entries.get(&write.key);
         let holds = match &write.only {
@@ -174,7 +179,8 @@ impl Map {
         Outcome::Done(version)
     }
 
-    /// The keys that have another version here than in `other`, with their values here.
+    /// Returns the keys that differ from `other`, each with its value in this map or `None` if it was
+    /// deleted.
     pub(crate) fn changes<'a>(
         &'a self,
         other: &'a Map,
@@ -198,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_happens_only_if_its_condition_holds() {
+    fn write_is_applied_only_if_its_precondition_holds() {
         let mut map = Map::default();
         let one = Versioned { value: "one".into(), version: 5 };
         assert_eq!(map.apply(&write("a", Some("one"), Only::Version(0)), 5), Outcome::Done(5));
@@ -213,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_are_those_of_all_entries() {
+    fn size_tracks_overwrites_and_deletes() {
         let mut map = Map::default();
         for (version, value) in [Some("long value"), Some("short"), None, None].into_iter().enumerate() {
             map.apply(&write("a", value, Only::Always), version as u64);
@@ -222,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn leases_count_apart() {
+    fn leases_are_counted_separately_from_user_entries() {
         let mut map = Map::default();
         map.apply(&write("a", Some("1"), Only::Always), 1);
         let users = map.bytes();
@@ -234,7 +240,8 @@ mod tests {
 
     #[test]
     fn changes_are_the_difference_of_two_maps() {
-        let (mut old, mut new) = (Map::default(), Map::default());
+        let mut old = Map::default();
+        let mut new = Map::default();
         for map in [&mut old, &mut new] {
             map.apply(&write("same", Some("1"), Only::Always), 1);
         }

@@ -1,35 +1,38 @@
-//! What a store keeps in its journal, and the types that messages and the journal share.
+//! The records of a store's journal, and the types that the journal shares with Raft messages.
 //!
-//! This is format 1. A commit holds records, one after the other, in [postcard](https://postcard.jamesmunns.com). A checkpoint is one [`Saved`]. These
-//! types never change: what is new gets a variant of [`Record`], [`Entry`] or `Only` after the last one. Messages have `Entry` and `Only`, too, so
-//! their new variants stay hidden from other nodes: `tests/it/store_events.rs` shows how.
+//! This is format 1. A commit is a sequence of records in [postcard](https://postcard.jamesmunns.com), and a
+//! checkpoint is one [`Saved`]. The existing types are frozen. The format can only be extended by appending a
+//! variant to [`Record`], [`Entry`] or `Only`. The last two also appear in messages, so a new variant must be
+//! hidden from the schema fingerprint. `tests/it/store_events.rs` shows how.
 
 use super::map::{Map, Write};
 use devts::data::{DataError, Found};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// The id of a disk. Votes belong to disks, so that an empty disk in the place of a lost one cannot vote twice.
+/// The id of a disk, which is its Raft identity. A node that loses its disk returns as a new voter, and so
+/// cannot vote twice in one term.
 pub(crate) type DiskId = u64;
 
-/// The place of an entry in the log. The same place holds the same entry on all nodes.
+/// The term and index of a log entry. A position identifies the same entry on all nodes (Raft's log matching
+/// property).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Position {
     pub(crate) term: u64,
     pub(crate) index: u64,
 }
 
-/// The disks that keep the log.
+/// A Raft cluster configuration.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Voters {
     pub(crate) voters: BTreeSet<DiskId>,
-    /// The voters after a change that has begun. Until its end decisions need a majority of both.
+    /// The new voters during joint consensus, when a quorum needs a majority of both sets. Otherwise empty.
     pub(crate) next: BTreeSet<DiskId>,
-    /// These follow without a vote.
+    /// The learners, which replicate the log without voting.
     pub(crate) others: BTreeSet<DiskId>,
 }
 
-/// An entry of the log.
+/// An entry of the Raft log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Entry {
     Term(u64),
@@ -37,24 +40,24 @@ pub(crate) enum Entry {
     Write(Write),
 }
 
-/// All that a disk has to remember.
+/// The full durable state of a replica.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Saved {
-    /// The first voters of the store. No other store has the same, so they are its name.
+    /// The initial voters. They identify the store, because no other store has the same ones.
     pub(crate) founders: BTreeSet<DiskId>,
     pub(crate) term: u64,
     pub(crate) vote: Option<DiskId>,
-    /// The log begins after this position, and these were the voters there.
+    /// The position after which `entries` starts. `voters` is the configuration at that position.
     pub(crate) start: Position,
     pub(crate) voters: Voters,
     pub(crate) entries: Vec<Entry>,
-    /// The map contains the entries up to this index.
+    /// The index of the last entry that has been applied to `map`.
     pub(crate) applied: u64,
     pub(crate) map: Map,
 }
 
 impl Saved {
-    /// An empty map, and an empty log that starts after this index.
+    /// Returns a state with an empty map, and an empty log that starts after this index.
     pub(crate) fn starting_after(index: u64) -> Saved {
         Saved { start: Position { term: 0, index }, applied: index, ..Saved::default() }
     }
@@ -63,20 +66,21 @@ impl Saved {
 /// A record of the journal.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Record {
-    /// Replaces all before it.
+    /// A full state, which supersedes all earlier records.
     State(Saved),
     Vote {
         term: u64,
         vote: Option<DiskId>,
     },
-    /// The log continues with these entries after this index. Later ones that it had are void. See [`Record::committed`] for one without entries.
+    /// Truncates the log after index `after`, then appends `entries`. Without entries, it records the commit
+    /// index (see [`Record::committed`]).
     Append {
         after: u64,
         entries: Vec<Entry>,
     },
 }
 
-/// What a journal held.
+/// The state that was recovered from a journal.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Stored {
     pub(crate) saved: Saved,
@@ -85,7 +89,7 @@ pub(crate) struct Stored {
 }
 
 impl Stored {
-    /// Records that replace the journal's content with this.
+    /// Returns records that replace the journal's contents with this state.
     pub(crate) fn to_records(&self) -> Vec<u8> {
         let mut records = encode(&Record::State(self.saved.clone()));
         // The record of the commit index cuts the log there, so the entries after it are appended again.
@@ -104,23 +108,24 @@ impl From<Saved> for Stored {
 }
 
 impl Record {
-    /// All entries that the log has, up to this index, are committed. Earlier releases read that as an append of nothing.
+    /// Returns a record that marks the log as committed up to `until`, and truncates it there. Older releases
+    /// read it as an empty append.
     pub(crate) fn committed(until: u64) -> Record {
         Record::Append { after: until, entries: Vec::new() }
     }
 
-    /// Adds the record to a commit.
+    /// Appends the encoded record to a commit.
     pub(crate) fn add_to(&self, commit: &mut Vec<u8>) {
         commit.append(&mut encode(self));
     }
 }
 
-/// Encodes a value of the journal.
+/// Encodes a value for the journal.
 pub(crate) fn encode<T: Serialize>(value: &T) -> Vec<u8> {
     postcard::to_allocvec(value).expect("the types have no maps or lists of unknown length")
 }
 
-/// What a journal held: `None` if it is new.
+/// Recovers the state from a checkpoint and the commits after it. Returns `None` for a new journal.
 pub(crate) fn read(found: &Found) -> Result<Option<Stored>, DataError> {
     let unknown = || DataError::Newer { format: "1, with records of a later version".into() };
     let mut stored: Option<Stored> = match &found.state {
@@ -138,7 +143,7 @@ pub(crate) fn read(found: &Found) -> Result<Option<Stored>, DataError> {
     Ok(stored)
 }
 
-/// Applies a record. `None` if it does not continue what was before.
+/// Applies one record. Returns `None` if the record does not fit the state before it.
 fn replay(stored: Option<Stored>, record: Record) -> Option<Stored> {
     if let Record::State(saved) = record {
         return Some(saved.into());
@@ -202,9 +207,9 @@ mod tests {
         commit
     }
 
-    /// Every later release must read these bytes.
+    /// All future releases must be able to read these bytes.
     #[test]
-    fn format_1_is_as_it_was() {
+    fn journal_format_1_is_stable() {
         assert_eq!(encode(&saved()), CHECKPOINT);
         assert_eq!(records(), COMMIT);
         let found = Found { state: Some(CHECKPOINT.into()), commits: vec![COMMIT.into()] };
@@ -214,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn a_later_append_replaces_what_it_overlaps() {
+    fn later_append_overwrites_overlapping_entries() {
         let mut commit = Vec::new();
         Record::State(saved()).add_to(&mut commit);
         for term in [5, 6] {

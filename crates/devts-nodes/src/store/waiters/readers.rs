@@ -29,7 +29,7 @@ struct Reader {
 }
 
 impl Readers {
-    /// When a quorum last confirmed that this node leads.
+    /// Returns when a quorum last confirmed that this node is the leader.
     pub(crate) fn confirmed_at(&self) -> Duration {
         self.confirmed_at
     }
@@ -41,7 +41,8 @@ impl Readers {
         self.unconfirmed.push_back(Reader { term: replica.term(), round, index, reply });
     }
 
-    /// Answers the reads whose round is confirmed, and refuses those from a term in which this node no longer leads.
+    /// Responds to the reads whose round is confirmed, and refuses those from a term in which this node no
+    /// longer leads.
     pub(crate) fn answer(&mut self, replica: Option<&Replica>, now: Duration) {
         let Some(replica) = replica else { return self.unconfirmed.clear() };
         let confirmed = replica.confirmed_round();

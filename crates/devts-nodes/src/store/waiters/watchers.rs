@@ -1,11 +1,12 @@
-//! The watchers of a store's map. They get each change once, also after an error of the disk, or learn that some are missing.
+//! The watchers of a store's map. They see each change once, even across a disk error, or are notified that
+//! they missed some.
 
 use crate::feed::Listeners;
 use crate::store::raft::replica::Applied;
 use crate::store::storage::map::{Map, Outcome, Part, Versioned};
 use devts::Feed;
 
-/// The bytes of changes that wait for a watcher.
+/// The maximum size of the changes that are buffered for one watcher.
 const FEED_BYTES: usize = 1 << 20;
 
 /// A change of a key's value.
@@ -17,14 +18,15 @@ pub struct Change {
     pub value: Option<Versioned>,
 }
 
-/// See the module.
+/// Delivers applied writes to watchers, and suppresses the duplicates that a replay of the log would cause.
 #[derive(Debug)]
 pub(crate) struct Watchers {
-    /// By the [`Part`] of the map. Changes of leases are for the nodes that compete for them.
+    /// The listeners for each [`Part`] of the map. Lease changes go only to the tasks that watch leases.
     listeners: [Listeners<Change>; 3],
-    /// They have all changes up to this index.
+    /// The index up to which the watchers have been notified.
     told: u64,
-    /// The map at this index, after an error of the disk: that of the replica then begins again with its last checkpoint.
+    /// The map that the watchers last saw, kept after a disk error because the replica restarts from its last
+    /// checkpoint. A snapshot is diffed against it.
     known: Option<Map>,
 }
 
@@ -35,17 +37,17 @@ impl Default for Watchers {
 }
 
 impl Watchers {
-    /// Follows the changes of all keys that begin with `prefix`.
+    /// Subscribes to the changes of all keys that start with `prefix`.
     pub(crate) fn add(&mut self, prefix: String) -> Feed<Change> {
         self.listeners[Part::of(&prefix) as usize].listen(prefix)
     }
 
-    /// The index up to which the watchers have all changes.
+    /// Returns the index up to which the watchers have been notified.
     pub(crate) fn told(&self) -> u64 {
         self.told
     }
 
-    /// The replica has applied an entry.
+    /// Notifies the watchers of an applied entry, unless they saw it before a disk error.
     pub(crate) fn applied(&mut self, applied: &Applied) {
         if applied.position.index <= self.told {
             return;
@@ -57,33 +59,34 @@ impl Watchers {
         }
     }
 
-    /// The map of another node, with the entries up to this index, has replaced that of the replica.
+    /// Notifies the watchers of the differences after a snapshot at `index` has replaced the map.
     pub(crate) fn replaced(&mut self, old: &Map, new: &Map, index: u64) {
         if index <= self.told {
-            return; // the changes since then follow
+            return; // the watchers are ahead of the snapshot
         }
         self.told = index;
         let known = self.known.take();
-        self.skip(); // several changes of a key may be one difference, or none
+        self.skip(); // a diff hides intermediate values, so report a lag
         for (key, value) in new.changes(known.as_ref().unwrap_or(old)) {
             self.tell(key, value.cloned());
         }
     }
 
-    /// The disk has failed, and the replica is gone with its map, which had the entries up to this index.
+    /// Keeps the map of a replica that was dropped after a disk error. `index` is its applied index.
     pub(crate) fn keep(&mut self, map: Map, index: u64) {
         if index >= self.told {
             self.known = Some(map);
         }
     }
 
-    /// The replica begins anew, maybe in another store. Nobody knows what the watchers miss.
+    /// Starts over after the disk was replaced, possibly with another store. The watchers are notified of a
+    /// lag.
     pub(crate) fn begin_anew(&mut self) {
         (self.told, self.known) = (0, None);
         self.skip();
     }
 
-    /// The watchers have missed an unknown number of changes.
+    /// Notifies the watchers that they have missed an unknown number of changes.
     fn skip(&self) {
         self.listeners.iter().for_each(Listeners::skip);
     }

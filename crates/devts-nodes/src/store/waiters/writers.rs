@@ -1,4 +1,4 @@
-//! The callers whose writes wait for a majority.
+//! The writes that are waiting to be committed, and their callers.
 
 use crate::feed::Listeners;
 use crate::store::raft::message::{Answer, Refused};
@@ -8,25 +8,31 @@ use crate::store::storage::record::Position;
 use devts::{Feed, Reply};
 use std::collections::BTreeMap;
 
-/// So many writes of each part of the map can wait, with so many bytes. Of commands only the bytes count, since no request waits for them.
+/// The limit for uncommitted writes in each part of the map. Commands are limited only by size, because they
+/// hold no request open.
 const MAX_WAITING: Load = Load { writes: 1024, bytes: 8 << 20 };
-/// So many bytes have all entries of users, and all leases, with 32 for each. The map must fit into one message, which can have 16 MiB. A machine has a
-/// limit of its own: only the caller's node knows whether a command makes room.
+/// The size limits for user entries and leases, including 32 bytes of overhead per entry. Together they must
+/// fit into one snapshot message of 16 MiB.
+///
+/// The limit of a state machine is enforced on the caller's node instead, which is the only one that knows
+/// whether a command frees up space.
 const MAX_BYTES: [usize; 3] = [8 << 20, 7 << 20, usize::MAX];
 
-/// See the module.
+/// Matches applied log entries to the callers that are waiting for them.
 #[derive(Debug, Default)]
 pub(crate) struct Writers {
+    /// The writes that this node has appended as the leader.
     waiting: BTreeMap<Position, Writer>,
-    /// Tasks of this node whose write the leader has got, and that have no place in the log yet.
+    /// Local tasks whose write was forwarded to the leader, and whose log position is not known yet.
     sent: BTreeMap<u64, Listeners<Answer>>,
-    /// Tasks of this node whose write has this place. Most get the leader's answer before this node applies the entry.
+    /// Local tasks whose forwarded write has this position. Most get the leader's response before this node
+    /// applies the entry.
     placed: BTreeMap<Position, Listeners<Answer>>,
-    /// By the [`Part`] of the map.
+    /// The uncommitted writes in each [`Part`] of the map.
     loads: [Load; 3],
 }
 
-/// Writes that wait, and their bytes.
+/// The number and total size of uncommitted writes.
 #[derive(Clone, Copy, Debug, Default)]
 struct Load {
     writes: usize,
@@ -42,9 +48,9 @@ struct Writer {
 
 #[derive(Debug)]
 enum Caller {
-    /// A request to this node. Commands have none.
+    /// A request that this node received as the leader. Commands have no reply handle.
     Request(Option<Reply<Answer>>),
-    /// A task of this node, which waits for the leader at the same time.
+    /// A local task, which is also waiting for the leader's response.
     Task(Listeners<Answer>),
 }
 
@@ -59,15 +65,16 @@ impl Caller {
 }
 
 impl Writers {
-    /// The writes of tasks count at the leader.
+    /// Returns the number of uncommitted writes. Forwarded writes are counted on the leader, not here.
     pub(crate) fn len(&self) -> usize {
         self.waiting.len()
     }
 
-    /// Why there is no room for a write, in this queue or in the map.
+    /// Returns the reason to refuse a write, if too many are in flight or the map would be too large.
     pub(crate) fn refusal(&self, write: &Write, map: &Map) -> Option<Refused> {
         let part = Part::of(&write.key);
-        let (load, limit) = (self.loads[part as usize], MAX_BYTES[part as usize]);
+        let load = self.loads[part as usize];
+        let limit = MAX_BYTES[part as usize];
         if load.writes >= MAX_WAITING.writes && part != Part::Machine
             || load.bytes + write.len() > MAX_WAITING.bytes
         {
@@ -79,20 +86,22 @@ impl Writers {
         match would_be + load.bytes {
             most if growth == 0 || most <= limit => None,
             _ if would_be > limit => Some(Refused::Full),
-            _ => Some(Refused::Busy), // the writes that wait may replace entries, too
+            _ => Some(Refused::Busy), // it may fit after all, if the pending writes replace existing entries
         }
     }
 
-    /// The write has got this place in the log.
+    /// Registers a write that was appended at this position.
     pub(crate) fn add(&mut self, at: Position, (part, len): (Part, usize), reply: Option<Reply<Answer>>) {
         let load = &mut self.loads[part as usize];
         (load.writes, load.bytes) = (load.writes + 1, load.bytes + len);
         self.waiting.insert(at, Writer { part, len, reply });
     }
 
-    /// A task of this node is about to send the write with this id to the leader. It learns here what becomes of it, also if the leader fails.
+    /// Registers a write that a local task is about to forward. The returned feed yields its outcome from the
+    /// local log, even if the leader fails.
     ///
-    /// Forgets the tasks that no longer wait: while the disk of this node is full, it applies nothing.
+    /// This also prunes the tasks that have stopped waiting. They would otherwise accumulate while the disk
+    /// is full and nothing is applied.
     pub(crate) fn sent(&mut self, id: u64) -> Feed<Answer> {
         self.sent.retain(|_, task| task.count() > 0);
         self.placed.retain(|_, task| task.count() > 0);
@@ -102,19 +111,21 @@ impl Writers {
         outcome
     }
 
-    /// The leader has failed. Without a place nobody can tell what becomes of the write.
+    /// Gives up on a forwarded write whose request failed before its position was known. Its outcome cannot
+    /// be determined.
     pub(crate) fn lost(&mut self, id: u64) {
         self.sent.remove(&id);
     }
 
-    /// The write has got this place. All nodes apply the same entries, but nobody here knows what those up to `applied` have done.
+    /// Records the position of a forwarded write. If that index has already been applied, its outcome is no
+    /// longer available here.
     pub(crate) fn placed(&mut self, id: u64, at: Position, applied: u64) {
         if let Some(task) = self.sent.remove(&id).filter(|_| at.index > applied) {
             self.placed.insert(at, task);
         }
     }
 
-    /// Takes the next caller whose entry is not after this position.
+    /// Removes the next caller whose position is at or before `until`.
     fn take(&mut self, until: Position) -> Option<(Position, Caller)> {
         if let Some((at, task)) = take_first(&mut self.placed, until) {
             return Some((at, Caller::Task(task)));
@@ -125,7 +136,10 @@ impl Writers {
         Some((at, Caller::Request(reply)))
     }
 
-    /// Answers the caller whose entry was applied. The entries of earlier terms that still wait are void then: no later leader has them.
+    /// Responds to the caller of an applied entry.
+    ///
+    /// Callers that still wait at an earlier position are refused, and may retry. Their entries are from an
+    /// earlier term and were overwritten, so they can never be committed.
     pub(crate) fn answer(&mut self, applied: &Applied) {
         while let Some((at, caller)) = self.take(applied.position) {
             caller.answer(match &applied.write {
@@ -135,8 +149,10 @@ impl Writers {
         }
     }
 
-    /// The map of another node, with the entries up to this position, has replaced the one here. So nobody here knows what became of the writes in
-    /// it: their callers learn that by the end of their replies.
+    /// Releases the callers up to `until`, after a snapshot was installed at that position.
+    ///
+    /// A write at an index that the snapshot covers has an unknown outcome, which its caller sees as a
+    /// dropped reply. A write from an earlier term at a later index can never be committed, so it is refused.
     pub(crate) fn forget(&mut self, until: Position) {
         while let Some((at, caller)) = self.take(until) {
             if at.index > until.index {
@@ -156,9 +172,10 @@ mod tests {
     use devts::Fed;
     use futures_util::FutureExt;
 
-    /// The disk of this node hangs, so that it applies nothing. Writes through it go on, and each ends with the answer of the leader.
+    /// This node applies nothing because its disk hangs, but forwarded writes still complete through the
+    /// leader's responses.
     #[test]
-    fn tasks_that_have_their_answer_are_forgotten() {
+    fn completed_forwarded_writes_are_pruned() {
         let mut writers = Writers::default();
         let mut waits = writers.sent(0);
         writers.placed(0, Position { term: 1, index: 1 }, 0);

@@ -1,4 +1,4 @@
-//! What is committed: its writes change the map, one after the other.
+//! Applies committed entries to the map, in log order.
 
 use super::Replica;
 use crate::store::storage::encoded::Base;
@@ -6,30 +6,31 @@ use crate::store::storage::map::{Only, Outcome, Part, Write};
 use crate::store::storage::record::Position;
 use noraft::{LogEntry, LogIndex};
 
-/// So many digests of the map are kept for nodes that are a little behind.
+/// The number of past digests that are kept for comparison with lagging nodes.
 const DIGESTS: usize = 1024;
 
 /// An entry that was applied.
 #[derive(Debug)]
 pub(crate) struct Applied {
     pub(crate) position: Position,
-    /// The write and what it did. `None` for entries without a write.
+    /// The write and its outcome. `None` for an entry that is not a write.
     pub(crate) write: Option<(Write, Outcome)>,
 }
 
 impl Replica {
-    /// The last known digest of the map that is not after this entry, and its index.
+    /// Returns the most recent digest of the map at or before index `until`, as `(index, digest)`.
     pub(crate) fn digest(&self, until: u64) -> Option<(u64, u64)> {
         let now = (self.applied, self.map.digest());
         std::iter::once(&now).chain(&self.digests).find(|(index, _)| *index <= until).copied()
     }
 
-    /// Takes a later state of the machine, and returns what that replaces.
+    /// Installs a compacted state of the state machine. Returns the old data, so that the caller can free it
+    /// on another thread.
     pub(crate) fn replace_base(&mut self, base: Base) -> impl Send + use<> {
         self.map.machine.replace_base(base)
     }
 
-    /// Applies the next entry up to this index.
+    /// Applies the next entry, unless all entries up to `commit` are applied.
     pub(crate) fn apply_next(&mut self, commit: u64) -> Option<Applied> {
         if self.applied >= commit {
             return None;
@@ -41,6 +42,8 @@ impl Replica {
         let write = (entries.get_entry(index) == Some(LogEntry::Command)).then(|| {
             let write = self.writes.get(position).clone();
             let outcome = match Part::of(&write.key) {
+                // A command that was appended in another term than it was sent for is void. Its sender relies
+                // on this: once it has applied an entry of a later term, it may resend the command.
                 Part::Machine if write.value.is_some() && write.only != Only::Version(position.term) => {
                     Outcome::Changed(None)
                 }

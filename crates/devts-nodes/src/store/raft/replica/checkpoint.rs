@@ -1,4 +1,4 @@
-//! The map with the end of the log, for the disk and for followers that lack entries, and how much of the log stays in memory.
+//! Log compaction: checkpoints for the disk, snapshots for followers, and trimming of the in-memory log.
 
 use super::Replica;
 use crate::store::raft::convert::{from_config, from_core};
@@ -6,20 +6,20 @@ use crate::store::raft::message::{Body, Packet};
 use crate::store::storage::record::{DiskId, Saved};
 use noraft::{LogIndex, LogPosition};
 
-/// So many entries and bytes stay in a checkpoint for followers that lack them.
+/// The maximum number and size of the applied entries that a checkpoint keeps for lagging followers.
 const KEPT: (usize, usize) = if cfg!(test) { (8, 1000) } else { (4096, 4 << 20) };
-/// So many entries leave the memory at a time.
+/// The maximum number of entries that are trimmed from memory in one call.
 const STEP: usize = 8192;
 
 impl Replica {
-    /// The map for a follower whose log ends before this one begins.
+    /// Builds a snapshot message for a follower that needs entries which have been trimmed.
     pub(crate) fn snapshot(&self) -> Option<Packet> {
         let (at, config) = self.raft.log().get_position_and_config(LogIndex::new(self.applied))?;
         let body = Body::Snapshot { at: from_core(at), voters: from_config(config), map: self.map.clone() };
         Some(Packet { store_id: self.store_id(), from: self.me, term: self.raft.current_term().get(), body })
     }
 
-    /// Whether, as far as this leader knows, the follower's log ends before this one starts.
+    /// Returns whether a follower's match index is before the start of this leader's log.
     pub(crate) fn needs_snapshot(&self, follower: DiskId) -> bool {
         self.matched(follower) < self.raft.log().snapshot_position().index.get()
     }
@@ -36,20 +36,22 @@ impl Replica {
         }
     }
 
-    /// A longer log costs more than the map, on a disk and for a follower.
+    /// Returns the log size beyond which writing or sending the whole map is cheaper than the log.
     fn longest_log(&self) -> usize {
         2 * self.map.bytes() + self.map.machine.state_len()
     }
 
-    /// Whether so many bytes were logged that a checkpoint should replace them.
+    /// Returns whether the journal has grown enough to be replaced by a checkpoint.
     pub(crate) fn is_long(&self, limit: usize) -> bool {
         self.since_checkpoint > limit.max(self.longest_log())
     }
 
-    /// Lets only `kept` bytes of the log stay in memory. Followers that lack earlier entries get the map.
+    /// Trims applied entries from the in-memory log, down to about `kept` bytes. A follower that needs
+    /// trimmed entries gets a snapshot.
     ///
-    /// For a follower that is there up to `patience` bytes stay, or as many as would be replaced by a checkpoint: one that gets the map needs all entries of
-    /// that time.
+    /// Entries that a connected follower still needs are kept for longer: up to `patience` bytes, or the size
+    /// that triggers a checkpoint. Otherwise a follower that is receiving a snapshot would miss the entries
+    /// written in the meantime, and would need another snapshot.
     pub(crate) fn shorten(&mut self, kept: usize, patience: usize, is_there: impl Fn(DiskId) -> bool) {
         let followers = self.raft.peers().filter(|id| is_there(id.get()));
         let had_by_all = followers.filter_map(|id| self.raft.follower_match_index(id)).min();
@@ -69,7 +71,8 @@ impl Replica {
         self.writes.forget(from_core(self.raft.log().snapshot_position()));
     }
 
-    /// All that the disk has to remember. The output must have been taken.
+    /// Returns the full durable state, for a checkpoint. The output must have been taken, so that no pending
+    /// record predates it.
     pub(crate) fn checkpoint(&mut self) -> Saved {
         self.since_checkpoint = 0;
         let followers = self.raft.peers().filter_map(|id| self.raft.follower_match_index(id));
@@ -78,9 +81,10 @@ impl Replica {
         self.saved(needed.unwrap_or(self.applied).min(self.applied))
     }
 
-    /// The index before the first entry that a checkpoint can have for followers.
+    /// Returns the lowest index after which a checkpoint may start its log, given the limits in [`KEPT`].
     fn oldest_kept(&self) -> u64 {
-        let (most, mut bytes) = (KEPT.0, 0);
+        let most = KEPT.0;
+        let mut bytes = 0;
         let applied = self.writes.lens().rev().filter(|(index, _)| *index <= self.applied).take(most);
         let fits = |(_, len): &(u64, usize)| {
             bytes += len;
@@ -89,23 +93,26 @@ impl Replica {
         applied.take_while(fits).last().map_or(self.applied, |(index, _)| index - 1)
     }
 
-    /// The map, and the log after this index.
+    /// Returns the durable state with the log entries after index `after`.
     pub(super) fn saved(&self, after: u64) -> Saved {
         let log = self.raft.log();
-        let (start, voters) = log.get_position_and_config(LogIndex::new(after)).expect("it is in the log");
+        let (start, voters) =
+            log.get_position_and_config(LogIndex::new(after)).expect("the index is within the log");
         Saved {
             founders: self.founders.clone(),
             term: self.raft.current_term().get(),
             vote: self.raft.voted_for().map(|id| id.get()),
             start: from_core(start),
             voters: from_config(voters),
-            entries: self.entries(&log.entries().since(start).expect("it is in the log"), usize::MAX),
+            entries: self
+                .entries(&log.entries().since(start).expect("the index is within the log"), usize::MAX),
             applied: self.applied,
             map: self.map.clone(),
         }
     }
 
-    /// What each follower lacks, for a leader that leaves.
+    /// Returns an append for each follower with the entries that it is missing. The leader sends these when
+    /// it shuts down.
     pub(crate) fn farewell(&self) -> Vec<(DiskId, Packet)> {
         let lacks = |to: noraft::NodeId| {
             let has = self.raft.follower_match_index(to)?;

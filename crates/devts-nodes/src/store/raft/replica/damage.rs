@@ -1,6 +1,9 @@
-//! Disks that have less than they had: old copies, and disks that lost the end of their log.
+//! Detects and repairs disks that have lost acknowledged entries, such as old copies and disks that ignore
+//! fsync.
 //!
-//! What a follower has lost it gets again from the leader, which has all of it. If nobody in office has it, the disk that still has it stops its node.
+//! Raft assumes that this never happens. If the leader still has the entries, it sends them to the follower
+//! again. If a leader was elected without them, the replica that still has them reports a [`Conflict`], and
+//! its node stops instead of discarding committed data.
 
 use super::{Replica, Round};
 use crate::store::raft::convert::to_core;
@@ -8,7 +11,7 @@ use crate::store::raft::message::Packet;
 use crate::store::storage::record::{DiskId, Position};
 use noraft::{LogEntries, LogPosition, Message};
 
-/// A leader has other entries than those that this replica knows as committed.
+/// The leader's log conflicts with an entry that this replica knows to be committed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Conflict {
     /// The disk of the leader.
@@ -18,11 +21,13 @@ pub(crate) struct Conflict {
 }
 
 impl Replica {
-    /// Compares what another replica has with the entries that are committed here.
+    /// Checks another replica's entries against those that are committed here.
     ///
-    /// The terms of a log never decrease. So an entry before the begin of this log cannot have a later term than that.
+    /// An entry before the start of our log cannot be compared directly. But terms never decrease along a
+    /// log, so it conflicts if its term is higher than the term at our start.
     pub(super) fn compare(&self, list: &LogEntries, with: DiskId) -> Result<(), Conflict> {
-        let (committed, own) = (self.committed(), self.raft.log().entries());
+        let committed = self.committed();
+        let own = self.raft.log().entries();
         let differs = |at: &LogPosition| match own.get_term(at.index) {
             _ if at.index.get() > committed => false,
             Some(term) => at.term != term,
@@ -33,8 +38,11 @@ impl Replica {
         places.find(differs).map_or(Ok(()), |at| Err(Conflict { with, index: at.index.get() }))
     }
 
-    /// A follower has answered a message of this round, and its log ends there. The core takes that for a late answer if the follower had more.
-    /// But if the round began after the follower had acknowledged that, its disk has lost it.
+    /// Records a follower's response to `round`, and checks whether the follower has lost data.
+    ///
+    /// If `last` is below the match index, `noraft` assumes that the response was delayed and ignores it. But
+    /// if the round started after the follower had acknowledged that index, the response is fresh, and its
+    /// disk has lost entries.
     pub(super) fn answered(&mut self, from: DiskId, round: Round, last: Position) {
         let confirmed = self.confirmed.entry(from).or_default();
         *confirmed = round.max(*confirmed);
@@ -44,14 +52,18 @@ impl Replica {
         }
     }
 
+    /// Resends the entries after `last`, or a snapshot if they have been trimmed. This bypasses `noraft`,
+    /// whose match index never decreases.
     fn refill(&mut self, to: DiskId, last: Position) {
         if !self.repeat(to) {
             return;
         }
-        let (entries, last) = (self.raft.log().entries(), to_core(last));
+        let entries = self.raft.log().entries();
+        let last = to_core(last);
         let lost = match (entries.since(last), entries.get_term(last.index)) {
             (Some(lost), _) => Some(lost),
-            // The follower removes its last entry, and answers again.
+            // The follower's last entry conflicts with ours. An empty append at that index makes it drop the
+            // entry and respond again.
             (None, Some(term)) => Some(LogEntries::new(LogPosition { term, index: last.index })),
             (None, None) => None,
         };
@@ -64,9 +76,10 @@ impl Replica {
         }
     }
 
-    /// The message with which this leader sends entries.
+    /// Builds an `Append` packet with these entries.
     pub(super) fn append(&self, entries: LogEntries) -> Packet {
-        let (from, commit_index) = (self.raft.id(), self.raft.commit_index());
+        let from = self.raft.id();
+        let commit_index = self.raft.commit_index();
         self.packet(&Message::AppendEntriesCall {
             from,
             term: self.raft.current_term(),

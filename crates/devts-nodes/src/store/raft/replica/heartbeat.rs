@@ -6,18 +6,25 @@ use crate::store::raft::message::{Body, Packet};
 use crate::store::storage::record::DiskId;
 
 impl Replica {
-    /// A heartbeat of the leader, or the answer to one. The first names only what this replica has applied: that is in the log of each later leader.
-    /// The answer names all that the disk has. With less the leader would take the rest for lost. While the disk is to replace its end, there is none.
+    /// Returns the packets to send while a write is in progress: a leader's heartbeats, or a follower's
+    /// response.
+    ///
+    /// They bypass the rule that output waits for the disk, so they may only refer to what is already
+    /// durable.
     pub(crate) fn heartbeat_during_write(&mut self) -> Vec<(DiskId, Packet)> {
-        let (term, last) = (self.term(), self.on_disk);
+        let term = self.term();
+        let last = self.on_disk;
         let (to, body): (Vec<DiskId>, _) = if self.is_leader() {
+            // Refer only to the applied position. It is committed, so every later leader has it too.
             let at = self.applied_at();
             self.round += 1;
             let body = Body::Append { after: at, entries: Vec::new(), commit: at.index, round: self.round };
             (self.raft.peers().map(|id| id.get()).collect(), body)
         } else if self.heard.term == term && self.raft.log().entries().contains(to_core(last)) {
+            // Report the whole durable log, or the leader would conclude that the rest was lost.
             (self.leader().into_iter().collect(), Body::Appended { last, round: self.heard.number })
         } else {
+            // Either no leader was heard in this term, or the write in progress truncates the durable log.
             return Vec::new();
         };
         let packet = Packet { store_id: self.store_id(), from: self.me, term, body };

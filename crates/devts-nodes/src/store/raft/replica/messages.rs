@@ -1,4 +1,4 @@
-//! Turns what the Raft core asks for into records for the disk and messages with writes.
+//! Translates the actions of the `noraft` core into journal records and packets.
 
 use super::{MAX_APPEND, MAX_UNSENT, Replica, Round};
 use crate::store::raft::convert::{from_config, from_core};
@@ -7,7 +7,8 @@ use crate::store::storage::record::{DiskId, Entry, Record};
 use noraft::{Action, LogEntries, LogEntry, Message};
 
 impl Replica {
-    /// Moves what the core asks for to the output. Its own list would mix what several messages cause.
+    /// Moves the core's pending actions to the output. This must follow every message, because the core's own
+    /// queue merges the actions of consecutive messages.
     pub(super) fn drain(&mut self) {
         let mut voted = false;
         while let Some(action) = self.raft.actions_mut().next() {
@@ -16,6 +17,9 @@ impl Replica {
                 Action::SaveCurrentTerm | Action::SaveVotedFor => voted = true,
                 Action::AppendLogEntries(list) => {
                     let after = list.prev_position().index.get();
+                    // Persist the commit index together with the append, so that a restart can apply these
+                    // entries without a leader. This record truncates the log at `after`, just as the append
+                    // does.
                     if self.committed() >= after {
                         Record::committed(after).add_to(&mut self.output.records);
                     }
@@ -46,8 +50,11 @@ impl Replica {
         self.output.commit = self.committed();
     }
 
-    /// Whether a follower can get what it lacks once more. Each answer would cause another message, and each message an answer: while writes go on,
-    /// their number would grow without end. So the follower must have answered the last one, or a later one if that was lost.
+    /// Returns whether another catch-up message may be sent to a follower. If so, starts a new round for it.
+    ///
+    /// Under continuous writes a follower is always behind, so each response would trigger an append and each
+    /// append a response, and their number would grow without bound. So only one is in flight: the follower
+    /// must first echo its round, or a later round if it was lost.
     pub(super) fn repeat(&mut self, to: DiskId) -> bool {
         let term = self.raft.current_term().get();
         let last = self.repeated.get(&to).copied().unwrap_or_default();
@@ -79,7 +86,7 @@ impl Replica {
         Packet { store_id: self.store_id(), from: self.me, term, body }
     }
 
-    /// The entries with their writes, as many as fit.
+    /// Returns the entries with their payloads, up to a total of `room` bytes but at least one entry.
     pub(super) fn entries(&self, list: &LogEntries, mut room: usize) -> Vec<Entry> {
         let mut entries = Vec::new();
         for (at, entry) in list.iter_with_positions() {
@@ -98,6 +105,7 @@ impl Replica {
         entries
     }
 
+    /// Stores the payloads of `entries`, whose positions are in `list`.
     pub(super) fn learn(&mut self, list: &LogEntries, entries: Vec<Entry>) {
         for ((at, _), entry) in list.iter_with_positions().zip(entries) {
             if let Entry::Write(write) = entry {

@@ -1,32 +1,35 @@
-//! Replicas that exchange messages by hand.
+//! Unit tests that pass messages between replicas by hand.
 
 use super::{Output, Replica};
 use crate::store::raft::message::{Body, Packet};
 use crate::store::storage::map::{Map, Only, Write};
 use crate::store::storage::record::{Entry, Position};
 
-/// A map takes long on a slow link. Meanwhile the follower may have asked for votes.
+/// A snapshot can take so long on a slow link that the follower has moved on to a later term.
 #[test]
-fn a_follower_takes_the_map_of_an_earlier_leader() {
+fn follower_installs_a_snapshot_from_an_earlier_term() {
     let mut leader = Replica::new_store(1, [1].into());
     leader.time_is_up();
-    leader.propose(Write { key: "a".into(), value: Some("1".into()), only: Only::Always }).expect("it leads");
+    leader
+        .propose(Write { key: "a".into(), value: Some("1".into()), only: Only::Always })
+        .expect("the replica is the leader");
     let commit = leader.take_output().commit;
     while leader.apply_next(commit).is_some() {}
-    let map = leader.snapshot().expect("it has applied the write");
+    let map = leader.snapshot().expect("the leader has applied the write");
     let mut follower = Replica::new_store(2, [1].into());
     let vote = Body::Vote { last: Position { term: 8, index: 9 } };
     follower.receive(Packet { term: 9, body: vote, ..map }).unwrap();
     assert_eq!((follower.term(), follower.receive(map).unwrap().is_some()), (9, true));
-    assert_eq!(follower.map().get("a").expect("it was written").value, "1");
+    assert_eq!(follower.map().get("a").expect("the key was written").value, "1");
 }
 
-/// While writes go on, no follower ever has all entries, so it asks for more with each answer.
+/// Under continuous writes no follower ever has all entries, so every response could trigger another append.
 #[test]
-fn messages_do_not_multiply_while_writes_go_on() {
+fn messages_in_flight_stay_bounded_under_continuous_writes() {
     let mut replicas = [1, 2, 3].map(|id| Replica::new_store(id, [1, 2, 3].into()));
     replicas[0].time_is_up();
-    let (mut packets, mut most) = (Vec::new(), 0);
+    let mut packets = Vec::new();
+    let mut most = 0;
     for _ in 0..100 {
         replicas[0].propose(Write { key: "a".into(), value: Some("1".into()), only: Only::Always });
         for (to, packet) in std::mem::take(&mut packets) {
@@ -40,12 +43,12 @@ fn messages_do_not_multiply_while_writes_go_on() {
         most = most.max(packets.len());
     }
     assert!(replicas[2].applied() > 80, "{} entries are applied", replicas[2].applied());
-    assert!(most <= 8, "{most} messages are on their way at once");
+    assert!(most <= 8, "{most} messages were in flight at once");
 }
 
-/// The disk of a follower hangs. What it gets meanwhile must not fill its memory.
+/// While a follower's disk hangs, incoming entries must not fill its memory.
 #[test]
-fn a_follower_takes_no_more_than_its_disk_can_write() {
+fn follower_drops_appends_while_its_disk_is_behind() {
     let mut leader = Replica::new_store(1, [1, 2, 3].into());
     let mut follower = Replica::new_store(2, [1, 2, 3].into());
     let mut exchange = |follower: &mut Replica, is_stored: bool| {
@@ -71,9 +74,9 @@ fn a_follower_takes_no_more_than_its_disk_can_write() {
     while exchange(&mut follower, true) < before + 50 {}
 }
 
-/// A follower gets each new entry, also while it waits for the map.
+/// The leader broadcasts new entries even to a follower that is waiting for a snapshot.
 #[test]
-fn entries_that_do_not_continue_the_log_are_not_kept() {
+fn entries_after_a_gap_are_not_buffered() {
     let mut follower = Replica::new_store(2, [1, 2, 3].into());
     let entries = vec![Entry::Write(Write { key: "a".into(), value: Some("1".into()), only: Only::Always })];
     let body = Body::Append { after: Position { term: 1, index: 100 }, entries, commit: 100, round: 1 };
@@ -81,9 +84,9 @@ fn entries_that_do_not_continue_the_log_are_not_kept() {
     assert_eq!(follower.writes.bytes(), 0);
 }
 
-/// The entries of a new leader are on their way while the follower takes the map of an earlier one.
+/// An append can arrive after a snapshot that already covers its entries.
 #[test]
-fn entries_before_the_start_of_the_log_are_forgotten() {
+fn entries_covered_by_a_snapshot_are_dropped() {
     let mut follower = Replica::new_store(2, [1, 2, 3].into());
     let packet = |body| Packet {
         store_id: Replica::new_store(2, [1, 2, 3].into()).store_id(),
@@ -91,7 +94,8 @@ fn entries_before_the_start_of_the_log_are_forgotten() {
         term: 1,
         body,
     };
-    let (at, voters) = (Position { term: 1, index: 10_000 }, follower.voters());
+    let at = Position { term: 1, index: 10_000 };
+    let voters = follower.voters();
     follower.receive(packet(Body::Snapshot { at, voters, map: Map::default() })).unwrap();
     let entries = vec![Entry::Write(Write { key: "a".into(), value: None, only: Only::Always }); 9000];
     let after = Position { term: 1, index: 1 };
@@ -100,9 +104,9 @@ fn entries_before_the_start_of_the_log_are_forgotten() {
     assert_eq!(follower.writes.bytes(), 0);
 }
 
-/// Nothing leaves a node whose disk hangs. What it has to say must not fill its memory.
+/// A node sends nothing while its disk hangs. Its pending output must not fill its memory.
 #[test]
-fn a_hanging_disk_bounds_what_waits_for_it() {
+fn pending_output_is_bounded_while_the_disk_hangs() {
     let mut leader = Replica::new_store(1, [1, 2, 3].into());
     leader.time_is_up();
     let vote = leader.take_output().packets.remove(0).1;
@@ -121,9 +125,10 @@ fn a_hanging_disk_bounds_what_waits_for_it() {
     }
 }
 
-/// Answers to heartbeats do not wait for the disk. They name all that it has, or the leader would send that again.
+/// Heartbeat responses do not wait for the disk. They must report the whole durable log, or the leader would
+/// assume data loss.
 #[test]
-fn a_slow_disk_has_lost_nothing_and_a_shorter_log_has() {
+fn data_loss_is_detected_for_a_truncated_log_but_not_for_a_slow_disk() {
     let mut leader = Replica::new_store(1, [1, 2].into());
     let mut follower = Replica::new_store(2, [1, 2].into());
     let deliver = |from: &mut Replica, to: &mut Replica| {
@@ -134,7 +139,9 @@ fn a_slow_disk_has_lost_nothing_and_a_shorter_log_has() {
         deliver(&mut leader, &mut follower);
         deliver(&mut follower, &mut leader);
     }
-    leader.propose(Write { key: "a".into(), value: Some("1".into()), only: Only::Always }).expect("it leads");
+    leader
+        .propose(Write { key: "a".into(), value: Some("1".into()), only: Only::Always })
+        .expect("the replica is the leader");
     deliver(&mut leader, &mut follower);
     let _being_stored = follower.take_output();
     for (_, packet) in follower.heartbeat_during_write() {

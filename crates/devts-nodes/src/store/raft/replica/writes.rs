@@ -1,10 +1,10 @@
-//! The writes of the log, which the Raft core knows by their places alone.
+//! The payloads of the log entries. The `noraft` core only tracks their positions.
 
 use crate::store::storage::map::Write;
 use crate::store::storage::record::Position;
 use std::collections::BTreeMap;
 
-/// Those of entries that the log has lost stay until it begins after them.
+/// The payloads by position. Those of truncated entries stay until the start of the log has moved past them.
 #[derive(Debug, Default)]
 pub(super) struct Writes {
     writes: BTreeMap<Position, Write>,
@@ -12,17 +12,17 @@ pub(super) struct Writes {
 }
 
 impl Writes {
-    /// The length of all.
+    /// Returns the total size of all payloads.
     pub(super) fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// The write of an entry of the log.
+    /// Returns the payload of an entry, which must be in the log.
     pub(super) fn get(&self, at: Position) -> &Write {
         &self.writes[&at]
     }
 
-    /// The index and the length of each, the oldest first.
+    /// Returns the index and the size of each payload, oldest first.
     pub(super) fn lens(&self) -> impl DoubleEndedIterator<Item = (u64, usize)> {
         self.writes.iter().map(|(at, write)| (at.index, write.len()))
     }
@@ -32,7 +32,8 @@ impl Writes {
         self.bytes -= self.writes.insert(at, write).map_or(0, |same| same.len());
     }
 
-    /// The log begins after this position. Entries of earlier terms, and others at earlier indexes, can never be in it.
+    /// Drops the payloads that cannot be in a log that starts after `start`: those of earlier terms, and
+    /// those at or before its index.
     pub(super) fn forget(&mut self, start: Position) {
         let is_before = |at: &Position| at.term < start.term || at.index <= start.index;
         while let Some(first) = self.writes.first_entry().filter(|first| is_before(first.key())) {

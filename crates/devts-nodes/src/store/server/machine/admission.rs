@@ -13,39 +13,39 @@ use devts::NodeId;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The command of a caller.
+/// A command that a local caller wants to submit.
 #[derive(Clone)]
 pub(crate) struct Call {
     pub(crate) command: Bytes,
     pub(crate) makes_room: bool,
-    /// Whether the caller has found that all members know it.
+    /// Whether every peer has confirmed that it can decode this command.
     pub(crate) is_known: bool,
-    /// When its time is up.
+    /// The deadline of the call.
     pub(crate) end: Duration,
 }
 
-/// The decision of a node about a call.
+/// The result of admission control.
 pub(crate) enum Admission {
     Taken {
         id: u64,
         ending: Ending<Box<dyn AnyReply>>,
         check: Option<Arc<dyn Verifier>>,
     },
-    /// It may take it soon. Else this is the error.
+    /// Retry shortly, or return this error if the deadline has passed.
     Later(StoreError),
-    /// A majority is missing, or members may not know the command.
+    /// No quorum is present, or some peers may not be able to decode the command.
     Unsure,
 }
 
 impl Server {
     pub(crate) fn begin_call(&mut self, call: Call, cx: &mut Cx) -> Result<Admission, StoreError> {
         if self.journal.is_full() {
-            return Err(StoreError::StorageFull); // this node could not tell what becomes of the command
+            return Err(StoreError::StorageFull); // this node could not apply the command to get its reply
         }
         if let Some(Map { machine, .. }) = self.map_at(0).filter(|_| !call.makes_room)
             && let Some(refusal) = self.machine.compaction().refusal(machine)
         {
-            // The last commands may have made room.
+            // The refusal is final only if the size is up to date. Recent commands may have freed up space.
             return if self.machine.compaction().is_current(machine) {
                 Err(refusal)
             } else {
@@ -68,16 +68,14 @@ impl Server {
         let check = self.machine.verifier().cloned();
         check.iter().for_each(|check| check.begins(id));
         let sent = Sent::Command { id, time, command: call.command };
-        let ending = self.machine.callers().add(
-            id,
-            encode(&sent).expect("numbers and bytes can be encoded"),
-            call.end,
-        );
+        let ending =
+            self.machine.callers().add(id, encode(&sent).expect("numbers and bytes always encode"), call.end);
         self.advance(cx);
         Ok(Admission::Taken { id, ending, check })
     }
 
-    /// The error of a call that has waited in vain for these nodes to say whether they know its command.
+    /// Returns the error for a call that timed out waiting for these nodes to confirm that they can decode
+    /// its command.
     pub(crate) fn blame_silence(&self, silent: &[NodeId]) -> StoreError {
         let responds =
             |disk| disk == self.me || self.members.node(disk).is_some_and(|node| !silent.contains(&node));

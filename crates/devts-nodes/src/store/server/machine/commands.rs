@@ -1,4 +1,4 @@
-//! The way of commands: the node of their callers sends them in batches, and the leader adds them to its log.
+//! Forwards commands: the caller's node sends them in batches, and the leader appends them to the Raft log.
 
 use crate::store::error::StoreError;
 use crate::store::machine::callers::Batch;
@@ -15,7 +15,7 @@ use std::time::Duration;
 /// How long a batch waits for the leader's response.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The values of entries, for the leader of this term.
+/// A batch of encoded commands for the leader of `term`.
 #[derive(Debug, Serialize, Deserialize, Event)]
 #[event("raft-store.commands", reply = Taken)]
 pub(crate) struct Commands {
@@ -23,14 +23,15 @@ pub(crate) struct Commands {
     pub(crate) values: Vec<Bytes>,
 }
 
-/// The answer comes at once. The sender sees in its own log what becomes of the commands.
+/// The leader's immediate response to a batch. It does not wait for the commit, because the sender learns the
+/// outcome by applying the log.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Taken {
-    /// So many are in the log, from the first one on.
+    /// How many commands from the start of the batch were appended.
     count: usize,
-    /// Why the others are not.
+    /// Why the remaining commands were refused.
     refused: Option<Refused>,
-    /// The index at which the log ends, if the node leads in the term of the commands.
+    /// The receiver's last log index, if it is the leader of the batch's term.
     last: Option<u64>,
 }
 
@@ -53,7 +54,8 @@ impl Server {
         self.take(commands)
     }
 
-    /// Adds commands to the log. Those for another term are void there: see `Replica::apply_next`.
+    /// Appends commands to the log. If the term has changed, they are appended but have no effect (see
+    /// `Replica::apply_next`).
     fn take(&mut self, Commands { term, values }: Commands) -> Taken {
         let mut taken = Taken { count: 0, refused: None, last: None };
         for value in values {
@@ -69,7 +71,7 @@ impl Server {
         Taken { last: leader.map(|replica| replica.last().index), ..taken }
     }
 
-    /// Sends the commands that wait, unless others are on their way.
+    /// Sends the queued commands to the leader, unless a batch is already in flight.
     pub(crate) fn send_commands(&mut self, cx: &mut Cx) {
         while let Some((leader, term)) = self.leader(cx.id()).zip(self.replica.as_ref().map(Replica::term))
             && let Some((batch, values)) = self.machine.callers().next(term)

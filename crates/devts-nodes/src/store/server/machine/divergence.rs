@@ -1,4 +1,4 @@
-//! What a node does when its state differs from that of other nodes.
+//! Detects and handles a state machine that has diverged from those of other nodes.
 //!
 //! A node stops only on evidence about the states that are being served: its own, and that of a majority. The
 //! digest of a large state comes from a replay instead. If `apply` is not deterministic, a replay says nothing about

@@ -15,11 +15,12 @@ use std::time::Duration;
 /// How long a node waits for the responses.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Asks a node about its machine. Fields go by their names, so that other releases can ask, too.
+/// Queries a node about its state machine. CBOR has named fields, which keeps the request compatible across
+/// releases.
 #[derive(Debug, Serialize, Deserialize, Event)]
 #[event("raft-store.program", codec = "cbor", reply = Program)]
 pub(crate) struct AskProgram {
-    /// Asks for the state after this command.
+    /// The command index for which a sample is requested.
     index: u64,
 }
 
@@ -32,7 +33,7 @@ pub(crate) struct Program {
     form: u64,
     /// The digest of the requested state, if the node has sampled it.
     digest: Option<Digest>,
-    /// See [`Sample::is_served`]. Earlier releases do not say, so their digests never stop this node.
+    /// See [`Sample::is_served`]. Older releases do not send it, so their digests never stop this node.
     is_served: bool,
     /// The node's wall clock. Earlier releases do not report it.
     wall: Option<Duration>,
@@ -52,7 +53,7 @@ struct Response {
     received: Duration,
 }
 
-/// Asks a node whether it can apply a command, which is in CBOR.
+/// Queries whether a node can decode this CBOR-encoded command.
 #[derive(Debug, Serialize, Deserialize, Event)]
 #[event("raft-store.knows", codec = "cbor", reply = bool)]
 pub(crate) struct Knows {
@@ -136,7 +137,8 @@ impl Server {
             );
             warn_throttled(cx, module_path!(), "clock offset", text);
         }
-        // This takes a store of one node, a majority of wrong clocks, or a caller of an earlier release.
+        // This can only happen in a single-node store, with a majority of wrong clocks, or with a caller on
+        // an older release.
         let ahead = self.machine.time().saturating_sub(median.max(wall));
         if ahead > clock::TOLERANCE {
             let text = format!(

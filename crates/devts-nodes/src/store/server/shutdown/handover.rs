@@ -1,9 +1,9 @@
 //! A node that is asked to stop first makes sure that the store keeps its quorum without it.
 //!
-//! The stopping node announces itself to all others and waits for the leader's release. The leader withholds that
-//! while the voters that stay are no quorum but spare nodes could make one, and meanwhile moves votes to the
-//! spares. The leader decides for all nodes, so any number of them can stop at once. A rolling restart always
-//! leaves a quorum, and so moves no vote.
+//! The stopping node announces its stop to all peers, and waits for the leader's permission to leave. If the
+//! remaining voters would not form a quorum but spare nodes could, the leader first moves votes to the
+//! spares. Because the leader decides for all nodes, any number of them can stop at once. A rolling restart
+//! always leaves a quorum, and so moves no vote.
 
 use crate::store::raft::voters::Shortage;
 use crate::store::server::Server;
@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// How long a stop waits for the leader's release.
+/// How long a stop waits for the leader's permission.
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// How long each announcement waits for responses.
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
@@ -27,12 +27,12 @@ const RETRY: Duration = Duration::from_millis(100);
 /// may be up without having introduced itself yet.
 const SETTLE: Duration = Duration::from_millis(500);
 
-/// Announces that the sender is stopping. Earlier releases do not know this event.
+/// Announces that the sender is stopping. Older releases have no handler for it.
 #[derive(Clone, Debug, Serialize, Deserialize, Event)]
 #[event("raft-store.stopping", codec = "cbor", reply = Release)]
 pub(crate) struct Stopping {}
 
-/// Whether a stopping node may leave. Only the leader says so.
+/// Whether a stopping node may leave. Only the leader grants this.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Release {
@@ -58,13 +58,14 @@ impl Server {
         Release { may_leave: is_stable && self.shortage(cx.now()).is_none() }
     }
 
-    /// The disks of this store whose nodes are running, including this one.
+    /// Returns the disks of this store whose nodes are running, including this one.
     pub(crate) fn present(&self) -> BTreeSet<DiskId> {
         let others = self.replica.as_ref().map(|replica| self.members.of_store(replica.founders()));
         others.unwrap_or_default().into_iter().chain([self.me]).collect()
     }
 
-    /// `None` if the voters that stay are a quorum, or if no move of votes could make them one.
+    /// Returns the vote that has to move. Returns `None` if the remaining voters form a quorum, or if moving
+    /// votes could not create one.
     pub(crate) fn shortage(&self, now: Duration) -> Option<Shortage> {
         let voters = self.replica.as_ref()?.voters().voters;
         let present = self.present();
@@ -81,7 +82,7 @@ impl Server {
         Some(Shortage { voter: *voter, is_settled: now >= since + SETTLE })
     }
 
-    /// The nodes to which a stop is announced, including this one. Empty if no vote could move.
+    /// Returns the nodes to which a stop is announced, including this one. Empty if no vote could move.
     fn handover_audience(&self, me: NodeId) -> Vec<NodeId> {
         let Some(replica) = self.replica.as_ref().filter(|_| self.goes_on()) else { return Vec::new() };
         let Voters { voters, .. } = replica.voters();
@@ -99,8 +100,8 @@ async fn hand_over(node: Handle, guard: StopGuard) {
     while !announce(&node).await {
         if node.now() >= deadline {
             let text = format!(
-                "stops although no leader has confirmed within {TIMEOUT:?} that the store keeps its quorum. If \
-                 calls fail with `NoMajority`, start this node again with its directory"
+                "stopping, although no leader confirmed within {TIMEOUT:?} that the store keeps its quorum. If \
+                 calls fail with `NoMajority`, restart this node with its directory"
             );
             log_line(&node, Level::Warn, module_path!(), text);
             break;
@@ -121,7 +122,7 @@ async fn announce(node: &Handle) -> bool {
     let Ok((audience, leader)) = node.with(find).await else { return true };
     let ask = async |to: &NodeId| match node.request(*to, Stopping {}).timeout(REQUEST_TIMEOUT).await {
         Ok(release) => release.may_leave,
-        // A leader of an earlier release moves no votes for a stop.
+        // A leader on an older release never moves votes for a stop, so there is nothing to wait for.
         Err(RequestError::NoHandler { .. }) => leader == Some(*to),
         Err(_) => false,
     };

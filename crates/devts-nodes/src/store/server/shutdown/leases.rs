@@ -10,12 +10,12 @@ use futures_util::future::BoxFuture;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The work of a lease, and what is being written, get this time.
+/// How long the shutdown waits for lease work to be dropped, and for a journal write in progress.
 const PATIENCE: Duration = Duration::from_secs(1);
 const PAUSE: Duration = Duration::from_millis(5);
 
 impl Server {
-    /// Ends the work of all leases, then gives them back.
+    /// Stops the work of all leases, then releases them.
     pub(crate) fn release_leases<'a>(&'a mut self, cx: &'a mut Cx) -> BoxFuture<'a, ()> {
         Box::pin(self.stop_and_release(cx))
     }
@@ -27,7 +27,7 @@ impl Server {
         while cx.now() < end && !ownerships.iter().all(|ownership| ownership.has_ended()) {
             cx.sleep(PAUSE).await;
         }
-        // Work that blocks its thread keeps its lease until that ends by itself.
+        // Work that is still blocking its thread must keep its lease, which then expires normally.
         let ended = ownerships.iter().filter(|ownership| ownership.has_ended());
         let releases = ended.filter_map(|ownership| {
             if let Some(found) = self.map_at(0).and_then(|map| map.get(&ownership.key)) {
@@ -41,7 +41,7 @@ impl Server {
         }
         if !self.replica.as_ref().is_some_and(Replica::is_leader) {
             let leader = self.leader(cx.id());
-            // Without one the others tell the next leader.
+            // Without a known leader, send the releases to all peers. They forward them to the next leader.
             let to = leader.map_or_else(|| self.members.nodes().collect(), |leader| vec![leader]);
             for (to, release) in to.iter().flat_map(|to| releases.iter().map(move |release| (*to, release))) {
                 cx.send(to, Outgoing::Ask(Ask::Write(release.clone())));
@@ -52,8 +52,8 @@ impl Server {
         for release in releases {
             replica.propose(release);
         }
-        // No turn follows that could send what the disk has. So this leader stores all that it has, and sends each follower what it lacks: the
-        // next leader then has it too.
+        // This hook is the last turn, so the normal write path will not run again. Persist the releases here,
+        // and send each follower the entries that it is missing, so that the next leader commits them.
         let is_writing = || Arc::strong_count(journal) > 1;
         while is_writing() && cx.now() < end {
             cx.sleep(PAUSE).await;
@@ -61,7 +61,8 @@ impl Server {
         if is_writing() {
             return;
         }
-        let (journal, records) = (journal.clone(), replica.take_output().take_records());
+        let journal = journal.clone();
+        let records = replica.take_output().take_records();
         if unblock_disk(cx, move || write(&journal, &records(), None)).await.is_ok() {
             for (to, packet) in replica.farewell() {
                 if let Some(node) = self.members.node(to) {
