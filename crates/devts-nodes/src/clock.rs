@@ -12,7 +12,8 @@ const MILLIS_MAX: u128 = 1 << 47;
 
 /// A timestamp. Later timestamps are greater.
 ///
-/// It has 48 bits for the milliseconds since the Unix epoch, and a 16-bit counter for writes within one millisecond.
+/// It has 48 bits for the milliseconds since the Unix epoch, and a 16-bit counter for writes within one
+/// millisecond.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Stamp(u64);
 

@@ -39,7 +39,7 @@ impl<T: Clone + Send + 'static> Listeners<T> {
     }
 
     /// Queues the item for every listener whose prefix matches `name`.
-    pub(crate) fn tell(&self, name: &str, item: &T, bytes: usize) {
+    pub(crate) fn notify(&self, name: &str, item: &T, bytes: usize) {
         let listeners = self.listeners.iter().filter(|(prefix, _)| name.starts_with(prefix.as_str()));
         for queue in listeners.filter_map(|(_, queue)| queue.upgrade()) {
             queue.push(item.clone(), bytes);
@@ -78,14 +78,14 @@ mod tests {
         let mut listeners = Listeners::new(25);
         let mut feed = listeners.listen("a".to_owned());
         for number in 0..5 {
-            listeners.tell("ab", &number, 10);
-            listeners.tell("b", &100, 10);
+            listeners.notify("ab", &number, 10);
+            listeners.notify("b", &100, 10);
         }
         assert_eq!(drain(&mut feed), [Fed::Lagged(3), Fed::Item(3), Fed::Item(4)]);
-        listeners.tell("a", &5, 10);
+        listeners.notify("a", &5, 10);
         assert_eq!(drain(&mut feed), [Fed::Item(5)]);
-        listeners.tell("a", &6, 10);
-        listeners.tell("a", &7, 100);
+        listeners.notify("a", &6, 10);
+        listeners.notify("a", &7, 100);
         assert_eq!(drain(&mut feed), [Fed::Lagged(1), Fed::Item(7)]);
     }
 
@@ -93,14 +93,14 @@ mod tests {
     fn lag_is_reported_in_order_with_the_items() {
         let mut listeners = Listeners::new(25);
         let mut feed = listeners.listen(String::new());
-        listeners.tell("a", &1, 10);
+        listeners.notify("a", &1, 10);
         listeners.skip();
         listeners.skip();
-        listeners.tell("a", &2, 10);
+        listeners.notify("a", &2, 10);
         assert_eq!(drain(&mut feed), [Fed::Item(1), Fed::Lagged(2), Fed::Item(2)]);
-        listeners.tell("a", &3, 10);
+        listeners.notify("a", &3, 10);
         listeners.skip();
-        listeners.tell("a", &4, 25);
+        listeners.notify("a", &4, 25);
         assert_eq!(drain(&mut feed), [Fed::Lagged(2), Fed::Item(4)]);
     }
 
@@ -108,7 +108,7 @@ mod tests {
     fn feed_delivers_queued_items_before_it_closes() {
         let mut listeners = Listeners::new(25);
         let mut feed = listeners.listen(String::new());
-        listeners.tell("x", &1, 100);
+        listeners.notify("x", &1, 100);
         drop(listeners);
         assert_eq!(StreamExt::next(&mut feed).now_or_never(), Some(Some(Fed::Item(1))));
         assert_eq!(StreamExt::next(&mut feed).now_or_never(), Some(None));

@@ -88,7 +88,7 @@ impl Page {
             .route("/page/live", get(live::live))
             .route("/page/why/{node}", get(why))
             .merge(changes)
-            .layer(from_fn_with_state(self.token.clone(), guard::only_invited))
+            .layer(from_fn_with_state(self.token.clone(), guard::authorize))
             .with_state(self)
     }
 }

@@ -10,9 +10,10 @@ use std::time::Duration;
 
 /// The node id in *derived* versions: those of TTL renewals and expiry tombstones. They derive from an
 /// earlier write and belong to no node. Real node ids are never 0.
-const CONTINUES: u64 = 0;
+const DERIVED: u64 = 0;
 
-/// Identifies a write: its timestamp, node and boot number. Versions are ordered by these fields, in this order.
+/// Identifies a write: its timestamp, node and boot number. Versions are ordered by these fields, in this
+/// order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Version {
     /// The timestamp: see [`KvMap::stamp`](crate::KvMap::stamp).
@@ -24,23 +25,23 @@ pub struct Version {
 }
 
 impl Version {
-    fn is_of_the_same_life(self, other: Version) -> bool {
+    fn is_same_incarnation(self, other: Version) -> bool {
         (self.node, self.boot) == (other.node, other.boot)
     }
 
     /// Returns whether this is the version of a TTL renewal or an expiry tombstone.
-    pub(crate) fn continues(self) -> bool {
-        self.node == CONTINUES
+    pub(crate) fn is_derived(self) -> bool {
+        self.node == DERIVED
     }
 
     /// Returns the next version derived from the same original write. `millis` is stored in the `boot` field.
     ///
     /// The result has the next timestamp and node id 0, so it loses to every write by a node that has seen
     /// the original write, regardless of clock skew.
-    fn continued(self, millis: u64) -> Version {
-        match self.continues() {
+    fn derived(self, millis: u64) -> Version {
+        match self.is_derived() {
             true => Version { boot: millis.max(self.boot.saturating_add(1)), ..self },
-            false => Version { stamp: self.stamp.next(), node: CONTINUES, boot: millis },
+            false => Version { stamp: self.stamp.next(), node: DERIVED, boot: millis },
         }
     }
 }
@@ -53,7 +54,7 @@ impl fmt::Display for Version {
 
 /// The number of writers that a [`Saw`] tracks per key. With more writers, an intentional overwrite may be
 /// reported as a lost write, but a lost write is never missed.
-const WRITERS_REMEMBERED: usize = 8;
+const MAX_WRITERS: usize = 8;
 
 /// The writes of one key that a node has seen: a version vector, bounded to the eight most recent writers.
 ///
@@ -66,7 +67,7 @@ pub struct Saw(Vec<Version>);
 impl Saw {
     /// Returns whether the write with this version has been seen.
     pub fn covers(&self, version: Version) -> bool {
-        self.0.iter().any(|seen| seen.is_of_the_same_life(version) && seen.stamp >= version.stamp)
+        self.0.iter().any(|seen| seen.is_same_incarnation(version) && seen.stamp >= version.stamp)
     }
 
     /// Records a write as seen.
@@ -74,10 +75,10 @@ impl Saw {
         if self.covers(version) {
             return;
         }
-        self.0.retain(|seen| !seen.is_of_the_same_life(version));
+        self.0.retain(|seen| !seen.is_same_incarnation(version));
         let newer = self.0.partition_point(|seen| *seen > version);
         self.0.insert(newer, version);
-        self.0.truncate(WRITERS_REMEMBERED);
+        self.0.truncate(MAX_WRITERS);
     }
 
     /// Adds all writes of another `Saw`.
@@ -88,7 +89,7 @@ impl Saw {
     /// Returns the versions of real writes, newest first. This skips the TTL marker (see
     /// [`Entry::lifetime`]).
     fn writes(&self) -> impl Iterator<Item = Version> {
-        self.0.iter().copied().filter(|version| !version.continues())
+        self.0.iter().copied().filter(|version| !version.is_derived())
     }
 }
 
@@ -126,7 +127,7 @@ impl Entry {
         saw.merge(known);
         if let Some(lifetime) = lifetime {
             let millis = u64::try_from(lifetime.as_millis()).unwrap_or(u64::MAX);
-            saw.add(Version { stamp: version.stamp, node: CONTINUES, boot: millis.max(1) });
+            saw.add(Version { stamp: version.stamp, node: DERIVED, boot: millis.max(1) });
         }
         Entry { version, value, saw }
     }
@@ -136,30 +137,30 @@ impl Entry {
         // The format of an entry is frozen, so the TTL is encoded as a marker in `saw`: a derived version
         // with this write's timestamp, and the TTL in milliseconds as `boot`. Releases without TTLs store and
         // forward the marker like any other version.
-        let is_own = |seen: &&Version| seen.continues() && seen.stamp == self.version.stamp;
+        let is_ttl_marker = |seen: &&Version| seen.is_derived() && seen.stamp == self.version.stamp;
         self.saw
             .0
             .iter()
-            .find(is_own)
+            .find(is_ttl_marker)
             .filter(|_| self.value.is_some())
-            .map(|own| Duration::from_millis(own.boot))
+            .map(|marker| Duration::from_millis(marker.boot))
     }
 
     /// Returns a renewal of this entry: the same value, with a TTL that starts at `wall`.
     pub(crate) fn renewed(&self, lifetime: Duration, wall: Duration) -> Entry {
-        let version = self.version.continued(Stamp::at(wall).millis());
+        let version = self.version.derived(Stamp::at(wall).millis());
         Entry::new(version, self.value.clone(), &self.known(), Some(lifetime))
     }
 
     /// Returns the tombstone that expires this entry. Every node computes the same tombstone, and it loses to
     /// a concurrent renewal.
-    pub(crate) fn ended(&self) -> Entry {
-        Entry::new(self.version.continued(0), None, &self.known(), None)
+    pub(crate) fn expiry_tombstone(&self) -> Entry {
+        Entry::new(self.version.derived(0), None, &self.known(), None)
     }
 
     /// Returns the wall-clock time at which the TTL started, on the node that wrote or renewed the entry.
-    pub(crate) fn began(&self) -> Duration {
-        let millis = if self.version.continues() { self.version.boot } else { self.version.stamp.millis() };
+    pub(crate) fn ttl_start(&self) -> Duration {
+        let millis = if self.version.is_derived() { self.version.boot } else { self.version.stamp.millis() };
         Duration::from_millis(millis)
     }
 
@@ -174,8 +175,8 @@ impl Entry {
     /// Returns the version of the original write: this entry's own version, or the one that it renews or
     /// expires.
     pub(crate) fn origin(&self) -> Version {
-        let continued = self.saw.writes().next().filter(|_| self.version.continues());
-        continued.unwrap_or(self.version)
+        let derived = self.saw.writes().next().filter(|_| self.version.is_derived());
+        derived.unwrap_or(self.version)
     }
 
     /// Returns the sort key for last-writer-wins. Among the writes of a key, the greatest wins.
@@ -189,11 +190,11 @@ impl Entry {
     ///
     /// Always true if `other` is an expiry tombstone, because overwriting one loses no data.
     pub fn has_seen(&self, other: &Entry) -> bool {
-        let is_end = other.version.continues() && other.value.is_none();
+        let is_expiry = other.version.is_derived() && other.value.is_none();
         let other = other.origin();
-        let same = self.version.is_of_the_same_life(other);
-        let own_earlier = same && self.version.stamp > other.stamp;
-        is_end || own_earlier || self.saw.covers(other)
+        let same_writer = self.version.is_same_incarnation(other);
+        let is_own_earlier_write = same_writer && self.version.stamp > other.stamp;
+        is_expiry || is_own_earlier_write || self.saw.covers(other)
     }
 
     /// Returns the length of the value in bytes, or 0 for a tombstone.

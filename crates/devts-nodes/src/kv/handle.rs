@@ -116,7 +116,7 @@ impl KvHandle {
     ///
     /// The same as [`KvHandle::put`].
     pub fn touch(&self, key: &str, ttl: Duration) -> Writing<'_, bool> {
-        Writing::new(self, Job::Touch(key.to_owned(), ttl), |had| had)
+        Writing::new(self, Job::Touch(key.to_owned(), ttl), |had_value| had_value)
     }
 
     /// Deletes a key, and returns whether it had a value on this node.
@@ -128,7 +128,7 @@ impl KvHandle {
     ///
     /// ```no_run
     /// # async fn example(kv: devts_nodes::KvHandle) -> devts::Result {
-    /// // Ends the session on every node before the user is told so.
+    /// // Returns only once the session is gone on every node.
     /// kv.delete("session/7").everywhere().await?;
     /// # Ok(()) }
     /// ```
@@ -141,7 +141,7 @@ impl KvHandle {
     ///
     /// The same as [`KvHandle::put`].
     pub fn delete(&self, key: &str) -> Writing<'_, bool> {
-        Writing::new(self, Job::Delete(key.to_owned()), |had| had)
+        Writing::new(self, Job::Delete(key.to_owned()), |had_value| had_value)
     }
 
     /// Returns the value of a key in the local replica. It may not reflect recent writes of other nodes.
@@ -233,7 +233,7 @@ impl KvHandle {
 
     /// Waits for capacity in the outgoing buffer. It emits an empty event, because `emit` applies
     /// backpressure when it is called outside a turn.
-    pub(crate) async fn room(&self) -> Result<(), KvError> {
+    pub(crate) async fn wait_for_capacity(&self) -> Result<(), KvError> {
         Ok(self.node.emit(Written::default()).await?)
     }
 }

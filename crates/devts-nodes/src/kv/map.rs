@@ -13,7 +13,7 @@ use std::time::Duration;
 
 /// The maximum number of tombstones, counted separately for deletes and for expired keys. A tombstone keeps
 /// an older value from reappearing when it arrives late, for example after a partition.
-const DELETES_MAX: usize = 100_000;
+const MAX_TOMBSTONES: usize = 100_000;
 
 /// A write of one key, in the form in which it is replicated.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -92,7 +92,7 @@ pub struct KvMap {
     deletes: BTreeSet<(Version, String)>,
     /// The tombstones of expired keys. They have their own limit, because there are usually many and they
     /// must not evict the tombstones of deletes.
-    ended: BTreeSet<(Version, String)>,
+    expired: BTreeSet<(Version, String)>,
     /// The greatest timestamp of an evicted tombstone. Other nodes may still have that tombstone, so new
     /// writes must be stamped later.
     pub(crate) forgotten: Option<Stamp>,
@@ -199,19 +199,19 @@ impl KvMap {
         version: Version,
         values: impl IntoIterator<Item = (String, Option<Bytes>)>,
     ) -> Result<Vec<Write>, WriteError> {
-        self.prepare_for(None, version, values)
+        self.prepare_with_ttl(None, version, values)
     }
 
     /// Like [`KvMap::prepare`], with an optional TTL for the values.
-    pub(crate) fn prepare_for(
+    pub(crate) fn prepare_with_ttl(
         &self,
         lifetime: Option<Duration>,
         version: Version,
         values: impl IntoIterator<Item = (String, Option<Bytes>)>,
     ) -> Result<Vec<Write>, WriteError> {
         let values: BTreeMap<String, Option<Bytes>> = values.into_iter().collect();
-        let gone = self.deletes.len() + self.ended.len();
-        let mut would_be = Limits { entries: self.cells.len() - gone, bytes: self.bytes };
+        let tombstones = self.deletes.len() + self.expired.len();
+        let mut would_be = Limits { entries: self.cells.len() - tombstones, bytes: self.bytes };
         let mut grows = false;
         for (key, value) in &values {
             check_lengths(key, value.as_ref())?;
@@ -266,9 +266,9 @@ impl KvMap {
     /// The snapshot must come from a replica that has seen every write of this map. A key can then be missing
     /// from it only because it was deleted and its tombstone was evicted.
     pub fn retain(&mut self, snapshot: &Snapshot, mut removed: impl FnMut(Change)) {
-        let given: BTreeSet<&str> = snapshot.writes().map(|(key, _)| key).collect();
-        let lacks = |key: &&String| !given.contains(key.as_str());
-        for key in self.cells.keys().filter(lacks).cloned().collect::<Vec<_>>() {
+        let keys: BTreeSet<&str> = snapshot.writes().map(|(key, _)| key).collect();
+        let is_missing = |key: &&String| !keys.contains(key.as_str());
+        for key in self.cells.keys().filter(is_missing).cloned().collect::<Vec<_>>() {
             if self.forget(&key).is_some_and(|entry| entry.value.is_some()) {
                 removed(Change { key, value: None });
             }
@@ -296,17 +296,17 @@ impl KvMap {
 
     fn insert(&mut self, key: String, new: Cell) -> Applied {
         let change = new.entry.value.clone().map(|value| Change { key: key.clone(), value: Some(value) });
-        self.count(&key, &new.entry);
+        self.add_to_totals(&key, &new.entry);
         self.cells.insert(key, new);
-        self.forget_deletes();
+        self.evict_tombstones();
         Applied { change, lost: None }
     }
 
     fn replaced(&mut self, key: String, winner: Entry, loser: Entry) -> Applied {
-        self.discount(&key, &loser);
-        self.count(&key, &winner);
-        self.forget_deletes();
-        let is_renewal = winner.version.continues() && winner.value == loser.value;
+        self.remove_from_totals(&key, &loser);
+        self.add_to_totals(&key, &winner);
+        self.evict_tombstones();
+        let is_renewal = winner.version.is_derived() && winner.value == loser.value;
         let visible = !is_renewal && (winner.value.is_some() || loser.value.is_some());
         let change = visible.then(|| Change { key: key.clone(), value: winner.value.clone() });
         let lost = (!winner.has_seen(&loser)).then_some(Overwrote { key, winner, loser });
@@ -314,10 +314,11 @@ impl KvMap {
     }
 
     /// Evicts the oldest tombstones in excess of [`MAX_TOMBSTONES`].
-    fn forget_deletes(&mut self) {
+    fn evict_tombstones(&mut self) {
         let oldest = |map: &KvMap| {
-            let full = [&map.deletes, &map.ended].into_iter().find(|gone| gone.len() > DELETES_MAX);
-            full.and_then(|gone| gone.first().cloned())
+            let full =
+                [&map.deletes, &map.expired].into_iter().find(|tombstones| tombstones.len() > MAX_TOMBSTONES);
+            full.and_then(|tombstones| tombstones.first().cloned())
         };
         while let Some((version, key)) = oldest(self) {
             self.forgotten = self.forgotten.max(Some(version.stamp));
@@ -327,31 +328,31 @@ impl KvMap {
 
     fn forget(&mut self, key: &str) -> Option<Entry> {
         let cell = self.cells.remove(key)?;
-        self.discount(key, &cell.entry);
+        self.remove_from_totals(key, &cell.entry);
         Some(cell.entry)
     }
 
     /// Adds an entry to the digest, and to the byte count or the tombstone index.
-    fn count(&mut self, key: &str, entry: &Entry) {
+    fn add_to_totals(&mut self, key: &str, entry: &Entry) {
         self.digest = self.digest.wrapping_add(digest(key, entry));
         match &entry.value {
             Some(value) => self.bytes += key.len() + value.len(),
-            None => _ = self.gone(entry.version).insert((entry.version, key.to_owned())),
+            None => _ = self.tombstones(entry.version).insert((entry.version, key.to_owned())),
         }
     }
 
     /// Removes an entry from the digest, and from the byte count or the tombstone index.
-    fn discount(&mut self, key: &str, entry: &Entry) {
+    fn remove_from_totals(&mut self, key: &str, entry: &Entry) {
         self.digest = self.digest.wrapping_sub(digest(key, entry));
         match &entry.value {
             Some(value) => self.bytes -= key.len() + value.len(),
-            None => _ = self.gone(entry.version).remove(&(entry.version, key.to_owned())),
+            None => _ = self.tombstones(entry.version).remove(&(entry.version, key.to_owned())),
         }
     }
 
     /// Returns the tombstone index for this version: that of expired keys, or that of deleted keys.
-    fn gone(&mut self, version: Version) -> &mut BTreeSet<(Version, String)> {
-        if version.continues() { &mut self.ended } else { &mut self.deletes }
+    fn tombstones(&mut self, version: Version) -> &mut BTreeSet<(Version, String)> {
+        if version.is_derived() { &mut self.expired } else { &mut self.deletes }
     }
 }
 

@@ -36,7 +36,8 @@ pub struct KvConfig {
     pub max_drift: Duration,
     /// How many bytes are queued for each watcher. Default: 4 MiB.
     ///
-    /// When the queue is full, its oldest changes are dropped and the watcher gets [`Fed::Lagged`](crate::Fed::Lagged).
+    /// When the queue is full, its oldest changes are dropped and the watcher gets
+    /// [`Fed::Lagged`](crate::Fed::Lagged).
     pub watch_bound: usize,
 }
 
@@ -50,8 +51,8 @@ impl Default for KvConfig {
 /// The member info that a `Kv` publishes, at most half a second after a change. Nodes with equal digests hold
 /// the same map.
 ///
-/// Read it with [`devts::Member::info`] from a current view. A new digest is not a membership change, so neither
-/// [`devts::Cluster::membership`] nor the `peer` hook reports it.
+/// Read it with [`devts::Member::info`] from a current view. A new digest is not a membership change, so
+/// neither [`devts::Cluster::membership`] nor the `peer` hook reports it.
 // `devts` recognises this info by the names and types of its fields, so they must not change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KvInfo {
@@ -183,7 +184,7 @@ pub struct Kv {
     /// `Config::engine.requests` bounds their number per client.
     jobs: VecDeque<(Job, Reply<bool>)>,
     /// Whether a task is already waiting for capacity on behalf of `jobs`.
-    awaits_room: bool,
+    awaits_capacity: bool,
 }
 
 /// The snapshot of a `Kv`, as it is sent to a joining node and stored [on disk](devts::Builder::data).
@@ -216,8 +217,8 @@ impl Node for Kv {
         self.reports.changes.wait_for_disk(cx);
         self.boot = cx.origin().boot;
         self.resume_countdowns(true);
-        self.tend(cx);
-        cx.every(PERIOD, Kv::tend);
+        self.tick(cx);
+        cx.every(PERIOD, Kv::tick);
         cx.set_event_sourced();
         Ok(())
     }
@@ -233,8 +234,8 @@ impl Node for Kv {
     }
 
     #[on]
-    fn remaining(&mut self, ask: AskRemaining, cx: &mut Context<Self>) -> Vec<Option<Remaining>> {
-        self.answer_remaining(&ask, cx.now())
+    fn remaining(&mut self, request: AskRemaining, cx: &mut Context<Self>) -> Vec<Option<Remaining>> {
+        self.remaining_ttls(&request, cx.now())
     }
 
     #[on]
@@ -249,16 +250,16 @@ impl Node for Kv {
 
     #[on]
     fn put_from(&mut self, put: Put, cx: &mut Context<Self>) -> Deferred<bool> {
-        let (reply, later) = cx.defer();
-        self.perform(Some((put.into(), reply)), cx);
-        later
+        let (reply, deferred) = cx.defer();
+        self.run_remote_jobs(Some((put.into(), reply)), cx);
+        deferred
     }
 
     #[on]
     fn lend(&mut self, lend: Lend, cx: &mut Context<Self>) -> Deferred<bool> {
-        let (reply, later) = cx.defer();
-        self.perform(Some((lend.into(), reply)), cx);
-        later
+        let (reply, deferred) = cx.defer();
+        self.run_remote_jobs(Some((lend.into(), reply)), cx);
+        deferred
     }
 
     #[on]
@@ -281,9 +282,9 @@ impl Node for Kv {
     }
 
     #[restore]
-    fn restore(&mut self, given: Given) -> devts::Result {
-        self.map.retain(&given.map, |change| self.reports.changed(&change));
-        self.merge(given)
+    fn restore(&mut self, snapshot: Given) -> devts::Result {
+        self.map.retain(&snapshot.map, |change| self.reports.changed(&change));
+        self.merge(snapshot)
     }
 
     #[merge]
@@ -313,7 +314,7 @@ impl Kv {
             boot: 0,
             published: None,
             jobs: VecDeque::new(),
-            awaits_room: false,
+            awaits_capacity: false,
         }
     }
 
@@ -345,13 +346,13 @@ impl Kv {
     ///
     /// The same as [`Kv::put`].
     pub fn delete(&mut self, key: &str, cx: &mut Context<Self>) -> Result<bool, KvError> {
-        let had = self.map.get(key).is_some();
+        let had_value = self.map.get(key).is_some();
         // Write a tombstone even if the key has no value, because an older put may still be in flight. An
         // oversized key cannot have a value anywhere.
         if key.len() <= KEY_MAX {
             self.write([(key.to_owned(), None)], cx)?;
         }
-        Ok(had)
+        Ok(had_value)
     }
 
     /// Sets several keys atomically, in one event. A value of `None` deletes the key.
@@ -364,11 +365,11 @@ impl Kv {
         values: impl IntoIterator<Item = (String, Option<Bytes>)>,
         cx: &mut Context<Self>,
     ) -> Result<(), KvError> {
-        self.write_for(None, values, cx)
+        self.write_with_ttl(None, values, cx)
     }
 
     /// Like [`Kv::write`], with an optional TTL for the values.
-    pub(crate) fn write_for(
+    pub(crate) fn write_with_ttl(
         &mut self,
         lifetime: Option<Duration>,
         values: impl IntoIterator<Item = (String, Option<Bytes>)>,
@@ -380,7 +381,7 @@ impl Kv {
             stamp = stamp.max(self.map.delete_stamp(cx.wall()));
         }
         let version = Version { stamp, node: cx.id().get(), boot: self.boot };
-        self.send(self.map.prepare_for(lifetime, version, values)?, cx)
+        self.send(self.map.prepare_with_ttl(lifetime, version, values)?, cx)
     }
 
     /// Emits the writes, then applies them locally. With this order, a failed emit leaves the map unchanged.
@@ -403,14 +404,14 @@ impl Kv {
     /// Performs a write. For a delete or a touch, returns whether the key had a value.
     pub(crate) fn run_job(&mut self, job: &Job, cx: &mut Context<Kv>) -> Result<bool, KvError> {
         match job {
-            Job::Write(values, ttl) => self.write_for(*ttl, values.clone(), cx).map(|()| true),
+            Job::Write(values, ttl) => self.write_with_ttl(*ttl, values.clone(), cx).map(|()| true),
             Job::Delete(key) => self.delete(key, cx),
             Job::Touch(key, ttl) => self.touch(key, *ttl, cx),
         }
     }
 
     /// Performs the queued remote writes in arrival order, until the outgoing buffer is full.
-    fn perform(&mut self, new: Option<(Job, Reply<bool>)>, cx: &mut Context<Self>) {
+    fn run_remote_jobs(&mut self, new: Option<(Job, Reply<bool>)>, cx: &mut Context<Self>) {
         // Drop the writes whose caller has timed out. It may have written the key again, even through another
         // node, and applying the stale write now would undo that.
         self.jobs.retain(|(_, reply)| reply.is_awaited());
@@ -419,21 +420,21 @@ impl Kv {
             match reply.in_span(|| self.run_job(&job, cx)) {
                 Err(KvError::Emit(EmitError::Full(_))) => {
                     self.jobs.push_front((job, reply));
-                    return self.await_room(cx);
+                    return self.await_capacity(cx);
                 }
-                Ok(had) => reply.send(had),
+                Ok(had_value) => reply.send(had_value),
                 Err(error) => reply.fail(error),
             }
         }
     }
 
-    fn await_room(&mut self, cx: &mut Context<Self>) {
-        if !std::mem::replace(&mut self.awaits_room, true) {
+    fn await_capacity(&mut self, cx: &mut Context<Self>) {
+        if !std::mem::replace(&mut self.awaits_capacity, true) {
             // Outside of a turn, `emit` waits for capacity.
             let node = cx.handle();
             cx.then(async move { node.emit(Written::default()).await }, |kv, cx, _| {
-                kv.awaits_room = false;
-                kv.perform(None, cx);
+                kv.awaits_capacity = false;
+                kv.run_remote_jobs(None, cx);
             });
         }
     }
@@ -456,9 +457,9 @@ impl Kv {
         key
     }
 
-    fn tend(&mut self, cx: &mut Context<Self>) {
+    fn tick(&mut self, cx: &mut Context<Self>) {
         self.check_estimates(cx);
-        self.end_entries(cx);
+        self.expire_entries(cx);
         self.publish(cx);
     }
 

@@ -16,7 +16,8 @@ const ITEM_BYTES: usize = 100;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Notice {
-    /// A write was overwritten by a node that had not seen it. Every node that receives both writes reports this.
+    /// A write was overwritten by a node that had not seen it. Every node that receives both writes reports
+    /// this.
     Overwrote(Overwrote),
     /// A write from another node was rejected, so the replicas disagree about this key until it is written
     /// again.
@@ -93,7 +94,7 @@ impl Reports {
 
     pub(crate) fn changed(&self, change: &Change) {
         let bytes = ITEM_BYTES + change.key.len() + change.value.as_ref().map_or(0, Bytes::len);
-        self.changes.tell(&change.key, change, bytes);
+        self.changes.notify(&change.key, change, bytes);
     }
 
     pub(crate) fn refused(&self, key: String, version: Version, error: WriteError) {
@@ -105,6 +106,6 @@ impl Reports {
         if let Some(cluster) = &self.cluster {
             devts::toolkit::warn_throttled(cluster, "devts::kv", kind, notice);
         }
-        self.notices.tell("", notice, bytes);
+        self.notices.notify("", notice, bytes);
     }
 }

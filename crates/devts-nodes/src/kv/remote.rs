@@ -92,23 +92,23 @@ impl Read {
 pub(crate) async fn follow<T>(
     mut changes: Feed<T>,
     channel: Channel<Followed, ()>,
-    shown: impl Fn(T) -> Change,
+    to_change: impl Fn(T) -> Change,
 ) {
-    let pass_on = async {
+    let forward = async {
         while let Some(fed) = changes.next().await {
             let followed = match fed {
                 Fed::Item(change) => {
-                    let Change { key, value } = shown(change);
+                    let Change { key, value } = to_change(change);
                     Followed::Changed(key, value)
                 }
-                Fed::Lagged(many) => Followed::Lagged(many),
+                Fed::Lagged(count) => Followed::Lagged(count),
             };
             if channel.send(followed).await.is_err() {
                 return;
             }
         }
     };
-    select(pin!(pass_on), pin!(channel.recv())).await;
+    select(pin!(forward), pin!(channel.recv())).await;
 }
 
 /// A client for the map of a [`Kv`](crate::Kv) node, for use by nodes of other kinds, such as guests.
@@ -233,7 +233,7 @@ impl RemoteChanges {
         let followed = self.0.recv().await?;
         Ok(followed.map(|followed| match followed {
             Followed::Changed(key, value) => Fed::Item(Change { key, value }),
-            Followed::Lagged(many) => Fed::Lagged(many),
+            Followed::Lagged(count) => Fed::Lagged(count),
         }))
     }
 }

@@ -17,9 +17,9 @@ use std::time::Duration;
 
 /// How long other members have to confirm a write. An unreachable member is declared failed within 4 s, and
 /// is no longer waited for after that.
-const PATIENCE: Duration = Duration::from_secs(10);
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(10);
 /// The initial and the maximum backoff between two queries to a member.
-const PAUSES: [Duration; 2] = [Duration::from_millis(1), Duration::from_millis(50)];
+const BACKOFF: [Duration; 2] = [Duration::from_millis(1), Duration::from_millis(50)];
 
 /// The future of a write through a [`KvHandle`]. Set its options before awaiting it.
 ///
@@ -105,18 +105,19 @@ impl<T> fmt::Debug for Writing<'_, T> {
 
 async fn write(kv: &KvHandle, job: Job, is_everywhere: bool) -> Result<bool, KvError> {
     loop {
-        let again = job.clone();
+        let attempt = job.clone();
         let turn = move |kv: &mut Kv, cx: &mut Context<Kv>| {
-            let had = kv.run_job(&again, cx)?;
-            let written = again.key().and_then(|key| Some((key.to_owned(), kv.store().entry(key)?.version)));
-            Ok((had, written))
+            let had_value = kv.run_job(&attempt, cx)?;
+            let written =
+                attempt.key().and_then(|key| Some((key.to_owned(), kv.store().entry(key)?.version)));
+            Ok((had_value, written))
         };
         match kv.node().with(turn).await? {
-            Ok((had, Some((key, version)))) if is_everywhere => {
-                return confirm(kv, &key, version).await.map(|()| had);
+            Ok((had_value, Some((key, version)))) if is_everywhere => {
+                return confirm(kv, &key, version).await.map(|()| had_value);
             }
-            Ok((had, _)) => return Ok(had),
-            Err(error @ KvError::Emit(_)) if error.is_retryable() => kv.room().await?,
+            Ok((had_value, _)) => return Ok(had_value),
+            Err(error @ KvError::Emit(_)) if error.is_retryable() => kv.wait_for_capacity().await?,
             Err(error) => return Err(error),
         }
     }
@@ -126,38 +127,40 @@ async fn write(kv: &KvHandle, job: Job, is_everywhere: bool) -> Result<bool, KvE
 /// that became ready in the meantime may be missing the write too.
 async fn confirm(kv: &KvHandle, key: &str, version: Version) -> Result<(), KvError> {
     let node = kv.node();
-    let until = kv.node().now() + PATIENCE;
-    let mut asked = BTreeSet::from([node.id()]);
+    let deadline = kv.node().now() + CONFIRM_TIMEOUT;
+    let mut queried = BTreeSet::from([node.id()]);
     let mut missing = Vec::new();
     loop {
         let view = node.view();
-        let is_new = |member: &&Member| member.kind == Kv::kind() && member.ready && asked.insert(member.id);
+        let is_new =
+            |member: &&Member| member.kind == Kv::kind() && member.ready && queried.insert(member.id);
         let new: Vec<NodeId> = view.iter().filter(is_new).map(|member| member.id).collect();
         if new.is_empty() {
             return if missing.is_empty() { Ok(()) } else { Err(KvError::Unconfirmed(missing)) };
         }
-        let answers = join_all(new.iter().map(|member| has(kv, *member, key, version, until))).await;
-        missing.extend(new.into_iter().zip(answers).filter(|(_, has)| !has).map(|(member, _)| member));
+        let responses = join_all(new.iter().map(|member| has(kv, *member, key, version, deadline))).await;
+        missing.extend(new.into_iter().zip(responses).filter(|(_, has)| !has).map(|(member, _)| member));
     }
 }
 
 /// Polls a member until it has applied the write or is gone. Returns `false` on timeout, or if this node
 /// stops.
-async fn has(kv: &KvHandle, member: NodeId, key: &str, version: Version, until: Duration) -> bool {
+async fn has(kv: &KvHandle, member: NodeId, key: &str, version: Version, deadline: Duration) -> bool {
     use RequestError::{NoHandler, NotMember, PeerDown, PeerRestarted, Stopped};
-    let (node, [mut pause, longest]) = (kv.node(), PAUSES);
+    let node = kv.node();
+    let [mut backoff, max_backoff] = BACKOFF;
     loop {
-        let left = until.saturating_sub(node.now());
-        if left.is_zero() {
+        let remaining = deadline.saturating_sub(node.now());
+        if remaining.is_zero() {
             return false;
         }
-        match node.request(member, Has { key: key.into(), version }).timeout(left).await {
+        match node.request(member, Has { key: key.into(), version }).timeout(remaining).await {
             Ok(true) | Err(NotMember { .. } | PeerDown { .. } | PeerRestarted { .. }) => return true,
             Err(NoHandler { .. }) if has_value(kv, member, key).await => return true,
             Err(Stopped) => return false,
-            _ => node.sleep(pause).await,
+            _ => node.sleep(backoff).await,
         }
-        pause = longest.min(2 * pause);
+        backoff = max_backoff.min(2 * backoff);
     }
 }
 

@@ -37,14 +37,14 @@ const COOKIE: &str = "devts_page";
 ///     .layer(from_fn(devts_nodes::page::same_site));
 /// ```
 pub async fn same_site(request: Request, next: Next) -> Response {
-    match is_of_another_site(&request) {
+    match is_cross_site(&request) {
         true => refused("cross-site request rejected: it came from another web site, so nothing was changed"),
         false => next.run(request).await,
     }
 }
 
 /// Returns whether the request came from another site. `Sec-Fetch-Site` takes precedence if it is present.
-fn is_of_another_site(request: &Request) -> bool {
+fn is_cross_site(request: &Request) -> bool {
     let text = |name: &str| request.headers().get(name).and_then(|value| value.to_str().ok());
     if let Some(site) = text("sec-fetch-site") {
         return !matches!(site, "same-origin" | "none");
@@ -73,7 +73,7 @@ fn is_of_another_site(request: &Request) -> bool {
 pub async fn this_machine(request: Request, next: Next) -> Response {
     // DNS rebinding only affects browsers, and browsers always send a host.
     let names_none = request.headers().get(header::HOST).is_none() && request.uri().authority().is_none();
-    match names_none || host(&request).is_some_and(is_this_machine) {
+    match names_none || host(&request).is_some_and(is_local_host) {
         true => next.run(request).await,
         false => refused(
             "this page can only be opened as localhost: configure a token to allow access from other machines",
@@ -102,36 +102,36 @@ impl std::fmt::Debug for Token {
 
 impl Token {
     pub(super) fn new(token: String) -> Token {
-        Token(Some(digits(token.as_bytes())))
+        Token(Some(hex(token.as_bytes())))
     }
 
     /// Returns the cookie that authenticates later requests. `SameSite=Lax` keeps it working when a link on
     /// another site leads here.
-    fn cookie(digits: &str) -> String {
-        let page = hash_bytes(digits.as_bytes());
-        format!("{COOKIE}_{page:x}={digits}; HttpOnly; SameSite=Lax; Path=/")
+    fn cookie(hex: &str) -> String {
+        let page = hash_bytes(hex.as_bytes());
+        format!("{COOKIE}_{page:x}={hex}; HttpOnly; SameSite=Lax; Path=/")
     }
 
     /// Compares the token in constant time, to avoid a timing side channel.
-    fn is(&self, given: &str) -> bool {
+    fn matches_token(&self, provided: &str) -> bool {
         let same = |known: &String| {
-            let differences = known.bytes().zip(given.bytes()).fold(0, |all, (a, b)| all | (a ^ b));
-            known.len() == given.len() && differences == 0
+            let differences = known.bytes().zip(provided.bytes()).fold(0, |all, (a, b)| all | (a ^ b));
+            known.len() == provided.len() && differences == 0
         };
-        !given.is_empty() && self.0.as_ref().is_some_and(same)
+        !provided.is_empty() && self.0.as_ref().is_some_and(same)
     }
 }
 
 /// Admits requests that carry the token. If no token is configured, admits only local requests.
-pub(super) async fn only_invited(State(token): State<Token>, request: Request, next: Next) -> Response {
+pub(super) async fn authorize(State(token): State<Token>, request: Request, next: Next) -> Response {
     if token.0.is_none() {
         return this_machine(request, next).await;
     }
-    let given = parameter(request.uri(), "token").map(|given| digits(&given));
-    if let Some(given) = given.filter(|given| token.is(given)) {
-        return ([(header::SET_COOKIE, Token::cookie(&given))], next.run(request).await).into_response();
+    let provided = parameter(request.uri(), "token").map(|provided| hex(&provided));
+    if let Some(provided) = provided.filter(|provided| token.matches_token(provided)) {
+        return ([(header::SET_COOKIE, Token::cookie(&provided))], next.run(request).await).into_response();
     }
-    let is_known = cookies(request.headers()).any(|known| token.is(known));
+    let is_known = cookies(request.headers()).any(|known| token.matches_token(known));
     match is_known {
         true => next.run(request).await,
         false => refused("this page needs its token: add ?token=... to the address"),
@@ -145,7 +145,7 @@ fn cookies(headers: &HeaderMap) -> impl Iterator<Item = &str> {
     pairs.filter(|(name, _)| name.starts_with(COOKIE)).map(|(_, value)| value)
 }
 
-fn is_this_machine(host: &str) -> bool {
+fn is_local_host(host: &str) -> bool {
     let name = match host.strip_prefix('[') {
         Some(rest) => rest.split(']').next(),
         None => host.split(':').next(),
@@ -159,7 +159,7 @@ fn refused(why: &str) -> Response {
 }
 
 /// Hex-encodes a token. A plus sign is treated as a space, because that is what it means in a query string.
-fn digits(token: &[u8]) -> String {
+fn hex(token: &[u8]) -> String {
     token.iter().fold(String::new(), |mut text, byte| {
         let _ = write!(text, "{:02x}", if *byte == b'+' { b' ' } else { *byte });
         text
@@ -177,8 +177,8 @@ fn decoded(text: &str) -> Vec<u8> {
     let mut bytes = Vec::new();
     let mut rest = text.as_bytes();
     while let [first, more @ ..] = rest {
-        let digits = more.get(..2).and_then(|digits| std::str::from_utf8(digits).ok());
-        let byte = digits.filter(|_| *first == b'%').and_then(|digits| u8::from_str_radix(digits, 16).ok());
+        let hex = more.get(..2).and_then(|hex| std::str::from_utf8(hex).ok());
+        let byte = hex.filter(|_| *first == b'%').and_then(|hex| u8::from_str_radix(hex, 16).ok());
         bytes.push(byte.unwrap_or(if *first == b'+' { b' ' } else { *first }));
         rest = if byte.is_some() { &more[2..] } else { more };
     }
@@ -193,10 +193,10 @@ mod tests {
     #[test]
     fn only_localhost_and_loopback_addresses_are_local() {
         for host in ["localhost", "LOCALHOST:80", "127.0.0.1:8080", "127.1.2.3", "[::1]:1", "[::1]"] {
-            assert!(is_this_machine(host), "{host}");
+            assert!(is_local_host(host), "{host}");
         }
         for host in ["", "localhost.example", "10.0.0.1", "[::2]:1", "127.0.0.1.example:80"] {
-            assert!(!is_this_machine(host), "{host}");
+            assert!(!is_local_host(host), "{host}");
         }
     }
 
@@ -218,7 +218,7 @@ mod tests {
 
     #[test]
     fn cross_site_requests_are_detected_over_http_2() {
-        let from = |origin| is_of_another_site(&request("https://a:80/", &[("origin", origin)]));
+        let from = |origin| is_cross_site(&request("https://a:80/", &[("origin", origin)]));
         assert!(!from("https://a:80"));
         assert!(from("https://b:80") && from("https://a") && from("null"));
     }
@@ -226,11 +226,15 @@ mod tests {
     #[test]
     fn token_can_contain_any_character() {
         let token = Token::new("a b;%ü".into());
-        assert!(token.is(&digits(&decoded("a+b%3B%25%C3%BC"))));
-        assert!(!token.is(&digits(b"a b")) && !token.is(""));
-        assert!(!Token::default().is(""));
-        assert!(!Token::new(String::new()).is(""), "an empty token must reject every request");
+        assert!(token.matches_token(&hex(&decoded("a+b%3B%25%C3%BC"))));
+        assert!(!token.matches_token(&hex(b"a b")) && !token.matches_token(""));
+        assert!(!Token::default().matches_token(""));
+        assert!(!Token::new(String::new()).matches_token(""), "an empty token must reject every request");
         let base64 = Token::new("x+/y==".into());
-        assert!(["x+/y==", "x%2B%2Fy%3D%3D"].iter().all(|given| base64.is(&digits(&decoded(given)))));
+        assert!(
+            ["x+/y==", "x%2B%2Fy%3D%3D"]
+                .iter()
+                .all(|provided| base64.matches_token(&hex(&decoded(provided))))
+        );
     }
 }

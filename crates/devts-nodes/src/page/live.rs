@@ -31,9 +31,9 @@ use std::time::Duration;
 pub(super) const ENTRIES: usize = 500;
 const VALUE: usize = 400;
 /// The delay after which the browser reconnects.
-const PAUSE: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a response waits for a busy node.
-const PATIENCE: Duration = Duration::from_millis(500);
+const BUSY_TIMEOUT: Duration = Duration::from_millis(500);
 /// How many seconds a replaced process stays on the page. It is not shown if it was replaced before this node
 /// joined.
 const REPLACED: f64 = 600.0;
@@ -43,16 +43,18 @@ const CHANGES: usize = 1000;
 /// Responds with everything that has changed since the response that the browser names in `Last-Event-ID`.
 pub(super) async fn live(State(page): State<Page>, headers: HeaderMap) -> Result<impl IntoResponse, Failed> {
     let mut seen = seen(&headers);
-    let [changes, nodes, entries, agreed] = &mut seen;
+    let [changes, nodes, entries, store_state] = &mut seen;
     let mut events =
         page.changes.lock().unwrap_or_else(PoisonError::into_inner).since(changes, &page.cluster);
     events.push(tick(&page.cluster, nodes).await?);
-    events.extend(Agreed::now(&page.cluster, agreed).await.map(|agreed| event("store", &agreed)));
+    events.extend(
+        StoreJson::now(&page.cluster, store_state).await.map(|store_state| event("store", &store_state)),
+    );
     if let Some(store) = &page.store {
         events.extend(rows(store, entries).await?.map(|rows| event("entries", &rows)));
     }
     let id = seen.map(|part| part.map_or(String::new(), |part| format!("{part:x}"))).join("-");
-    events.push(Event::default().id(id).retry(PAUSE));
+    events.push(Event::default().id(id).retry(POLL_INTERVAL));
     Ok(Sse::new(stream::iter(events.into_iter().map(Ok::<_, Infallible>))))
 }
 
@@ -74,10 +76,10 @@ fn event(name: &str, data: &impl Serialize) -> Event {
     Event::default().event(name).json_data(data).expect("these types always serialize to JSON")
 }
 
-// ---- members -------------------------------------------------------------------------------------------------
+// ---- members ----
 
 #[derive(Hash, Serialize)]
-struct Shown {
+struct MemberJson {
     id: String,
     boot: u64,
     kind: String,
@@ -85,15 +87,15 @@ struct Shown {
     ready: bool,
 }
 
-impl From<KnownNode> for Shown {
-    fn from(node: KnownNode) -> Shown {
+impl From<KnownNode> for MemberJson {
+    fn from(node: KnownNode) -> MemberJson {
         let KnownNode { id, boot, kind, address, ready, .. } = node;
-        Shown { id: id.to_string(), boot, kind, address: address.to_string(), ready }
+        MemberJson { id: id.to_string(), boot, kind, address: address.to_string(), ready }
     }
 }
 
-impl From<&Member> for Shown {
-    fn from(member: &Member) -> Shown {
+impl From<&Member> for MemberJson {
+    fn from(member: &Member) -> MemberJson {
         KnownNode::from(member).into()
     }
 }
@@ -101,13 +103,13 @@ impl From<&Member> for Shown {
 #[derive(Serialize)]
 struct Members {
     me: String,
-    members: Vec<Shown>,
+    members: Vec<MemberJson>,
 }
 
 #[derive(Serialize)]
 struct Changed {
     what: &'static str,
-    member: Option<Shown>,
+    member: Option<MemberJson>,
     text: String,
 }
 
@@ -115,7 +117,7 @@ struct Changed {
 #[derive(Debug)]
 pub(super) struct Changes {
     membership: Membership,
-    kept: VecDeque<Event>,
+    backlog: VecDeque<Event>,
     /// The number of the last change.
     last: u64,
 }
@@ -125,7 +127,7 @@ impl Changes {
         // Start at a pseudo-random number, so that a change number from another process is not mistaken for
         // one of ours.
         let last = hash(&(cluster.id(), cluster.wall())) >> 1;
-        Changes { membership: cluster.membership(), kept: VecDeque::new(), last }
+        Changes { membership: cluster.membership(), backlog: VecDeque::new(), last }
     }
 
     /// Returns the changes after `seen`, or the full member list if they are not in the backlog.
@@ -134,20 +136,21 @@ impl Changes {
             self.last += 1;
             match change {
                 MembershipEvent::Changed { event: change, .. } => {
-                    self.kept.push_back(event("change", &changed(&change)));
+                    self.backlog.push_back(event("change", &changed(&change)));
                 }
-                _ => self.kept.clear(), // a full view: the first item, or the one after a lag
+                _ => self.backlog.clear(), // a full view: the first item, or the one after a lag
             }
-            if self.kept.len() > CHANGES {
-                self.kept.pop_front();
+            if self.backlog.len() > CHANGES {
+                self.backlog.pop_front();
             }
         }
         let missing = seen.replace(self.last).and_then(|seen| self.last.checked_sub(seen));
-        let kept = missing.and_then(|missing| self.kept.len().checked_sub(usize::try_from(missing).ok()?));
-        if let Some(first) = kept {
-            return self.kept.range(first..).cloned().collect();
+        let backlog =
+            missing.and_then(|missing| self.backlog.len().checked_sub(usize::try_from(missing).ok()?));
+        if let Some(first) = backlog {
+            return self.backlog.range(first..).cloned().collect();
         }
-        let members = cluster.view().iter().map(Shown::from).collect();
+        let members = cluster.view().iter().map(MemberJson::from).collect();
         vec![event("members", &Members { me: cluster.id().to_string(), members })]
     }
 }
@@ -167,7 +170,7 @@ fn changed(change: &PeerEvent) -> Changed {
     Changed { what, member: Some(member.into()), text: String::new() }
 }
 
-// ---- links and rates -----------------------------------------------------------------------------------------
+// ---- links and rates ----
 
 /// The state of one peer. The field names are short because this is sent often.
 #[derive(Hash, Serialize)]
@@ -202,9 +205,9 @@ impl From<&PeerStats> for Peer {
 struct Nodes {
     peers: Vec<Peer>,
     /// Nodes that failed and have not returned, as `devts members` lists them.
-    failed: Vec<Shown>,
+    failed: Vec<MemberJson>,
     /// Failed nodes whose address now belongs to another member, which means that they were restarted.
-    replaced: Vec<Shown>,
+    replaced: Vec<MemberJson>,
 }
 
 /// The periodic update. It includes the nodes only if they have changed.
@@ -229,11 +232,11 @@ async fn tick(cluster: &Cluster, seen: &mut Option<u64>) -> Result<Event, Failed
     let (replaced, failed): (Vec<_>, Vec<_>) = gone.into_iter().partition(is_replaced);
     let nodes = Nodes {
         peers: stats.peers.iter().filter(|peer| peer.is_member).map(Peer::from).collect(),
-        failed: failed.into_iter().map(Shown::from).collect(),
+        failed: failed.into_iter().map(MemberJson::from).collect(),
         replaced: replaced
             .into_iter()
             .filter(|node| node.gone_for.is_some_and(|time| time < REPLACED))
-            .map(Shown::from)
+            .map(MemberJson::from)
             .collect(),
     };
     let counted = &stats.counted.engine;
@@ -243,12 +246,12 @@ async fn tick(cluster: &Cluster, seen: &mut Option<u64>) -> Result<Event, Failed
     Ok(event("tick", &Tick { emitted, delivered, nodes: (known != *seen).then_some(nodes) }))
 }
 
-// ---- the nodes and leases of a `Store` -------------------------------------------------------------------------
+// ---- the nodes and leases of a `Store` ----
 
 #[derive(Hash, Serialize)]
-struct Agreed {
+struct StoreJson {
     nodes: Vec<Replica>,
-    leases: Vec<Held>,
+    leases: Vec<LeaseJson>,
 }
 
 #[derive(Hash, Serialize)]
@@ -260,7 +263,7 @@ struct Replica {
 
 /// A lease. Times are in milliseconds since the Unix epoch.
 #[derive(Hash, Serialize)]
-struct Held {
+struct LeaseJson {
     lease: String,
     node: Option<String>,
     since: u64,
@@ -324,20 +327,20 @@ impl From<Runs> for Outcomes {
     }
 }
 
-impl Agreed {
+impl StoreJson {
     /// Queries the status of all `Store` nodes. Returns `None` if it has not changed since `seen`, or if
     /// there is no `Store`.
-    async fn now(cluster: &Cluster, seen: &mut Option<u64>) -> Option<Agreed> {
-        let agreed = Agreed::of(status_within(cluster, PATIENCE).await);
-        let new = if agreed.nodes.is_empty() { None } else { Some(hash(&agreed)) };
-        (std::mem::replace(seen, new) != new).then_some(agreed)
+    async fn now(cluster: &Cluster, seen: &mut Option<u64>) -> Option<StoreJson> {
+        let store_state = StoreJson::of(status_within(cluster, BUSY_TIMEOUT).await);
+        let new = if store_state.nodes.is_empty() { None } else { Some(hash(&store_state)) };
+        (std::mem::replace(seen, new) != new).then_some(store_state)
     }
 
     /// Combines the responses. The leases of each store are taken from its most up-to-date node.
-    fn of(mut answers: Vec<(Member, Result<Status, RequestError>)>) -> Agreed {
-        let mut known: Vec<(String, &mut Status)> = answers
+    fn of(mut responses: Vec<(Member, Result<Status, RequestError>)>) -> StoreJson {
+        let mut known: Vec<(String, &mut Status)> = responses
             .iter_mut()
-            .filter_map(|(node, answer)| Some((node.kind.clone(), answer.as_mut().ok()?)))
+            .filter_map(|(node, response)| Some((node.kind.clone(), response.as_mut().ok()?)))
             .collect();
         known.sort_by_key(|(_, status)| status.rank());
         let leases: BTreeMap<String, Vec<LeaseInfo>> =
@@ -346,24 +349,32 @@ impl Agreed {
             id: node.id.to_string(),
             knows: status.ok(),
         };
-        Agreed {
-            nodes: answers.into_iter().map(shown).collect(),
-            leases: leases.into_values().flatten().map(Held::from).collect(),
+        StoreJson {
+            nodes: responses.into_iter().map(shown).collect(),
+            leases: leases.into_values().flatten().map(LeaseJson::from).collect(),
         }
     }
 }
 
-impl From<LeaseInfo> for Held {
-    fn from(lease: LeaseInfo) -> Held {
+impl From<LeaseInfo> for LeaseJson {
+    fn from(lease: LeaseInfo) -> LeaseJson {
         let LeaseInfo { name, node, since, until, last_run, next_run, runs, .. } = lease;
         let node = node.map(|node| node.to_string());
         let [last_run, next_run] = [last_run, next_run].map(|run| run.map(Stamp::millis));
         let runs = runs.map(Outcomes::from);
-        Held { lease: name, node, since: since.millis(), until: until.millis(), last_run, next_run, runs }
+        LeaseJson {
+            lease: name,
+            node,
+            since: since.millis(),
+            until: until.millis(),
+            last_run,
+            next_run,
+            runs,
+        }
     }
 }
 
-// ---- the map of a `Kv` -----------------------------------------------------------------------------------------
+// ---- the map of a `Kv` ----
 
 /// A key, its possibly truncated value, and whether the value can be edited losslessly in a single-line
 /// field.
@@ -378,7 +389,7 @@ pub(super) async fn rows(store: &KvHandle, seen: &mut Option<u64>) -> Result<Opt
         let digest = Some(kv.store().digest());
         (digest != known).then(|| (digest, first(kv)))
     });
-    let Either::Left((read, _)) = select(pin!(read), pin!(node.sleep(PATIENCE))).await else {
+    let Either::Left((read, _)) = select(pin!(read), pin!(node.sleep(BUSY_TIMEOUT))).await else {
         return Ok(None);
     };
     let Some((digest, entries)) = read.map_err(unavailable)? else { return Ok(None) };

@@ -291,22 +291,22 @@ function onStore({ nodes, leases }) {
   const newest = Math.max(0, ...known.map((knows) => knows.applied));
   const term = Math.max(0, ...known.map((knows) => knows.leads && knows.term));
   const leads = (knows) => knows?.leads && knows.term === term; // a partitioned leader may not know that it was deposed
-  const role = (knows) => !knows ? "does not answer" : leads(knows) ? "leads" : knows.votes ? "votes" : knows.voters ? "follows without a vote" : "has no data yet";
+  const role = (knows) => !knows ? "not responding" : leads(knows) ? "leader" : knows.votes ? "voter" : knows.voters ? "learner" : "has no data yet";
   const leader = nodes.find((node) => leads(node.knows)), text = $("#raft p");
   const voters = Math.max(0, ...known.map((knows) => knows.voters)), there = known.filter((knows) => knows.votes).length;
-  const state = leader ? `${short(leader.id)} leads.` : voters ? "There is no leader, so writes fail and the lease holders below may be out of date." : "No data yet: bootstrapping needs all expected nodes.";
-  text.textContent = voters ? `${state} ${there} of ${voters} votes answer.` : state;
+  const state = leader ? `${short(leader.id)} is the leader.` : voters ? "There is no leader, so writes fail and the lease holders below may be out of date." : "No data yet: bootstrapping needs all expected nodes.";
+  text.textContent = voters ? `${state} ${there} of ${voters} voters are responding.` : state;
   text.className = leader ? "" : "bad";
   const rows = nodes.map(({ id, knows }) => [short(id), role(knows), ...(knows ? [knows.applied, newest - knows.applied, knows.waiting] : ["", "", ""])]);
   const date = (time) => time ? new Date(time).toLocaleString() : "";
   const held = leases.map(({ lease, node, since, until, last_run, next_run }) => [
-    lease, ...(node ? [short(node), date(since), new Date(until).toLocaleTimeString()] : ["nobody", "", ""]), date(last_run), date(next_run)]);
+    lease, ...(node ? [short(node), date(since), new Date(until).toLocaleTimeString()] : ["none", "", ""]), date(last_run), date(next_run)]);
   const scheduled = leases.filter(({ runs }) => runs);
   const totals = scheduled.map(({ lease, runs }) => [lease, runs.completed, runs.failed, runs.interrupted, runs.skipped]);
   const notable = scheduled.flatMap(({ lease, runs }) => runs.notable.map(({ due, state, count, attempts, node, cause }) => [
     lease, date(due), count > 1 ? `${state} ${count} times` : state, attempts || "", node ? short(node) : "", cause]));
   const [first, second, third, fourth] = $("#raft").querySelectorAll("table");
-  fill(first, ["node", "role", "position", "behind", "writes waiting"], rows);
+  fill(first, ["node", "role", "applied index", "behind", "writes waiting"], rows);
   fill(second, ["lease", leader ? "node" : "last known node", "since", "until, if not renewed", "last run", "next run"], held);
   fill(third, ["schedule", "completed", "failed", "interrupted", "skipped"], totals);
   fill(fourth, ["not completed", "due", "outcome", "attempts", "node", "cause"], notable);

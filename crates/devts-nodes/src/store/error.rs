@@ -43,8 +43,8 @@ pub enum StoreError {
         /// The reason.
         text: &'static str,
     },
-    /// A node runs an older binary that does not know this command of a [`Machine`](super::Machine). The command was
-    /// not applied.
+    /// A node runs an older binary that does not know this command of a [`Machine`](super::Machine). The
+    /// command was not applied.
     NotYet {
         /// The node to upgrade first.
         node: NodeId,
@@ -54,8 +54,8 @@ pub enum StoreError {
     /// The call was awaited in one of the node's own turns, which would deadlock. Use a task instead, for
     /// example with [`devts::Context::then`].
     InTurn,
-    /// A node did not confirm in time that it knows this command of a [`Machine`](super::Machine). It may be paused
-    /// or overloaded. The command was not applied and can be retried.
+    /// A node did not confirm in time that it knows this command of a [`Machine`](super::Machine). It may be
+    /// paused or overloaded. The command was not applied and can be retried.
     Unresponsive {
         /// The node that did not respond.
         node: NodeId,
@@ -81,7 +81,7 @@ impl StoreError {
 
 /// The phrase that marks an error as "definitely not applied". Older [`RemoteStore`](super::RemoteStore)
 /// clients match on it, so it must never change.
-pub(crate) const NOTHING: &str = "nothing has happened";
+pub(crate) const NOT_APPLIED_PHRASE: &str = "nothing has happened";
 
 impl fmt::Display for StoreError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -112,15 +112,18 @@ impl fmt::Display for StoreError {
                 "too many writes are in flight, so nothing has happened: retry with fewer concurrent writes, \
                  or check for a slow disk or network"
             }
-            StoreError::Invalid { text } => return write!(f, "{text}; {NOTHING}"),
+            StoreError::Invalid { text } => return write!(f, "{text}; {NOT_APPLIED_PHRASE}"),
             StoreError::NotYet { node } => {
-                return write!(f, "node {node} does not know this command, so {NOTHING}: upgrade it first");
+                return write!(
+                    f,
+                    "node {node} does not know this command, so {NOT_APPLIED_PHRASE}: upgrade it first"
+                );
             }
             StoreError::Unresponsive { node } => {
                 return write!(
                     f,
-                    "node {node} did not respond, so {NOTHING}: retry, and check whether it is paused or \
-                     overloaded"
+                    "node {node} did not respond, so {NOT_APPLIED_PHRASE}: retry, and check whether it is \
+                     paused or overloaded"
                 );
             }
             StoreError::Panicked { message } => return write!(f, "the read closure panicked: {message}"),
@@ -146,13 +149,13 @@ impl From<TurnError> for StoreError {
 
 #[cfg(test)]
 mod tests {
-    use super::{NOTHING, StoreError};
+    use super::{NOT_APPLIED_PHRASE, StoreError};
 
     #[test]
     fn only_definite_failures_contain_the_not_applied_phrase() {
         use StoreError::{Busy, Full, Invalid, NoMajority, Stopped, StorageFull, Unknown};
-        let has_words = |error: &StoreError| error.to_string().contains(NOTHING);
-        assert!([NoMajority, StorageFull, Full, Busy, Invalid { text: "" }].iter().all(has_words));
-        assert!(![Unknown, Stopped].iter().any(has_words));
+        let has_phrase = |error: &StoreError| error.to_string().contains(NOT_APPLIED_PHRASE);
+        assert!([NoMajority, StorageFull, Full, Busy, Invalid { text: "" }].iter().all(has_phrase));
+        assert!(![Unknown, Stopped].iter().any(has_phrase));
     }
 }

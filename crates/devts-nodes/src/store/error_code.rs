@@ -1,9 +1,10 @@
-//! The error code that tells a [`RemoteStore`](super::RemoteStore) whether a failed write may have been applied.
+//! The error code that tells a [`RemoteStore`](super::RemoteStore) whether a failed write may have been
+//! applied.
 //!
-//! A failed request carries only text, and changing the reply types would change their schema fingerprints. So
-//! the code is a suffix of the text. The codes are part of the wire protocol and never change.
+//! A failed request carries only text, and changing the reply types would change their schema fingerprints.
+//! So the code is a suffix of the text. The codes are part of the wire protocol and never change.
 
-use super::error::{NOTHING, StoreError};
+use super::error::{NOT_APPLIED_PHRASE, StoreError};
 use devts::Error;
 
 /// The write was not applied and never will be.
@@ -16,11 +17,11 @@ pub(crate) fn encode(error: &StoreError) -> Error {
     let text = error.to_string();
     if !is_not_applied(error) {
         Error::msg(format!("{text}{INDETERMINATE}"))
-    } else if text.contains(NOTHING) {
+    } else if text.contains(NOT_APPLIED_PHRASE) {
         Error::msg(format!("{text}{NOT_APPLIED}"))
     } else {
         // Clients of previous versions look for the phrase instead of the code.
-        Error::msg(format!("{text}; {NOTHING}{NOT_APPLIED}"))
+        Error::msg(format!("{text}; {NOT_APPLIED_PHRASE}{NOT_APPLIED}"))
     }
 }
 
@@ -30,7 +31,7 @@ pub(crate) fn may_have_been_applied(text: &str) -> bool {
         return false;
     }
     // Nodes of previous versions send the phrase without a code.
-    text.ends_with(INDETERMINATE) || !text.contains(NOTHING)
+    text.ends_with(INDETERMINATE) || !text.contains(NOT_APPLIED_PHRASE)
 }
 
 /// Lists the safe errors, so that a new variant is indeterminate until it is added here.

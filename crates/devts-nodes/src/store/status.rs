@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// How long a node may take to respond.
-const PATIENCE: Duration = Duration::from_secs(2);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The status of one node of a store. See [`status()`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -62,7 +62,8 @@ pub struct LeaseInfo {
     pub next_run: Option<Stamp>,
     /// The due time of the last run that completed.
     pub last_run: Option<Stamp>,
-    /// The outcomes of its schedule. `None` if it has no schedule, or the queried node runs a previous version.
+    /// The outcomes of the lease's schedule. `None` if it has no schedule, or the queried node runs a
+    /// previous version.
     // Filled in from `AskRuns`: a serialized field would change the schema fingerprint of `AskStatus`.
     #[serde(skip)]
     pub runs: Option<Runs>,
@@ -106,21 +107,25 @@ impl Status {
 /// # Ok(()) }) }
 /// ```
 pub async fn status(cluster: &Cluster) -> Vec<(NodeId, Result<Status, RequestError>)> {
-    status_within(cluster, PATIENCE).await.into_iter().map(|(member, answer)| (member.id, answer)).collect()
+    status_within(cluster, STATUS_TIMEOUT)
+        .await
+        .into_iter()
+        .map(|(member, response)| (member.id, response))
+        .collect()
 }
 
 /// Returns each store node with its response. Nodes of the same kind belong to the same store.
 pub(crate) async fn status_within(
     cluster: &Cluster,
-    patience: Duration,
+    timeout: Duration,
 ) -> Vec<(Member, Result<Status, RequestError>)> {
     let view = cluster.view();
     let nodes = view.iter().filter(|member| is_store_kind(&member.kind)).cloned();
-    let ask = async |node: Member| {
-        let status = status_of(cluster, node.id, patience).await;
+    let query = async |node: Member| {
+        let status = status_of(cluster, node.id, timeout).await;
         (node, status)
     };
-    join_all(nodes.map(ask)).await
+    join_all(nodes.map(query)).await
 }
 
 async fn status_of(cluster: &Cluster, node: NodeId, timeout: Duration) -> Result<Status, RequestError> {
@@ -128,7 +133,7 @@ async fn status_of(cluster: &Cluster, node: NodeId, timeout: Duration) -> Result
     if status.leases.iter().any(|lease| lease.next_run.is_some()) {
         let mut runs = match cluster.request(node, AskRuns {}).timeout(timeout).await {
             Err(RequestError::NoHandler { .. }) => BTreeMap::new(), // the previous version
-            answer => answer?,
+            response => response?,
         };
         status.leases.iter_mut().for_each(|lease| lease.runs = runs.remove(&lease.name));
     }
@@ -172,9 +177,9 @@ pub enum Leases {
 /// Fails if no node of the store responds.
 pub async fn leases(cluster: &Cluster) -> Result<Option<Leases>, RequestError> {
     let view = cluster.view();
-    let own = view.member(cluster.id()).map(|member| &member.kind);
+    let own_kind = view.member(cluster.id()).map(|member| &member.kind);
     let kinds = view.iter().map(|member| &member.kind).filter(|kind| is_store_kind(kind));
-    match kinds.min_by_key(|kind| (Some(*kind) != own, *kind)) {
+    match kinds.min_by_key(|kind| (Some(*kind) != own_kind, *kind)) {
         Some(kind) => leases_of(cluster, kind).await,
         None => Ok(None),
     }
@@ -185,10 +190,10 @@ pub async fn leases(cluster: &Cluster) -> Result<Option<Leases>, RequestError> {
 pub async fn leases_of(cluster: &Cluster, kind: &str) -> Result<Option<Leases>, RequestError> {
     let mut known = Vec::new();
     let mut last = None;
-    for (_, answer) in
-        status_within(cluster, PATIENCE).await.into_iter().filter(|(node, _)| node.kind == kind)
+    for (_, response) in
+        status_within(cluster, STATUS_TIMEOUT).await.into_iter().filter(|(node, _)| node.kind == kind)
     {
-        match answer {
+        match response {
             Ok(status) => known.push(status),
             Err(error) => last = Some(error),
         }

@@ -15,7 +15,7 @@ use std::time::Duration;
 type ArcRuntime = Arc<dyn Runtime>;
 
 /// A generous timeout, which only a failing test reaches.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 /// The random seeds with which each test runs in the simulator.
 const SEEDS: std::ops::Range<u64> = 0..5;
 
@@ -75,7 +75,7 @@ async fn kv(runtime: &ArcRuntime, seeds: impl devts::ToSeeds, config: KvConfig) 
 }
 
 /// Waits until this node holds the value.
-async fn has(runtime: &ArcRuntime, kv: &KvHandle, key: &str, value: Option<&str>) -> Result {
+async fn wait_for_value(runtime: &ArcRuntime, kv: &KvHandle, key: &str, value: Option<&str>) -> Result {
     let wanted = value.map(str::as_bytes);
     let (now, mut changes) = kv.watch(key).await?;
     let mut held = now.into_iter().find(|(other, _)| other == key).map(|(_, value)| value);
@@ -90,14 +90,14 @@ async fn has(runtime: &ArcRuntime, kv: &KvHandle, key: &str, value: Option<&str>
 }
 
 async fn within<T>(runtime: &ArcRuntime, future: impl Future<Output = T>) -> Result<T> {
-    match first(pin!(future), runtime.sleep(PATIENCE)).await {
+    match first(pin!(future), runtime.sleep(TIMEOUT)).await {
         Either::Left((output, _)) => Ok(output),
         Either::Right(_) => Err(devts::Error::msg("timed out")),
     }
 }
 
 /// Waits until all other members report the same digest of their entries as this node.
-async fn same_digest(runtime: &ArcRuntime, kv: &KvHandle, members: usize) -> Result {
+async fn wait_for_equal_digests(runtime: &ArcRuntime, kv: &KvHandle, members: usize) -> Result {
     // Events and member infos arrive in any order, so both are read again each time.
     loop {
         let digest = kv.node().with(|kv, _| kv.store().digest()).await?;
@@ -116,22 +116,22 @@ async fn writes_reach_all_nodes_and_later_joiners(runtimes: Runtimes) -> Result 
     let one = kv(&runtimes.one, (), KvConfig::default()).await?;
     let two = kv(&runtimes.two, one.node().address(), KvConfig::default()).await?;
     one.put("a", "1").await?;
-    has(&runtimes.one, &two, "a", Some("1")).await?;
+    wait_for_value(&runtimes.one, &two, "a", Some("1")).await?;
     two.put("a", "2").await?;
     two.put_all([("b/1", "x"), ("b/2", "y")]).await?;
-    has(&runtimes.one, &one, "a", Some("2")).await?;
-    has(&runtimes.one, &one, "b/2", Some("y")).await?;
+    wait_for_value(&runtimes.one, &one, "a", Some("2")).await?;
+    wait_for_value(&runtimes.one, &one, "b/2", Some("y")).await?;
     assert!(one.delete("b/1").await?);
     assert!(!one.delete("b/1").await?, "the key is deleted already");
 
     let three = kv(&runtimes.one, two.node().address(), KvConfig::default()).await?;
     let keys = |all: Vec<(String, _)>| all.into_iter().map(|(key, _)| key).collect::<Vec<_>>();
-    has(&runtimes.one, &two, "b/1", None).await?;
+    wait_for_value(&runtimes.one, &two, "b/1", None).await?;
     assert_eq!(keys(three.scan("").await?).first().map(String::as_str), Some("a"));
-    has(&runtimes.one, &three, "b/1", None).await?;
-    has(&runtimes.one, &three, "b/2", Some("y")).await?;
+    wait_for_value(&runtimes.one, &three, "b/1", None).await?;
+    wait_for_value(&runtimes.one, &three, "b/2", Some("y")).await?;
     for kv in [&one, &two, &three] {
-        same_digest(&runtimes.one, kv, 3).await?;
+        wait_for_equal_digests(&runtimes.one, kv, 3).await?;
     }
     for kv in [one, two, three] {
         kv.node().stop().await?;
@@ -184,10 +184,10 @@ async fn diverged_maps_merge_and_report_lost_writes(runtimes: Runtimes) -> Resul
     let values = [lost.winner.value, lost.loser.value].map(Option::unwrap);
     assert!(values == ["one", "two"] || values == ["two", "one"], "{values:?}");
     for kv in [&one, &two] {
-        has(&runtimes.one, kv, "only one", Some("1")).await?;
-        has(&runtimes.one, kv, "only two", Some("2")).await?;
-        has(&runtimes.one, kv, "both", std::str::from_utf8(&values[0]).ok()).await?;
-        same_digest(&runtimes.one, kv, 2).await?;
+        wait_for_value(&runtimes.one, kv, "only one", Some("1")).await?;
+        wait_for_value(&runtimes.one, kv, "only two", Some("2")).await?;
+        wait_for_value(&runtimes.one, kv, "both", std::str::from_utf8(&values[0]).ok()).await?;
+        wait_for_equal_digests(&runtimes.one, kv, 2).await?;
     }
     one.node().stop().await?;
     Ok(two.node().stop().await?)
@@ -205,8 +205,8 @@ async fn delete_wins_over_an_older_put_that_arrives_later(runtimes: Runtimes) ->
     let two: KvHandle = devts::join((), Kv::default()).bind(free).runtime(runtimes.two.clone()).await?.into();
     assert!(!two.delete("session").await?);
     for kv in [&one, &two] {
-        has(&runtimes.one, kv, "session", None).await?;
-        same_digest(&runtimes.one, kv, 2).await?;
+        wait_for_value(&runtimes.one, kv, "session", None).await?;
+        wait_for_equal_digests(&runtimes.one, kv, 2).await?;
     }
     one.node().stop().await?;
     Ok(two.node().stop().await?)
@@ -244,7 +244,7 @@ async fn many_large_values_from_two_nodes_all_arrive(runtimes: Runtimes) -> Resu
         while kv.scan("").await?.len() < 48 {
             runtimes.one.sleep(Duration::from_millis(5)).await;
         }
-        same_digest(&runtimes.one, kv, 2).await?;
+        wait_for_equal_digests(&runtimes.one, kv, 2).await?;
     }
     one.node().stop().await?;
     Ok(two.node().stop().await?)
@@ -266,7 +266,7 @@ async fn remote_writes_wait_for_buffer_capacity(runtimes: Runtimes) -> Result {
     let writes = (0..24_u8).map(|number| remote.put(format!("{number:02}"), vec![number; 1 << 20]));
     within(&runtimes.one, futures_util::future::try_join_all(writes)).await??;
     assert!(remote.delete("00").await? && !remote.delete("00").await?);
-    has(&runtimes.one, &two, "00", None).await?;
+    wait_for_value(&runtimes.one, &two, "00", None).await?;
     assert_eq!(one.scan("").await?.len(), 23);
     for node in [one.node(), two.node()] {
         node.stop().await?;

@@ -51,9 +51,9 @@ fn everywhere_write_is_visible_to_the_next_read_on_any_node() {
 fn everywhere_write_does_not_wait_for_a_failed_node() {
     run(async |world, cluster| {
         cluster.apply(&Fault::PowerOff { node: MachineId(2) })?;
-        let began = world.now();
+        let started = world.now();
         nodes(&cluster)[0].put("k", "v").everywhere().await?;
-        assert!(world.now() - began < 6 * SECOND);
+        assert!(world.now() - started < 6 * SECOND);
         Ok(())
     });
 }

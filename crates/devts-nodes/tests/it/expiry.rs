@@ -34,12 +34,12 @@ fn node(cluster: &SimCluster<Kv>, node: usize) -> KvHandle {
 }
 
 /// Counts the running nodes that have a value for the key.
-async fn having(cluster: &SimCluster<Kv>, key: &str) -> Result<usize> {
-    let mut having = 0;
+async fn count_replicas_with(cluster: &SimCluster<Kv>, key: &str) -> Result<usize> {
+    let mut count_replicas_with = 0;
     for node in cluster.running() {
-        having += usize::from(KvHandle::from(node).get(key).await?.is_some());
+        count_replicas_with += usize::from(KvHandle::from(node).get(key).await?.is_some());
     }
-    Ok(having)
+    Ok(count_replicas_with)
 }
 
 fn changes(feed: &mut Feed<Change>) -> Vec<Option<String>> {
@@ -57,9 +57,9 @@ fn entry_expires_on_all_nodes_at_once_despite_clock_skew() {
             let (_, mut watched) = node(&cluster, 1).watch("session").await?;
             node(&cluster, writer).put("session", "Ada").ttl(MINUTE).await?;
             world.sleep(59 * SECOND).await;
-            assert_eq!(having(&cluster, "session").await?, 3, "written by node {writer}");
+            assert_eq!(count_replicas_with(&cluster, "session").await?, 3, "written by node {writer}");
             world.sleep(SECOND + SECOND / 2).await;
-            assert_eq!(having(&cluster, "session").await?, 0, "written by node {writer}");
+            assert_eq!(count_replicas_with(&cluster, "session").await?, 0, "written by node {writer}");
             assert_eq!(changes(&mut watched), [Some("Ada".to_owned()), None]);
         }
         Ok(())
@@ -97,10 +97,10 @@ fn put_and_touch_renew_the_ttl_and_a_plain_put_clears_it() {
         world.sleep(40 * SECOND).await;
         node(&cluster, 2).put("session", "Ada, with a hat").ttl(MINUTE).await?;
         world.sleep(59 * SECOND).await;
-        assert_eq!(having(&cluster, "session").await?, 3);
+        assert_eq!(count_replicas_with(&cluster, "session").await?, 3);
         node(&cluster, 1).put("session", "for ever").await?;
         world.sleep(5 * MINUTE).await;
-        assert_eq!(having(&cluster, "session").await?, 3);
+        assert_eq!(count_replicas_with(&cluster, "session").await?, 3);
         assert!(!node(&cluster, 1).touch("another", MINUTE).await?);
         let seen = ["Ada", "Ada, with a hat", "for ever"].map(|value| Some(value.to_owned()));
         assert_eq!(changes(&mut watched), seen, "a touch must not be reported as a change");
@@ -138,13 +138,17 @@ fn entry_expires_on_both_sides_of_a_partition_and_stays_expired() {
         world.sleep(40 * SECOND).await;
         node(&cluster, 0).touch("kept", 10 * MINUTE).await?;
         world.sleep(30 * SECOND).await;
-        assert_eq!(having(&cluster, "session").await?, 0);
-        assert_eq!(having(&cluster, "kept").await?, 2);
+        assert_eq!(count_replicas_with(&cluster, "session").await?, 0);
+        assert_eq!(count_replicas_with(&cluster, "kept").await?, 2);
         let (_, mut watched) = node(&cluster, 0).watch("session").await?;
         cluster.apply(&Fault::Heal)?;
         world.sleep(MINUTE).await;
-        assert_eq!(having(&cluster, "kept").await?, 3, "the renewal must win over the expiry tombstone");
-        assert_eq!((having(&cluster, "session").await?, changes(&mut watched)), (0, vec![]));
+        assert_eq!(
+            count_replicas_with(&cluster, "kept").await?,
+            3,
+            "the renewal must win over the expiry tombstone"
+        );
+        assert_eq!((count_replicas_with(&cluster, "session").await?, changes(&mut watched)), (0, vec![]));
         Ok(())
     });
 }
@@ -163,7 +167,7 @@ fn restarted_node_does_not_resurrect_expired_entries() {
             cluster.start(2)?;
             world.sleep(10 * SECOND).await;
             assert_eq!(cluster.running().len(), 3);
-            assert_eq!((having(&cluster, "session").await?, changes(&mut watched)), (0, vec![]));
+            assert_eq!((count_replicas_with(&cluster, "session").await?, changes(&mut watched)), (0, vec![]));
             Ok(())
         });
     }
@@ -172,16 +176,16 @@ fn restarted_node_does_not_resurrect_expired_entries() {
 /// The time during which all nodes were down counts towards the TTL.
 #[test]
 fn entries_expire_on_time_after_all_nodes_were_down() {
-    for (away, left) in [(20 * SECOND, 3), (2 * MINUTE, 0)] {
+    for (downtime, remaining) in [(20 * SECOND, 3), (2 * MINUTE, 0)] {
         run(async |world, cluster| {
             node(&cluster, 1).put("session", "Ada").ttl(MINUTE).everywhere().await?;
             for node in 0..3 {
                 cluster.apply(&Fault::kill(MachineId(node)))?;
             }
-            world.sleep(away).await;
+            world.sleep(downtime).await;
             (0..3).try_for_each(|node| cluster.start(node))?;
             world.sleep(5 * SECOND).await;
-            assert_eq!(having(&cluster, "session").await?, left);
+            assert_eq!(count_replicas_with(&cluster, "session").await?, remaining);
             Ok(())
         });
     }
@@ -200,11 +204,11 @@ fn single_node_counts_its_downtime_towards_the_ttl() {
         node(&cluster, 0).touch("touched", 2 * MINUTE).await?;
         node(&cluster, 0).node().stop().await?;
         cluster.apply(&Fault::kill(MachineId(0)))?;
-        for (pause, left) in [(50, 2), (20, 1), (30, 1), (30, 0)] {
+        for (pause, remaining) in [(50, 2), (20, 1), (30, 1), (30, 0)] {
             world.sleep(pause * SECOND).await;
             cluster.start(0)?;
             world.sleep(SECOND / 10).await;
-            assert_eq!(node(&cluster, 0).scan("").await?.len(), left);
+            assert_eq!(node(&cluster, 0).scan("").await?.len(), remaining);
             cluster.apply(&Fault::kill(MachineId(0)))?;
         }
         Ok::<_, devts::Error>(())
@@ -224,9 +228,9 @@ fn entries_survive_a_rolling_update_and_still_expire() {
             cluster.start(number)?;
             world.sleep(30 * SECOND).await;
         }
-        assert_eq!(having(&cluster, "session").await?, 3);
+        assert_eq!(count_replicas_with(&cluster, "session").await?, 3);
         world.sleep(9 * MINUTE).await;
-        assert_eq!(having(&cluster, "session").await?, 0);
+        assert_eq!(count_replicas_with(&cluster, "session").await?, 0);
         Ok(())
     });
 }

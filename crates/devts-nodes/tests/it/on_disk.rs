@@ -17,15 +17,15 @@ fn acknowledged_puts_and_deletes_survive_power_losses_full_disks_and_failed_sync
         let run = sim.joining(3, |place| devts::join(place.seeds(), Kv::default()).expect(3).data("kv"));
         sim.faults(Faults::all().every(Duration::from_secs(5)));
         let known = Known::default();
-        let noted = known.clone();
-        sim.workload(move |run| write(run, noted));
+        let recorded = known.clone();
+        sim.workload(move |run| write(run, recorded));
         sim.workload(fail_syncs);
         let maps = sim.observe(move |kv: &Kv| if run.is_over() { keys(kv) } else { Vec::new() });
         sim.eventually("all nodes have the acknowledged writes", Duration::from_secs(5), move || {
             for (node, keys) in maps.values() {
-                let differs = |(key, there): &(&String, &bool)| keys.binary_search(key).is_ok() != **there;
-                if let Some((key, there)) = known.get().iter().find(differs) {
-                    let what = if *there { "is missing" } else { "still has" };
+                let differs = |(key, exists): &(&String, &bool)| keys.binary_search(key).is_ok() != **exists;
+                if let Some((key, exists)) = known.get().iter().find(differs) {
+                    let what = if *exists { "is missing" } else { "still has" };
                     return Err(format!("n{} {what} {key}", node + 1));
                 }
             }
@@ -78,7 +78,7 @@ async fn fail_syncs(run: Run<Kv>) -> Result {
 #[test]
 fn watcher_sees_a_write_only_once_it_is_durable() {
     let world = World::new(1);
-    let cluster = alone(&world);
+    let cluster = single_node(&world);
     let ended = world.block_on(async {
         cluster.start(0).unwrap();
         world.sleep(Duration::from_secs(1)).await;
@@ -86,12 +86,12 @@ fn watcher_sees_a_write_only_once_it_is_durable() {
         let (_, mut changes) = kv.watch("").await.unwrap();
         cluster.machine(0).unwrap().disk().set_speed(Some(2048)); // an fsync takes two seconds
         for value in ["tea", "milk"] {
-            let began = world.now();
+            let started = world.now();
             let writer = kv.clone();
             world.spawn(async move { writer.put("drink", value).await.unwrap() });
             let Some(Fed::Item(change)) = changes.next().await else { panic!("expected a change") };
             assert_eq!(change.value.as_deref(), Some(value.as_bytes()));
-            assert!(world.now() - began >= Duration::from_secs(2));
+            assert!(world.now() - started >= Duration::from_secs(2));
         }
     });
     ended.unwrap();
@@ -101,7 +101,7 @@ fn watcher_sees_a_write_only_once_it_is_durable() {
 #[test]
 fn watcher_never_sees_a_write_whose_fsync_failed() {
     let world = World::new(1);
-    let cluster = alone(&world);
+    let cluster = single_node(&world);
     let ended = world.block_on(async {
         cluster.start(0).unwrap();
         world.sleep(Duration::from_secs(1)).await;
@@ -122,7 +122,7 @@ fn directories() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data")
 }
 
-fn alone(world: &World) -> SimCluster<Kv> {
+fn single_node(world: &World) -> SimCluster<Kv> {
     SimCluster::new(world, 1, |_| devts::join((), Kv::default()).data("kv"))
 }
 
@@ -138,7 +138,7 @@ fn data_directories_of_previous_releases_load_completely() {
             continue;
         }
         let world = World::new(1);
-        let cluster = alone(&world);
+        let cluster = single_node(&world);
         let disk = cluster.machine(0).unwrap().disk();
         for file in fs::read_dir(&directory).unwrap().map(|entry| entry.unwrap()) {
             let name = format!("kv/{}", file.file_name().to_string_lossy());
@@ -168,7 +168,7 @@ fn data_directories_of_previous_releases_load_completely() {
 /// Writes a data directory with some writes in a checkpoint, and some in the journal after it.
 fn write_directory(directory: &Path) {
     let world = World::new(1);
-    let cluster = alone(&world);
+    let cluster = single_node(&world);
     let ended = world.block_on(async {
         for is_later in [false, true] {
             cluster.start(0).unwrap();
@@ -206,7 +206,7 @@ fn kv_event_schemas_match_the_lock_file() {
 #[test]
 fn small_write_does_not_rewrite_the_whole_map_on_disk() {
     let world = World::new(1);
-    let cluster = alone(&world);
+    let cluster = single_node(&world);
     let disk = cluster.machine(0).unwrap().disk();
     let ended = world.block_on(async {
         cluster.start(0).unwrap();

@@ -42,7 +42,7 @@ struct World {
     committed: BTreeMap<u64, Term>,
     leaders: BTreeMap<Term, u64>,
     /// One side of a network partition.
-    cut: BTreeSet<u64>,
+    partition: BTreeSet<u64>,
 }
 
 impl World {
@@ -54,8 +54,15 @@ impl World {
         config.voters = [1, 2, 3].map(NodeId::new).into();
         let disk = Disk { term: Term::ZERO, vote: None, config, start: LogPosition::ZERO, entries: vec![] };
         let disks: BTreeMap<u64, Disk> = (1..=5).map(|id| (id, disk.clone())).collect();
-        let (nodes, network, committed, leaders, cut) = Default::default();
-        let mut world = World { rng, nodes, disks, network, committed, leaders, cut };
+        let mut world = World {
+            rng,
+            nodes: BTreeMap::new(),
+            disks,
+            network: Vec::new(),
+            committed: BTreeMap::new(),
+            leaders: BTreeMap::new(),
+            partition: BTreeSet::new(),
+        };
         (1..=5).for_each(|id| world.start(id));
         world
     }
@@ -144,7 +151,7 @@ impl World {
         let at = if self.below(5) == 0 { self.below(self.network.len() as u64) as usize } else { 0 };
         let (from, to, sent) =
             if self.below(30) == 0 { self.network[at].clone() } else { self.network.remove(at) };
-        if self.below(20) == 0 || self.cut.contains(&from) != self.cut.contains(&to) {
+        if self.below(20) == 0 || self.partition.contains(&from) != self.partition.contains(&to) {
             return;
         }
         let Some(Some(node)) = self.nodes.get_mut(&to) else { return };
@@ -202,8 +209,8 @@ impl World {
                 }
             }
             985..990 => _ = self.nodes.insert(id, None),
-            990..995 => self.cut = [id, amount].into(),
-            995.. => self.cut.clear(),
+            990..995 => self.partition = [id, amount].into(),
+            995.. => self.partition.clear(),
             _ => {}
         }
         self.perform(id);

@@ -17,9 +17,9 @@ fn no_write_is_lost_in_a_rolling_update_while_clocks_jump() {
     writes_are_kept(Faults::none().clocks(true), restart);
 }
 
-/// Checks that the replicas converge and keep every acknowledged write, while `beside` runs concurrently.
+/// Checks that the replicas converge and keep every acknowledged write, while `background` runs concurrently.
 /// Clocks jump by up to a day.
-fn writes_are_kept<F>(faults: Faults, beside: impl Fn(Run<Kv>) -> F + Copy + Send + Sync + 'static)
+fn writes_are_kept<F>(faults: Faults, background: impl Fn(Run<Kv>) -> F + Copy + Send + Sync + 'static)
 where
     F: Future<Output = Result> + Send + 'static,
 {
@@ -29,18 +29,20 @@ where
         let run =
             sim.joining(3, move |place| devts::join(place.seeds(), Kv::default()).config(config.clone()));
         sim.faults(faults.clone().every(Duration::from_secs(10)));
-        let kept = Shared::<BTreeSet<String>>::default();
-        let noted = kept.clone();
+        let acknowledged = Shared::<BTreeSet<String>>::default();
+        let recorded = acknowledged.clone();
         // With even seeds, a partition overflows the event history, so the nodes need snapshots to catch up.
         let len = if sim.seed().is_multiple_of(2) { 32 << 10 } else { 1 };
-        sim.workload(move |run| write(run, noted, len));
-        sim.workload(beside);
+        sim.workload(move |run| write(run, recorded, len));
+        sim.workload(background);
         let digests = sim.observe(|kv: &Kv| kv.store().digest());
         let keys = sim.observe(move |kv: &Kv| if run.is_over() { keys(kv) } else { BTreeSet::new() });
         sim.eventually("all nodes have the same map", Duration::from_secs(5), move || digests.all_equal());
         sim.eventually("no acknowledged write is lost", Duration::from_secs(5), move || {
             let is_lost = |key: &&String| !keys.all(|keys| keys.contains(*key));
-            kept.with(|kept| kept.iter().find(is_lost).map_or(Ok(()), |key| Err(format!("{key} is lost"))))
+            acknowledged.with(|acknowledged| {
+                acknowledged.iter().find(is_lost).map_or(Ok(()), |key| Err(format!("{key} is lost")))
+            })
         });
     });
 }
@@ -49,8 +51,8 @@ fn keys(kv: &Kv) -> BTreeSet<String> {
     kv.store().scan("").map(|(key, _)| key.to_owned()).collect()
 }
 
-/// Writes unique keys, which are recorded in `kept`, and a few keys that all nodes contend for.
-async fn write(run: Run<Kv>, kept: Shared<BTreeSet<String>>, len: usize) -> Result {
+/// Writes unique keys, which are recorded in `acknowledged`, and a few keys that all nodes contend for.
+async fn write(run: Run<Kv>, acknowledged: Shared<BTreeSet<String>>, len: usize) -> Result {
     for number in 0_u64.. {
         let Some(node) = run.pick().filter(|_| !run.is_over()) else { break };
         let kv = KvHandle::from(node);
@@ -62,7 +64,7 @@ async fn write(run: Run<Kv>, kept: Shared<BTreeSet<String>>, len: usize) -> Resu
             kv.put(common, vec![number as u8; len]).await
         };
         if kv.put(key.clone(), "").await.is_ok() {
-            kept.with(|kept| kept.insert(key));
+            acknowledged.with(|acknowledged| acknowledged.insert(key));
         }
         run.sleep(Duration::from_millis(100)).await;
     }

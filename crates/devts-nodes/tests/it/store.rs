@@ -1,7 +1,7 @@
 //! Linearizability and lease safety of `Store` under all simulated faults, and helpers for the other store
 //! tests.
 
-use crate::lines;
+use crate::logs;
 use devts::remote::Names;
 use devts::sim::{Faults, Place, Run, Shared, Sim, seeds};
 use devts::{Builder, Member, NodeHandle, Result, Runtime};
@@ -16,7 +16,7 @@ pub(crate) fn start(place: &Place) -> Builder<Store> {
     start_in(place, "store")
 }
 
-pub(crate) fn start_alone(place: &Place) -> Builder<Store> {
+pub(crate) fn start_single_node(place: &Place) -> Builder<Store> {
     start(place).expect(1)
 }
 
@@ -26,7 +26,7 @@ fn start_in(place: &Place, directory: &str) -> Builder<Store> {
 }
 
 /// Returns a handle to the store on the node with this index.
-pub(crate) fn on(run: &Run<Store>, at: usize) -> StoreHandle {
+pub(crate) fn store_on(run: &Run<Store>, at: usize) -> StoreHandle {
     StoreHandle::from(run.node(at).expect("the node is running"))
 }
 
@@ -48,7 +48,7 @@ pub(crate) async fn leader<M: Machine>(run: &Run<Store<M>>) -> usize {
 }
 
 /// Runs a workload without random faults, and fails the test unless it completes within `seconds`.
-pub(crate) fn ends_within<M, F, W>(sim: &mut Sim<Store<M>>, seconds: u64, work: W)
+pub(crate) fn completes_within<M, F, W>(sim: &mut Sim<Store<M>>, seconds: u64, work: W)
 where
     M: Machine,
     W: FnOnce(Run<Store<M>>) -> F + Send + 'static,
@@ -149,7 +149,9 @@ impl Work {
         if fence < self.fence {
             self.wrong = Some(format!("fencing token {fence} was used after {}", self.fence));
         }
-        (self.owner, self.fence, self.steps) = (owner, fence, self.steps + 1);
+        self.owner = owner;
+        self.fence = fence;
+        self.steps += 1;
         self.owners.insert(owner);
     }
 
@@ -170,11 +172,7 @@ async fn step(all: Shared<Work>, owner: usize, fence: u64, clock: NodeHandle<Sto
 }
 
 /// Calls `begin` for the node at this index, and again after each of its restarts.
-pub(crate) async fn on_each_process(
-    run: &Run<Store>,
-    at: usize,
-    begin: impl Fn(NodeHandle<Store>),
-) -> Result {
+pub(crate) async fn on_each_start(run: &Run<Store>, at: usize, begin: impl Fn(NodeHandle<Store>)) -> Result {
     let mut last = None;
     while !run.is_over() {
         run.sleep(Duration::from_millis(100)).await;
@@ -198,13 +196,13 @@ pub(crate) fn all_compete(sim: &mut Sim<Store>, nodes: usize) -> Shared<Work> {
 }
 
 /// Fails the simulation if two holders work at the same time, or if a `once` number is claimed twice.
-pub(crate) fn one_works(sim: &mut Sim<Store>, all: &Shared<Work>) {
+pub(crate) fn check_mutual_exclusion(sim: &mut Sim<Store>, all: &Shared<Work>) {
     let all = all.clone();
     sim.always("at most one holder works", move || all.with(|work| work.wrong.clone().map_or(Ok(()), Err)));
 }
 
 async fn compete(run: Run<Store>, at: usize, all: Shared<Work>) -> Result {
-    on_each_process(&run, at, |node| {
+    on_each_start(&run, at, |node| {
         let all = all.clone();
         let clock = node.clone();
         let run = run.clone();
@@ -234,7 +232,7 @@ fn at_most_one_node_holds_the_lease() {
         sim.cold_start();
         sim.faults(Faults::all());
         let all = all_compete(sim, 3);
-        one_works(sim, &all);
+        check_mutual_exclusion(sim, &all);
         sim.eventually("the job runs", Duration::from_secs(60), move || all.with(|work| work.steps > 50));
     });
 }
@@ -294,10 +292,10 @@ async fn replace_disks(run: Run<Store>, disks: Shared<[u32; 3]>, ends: Shared<u6
 fn promotion_to_voter_is_logged_only_once_it_is_committed() {
     seeds(2).check(|sim: &mut Sim<Store>| {
         let disks = replaceable(sim);
-        ends_within(sim, 90, async move |run: Run<Store>| -> Result {
-            lines::keep();
+        completes_within(sim, 90, async move |run: Run<Store>| -> Result {
+            logs::capture();
             run.sleep(Duration::from_secs(5)).await;
-            on(&run, 0).put("a", "1").await?;
+            store_on(&run, 0).put("a", "1").await?;
             run.kill(1);
             disks.with(|disks| disks[1] += 1);
             run.start(1);
@@ -308,10 +306,10 @@ fn promotion_to_voter_is_logged_only_once_it_is_committed() {
             let new = Names::among([]).of(run.node(1).expect("the node is running").id());
             let line = &format!("promoted node {new} to voter");
             run.sleep(Duration::from_secs(15)).await;
-            assert_eq!(lines::here(line), 0);
+            assert_eq!(logs::count(line), 0);
             run.start(other);
             run.sleep(Duration::from_secs(20)).await;
-            assert_eq!(lines::here(line), 1);
+            assert_eq!(logs::count(line), 1);
             Ok(())
         });
     });
@@ -326,7 +324,7 @@ fn a_clean_stop_hands_the_lease_over() {
         sim.faults(Faults::none());
         sim.lasting(Duration::from_secs(40));
         let all = all_compete(sim, 3);
-        one_works(sim, &all);
+        check_mutual_exclusion(sim, &all);
         sim.workload(async move |run: Run<Store>| {
             for _ in 0..3 {
                 run.sleep(Duration::from_secs(8)).await;

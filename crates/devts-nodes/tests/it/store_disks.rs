@@ -1,7 +1,7 @@
 //! Tests of `Store` disks that are duplicated, replaced, removed or failing.
 
-use crate::lines;
-use crate::store::{ends_within, leader, on, start};
+use crate::logs;
+use crate::store::{completes_within, leader, start, store_on};
 use devts::remote::Names;
 use devts::sim::{Fault, Machine, MachineId, Place, Run, Shared, Sim, World, seeds};
 use devts::{Builder, NodeHandle, Result, Runtime};
@@ -54,11 +54,11 @@ fn wiped_nodes_of_a_duplicate_store_join_the_surviving_store() {
             devts::join(seeds, Store::on(disk)).expect(3)
         });
         sim.cold_start();
-        ends_within(sim, 120, async move |run: Run<Store>| -> Result {
+        completes_within(sim, 120, async move |run: Run<Store>| -> Result {
             let groups = [[0, 1, 2], [3, 4, 5]].map(|group| group.map(MachineId));
             run.apply(&Fault::partition(groups[0], groups[1]))?;
             run.sleep(Duration::from_secs(5)).await;
-            let store = |node| on(&run, node);
+            let store = |node| store_on(&run, node);
             store(3).put("of", "the second").await?;
             for _ in 0..20 {
                 store(0).put("of", "the first").await?;
@@ -97,9 +97,9 @@ fn resizable(sim: &mut Sim<Store>) -> Shared<usize> {
 fn lowering_expect_reduces_the_number_of_voters() {
     seeds(1).check(|sim: &mut Sim<Store>| {
         let expected = resizable(sim);
-        ends_within(sim, 150, async move |run: Run<Store>| -> Result {
+        completes_within(sim, 150, async move |run: Run<Store>| -> Result {
             run.sleep(Duration::from_secs(5)).await;
-            let store = |node| on(&run, node);
+            let store = |node| store_on(&run, node);
             store(0).put("a", "1").await?;
             expected.set(3);
             for node in 0..3 {
@@ -130,9 +130,9 @@ fn lowering_expect_reduces_the_number_of_voters() {
 fn slowly_restarted_node_regains_its_vote_during_a_scale_down() {
     seeds(1).check(|sim: &mut Sim<Store>| {
         let expected = resizable(sim);
-        ends_within(sim, 180, async move |run: Run<Store>| -> Result {
+        completes_within(sim, 180, async move |run: Run<Store>| -> Result {
             run.sleep(Duration::from_secs(5)).await;
-            let store = || on(&run, 0);
+            let store = || store_on(&run, 0);
             store().put("a", "1").await?;
             expected.set(3);
             for node in (0..5).rev() {
@@ -198,17 +198,17 @@ fn votes_return_to_the_original_nodes_before_a_scale_down() {
 fn quorum_loss_is_logged_with_the_missing_voters() {
     seeds(1).check(|sim: &mut Sim<Store>| {
         sim.joining(3, start);
-        ends_within(sim, 60, async move |run: Run<Store>| -> Result {
-            lines::keep();
+        completes_within(sim, 60, async move |run: Run<Store>| -> Result {
+            logs::capture();
             run.sleep(Duration::from_secs(5)).await;
-            let store = on(&run, 0);
+            let store = store_on(&run, 0);
             store.put("a", "1").await?;
             let names = [1, 2].map(|at| Names::among([]).of(run.node(at).expect("the node is running").id()));
             (1..3).for_each(|at| run.kill(at));
             let error = store.get("a").await.unwrap_err().to_string();
             assert!(error.contains("start them again"), "{error}");
             let line = |name| format!("these are missing: node {name} at ");
-            assert!(names.iter().any(|name| lines::here(&line(name)) == 1), "{names:?}");
+            assert!(names.iter().any(|name| logs::count(&line(name)) == 1), "{names:?}");
             (1..3).for_each(|at| run.start(at));
             Ok(())
         });
@@ -222,11 +222,11 @@ fn watchers_see_no_replayed_changes_after_a_disk_error() {
     seeds(1).check(|sim: &mut Sim<Store>| {
         sim.joining(3, start);
         sim.cold_start();
-        ends_within(sim, 60, async move |run: Run<Store>| -> Result {
+        completes_within(sim, 60, async move |run: Run<Store>| -> Result {
             run.sleep(Duration::from_secs(5)).await;
             let node = run.node(0).expect("the node is running");
             let (_, mut changes) = StoreHandle::from(node.clone()).watch("").await?;
-            let other = on(&run, 1);
+            let other = store_on(&run, 1);
             for number in 0..20 {
                 if number == 10 {
                     run.cluster().machine(0).expect("the host exists").disk().fail_next_sync();
@@ -253,10 +253,11 @@ fn watchers_see_deletes_made_during_a_disk_failure() {
     seeds(1).check(|sim: &mut Sim<Store>| {
         sim.joining(3, start);
         sim.cold_start();
-        ends_within(sim, 60, async move |run: Run<Store>| -> Result {
+        completes_within(sim, 60, async move |run: Run<Store>| -> Result {
             run.sleep(Duration::from_secs(5)).await;
             let at = (leader(&run).await + 1) % 3;
-            let (node, other) = (run.node(at), run.node((at + 1) % 3).expect("the node is running"));
+            let node = run.node(at);
+            let other = run.node((at + 1) % 3).expect("the node is running");
             let (_, mut changes) = StoreHandle::from(node.expect("the node is running")).watch("a").await?;
             let other = StoreHandle::from(other);
             let version = other.put("a", "1").await?;

@@ -57,14 +57,14 @@ mod later {
 
     impl<'de> Deserialize<'de> for Only {
         fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Only, D::Error> {
-            Only::deserialize(Shown(from, 2))
+            Only::deserialize(FirstVariants(from, 2))
         }
     }
 
     /// A deserializer that exposes only the first N variants of an enum.
-    struct Shown<D>(D, usize);
+    struct FirstVariants<D>(D, usize);
 
-    impl<'de, D: Deserializer<'de>> Deserializer<'de> for Shown<D> {
+    impl<'de, D: Deserializer<'de>> Deserializer<'de> for FirstVariants<D> {
         type Error = D::Error;
 
         fn deserialize_enum<V: Visitor<'de>>(

@@ -1,7 +1,7 @@
 //! Tests of `Store` under one specific fault at a time: what keeps working, and how quickly it recovers.
 
-use crate::lines;
-use crate::store::{Work, all_compete, ends_within, leader, on, one_works, start};
+use crate::logs;
+use crate::store::{Work, all_compete, check_mutual_exclusion, completes_within, leader, start, store_on};
 use devts::sim::{Fault, Faults, MachineId, Place, Run, Shared, Sim, seeds};
 use devts::{Builder, Result};
 use devts_nodes::store::{Leases, Store, StoreError, StoreHandle, leases, status};
@@ -16,19 +16,19 @@ use std::time::Duration;
 fn one_full_disk_does_not_block_writes() {
     seeds(1).check(|sim: &mut Sim<Store>| {
         sim.joining(3, start);
-        ends_within(sim, 90, async move |run: Run<Store>| {
-            on(&run, 0).put("founded", "").await?;
+        completes_within(sim, 90, async move |run: Run<Store>| {
+            store_on(&run, 0).put("founded", "").await?;
             for node in 0..3 {
-                let writers = [node, node + 1].map(|at| on(&run, at % 3));
+                let writers = [node, node + 1].map(|at| store_on(&run, at % 3));
                 run.apply(&Fault::DiskFull { node: MachineId(node), full: true })?;
                 for number in 0..20 {
-                    let began = run.now();
+                    let started = run.now();
                     while let Err(error) =
                         writers[number % 2].put(format!("key/{number}"), vec![0; 10_000]).await
                     {
                         run.note(format_args!("{error}"));
                     }
-                    let took = run.now() - began;
+                    let took = run.now() - started;
                     assert!(
                         took < Duration::from_secs(6),
                         "a write took {took:?} while n{} is full",
@@ -52,14 +52,14 @@ fn checkpoints_on_slow_disks_do_not_delay_writes() {
             place.disk().set_speed(Some(1 << 20));
             start(place)
         });
-        ends_within(sim, 60, async move |run: Run<Store>| -> Result {
+        completes_within(sim, 60, async move |run: Run<Store>| -> Result {
             let node = run.node(0).expect("the node is running");
             let store = StoreHandle::from(node.clone());
             store.put("founded", "").await?;
             for number in 0..100 {
-                let began = run.now();
+                let started = run.now();
                 store.put(format!("key/{}", number % 10), vec![0; 100_000]).await?;
-                let took = run.now() - began;
+                let took = run.now() - started;
                 assert!(took < Duration::from_secs(1), "write {number} took {took:?}");
             }
             for (id, status) in status(&node).await {
@@ -76,10 +76,10 @@ fn checkpoints_on_slow_disks_do_not_delay_writes() {
 fn leader_without_acknowledging_followers_reports_no_quorum() {
     seeds(1).check(|sim: &mut Sim<Store>| {
         sim.joining(3, start);
-        ends_within(sim, 60, async move |run: Run<Store>| -> Result {
-            on(&run, 0).put("founded", "").await?;
+        completes_within(sim, 60, async move |run: Run<Store>| -> Result {
+            store_on(&run, 0).put("founded", "").await?;
             let at = leader(&run).await;
-            let store = on(&run, at);
+            let store = store_on(&run, at);
             let fill = |full| -> Result {
                 for next in 1..3 {
                     run.apply(&Fault::DiskFull { node: MachineId((at + next) % 3), full })?;
@@ -105,13 +105,13 @@ fn user_writes_do_not_starve_lease_renewals() {
             place.disk().set_speed(Some(4096 * 10)); // an fsync takes at least 100 ms
             start(place)
         });
-        ends_within(sim, 40, async move |run: Run<Store>| -> Result {
-            on(&run, 0).put("founded", "").await?;
-            let owner = on(&run, (leader(&run).await + 1) % 3);
+        completes_within(sim, 40, async move |run: Run<Store>| -> Result {
+            store_on(&run, 0).put("founded", "").await?;
+            let owner = store_on(&run, (leader(&run).await + 1) % 3);
             let fences = Shared::<BTreeSet<u64>>::default();
-            let noted = fences.clone();
+            let recorded = fences.clone();
             owner.lease("job").spawn(async move |lease| {
-                noted.with(|fences| fences.insert(lease.fence()));
+                recorded.with(|fences| fences.insert(lease.fence()));
                 pending().await
             });
             for task in 0..300 {
@@ -139,8 +139,8 @@ fn user_writes_do_not_starve_lease_renewals() {
 fn stopping_node_releases_its_lease_even_without_a_leader() {
     seeds(1).check(|sim: &mut Sim<Store>| {
         sim.joining(3, start);
-        ends_within(sim, 60, async move |run: Run<Store>| -> Result {
-            on(&run, 0).put("founded", "").await?;
+        completes_within(sim, 60, async move |run: Run<Store>| -> Result {
+            store_on(&run, 0).put("founded", "").await?;
             let at = leader(&run).await;
             let [owner, next] = [1, 2].map(|next| run.node((at + next) % 3).expect("the node is running"));
             let work = Shared::<u32>::default();
@@ -181,11 +181,11 @@ fn leader_failure_leaves_few_writes_with_an_unknown_outcome() {
         });
         let all = all.clone();
         let unknown = unknown.clone();
-        ends_within(sim, 120, async move |run: Run<Store>| -> Result {
-            on(&run, 0).put("founded", "").await?;
+        completes_within(sim, 120, async move |run: Run<Store>| -> Result {
+            store_on(&run, 0).put("founded", "").await?;
             for round in 0..8 {
                 let at = leader(&run).await;
-                let store = on(&run, (at + 1) % 3);
+                let store = store_on(&run, (at + 1) % 3);
                 let put = |number| store.put(format!("{round}/{number}"), "").if_version(0).into_future();
                 let fail = async {
                     run.sleep(Duration::from_millis(run.below(100))).await;
@@ -218,10 +218,10 @@ fn graceful_stop_logs_no_warnings() {
     seeds(2).check(|sim: &mut Sim<Store>| {
         let at_once = sim.seed().is_multiple_of(2);
         sim.joining(3, start);
-        ends_within(sim, 20, async move |run: Run<Store>| -> Result {
-            on(&run, 0).put("founded", "").await?;
+        completes_within(sim, 20, async move |run: Run<Store>| -> Result {
+            store_on(&run, 0).put("founded", "").await?;
             run.sleep(Duration::from_millis(run.below(2000))).await;
-            lines::keep();
+            logs::capture();
             let stops = [0, 1, 2].map(|at| {
                 let node = run.node(at).expect("the node is running");
                 let run = run.clone();
@@ -233,7 +233,7 @@ fn graceful_stop_logs_no_warnings() {
             for stopped in join_all(stops).await {
                 stopped?;
             }
-            assert_eq!(lines::here("WARN"), 0);
+            assert_eq!(logs::count("WARN"), 0);
             (0..3).for_each(|at| run.start(at));
             Ok(())
         });
@@ -246,7 +246,7 @@ fn graceful_stop_logs_no_warnings() {
 fn unreplicated_writes_of_a_deposed_leader_are_retried() {
     seeds(2).check(|sim: &mut Sim<Store>| {
         sim.joining(3, start);
-        ends_within(sim, 30, async move |run: Run<Store>| -> Result {
+        completes_within(sim, 30, async move |run: Run<Store>| -> Result {
             let ends = Shared::<u64>::default();
             let node = run.node(0).expect("the node is running");
             StoreHandle::from(node.clone()).put("founded", "").await?;
@@ -257,7 +257,7 @@ fn unreplicated_writes_of_a_deposed_leader_are_retried() {
                 let run = run.clone();
                 let ends = ends.clone();
                 run.clone().spawn(async move {
-                    on(&run, at).put(format!("key/{number}"), "").await?;
+                    store_on(&run, at).put(format!("key/{number}"), "").await?;
                     ends.with(|ends| *ends += 1);
                     Ok(())
                 });
@@ -285,7 +285,7 @@ fn only_one_store_keeps_serving_when_two_meet() {
         });
         sim.cold_start();
         let all = all_compete(sim, 6);
-        ends_within(sim, 120, async move |run: Run<Store>| -> Result {
+        completes_within(sim, 120, async move |run: Run<Store>| -> Result {
             let groups = [[0, 1, 2], [3, 4, 5]].map(|group| group.map(MachineId));
             run.apply(&Fault::partition(groups[0], groups[1]))?;
             let owners = async |time| {
@@ -309,7 +309,7 @@ fn only_one_store_keeps_serving_when_two_meet() {
             for at in first..first + 3 {
                 run.node(at).expect("the node is running").stop().await?;
             }
-            on(&run, 3 - first).put("a", "1").await?;
+            store_on(&run, 3 - first).put("a", "1").await?;
             (first..first + 3).for_each(|at| run.start(at));
             Ok(())
         });
@@ -326,7 +326,7 @@ fn suspended_holder_does_not_resume_its_work() {
         sim.faults(Faults::none());
         sim.lasting(Duration::from_secs(90));
         let all = all_compete(sim, 3);
-        one_works(sim, &all);
+        check_mutual_exclusion(sim, &all);
         sim.workload(async move |run: Run<Store>| -> Result {
             run.sleep(Duration::from_secs(10)).await;
             let (owner, fence) = all.with(|work| (work.owner, work.fence));
@@ -352,8 +352,8 @@ fn suspended_holder_does_not_resume_its_work() {
 fn slow_disks_cause_no_election_and_no_lease_loss() {
     seeds(1).check(|sim: &mut Sim<Store>| {
         sim.joining(3, start);
-        ends_within(sim, 150, async move |run: Run<Store>| -> Result {
-            lines::keep();
+        completes_within(sim, 150, async move |run: Run<Store>| -> Result {
+            logs::capture();
             let all = Shared::<Work>::default();
             for at in 0..3 {
                 let all = all.clone();
@@ -373,15 +373,16 @@ fn slow_disks_cause_no_election_and_no_lease_loss() {
             let before = term().await?;
             let fence = all.with(|work| work.fence);
             for at in 0..3 {
-                run.cluster().machine(at).expect("the host exists").disk().set_speed(Some(4096)); // an fsync takes a second
+                // An fsync takes a second.
+                run.cluster().machine(at).expect("the host exists").disk().set_speed(Some(4096));
             }
             run.sleep(Duration::from_secs(100)).await;
             assert_eq!((term().await?, all.with(|work| work.fence)), (before, fence));
             assert!(all.with(|work| work.steps) > 100);
-            assert_eq!(lines::here("the store's disk is slow: a write took 1.0s"), 3);
+            assert_eq!(logs::count("the store's disk is slow: a write took 1.0s"), 3);
             let node = run.node(0).expect("the node is running");
             assert!(node.why(node.id()).await?.to_string().contains("the store's disk is slow"));
-            assert_eq!(lines::here("has lost writes that it had acknowledged"), 0);
+            assert_eq!(logs::count("has lost writes that it had acknowledged"), 0);
             for at in 0..3 {
                 run.cluster().machine(at).expect("the host exists").disk().set_speed(None);
             }
@@ -398,7 +399,7 @@ fn holder_with_a_slow_clock_stops_before_its_successor_starts() {
         sim.faults(Faults::none());
         sim.lasting(Duration::from_secs(60));
         let all = all_compete(sim, 3);
-        one_works(sim, &all);
+        check_mutual_exclusion(sim, &all);
         sim.workload(async move |run: Run<Store>| -> Result {
             run.sleep(Duration::from_secs(10)).await;
             let (owner, fence) = all.with(|work| (work.owner, work.fence));
@@ -438,14 +439,14 @@ fn leader_stops_promptly_under_write_load() {
                 Ok(())
             });
         }
-        ends_within(sim, 16, async move |run: Run<Store>| -> Result {
+        completes_within(sim, 16, async move |run: Run<Store>| -> Result {
             for _ in 0..3 {
                 run.sleep(Duration::from_secs(3)).await;
                 let at = leader(&run).await;
                 let node = run.node(at).expect("the node is running");
-                let began = run.now();
+                let started = run.now();
                 node.stop().await?;
-                let took = run.now() - began;
+                let took = run.now() - started;
                 assert!(took < Duration::from_millis(500), "the leader took {took:?} to stop");
                 run.sleep(Duration::from_secs(1)).await;
                 run.start(at);
@@ -461,8 +462,8 @@ fn leader_stops_promptly_under_write_load() {
 fn paused_follower_does_not_trigger_an_election() {
     seeds(4).check(|sim: &mut Sim<Store>| {
         sim.joining(3, start);
-        ends_within(sim, 40, async move |run: Run<Store>| -> Result {
-            on(&run, 0).put("founded", "").await?;
+        completes_within(sim, 40, async move |run: Run<Store>| -> Result {
+            store_on(&run, 0).put("founded", "").await?;
             let at = leader(&run).await;
             for number in 1..=6 {
                 let node = MachineId((at + number) % 3);
@@ -485,12 +486,12 @@ fn paused_follower_does_not_trigger_an_election() {
 fn slow_snapshot_transfer_does_not_trigger_an_election() {
     seeds(1).check(|sim: &mut Sim<Store>| {
         sim.joining(3, start);
-        ends_within(sim, 60, async move |run: Run<Store>| -> Result {
-            let store = on(&run, 0);
+        completes_within(sim, 60, async move |run: Run<Store>| -> Result {
+            let store = store_on(&run, 0);
             store.put("founded", "").await?;
             let at = leader(&run).await;
             let away = (at + 1) % 3;
-            let store = on(&run, at);
+            let store = store_on(&run, at);
             run.kill(away);
             run.sleep(Duration::from_secs(2)).await;
             let mut last = 0;

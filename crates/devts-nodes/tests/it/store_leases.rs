@@ -1,7 +1,7 @@
 //! Tests of how a lease is released or lost, and when the next holder can start.
 
-use crate::lines;
-use crate::store::{ends_within, leader, on, start as start_one_of_three, start_alone};
+use crate::logs;
+use crate::store::{completes_within, leader, start as start_one_of_three, start_single_node, store_on};
 use crate::store_files::start;
 use devts::sim::{Fault, MachineId, Run, Shared, Sim, seeds};
 use devts::{Cluster, Result, Task};
@@ -34,7 +34,8 @@ async fn until(node: &Cluster, holds: impl Fn(&[LeaseInfo]) -> bool) -> Result {
 
 /// Spawns lease work that blocks a thread until the returned sender is dropped.
 async fn block(node: &devts::NodeHandle<Store>) -> (devts::Task, Sender<()>) {
-    let ((begun, has_begun), (end, ended)) = (channel(), channel::<()>());
+    let (begun, has_begun) = channel();
+    let (end, ended) = channel::<()>();
     let ended: Arc<Mutex<Receiver<()>>> = Arc::new(Mutex::new(ended));
     let work = StoreHandle::from(node.clone()).lease("job").spawn(async move |lease| {
         let closure = move || {
@@ -78,9 +79,9 @@ fn released_lease_is_not_valid() -> Result {
     let directory = std::env::temp_dir().join(format!("devts-lease-clone-{}", std::process::id()));
     devts::block_on(async {
         let node = start(&directory).await?;
-        let (given, clones) = channel();
+        let (sender, clones) = channel();
         StoreHandle::from(node.clone()).lease("job").spawn(async move |lease| {
-            given.send(lease)?;
+            sender.send(lease)?;
             Err(devts::Error::msg("injected"))
         });
         let next = async || loop {
@@ -129,27 +130,27 @@ fn once_rejects_numbers_below_the_last_one() -> Result {
 fn persistently_rejected_once_number_is_logged() {
     seeds(1).check(|sim: &mut Sim<Store>| {
         sim.joining(3, start_one_of_three);
-        ends_within(sim, 300, async move |run: Run<Store>| -> Result {
-            lines::keep();
-            let (task, lease) = owned(&run, on(&run, 0).lease("job")).await;
+        completes_within(sim, 300, async move |run: Run<Store>| -> Result {
+            logs::capture();
+            let (task, lease) = acquire(&run, store_on(&run, 0).lease("job")).await;
             assert!(lease.once(8).await?);
             task.cancel();
-            let (_task, lease) = owned(&run, on(&run, 1).lease("job")).await;
+            let (_task, lease) = acquire(&run, store_on(&run, 1).lease("job")).await;
             for number in 6..9 {
                 run.sleep(Duration::from_secs(3)).await;
                 assert!(!lease.once(number).await?);
             }
             run.sleep(Duration::from_secs(60)).await;
-            assert_eq!(lines::here("skips the number"), 0, "catching up must not be logged");
+            assert_eq!(logs::count("skips the number"), 0, "catching up must not be logged");
 
             assert!(!lease.once(7).await?);
             run.sleep(Duration::from_secs(20)).await;
-            assert_eq!(lines::here("skips the number 7, because 8 was already used"), 1);
+            assert_eq!(logs::count("skips the number 7, because 8 was already used"), 1);
             run.sleep(Duration::from_secs(60)).await;
             assert!(!lease.once(8).await?);
             run.sleep(Duration::from_secs(60)).await;
             assert!(lease.once(9).await?);
-            assert_eq!(lines::here("skips the number"), 1);
+            assert_eq!(logs::count("skips the number"), 1);
             Ok(())
         });
     });
@@ -159,11 +160,11 @@ fn persistently_rejected_once_number_is_logged() {
 #[test]
 fn blocking_closure_does_not_start_after_the_lease_expires() {
     seeds(1).check(|sim: &mut Sim<Store>| {
-        sim.joining(1, start_alone);
-        ends_within(sim, 20, async move |run: Run<Store>| -> Result {
+        sim.joining(1, start_single_node);
+        completes_within(sim, 20, async move |run: Run<Store>| -> Result {
             let node = run.node(0).expect("the node is running");
             let builder = StoreHandle::from(node.clone()).lease("job").duration(Duration::from_secs(1));
-            let (_, lease) = owned(&run, builder).await;
+            let (_, lease) = acquire(&run, builder).await;
             let busy = node.call(|_, cx| Box::pin(async move { cx.sleep(Duration::from_secs(3)).await }));
             let (busy, closure) = join(busy, lease.unblock(|| ())).await;
             busy?;
@@ -177,15 +178,15 @@ fn blocking_closure_does_not_start_after_the_lease_expires() {
 #[test]
 fn failing_work_restarts_with_exponential_backoff() {
     seeds(1).check(|sim: &mut Sim<Store>| {
-        sim.joining(1, start_alone);
-        ends_within(sim, 150, async move |run: Run<Store>| -> Result {
-            lines::keep();
+        sim.joining(1, start_single_node);
+        completes_within(sim, 150, async move |run: Run<Store>| -> Result {
+            logs::capture();
             let begun = Shared::<Vec<Duration>>::default();
-            let noted = begun.clone();
+            let recorded = begun.clone();
             let clock = run.clone();
-            on(&run, 0).lease("job").spawn(async move |_lease| {
-                noted.with(|begun| begun.push(clock.now()));
-                if noted.with(|begun| begun.len()) == 6 {
+            store_on(&run, 0).lease("job").spawn(async move |_lease| {
+                recorded.with(|begun| begun.push(clock.now()));
+                if recorded.with(|begun| begun.len()) == 6 {
                     clock.sleep(Duration::from_secs(40)).await; // long enough to reset the backoff
                 }
                 Err(devts::Error::msg("injected"))
@@ -194,7 +195,7 @@ fn failing_work_restarts_with_exponential_backoff() {
             let begun = begun.get();
             let pauses: Vec<u64> = begun.windows(2).map(|two| (two[1] - two[0]).as_secs()).collect();
             assert_eq!(pauses, [1, 2, 4, 8, 16, 41, 2, 4]);
-            assert_eq!(lines::here("the work of lease \"job\" failed: injected"), 1);
+            assert_eq!(logs::count("the work of lease \"job\" failed: injected"), 1);
             Ok(())
         });
     });
@@ -204,11 +205,11 @@ fn failing_work_restarts_with_exponential_backoff() {
 fn a_lease_that_is_given_up_goes_to_another_node() {
     seeds(1).check(|sim: &mut Sim<Store>| {
         sim.joining(3, start_one_of_three);
-        ends_within(sim, 60, async move |run: Run<Store>| -> Result {
+        completes_within(sim, 60, async move |run: Run<Store>| -> Result {
             let owners = Shared::<Vec<usize>>::default();
             for at in 0..2 {
                 let owners = owners.clone();
-                let store = on(&run, at);
+                let store = store_on(&run, at);
                 store.clone().lease("job").spawn(async move |lease| {
                     owners.with(|owners| owners.push(at));
                     store.node().sleep(Duration::from_secs(5)).await;
@@ -232,9 +233,9 @@ fn a_lease_that_is_given_up_goes_to_another_node() {
 fn renumber_works_while_the_lease_is_held() {
     seeds(1).check(|sim: &mut Sim<Store>| {
         sim.joining(3, start_one_of_three);
-        ends_within(sim, 60, async move |run: Run<Store>| -> Result {
-            let builder = |at| on(&run, at).lease("job");
-            let (task, lease) = owned(&run, builder(0)).await;
+        completes_within(sim, 60, async move |run: Run<Store>| -> Result {
+            let builder = |at| store_on(&run, at).lease("job");
+            let (task, lease) = acquire(&run, builder(0)).await;
             let fence = lease.fence();
             assert!(lease.once(30_000_000).await?);
             assert!(!lease.once(500_000).await?);
@@ -245,7 +246,7 @@ fn renumber_works_while_the_lease_is_held() {
             builder(1).renumber().await?;
             task.cancel(); // before the holder has renewed the lease
 
-            let (_task, lease) = owned(&run, builder(1)).await;
+            let (_task, lease) = acquire(&run, builder(1)).await;
             assert!(lease.fence() > fence);
             assert!(lease.once(3).await?, "releasing the lease must not restore the old number");
             Ok(())
@@ -254,11 +255,11 @@ fn renumber_works_while_the_lease_is_held() {
 }
 
 /// Spawns work that never completes, and waits until it holds the lease.
-async fn owned(run: &Run<Store>, builder: LeaseBuilder) -> (Task, Lease) {
+async fn acquire(run: &Run<Store>, builder: LeaseBuilder) -> (Task, Lease) {
     let leases = Shared::<Vec<Lease>>::default();
-    let given = leases.clone();
+    let acquired = leases.clone();
     let task = builder.spawn(async move |lease| {
-        given.with(|given| given.push(lease));
+        acquired.with(|acquired| acquired.push(lease));
         pending().await
     });
     loop {
@@ -271,10 +272,10 @@ async fn owned(run: &Run<Store>, builder: LeaseBuilder) -> (Task, Lease) {
 
 /// Acquires a lease on this node, and returns how long that took.
 async fn begin(run: &Run<Store>, node: usize, name: &str) -> Duration {
-    let store = on(run, node);
-    let began = run.now();
-    owned(run, store.lease(name)).await;
-    run.now() - began
+    let store = store_on(run, node);
+    let started = run.now();
+    acquire(run, store.lease(name)).await;
+    run.now() - started
 }
 
 /// The holder cancels `once` at random moments. It then either retries, or releases the lease and leaves the
@@ -283,8 +284,8 @@ async fn begin(run: &Run<Store>, node: usize, name: &str) -> Duration {
 fn cancelled_once_can_be_retried() {
     seeds(1).check(|sim: &mut Sim<Store>| {
         sim.joining(3, start_one_of_three);
-        ends_within(sim, 100, async move |run: Run<Store>| -> Result {
-            on(&run, 0).put("founded", "").await?;
+        completes_within(sim, 100, async move |run: Run<Store>| -> Result {
+            store_on(&run, 0).put("founded", "").await?;
             let answers = Shared::<Vec<bool>>::default();
             for node in 0..2 {
                 let node = run.node(node).expect("the node is running");
@@ -324,9 +325,9 @@ fn cancelled_once_can_be_retried() {
 fn lease_survives_wall_clock_jumps() {
     seeds(1).check(|sim: &mut Sim<Store>| {
         sim.joining(3, start_one_of_three);
-        ends_within(sim, 60, async move |run: Run<Store>| -> Result {
-            let builder = on(&run, 0).lease("job");
-            let (_, lease) = owned(&run, builder).await;
+        completes_within(sim, 60, async move |run: Run<Store>| -> Result {
+            let builder = store_on(&run, 0).lease("job");
+            let (_, lease) = acquire(&run, builder).await;
             let jump = |by_ms| run.apply(&Fault::WallJump { node: MachineId(0), by_ms });
             for by_ms in [600, -600, 2000] {
                 jump(by_ms)?;
@@ -348,7 +349,7 @@ fn lease_survives_wall_clock_jumps() {
 fn stop_during_acquisition_releases_the_lease() {
     seeds(1).check(|sim: &mut Sim<Store>| {
         sim.joining(3, start_one_of_three);
-        ends_within(sim, 120, async move |run: Run<Store>| -> Result {
+        completes_within(sim, 120, async move |run: Run<Store>| -> Result {
             for number in 0..10 {
                 let name = format!("job/{number}");
                 let node = run.node(0).expect("the node is running");
@@ -375,8 +376,8 @@ fn stop_during_acquisition_releases_the_lease() {
 fn cancellation_during_acquisition_releases_the_lease() {
     seeds(1).check(|sim: &mut Sim<Store>| {
         sim.joining(3, start_one_of_three);
-        ends_within(sim, 60, async move |run: Run<Store>| -> Result {
-            let first = on(&run, 0);
+        completes_within(sim, 60, async move |run: Run<Store>| -> Result {
+            let first = store_on(&run, 0);
             first.put("founded", "").await?;
             for number in 0..20 {
                 let name = format!("job/{number}");
@@ -396,11 +397,11 @@ fn cancellation_during_acquisition_releases_the_lease() {
 fn lease_is_released_even_if_the_leaders_disk_hangs() {
     seeds(1).check(|sim: &mut Sim<Store>| {
         sim.joining(3, start_one_of_three);
-        ends_within(sim, 40, async move |run: Run<Store>| -> Result {
-            on(&run, 0).put("founded", "").await?;
+        completes_within(sim, 40, async move |run: Run<Store>| -> Result {
+            store_on(&run, 0).put("founded", "").await?;
             let at = leader(&run).await;
-            let owner = on(&run, (at + 1) % 3);
-            let (task, _) = owned(&run, owner.lease("job")).await;
+            let owner = store_on(&run, (at + 1) % 3);
+            let (task, _) = acquire(&run, owner.lease("job")).await;
             run.cluster().machine(at).expect("the host exists").disk().set_speed(Some(1));
             run.sleep(Duration::from_millis(300)).await;
             task.cancel();
@@ -419,8 +420,8 @@ fn lease_is_released_even_if_the_leaders_disk_hangs() {
 fn forget_deletes_a_lease_only_if_it_is_not_held() {
     seeds(1).check(|sim: &mut Sim<Store>| {
         sim.joining(3, start_one_of_three);
-        ends_within(sim, 60, async move |run: Run<Store>| -> Result {
-            let store = on(&run, 0);
+        completes_within(sim, 60, async move |run: Run<Store>| -> Result {
+            let store = store_on(&run, 0);
             store.put("founded", "").await?;
             let done = Shared::<bool>::default();
             let is_done = done.clone();
@@ -451,9 +452,9 @@ fn forget_deletes_a_lease_only_if_it_is_not_held() {
 fn remote_forget_waits_for_the_lease_of_a_failed_holder_to_expire() {
     seeds(1).check(|sim: &mut Sim<Store>| {
         sim.joining(3, start_one_of_three);
-        ends_within(sim, 300, async move |run: Run<Store>| -> Result {
-            let owner = on(&run, 1);
-            owned(&run, owner.lease("job").duration(Duration::from_secs(100))).await;
+        completes_within(sim, 300, async move |run: Run<Store>| -> Result {
+            let owner = store_on(&run, 1);
+            acquire(&run, owner.lease("job").duration(Duration::from_secs(100))).await;
             run.kill(1);
             let node = run.node(0).expect("the node is running");
             let remote = RemoteStore::new(&node, node.id());
@@ -470,12 +471,12 @@ fn remote_forget_waits_for_the_lease_of_a_failed_holder_to_expire() {
 /// would say why.
 #[test]
 fn failure_to_acquire_a_lease_in_a_full_store_is_logged() -> Result {
-    lines::keep();
+    logs::capture();
     let directory = std::env::temp_dir().join(format!("devts-lease-full-{}", std::process::id()));
     devts::block_on(async {
         let node = start(&directory).await?;
         let (done, all) = channel();
-        let is_full = || lines::contain("the store is full");
+        let is_full = || logs::contain("the store is full");
         for number in 0.. {
             let name = format!("{}/{number}", "long".repeat(50_000));
             let done = done.clone();
@@ -503,22 +504,23 @@ fn failure_to_acquire_a_lease_in_a_full_store_is_logged() -> Result {
 fn late_discovery_of_an_expired_grant_does_not_create_a_second_holder() {
     seeds(1).check(|sim: &mut Sim<Store>| {
         sim.joining(3, start_one_of_three);
-        ends_within(sim, 200, async move |run: Run<Store>| -> Result {
-            let stores = [0, 1, 2].map(|node| on(&run, node));
+        completes_within(sim, 200, async move |run: Run<Store>| -> Result {
+            let stores = [0, 1, 2].map(|node| store_on(&run, node));
             stores[0].put("founded", "").await?;
             let at = leader(&run).await;
             let [cut, other] = [1, 2].map(|next| (at + next) % 3);
             let job = |node: usize| stores[node].lease("job").duration(Duration::from_secs(30));
             let sides = || ([at, other].map(MachineId).into(), MachineId(cut).into());
             let work_once = async |number| -> Result {
-                let (task, lease) = owned(&run, job(other)).await;
+                let (task, lease) = acquire(&run, job(other)).await;
                 assert!(lease.once(number).await?);
                 task.cancel();
                 run.sleep(Duration::from_secs(1)).await;
                 Ok(())
             };
             work_once(0).await?;
-            let ((from, to), leases) = (sides(), Shared::<Vec<Lease>>::default());
+            let (from, to) = sides();
+            let leases = Shared::<Vec<Lease>>::default();
             run.apply(&Fault::Cut { from, to, both: false })?;
             let taken = leases.clone();
             job(cut).spawn(async move |lease| {
@@ -527,13 +529,15 @@ fn late_discovery_of_an_expired_grant_does_not_create_a_second_holder() {
             });
             work_once(1).await?;
             run.apply(&Fault::Heal)?;
-            let ((from, to), (latency, jitter)) = (sides(), (Duration::from_millis(100), Duration::ZERO));
+            let (from, to) = sides();
+            let latency = Duration::from_millis(100);
+            let jitter = Duration::ZERO;
             run.apply(&Fault::Slow { from, to, both: true, latency, jitter, rate: None })?;
             stores[cut].get("founded").await?;
             run.sleep(Duration::from_millis(run.below(400))).await;
             let (from, to) = sides();
             run.apply(&Fault::Cut { from, to, both: true })?;
-            let (_task, lease) = owned(&run, job(other)).await;
+            let (_task, lease) = acquire(&run, job(other)).await;
             run.sleep(Duration::from_secs(11)).await;
             run.apply(&Fault::Heal)?;
             for _ in 0..1000 {

@@ -1,7 +1,7 @@
 //! Tests that a state machine is linearizable, and that each command is applied at most once, in simulated
 //! clusters.
 
-use crate::store::{ends_within, leader};
+use crate::store::{completes_within, leader};
 use devts::sim::{Faults, Place, Run, Shared, Sim, seeds};
 use devts::{Builder, OnPanic, Result};
 use devts_nodes::store::{At, Check, Machine, Store, StoreError, StoreHandle};
@@ -150,7 +150,7 @@ fn state_machine_is_linearizable_across_compactions_and_disk_replacements() {
 fn state_survives_checkpoints_snapshots_and_power_loss() {
     seeds(3).check(|sim: &mut Sim<Store<Tally>>| {
         let disks = replaceable(sim);
-        ends_within(sim, 60, async move |run: Run<Store<Tally>>| -> Result {
+        completes_within(sim, 60, async move |run: Run<Store<Tally>>| -> Result {
             let tally = |at| StoreHandle::from(run.node(at).expect("the node is running"));
             for number in 1..=20 {
                 tally(0).apply(Order::Fill("x".repeat(900_000))).await?;
@@ -176,7 +176,7 @@ fn state_survives_checkpoints_snapshots_and_power_loss() {
 fn commands_through_a_follower_complete_without_waiting_for_a_heartbeat() {
     seeds(1).check(|sim: &mut Sim<Store<Tally>>| {
         checked(sim);
-        ends_within(sim, 20, async move |run: Run<Store<Tally>>| -> Result {
+        completes_within(sim, 20, async move |run: Run<Store<Tally>>| -> Result {
             run.sleep(Duration::from_secs(5)).await;
             let tally =
                 StoreHandle::from(run.node((leader(&run).await + 1) % 3).expect("the node is running"));
@@ -199,7 +199,7 @@ fn panicking_command_stops_the_nodes_and_returns_no_reply() {
     seeds(2).check(|sim: &mut Sim<Store<Tally>>| {
         checked(sim);
         sim.allow_panics();
-        ends_within(sim, 60, async move |run: Run<Store<Tally>>| -> Result {
+        completes_within(sim, 60, async move |run: Run<Store<Tally>>| -> Result {
             let tally = StoreHandle::from(run.node(0).expect("the node is running"));
             tally.apply(Order::Add("a".into(), 1)).await?;
             let failed = tally.apply(Order::Panic).await;
@@ -215,7 +215,7 @@ fn panicking_command_stops_the_nodes_and_returns_no_reply() {
 fn local_reads_are_monotonic_across_disk_errors() {
     seeds(2).check(|sim: &mut Sim<Store<Tally>>| {
         checked(sim);
-        ends_within(sim, 120, async move |run: Run<Store<Tally>>| -> Result {
+        completes_within(sim, 120, async move |run: Run<Store<Tally>>| -> Result {
             run.sleep(Duration::from_secs(5)).await;
             let [here, other] =
                 [0, 1].map(|at| StoreHandle::from(run.node(at).expect("the node is running")));

@@ -1,6 +1,6 @@
 //! Tests that bugs in a state machine, wrong clocks and pauses are contained and reported.
 
-use crate::lines;
+use crate::logs;
 use crate::store_hosts::{SECOND, start, start_all, start_in, stop_all, with_hosts};
 use devts::sim::{self, Fault};
 use devts::{Result, Runtime, StopError};
@@ -91,14 +91,14 @@ fn panic_in_apply_ends_main_with_its_message() {
 #[test]
 fn nondeterminism_in_a_large_state_is_reported_and_backups_hold_the_served_state() {
     with_hosts(3, async |world, hosts| {
-        lines::keep();
+        logs::capture();
         let ledgers = start_all::<Ledger>(&hosts[..3]).await?;
         grow(&ledgers[0], 3).await?;
         for _ in 0..3 {
             ledgers[0].apply(Entry::AddAnything).await?;
             world.sleep(45 * SECOND).await;
         }
-        assert_eq!(lines::here("No node is stopped"), 3);
+        assert_eq!(logs::count("No node is stopped"), 3);
         ledgers[0].apply(Entry::AddAnything).await?;
         let served = ledgers[1].read(|ledger| ledger.sum).await?;
         let backup = RemoteStore::new(ledgers[0].node(), ledgers[1].node().id()).backup().await?;
@@ -120,11 +120,11 @@ fn nondeterminism_in_a_large_state_is_reported_and_backups_hold_the_served_state
 #[test]
 fn node_with_a_large_wrong_state_stops_only_once_served_states_were_compared() {
     with_hosts(4, async |world, hosts| {
-        lines::keep();
+        logs::capture();
         let (right, wrong) =
             try_join(start_all::<Ledger>(&hosts[..2]), start::<Ledger<2>>(&hosts[2])).await?;
         grow(&right[0], 3).await?;
-        while lines::here("No node is stopped") == 0 {
+        while logs::count("No node is stopped") == 0 {
             right[0].apply(Entry::Add(1)).await?;
             world.sleep(10 * SECOND).await;
         }
@@ -156,7 +156,7 @@ fn divergence_in_the_last_command_is_found_while_the_store_is_idle() {
 fn one_wrong_clock_does_not_move_the_agreed_time() {
     for (wrong, by_ms) in [(0, 3_600_000), (1, 3_600_000), (2, 3_600_000), (0, -3_600_000), (2, -3_600_000)] {
         with_hosts(6, async |world, hosts| {
-            lines::keep();
+            logs::capture();
             let check = async |ledger: &StoreHandle<Ledger>| {
                 world.sleep(3 * SECOND).await;
                 let time = ledger.apply(Entry::Add(1)).await.unwrap();
@@ -169,7 +169,7 @@ fn one_wrong_clock_does_not_move_the_agreed_time() {
             for ledger in &ledgers {
                 check(ledger).await;
             }
-            assert_eq!(lines::here("the median of its store's nodes"), 1);
+            assert_eq!(logs::count("the median of its store's nodes"), 1);
 
             ledgers[wrong].node().stop().await?;
             ledgers[wrong] = start(&hosts[wrong]).await?;
@@ -202,17 +202,17 @@ fn clock_that_is_set_back_does_not_freeze_the_time_of_two_nodes() {
 fn first_command_after_a_restart_gets_its_reply_although_the_node_needs_a_snapshot() {
     for seed in 0..2 {
         with_hosts(seed, async |_, hosts| {
-            lines::keep();
+            logs::capture();
             let ledgers = start_all::<Ledger>(&hosts[..3]).await?;
             grow(&ledgers[0], 1).await?;
             let absent = (leader(&ledgers).await + 1) % 3;
             ledgers[absent].node().stop().await?;
             grow(&ledgers[(absent + 1) % 3], 6).await?;
-            lines::keep();
+            logs::capture();
             let restarted = start::<Ledger>(&hosts[absent]).await?;
             restarted.apply(Entry::Add(1)).await?;
             assert_eq!(restarted.read(|ledger| ledger.sum).await?, 1);
-            assert_eq!(lines::here("received a snapshot"), 1, "the scenario needs a snapshot");
+            assert_eq!(logs::count("received a snapshot"), 1, "the scenario needs a snapshot");
             Ok(())
         });
     }

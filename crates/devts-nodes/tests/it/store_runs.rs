@@ -1,8 +1,8 @@
 //! Tests that every due time of a schedule gets exactly one outcome, across stops, crashes and
 //! misconfiguration, in virtual time.
 
-use crate::lines;
-use crate::store::{ends_within, on, on_each_process, start, start_alone};
+use crate::logs;
+use crate::store::{completes_within, on_each_start, start, start_single_node, store_on};
 use devts::sim::{Fault, Faults, MachineId, Run, Shared, Sim, seeds};
 use devts::{Error, Result, Task};
 use devts_nodes::store::{Leases, Missed, RunOutcome, Runs, Schedule, Store, StoreHandle, leases};
@@ -25,9 +25,9 @@ where
     F: Future<Output = Result> + Send + 'static,
 {
     seeds(1).check(|sim: &mut Sim<Store>| {
-        sim.joining(nodes, if nodes == 1 { start_alone } else { start });
-        ends_within(sim, 150, async move |run: Run<Store>| {
-            lines::keep();
+        sim.joining(nodes, if nodes == 1 { start_single_node } else { start });
+        completes_within(sim, 150, async move |run: Run<Store>| {
+            logs::capture();
             test(run.clone()).await?;
             (0..nodes).for_each(|node| restart_if_down(&run, node));
             Ok(())
@@ -42,7 +42,7 @@ fn restart_if_down(run: &Run<Store>, node: usize) {
 }
 
 fn schedule(run: &Run<Store>, node: usize, expression: &str) -> Schedule {
-    on(run, node).lease("job").schedule(expression, "UTC").expect("the schedule is valid")
+    store_on(run, node).lease("job").schedule(expression, "UTC").expect("the schedule is valid")
 }
 
 /// Spawns a job that takes `seconds`.
@@ -56,7 +56,7 @@ fn spawn(run: &Run<Store>, node: usize, schedule: Schedule, seconds: u32, attemp
     })
 }
 
-/// Spawns the nightly job on all nodes. Returns its attempts and its owner one second into the run.
+/// Spawns the nightly job on all nodes. Returns its attempts and its holder one second into the run.
 async fn nightly(run: &Run<Store>, seconds: u32, set: fn(Schedule) -> Schedule) -> (Attempts, usize) {
     let attempts = Attempts::default();
     for node in 0..run.len() {
@@ -104,7 +104,7 @@ fn graceful_stop_waits_for_a_run_that_outlasts_the_lease_duration() {
         at(&run, 60).await;
         assert_eq!(totals(&runs(&run).await), [1, 0, 0, 0]);
         assert_eq!(attempts.get(), [(owner, 20)]);
-        assert_eq!(lines::here("the run of"), 0);
+        assert_eq!(logs::count("the run of"), 0);
         Ok(())
     });
 }
@@ -116,7 +116,7 @@ fn stopping_node_starts_no_new_run() {
         spawn(&run, 0, schedule(&run, 0, "*/10 * * * * *").missed(Missed::All), 12, &attempts);
         let other_work = run.node(0).expect("the node is running").delay_stop(SECOND * 40);
         at(&run, 11).await;
-        let store = on(&run, 0);
+        let store = store_on(&run, 0);
         let late = async {
             at(&run, 12).await;
             store.lease("late").spawn(async |_lease| panic!("a stopping node has taken a lease"));
@@ -125,7 +125,7 @@ fn stopping_node_starts_no_new_run() {
         };
         futures_util::future::join(stop(&run, 0), late).await.0?;
         assert_eq!(due_times(&attempts), [10]);
-        assert_eq!(lines::here("acquired the lease \"late\""), 0);
+        assert_eq!(logs::count("acquired the lease \"late\""), 0);
         Ok(())
     });
 }
@@ -141,7 +141,7 @@ fn run_that_exceeds_the_grace_period_is_interrupted_and_not_repeated() {
         assert_eq!(totals(&runs), [0, 0, 1, 0]);
         assert!(runs.recent[0].cause.contains("grace period of 3s"), "{runs:?}");
         assert_eq!(attempts.get().len(), 1);
-        assert_eq!(lines::here("was interrupted"), 1);
+        assert_eq!(logs::count("was interrupted"), 1);
         Ok(())
     });
 }
@@ -166,7 +166,8 @@ fn run_completes_when_all_nodes_stop_before_its_start_is_committed() {
         let attempts = Attempts::default();
         for node in 0..3 {
             spawn(&run, node, schedule(&run, node, NIGHTLY), 1, &attempts);
-            run.cluster().machine(node).expect("the host exists").disk().set_speed(Some(4096 * 20)); // 50 ms per fsync
+            // 50 ms per fsync.
+            run.cluster().machine(node).expect("the host exists").disk().set_speed(Some(4096 * 20));
         }
         at(&run, 20).await;
         run.sleep(SECOND / 50).await;
@@ -222,7 +223,7 @@ fn crash_is_recorded_logged_and_counted_by_the_survivors() {
         assert_eq!(runs.recent[0].node, Some(id));
         assert_eq!(runs.recent[0].due.millis(), (START + 20) * 1000);
         assert_eq!(attempts.get().len(), 1);
-        assert_eq!(lines::here("before it recorded an outcome"), 1);
+        assert_eq!(logs::count("before it recorded an outcome"), 1);
         for node in run.running() {
             let gauges = node.stats().await?.gauges;
             assert!(
@@ -242,7 +243,7 @@ fn crash_is_recorded_although_no_other_node_has_the_schedule() {
         run.kill(0);
         at(&run, 90).await;
         assert_eq!(totals(&runs(&run).await), [0, 0, 1, 0]);
-        assert_eq!(lines::here("before it recorded an outcome"), 1);
+        assert_eq!(logs::count("before it recorded an outcome"), 1);
         Ok(())
     });
 }
@@ -257,7 +258,7 @@ fn interrupted_run_is_retried_on_another_node() {
         assert_eq!(totals(&runs), [1, 0, 0, 0]);
         assert_eq!(runs.recent[0].attempts, 2);
         assert_eq!(due_times(&attempts), [20, 20]);
-        assert_eq!(lines::here("recorded an outcome. Retry 1 of 1 follows"), 1);
+        assert_eq!(logs::count("recorded an outcome. Retry 1 of 1 follows"), 1);
         Ok(())
     });
 }
@@ -281,11 +282,11 @@ fn lost_lease_interrupts_the_run_once() {
 fn errors_panics_and_timeouts_are_retried_with_backoff_until_the_limit() {
     simulate(1, |run| async move {
         let starts = Shared::<Vec<u64>>::default();
-        let noted = starts.clone();
+        let recorded = starts.clone();
         let clock = run.clone();
         schedule(&run, 0, NIGHTLY).retries(2).timeout(SECOND * 4).spawn(async move |_lease, _due| {
-            noted.with(|starts| starts.push(clock.now().as_secs()));
-            match noted.with(|starts| starts.len()) {
+            recorded.with(|starts| starts.push(clock.now().as_secs()));
+            match recorded.with(|starts| starts.len()) {
                 1 => Err(Error::msg("injected error")),
                 2 => std::panic::resume_unwind(Box::new("injected panic")),
                 _ => pending().await,
@@ -299,7 +300,7 @@ fn errors_panics_and_timeouts_are_retried_with_backoff_until_the_limit() {
         for line in
             ["injected error. Retry 1 of 2", "panicked: injected panic. Retry 2", "will not be retried"]
         {
-            assert_eq!(lines::here(line), 1, "{line}");
+            assert_eq!(logs::count(line), 1, "{line}");
         }
         Ok(())
     });
@@ -327,7 +328,7 @@ fn cancelled_run_is_interrupted_and_forget_removes_its_outcome() {
         task.cancel();
         at(&run, 22).await;
         assert_eq!(totals(&runs(&run).await), [0, 0, 1, 0]);
-        assert!(on(&run, 0).lease("job").forget().await?);
+        assert!(store_on(&run, 0).lease("job").forget().await?);
         spawn(&run, 0, schedule(&run, 0, NIGHTLY), 100, &Attempts::default());
         at(&run, 24).await;
         assert_eq!(totals(&runs(&run).await), [0; 4]);
@@ -348,7 +349,7 @@ fn long_outage_is_one_skipped_record() {
         let range = [runs.recent[0].due, runs.recent[0].last_due].map(|due| due.millis() / 1000 - START);
         assert_eq!((runs.recent.len(), range), (2, [60, 86_340]));
         assert_eq!(due_times(&attempts), [86_400]);
-        assert_eq!(lines::here("1439 runs of \"job\""), 1);
+        assert_eq!(logs::count("1439 runs of \"job\""), 1);
         Ok(())
     });
 }
@@ -378,7 +379,7 @@ fn all_schedules_on_one_lease_run_until_they_are_cancelled() {
             spawn(&run, node, schedule(&run, node, "35 * * * * *"), 1, &attempts);
         }
         at(&run, 60).await;
-        assert_eq!(lines::here("does not run"), 0);
+        assert_eq!(logs::count("does not run"), 0);
         tasks.iter().for_each(Task::cancel);
         at(&run, 115).await;
         assert_eq!(due_times(&attempts), [20, 35, 50, 95]);
@@ -396,7 +397,7 @@ fn schedules_that_are_due_together_run_once_and_record_the_other_as_skipped() {
         }
         at(&run, 30).await;
         assert_eq!(due_times(&attempts), [20]);
-        assert_eq!(lines::here("only one of them runs"), 1);
+        assert_eq!(logs::count("only one of them runs"), 1);
         assert_eq!(totals(&runs(&run).await), [1, 0, 0, 1]);
         Ok(())
     });
@@ -410,7 +411,7 @@ fn changed_expression_applies_from_the_handover() {
         at(&run, 15).await;
         spawn(&run, 1, schedule(&run, 1, "30 * * * * *"), 1, &attempts);
         at(&run, 40).await;
-        assert_eq!(lines::here("is held for the schedules [\"20 * * * * * UTC\"]"), 1);
+        assert_eq!(logs::count("is held for the schedules [\"20 * * * * * UTC\"]"), 1);
         stop(&run, 0).await?;
         at(&run, 100).await;
         assert_eq!(attempts.get(), [(0, 20), (1, 90)]);
@@ -422,18 +423,18 @@ fn changed_expression_applies_from_the_handover() {
 #[test]
 fn schedule_and_continuous_work_on_one_lease_warn_whichever_wins() {
     simulate(1, |run| async move {
-        let continuous = || on(&run, 0).lease("job").spawn(async |_lease| pending().await);
+        let continuous = || store_on(&run, 0).lease("job").spawn(async |_lease| pending().await);
         let task = continuous();
         at(&run, 10).await;
         spawn(&run, 0, schedule(&run, 0, NIGHTLY), 1, &Attempts::default());
         at(&run, 25).await;
-        assert_eq!(lines::here("is held for work without a schedule"), 1);
+        assert_eq!(logs::count("is held for work without a schedule"), 1);
         task.cancel();
         at(&run, 30).await;
-        assert_eq!(lines::here("is held for a schedule"), 0);
+        assert_eq!(logs::count("is held for a schedule"), 0);
         continuous();
         at(&run, 65).await;
-        assert_eq!(lines::here("is held for a schedule"), 1);
+        assert_eq!(logs::count("is held for a schedule"), 1);
         Ok(())
     });
 }
@@ -452,7 +453,7 @@ fn run_started_without_a_ledger_is_adopted_and_retried() {
         let attempts = Attempts::default();
         spawn(&run, 0, schedule(&run, 0, "10,20 0 0 * * *").retries(1), 1, &attempts);
         at(&run, 40).await;
-        assert_eq!(lines::here("previous version of devts"), 1);
+        assert_eq!(logs::count("previous version of devts"), 1);
         assert_eq!(due_times(&attempts), [20]);
         assert_eq!(totals(&runs(&run).await), [2, 0, 0, 0]);
         Ok(())
@@ -471,7 +472,7 @@ fn every_due_time_has_exactly_one_outcome_under_faults() {
         for node in 0..3 {
             let finished = finished.clone();
             sim.workload(async move |run: Run<Store>| {
-                on_each_process(&run, node, |node| {
+                on_each_start(&run, node, |node| {
                     let finished = finished.clone();
                     let schedule =
                         StoreHandle::from(node.clone()).lease("job").schedule("*/3 * * * * *", "UTC");

@@ -1,7 +1,7 @@
 //! A store with three voters is scaled to five instances and back, with unchanged settings.
 
 use crate::store_hosts::{SECOND, start, start_all, stop_all, with_hosts};
-use crate::store_programs::{Order, Stock};
+use crate::store_mixed_versions::{Order, Stock};
 use devts::sim::{self, World};
 use devts::{Result, Runtime};
 use devts_nodes::store::{Store, StoreHandle, status};
@@ -76,7 +76,7 @@ fn vote_does_not_return_to_a_node_that_finishes_its_work_before_it_stops() {
 #[test]
 fn rolling_restart_moves_no_vote() {
     with_hosts(4, async |world, hosts| {
-        crate::lines::keep();
+        crate::logs::capture();
         let mut stores = five(world, hosts).await?;
         for at in 0..5 {
             stores[at].node().stop().await?;
@@ -85,7 +85,7 @@ fn rolling_restart_moves_no_vote() {
         }
         world.sleep(3 * SECOND).await;
         assert_eq!(voters(&stores).await, [0, 1, 2]);
-        assert_eq!(crate::lines::here("to voter"), 0);
+        assert_eq!(crate::logs::count("to voter"), 0);
         Ok(())
     });
 }

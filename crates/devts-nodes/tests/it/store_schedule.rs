@@ -1,6 +1,6 @@
 //! Tests of cron schedules in virtual time, which starts on 2026-01-01 at 00:00 UTC.
 
-use crate::store::{ends_within, on, on_each_process, start, start_alone};
+use crate::store::{completes_within, on_each_start, start, start_single_node, store_on};
 use devts::sim::{Fault, Faults, MachineId, Run, Shared, Sim, seeds};
 use devts::{Error, Result};
 use devts_nodes::store::{Due, Leases, Missed, Schedule, Store, StoreHandle, leases};
@@ -13,7 +13,7 @@ const SECOND: Duration = Duration::from_secs(1);
 
 /// Returns a schedule that is due every ten seconds.
 fn every_ten(run: &Run<Store>, name: &str) -> Schedule {
-    on(run, 0).lease(name).schedule("*/10 * * * * *", "UTC").expect("the schedule is valid")
+    store_on(run, 0).lease(name).schedule("*/10 * * * * *", "UTC").expect("the schedule is valid")
 }
 
 fn second(due: &Due) -> u64 {
@@ -30,8 +30,8 @@ const CHOICES: [Missed; 3] = [Missed::Newest, Missed::All, Missed::Skip];
 #[test]
 fn missed_times_follow_the_configured_policy() {
     seeds(1).check(|sim: &mut Sim<Store>| {
-        sim.joining(1, start_alone);
-        ends_within(sim, 100, async move |run: Run<Store>| -> Result {
+        sim.joining(1, start_single_node);
+        completes_within(sim, 100, async move |run: Run<Store>| -> Result {
             let begin = |missed: Missed, done: Shared<Vec<u64>>| {
                 every_ten(&run, &format!("{missed:?}")).missed(missed).spawn(async move |_lease, due| {
                     done.with(|done| done.push(second(&due)));
@@ -56,8 +56,8 @@ fn missed_times_follow_the_configured_policy() {
 #[test]
 fn skip_policy_skips_times_missed_during_a_suspend() {
     seeds(1).check(|sim: &mut Sim<Store>| {
-        sim.joining(1, start_alone);
-        ends_within(sim, 100, async move |run: Run<Store>| -> Result {
+        sim.joining(1, start_single_node);
+        completes_within(sim, 100, async move |run: Run<Store>| -> Result {
             let done = Shared::<Vec<u64>>::default();
             let runs = done.clone();
             let _task = every_ten(&run, "job").missed(Missed::Skip).spawn(async move |_lease, due| {
@@ -77,15 +77,15 @@ fn skip_policy_skips_times_missed_during_a_suspend() {
 #[test]
 fn a_long_run_delays_the_next_and_a_failed_one_is_not_repeated() {
     seeds(1).check(|sim: &mut Sim<Store>| {
-        sim.joining(1, start_alone);
-        ends_within(sim, 100, async move |run: Run<Store>| -> Result {
+        sim.joining(1, start_single_node);
+        completes_within(sim, 100, async move |run: Run<Store>| -> Result {
             let done = CHOICES.map(|missed| {
                 let done = Shared::<Vec<u64>>::default();
                 let run = run.clone();
-                let noted = done.clone();
+                let recorded = done.clone();
                 every_ten(&run, &format!("{missed:?}")).missed(missed).spawn(async move |_lease, due| {
-                    noted.with(|done| done.push(second(&due)));
-                    match noted.with(|done| done.len()) {
+                    recorded.with(|done| done.push(second(&due)));
+                    match recorded.with(|done| done.len()) {
                         1 => run.sleep(SECOND * 25).await,
                         2 => return Err(Error::msg("injected")),
                         _ => {}
@@ -106,20 +106,20 @@ fn a_long_run_delays_the_next_and_a_failed_one_is_not_repeated() {
 #[test]
 fn repeated_dst_hour_reruns_intervals_but_not_fixed_times() {
     seeds(1).check(|sim: &mut Sim<Store>| {
-        sim.joining(1, start_alone);
-        ends_within(sim, 100, async move |run: Run<Store>| -> Result {
+        sim.joining(1, start_single_node);
+        completes_within(sim, 100, async move |run: Run<Store>| -> Result {
             let set = |time: Duration| {
                 run.apply(&Fault::WallJump { node: MachineId(0), by_ms: time.as_millis() as i64 })
             };
             // Jump to 2026-10-25, 02:29:45 in Berlin.
             set(SECOND * 3600 * (297 * 24) + SECOND * (29 * 60 + 45) - run.now())?;
-            let store = on(&run, 0);
+            let store = store_on(&run, 0);
             let done = ["30 2 * * *", "30 * * * *"].map(|expression| {
                 let done = Shared::<Vec<String>>::default();
-                let noted = done.clone();
+                let recorded = done.clone();
                 let schedule = store.lease(expression).schedule(expression, "Europe/Berlin");
                 schedule.expect("the schedule is valid").spawn(async move |_lease, due| {
-                    noted.with(|done| done.push(due.to_string()));
+                    recorded.with(|done| done.push(due.to_string()));
                     Ok(())
                 });
                 done
@@ -138,8 +138,8 @@ fn repeated_dst_hour_reruns_intervals_but_not_fixed_times() {
 #[test]
 fn lease_info_reports_the_last_and_the_next_run() {
     seeds(1).check(|sim: &mut Sim<Store>| {
-        sim.joining(1, start_alone);
-        ends_within(sim, 100, async move |run: Run<Store>| -> Result {
+        sim.joining(1, start_single_node);
+        completes_within(sim, 100, async move |run: Run<Store>| -> Result {
             let work = run.clone();
             let task = every_ten(&run, "job").spawn(async move |_lease, _due| {
                 work.sleep(SECOND * 4).await;
@@ -159,7 +159,7 @@ fn lease_info_reports_the_last_and_the_next_run() {
             at(&run, 18).await;
             assert_eq!(runs().await?, [Some(10), Some(20)]);
             task.cancel();
-            let _task = on(&run, 0).lease("job").spawn(async |_lease| std::future::pending().await);
+            let _task = store_on(&run, 0).lease("job").spawn(async |_lease| std::future::pending().await);
             at(&run, 25).await;
             assert_eq!(runs().await?, [None, None], "the lease has work without a schedule");
             Ok(())
@@ -169,7 +169,7 @@ fn lease_info_reports_the_last_and_the_next_run() {
 
 /// Spawns the schedule on a node, and again after each of its restarts.
 async fn compete(run: Run<Store>, at: usize, all: Shared<BTreeMap<u64, u32>>) -> Result {
-    on_each_process(&run, at, |node| {
+    on_each_start(&run, at, |node| {
         let all = all.clone();
         let schedule = StoreHandle::from(node).lease("job").schedule("*/3 * * * * *", "UTC");
         schedule.expect("the schedule is valid").spawn(async move |_lease, due| {

@@ -1,7 +1,7 @@
 //! Tests of what a `Store` may find in its directory at startup: leftover files, another node's lock, and
 //! backups.
 
-use crate::lines;
+use crate::logs;
 use crate::store_files::start;
 use devts::sim::World;
 use devts::{Error, Result, Runtime};
@@ -60,7 +60,7 @@ fn store_refuses_a_directory_that_has_lost_its_log() -> Result {
 
 #[test]
 fn starting_empty_next_to_other_files_logs_a_warning() -> Result {
-    lines::keep();
+    logs::capture();
     devts::block_on(async {
         for (name, warns) in [("lock", true), ("log-3.gz", true), ("lost+found", false)] {
             let [store, kv] = ["store", "kv"].map(|kind| Directory::new(&format!("{kind}-{name}")));
@@ -70,7 +70,7 @@ fn starting_empty_next_to_other_files_logs_a_warning() -> Result {
             devts::join((), Kv::default()).data(&kv.0).await?.stop().await?;
             for directory in [store, kv] {
                 let warning = format!("WARN starting without data in {}:", directory.0.display());
-                assert_eq!(lines::contain(&warning), warns, "{warning}");
+                assert_eq!(logs::contain(&warning), warns, "{warning}");
             }
         }
         Ok(())
@@ -106,7 +106,7 @@ fn unreadable_backup_fails_only_a_new_store() -> Result {
 
 #[test]
 fn sharing_a_directory_within_one_process_is_reported() -> Result {
-    lines::keep();
+    logs::capture();
     let directory = Directory::new("shared");
     devts::block_on(async {
         let kv = || devts::join((), Kv::default()).data(&directory.0);
@@ -114,7 +114,7 @@ fn sharing_a_directory_within_one_process_is_reported() -> Result {
         let error = refusal(&directory.0).await;
         assert!(error.contains("give each node its own directory, even if"), "{error}");
         kv().timeout(Duration::from_secs(1)).await.unwrap_err();
-        assert!(lines::contain(&format!("another node in this process uses {}", directory.0.display())));
+        assert!(logs::contain(&format!("another node in this process uses {}", directory.0.display())));
         Ok(first.stop().await?)
     })
 }
@@ -131,8 +131,8 @@ fn errors_show_a_relative_path_as_absolute() -> Result {
     Ok(())
 }
 
-/// Runs a new store on its own simulated host, optionally restored from a backup. Returns a backup from before
-/// its writes, and the versions of these writes.
+/// Runs a new store on its own simulated host, optionally restored from a backup. Returns a backup from
+/// before its writes, and the versions of these writes.
 async fn generation(world: &World, host: &str, backup: Option<&[u8]>) -> Result<(Vec<u8>, Vec<u64>)> {
     let machine = world.machine(host);
     let disk = Runtime::disk(&machine, "store".as_ref())?;

@@ -71,10 +71,12 @@ fn joiner_stamps_writes_after_tombstones_that_its_donor_evicted() -> devts::Resu
 }
 
 /// Builds a write at wall time `millis`. The writer's node id varies with the time.
-fn written(map: &KvMap, key: &str, millis: u64, lifetime: Option<Duration>) -> Write {
+fn write_at(map: &KvMap, key: &str, millis: u64, lifetime: Option<Duration>) -> Write {
     let stamp = map.stamp([key], Duration::from_millis(millis));
     let value = (key.to_owned(), Some(millis.to_string().into()));
-    map.prepare_for(lifetime, Version { stamp, node: 1 + millis % 3, boot: 1 }, [value]).unwrap().remove(0)
+    map.prepare_with_ttl(lifetime, Version { stamp, node: 1 + millis % 3, boot: 1 }, [value])
+        .unwrap()
+        .remove(0)
 }
 
 /// Older releases know nothing about TTLs and only compare versions, so the version order alone must give the
@@ -83,20 +85,20 @@ fn written(map: &KvMap, key: &str, millis: u64, lifetime: Option<Duration>) -> W
 fn expiry_loses_to_renewal_and_both_lose_to_a_later_write() {
     let lifetime = Duration::from_secs(1);
     let mut map = Kv::default().map;
-    let first = written(&map, "k", 1_000_000, Some(lifetime));
+    let first = write_at(&map, "k", 1_000_000, Some(lifetime));
     map.apply(first.clone()).unwrap();
     // The next writer's clock is behind.
-    let next = written(&map, "k", 0, None).entry;
+    let next = write_at(&map, "k", 0, None).entry;
     for renewed in
         [first.entry.renewed(lifetime, Duration::ZERO), first.entry.renewed(lifetime, Duration::MAX)]
     {
-        let ends = [first.entry.ended(), renewed.ended()];
-        assert!(first.entry.order() < ends[0].order() && ends[0].order() < renewed.order());
-        assert!(renewed.order() < ends[1].order());
-        assert!(renewed.renewed(lifetime, Duration::ZERO).order() > ends[1].order());
-        for continued in ends.iter().chain([&renewed]) {
-            assert!(continued.order() < next.order());
-            assert!(next.has_seen(continued) && continued.has_seen(&first.entry));
+        let tombstones = [first.entry.expiry_tombstone(), renewed.expiry_tombstone()];
+        assert!(first.entry.order() < tombstones[0].order() && tombstones[0].order() < renewed.order());
+        assert!(renewed.order() < tombstones[1].order());
+        assert!(renewed.renewed(lifetime, Duration::ZERO).order() > tombstones[1].order());
+        for derived in tombstones.iter().chain([&renewed]) {
+            assert!(derived.order() < next.order());
+            assert!(next.has_seen(derived) && derived.has_seen(&first.entry));
         }
     }
     assert_eq!((first.entry.lifetime(), next.lifetime()), (Some(lifetime), None));
@@ -108,9 +110,9 @@ fn expired_keys_do_not_evict_tombstones_of_deletes() {
     let version = Version { stamp: Stamp::at(Duration::from_millis(1)), node: 1, boot: 1 };
     map.apply(map.prepare(version, [("deleted".to_owned(), None)]).unwrap().remove(0)).unwrap();
     for key in 0..=100_000 {
-        let write = written(&map, &key.to_string(), 10 + key, Some(Duration::from_secs(1)));
+        let write = write_at(&map, &key.to_string(), 10 + key, Some(Duration::from_secs(1)));
         map.apply(write.clone()).unwrap();
-        map.apply(Write { entry: write.entry.ended(), ..write }).unwrap();
+        map.apply(Write { entry: write.entry.expiry_tombstone(), ..write }).unwrap();
     }
     assert!(map.entry("deleted").is_some());
     assert_eq!((map.entries(), map.bytes()), (100_001, 0));

@@ -1,8 +1,9 @@
 //! The remaining TTLs that travel with a snapshot, and their encoding.
 //!
 //! The schema of a snapshot is frozen, so they are carried as *markers* in its list of extra writes. A marker
-//! is an expiry tombstone with the lowest timestamp for a key that the snapshot contains, paired with a negative
-//! number. A node that does not know markers applies the write, which loses silently, and ignores the number.
+//! is an expiry tombstone with the lowest timestamp for a key that the snapshot contains, paired with a
+//! negative number. A node that does not know markers applies the write, which loses silently, and ignores
+//! the number.
 //!
 //! | marker | `Version::boot` | number |
 //! |---|---|---|
@@ -37,7 +38,7 @@ pub(crate) struct Countdowns {
 /// Returns whether this write is a marker. No real write has such a version (see
 /// [`Entry::expiry_tombstone`]).
 pub(crate) fn is_marker(write: &Write) -> bool {
-    write.entry.version.continues() && write.entry.version.stamp == Stamp::default()
+    write.entry.version.is_derived() && write.entry.version.stamp == Stamp::default()
 }
 
 /// Returns the markers for a snapshot that `node` takes at wall-clock time `wall`, or none if no entry has a

@@ -33,11 +33,11 @@ pub(crate) struct Remaining {
 }
 
 impl Kv {
-    pub(crate) fn answer_remaining(&self, ask: &AskRemaining, now: Duration) -> Vec<Option<Remaining>> {
+    pub(crate) fn remaining_ttls(&self, request: &AskRemaining, now: Duration) -> Vec<Option<Remaining>> {
         let remaining =
             |deadline: Deadline| Remaining { time: deadline.at.saturating_sub(now), source: deadline.source };
         let deadlines = &self.expiry.deadlines;
-        ask.entries.iter().map(|(key, version)| deadlines.get(key, *version).map(remaining)).collect()
+        request.entries.iter().map(|(key, version)| deadlines.get(key, *version).map(remaining)).collect()
     }
 
     /// Starts checking the unchecked deadlines with other members, unless a check is already running.
@@ -62,8 +62,8 @@ impl Kv {
         if entries.is_empty() {
             return;
         }
-        let answers = ask_peers((**cx).clone(), peers, entries.clone());
-        cx.then(answers, move |kv, cx, (peers, found)| {
+        let responses = query_peers((**cx).clone(), peers, entries.clone());
+        cx.then(responses, move |kv, cx, (peers, found)| {
             let deadlines = &mut kv.expiry.deadlines;
             let mut estimates: BTreeMap<String, Vec<Duration>> = BTreeMap::new();
             for (key, deadline) in found {
@@ -97,21 +97,21 @@ fn peers(cluster: &Cluster) -> VecDeque<NodeId> {
 ///
 /// Returns the deadlines that were found, and the peers that have not failed. Later batches use only those
 /// peers, so an unresponsive peer costs a single timeout.
-async fn ask_peers(
+async fn query_peers(
     cluster: Cluster,
     mut peers: VecDeque<NodeId>,
     mut entries: Vec<(String, Version)>,
 ) -> (VecDeque<NodeId>, Vec<(String, Deadline)>) {
     let mut found = Vec::new();
     for peer in peers.clone() {
-        let Ok(answers) = cluster.request(peer, AskRemaining { entries: entries.clone() }).await else {
+        let Ok(responses) = cluster.request(peer, AskRemaining { entries: entries.clone() }).await else {
             peers.retain(|other| *other != peer);
             continue;
         };
         let now = cluster.now();
-        let mut answers = answers.into_iter();
+        let mut responses = responses.into_iter();
         entries.retain(|(key, version)| {
-            let Some(Remaining { time, source }) = answers.next().flatten() else { return true };
+            let Some(Remaining { time, source }) = responses.next().flatten() else { return true };
             found.push((key.clone(), Deadline { version: *version, source, at: now.saturating_add(time) }));
             source != Source::Measured
         });

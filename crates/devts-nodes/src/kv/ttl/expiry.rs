@@ -18,7 +18,7 @@ use std::time::Duration;
 
 /// A node delays expiry by this much for each longer-running node, so that normally only one node emits a
 /// tombstone.
-const TURN: Duration = Duration::from_secs(1);
+const EXPIRY_STAGGER: Duration = Duration::from_secs(1);
 /// The clock skew that is assumed when a deadline is estimated from another node's timestamp.
 const SKEW: Duration = Duration::from_secs(24 * 3600);
 /// The maximum number of keys that one turn expires.
@@ -48,7 +48,7 @@ impl Kv {
         ttl: Duration,
         cx: &mut Context<Self>,
     ) -> Result<(), KvError> {
-        self.write_for(Some(ttl), [(key.into(), Some(value.into()))], cx)
+        self.write_with_ttl(Some(ttl), [(key.into(), Some(value.into()))], cx)
     }
 
     /// Sets the TTL of a key to `ttl`, counted from now. Returns `false` if the key has no value.
@@ -101,7 +101,7 @@ impl Kv {
         for countdowns in std::mem::take(&mut self.expiry.received) {
             self.adopt_countdowns(countdowns, &cluster);
         }
-        self.estimate_missing_deadlines(is_start && self.elders(&cluster) == 0, &cluster);
+        self.estimate_missing_deadlines(is_start && self.older_nodes(&cluster) == 0, &cluster);
     }
 
     fn adopt_countdowns(&mut self, Countdowns { node, wall, entries }: Countdowns, cluster: &Cluster) {
@@ -138,7 +138,8 @@ impl Kv {
                 let is_own = version.node == cluster.id().get();
                 let source = if is_own { Source::Estimated } else { Source::Assumed };
                 let skew = if is_first || is_own { Duration::ZERO } else { SKEW };
-                let remaining = entry.began().saturating_add(ttl).saturating_add(skew).saturating_sub(wall);
+                let remaining =
+                    entry.ttl_start().saturating_add(ttl).saturating_add(skew).saturating_sub(wall);
                 let at = now.saturating_add(remaining.min(ttl));
                 deadlines.offer(key, Deadline { version, source, at });
             }
@@ -147,16 +148,17 @@ impl Kv {
 
     /// Emits tombstones for expired entries. If the outgoing buffer is full, the rest is left for the next
     /// tick.
-    pub(crate) fn end_entries(&mut self, cx: &mut Context<Self>) {
+    pub(crate) fn expire_entries(&mut self, cx: &mut Context<Self>) {
         let now = cx.now();
         if self.expiry.deadlines.due(now).next().is_none() {
             return;
         }
-        let ended = self.expiry.deadlines.due(now.saturating_sub(TURN * self.elders(cx)));
-        let ended: Vec<(String, Version)> = ended.take(BATCH).collect();
-        let is_full = ended.len() == BATCH;
-        for (key, version) in ended {
-            let entry = self.map.entry(&key).filter(|entry| entry.version == version).map(Entry::ended);
+        let expired = self.expiry.deadlines.due(now.saturating_sub(EXPIRY_STAGGER * self.older_nodes(cx)));
+        let expired: Vec<(String, Version)> = expired.take(BATCH).collect();
+        let is_full = expired.len() == BATCH;
+        for (key, version) in expired {
+            let entry =
+                self.map.entry(&key).filter(|entry| entry.version == version).map(Entry::expiry_tombstone);
             if let Some(entry) = entry
                 && self.send(vec![Write { key: key.clone(), entry }], cx).is_err()
             {
@@ -165,14 +167,14 @@ impl Kv {
             self.expiry.deadlines.remove(&key);
         }
         if is_full {
-            cx.then(async {}, |kv, cx, ()| kv.end_entries(cx)); // yield to other turns
+            cx.then(async {}, |kv, cx, ()| kv.expire_entries(cx)); // yield to other turns
         }
     }
 
     /// Returns the number of `Kv` nodes that have been running longer than this one.
-    fn elders(&self, cluster: &Cluster) -> u32 {
-        let own = (self.boot, cluster.id());
-        let is_elder = |member: &&Member| member.kind == Kv::kind() && (member.boot, member.id) < own;
-        cluster.view().iter().filter(is_elder).count() as u32
+    fn older_nodes(&self, cluster: &Cluster) -> u32 {
+        let seniority = (self.boot, cluster.id());
+        let is_older = |member: &&Member| member.kind == Kv::kind() && (member.boot, member.id) < seniority;
+        cluster.view().iter().filter(is_older).count() as u32
     }
 }

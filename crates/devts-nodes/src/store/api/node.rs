@@ -10,7 +10,7 @@ use crate::store::remote::handlers::{self, Follow, Forget, Page, Read, WriteFor}
 use crate::store::schedule::reaper::Reaper;
 use crate::store::schedule::standby::{Activity, AskActivity};
 use crate::store::server::Server;
-use crate::store::server::consistency::{AskDigest, COMPARE};
+use crate::store::server::consistency::{AskDigest, COMPARE_INTERVAL};
 use crate::store::server::context::Cx;
 use crate::store::server::election::CONFIRMED;
 use crate::store::server::machine::commands::{Commands, Taken};
@@ -131,8 +131,8 @@ fn start_timers(cx: &Cx) {
     cx.every(TICK, Box::new(Server::tick));
     cx.every(GAUGES, Box::new(Server::publish_gauges));
     cx.every(GAUGES, Box::new(move |server, cx| reaper.run(server, cx)));
-    cx.every(COMPARE, Box::new(Server::compare_maps));
-    cx.every(COMPARE, Box::new(Server::poll_peers));
+    cx.every(COMPARE_INTERVAL, Box::new(Server::compare_maps));
+    cx.every(COMPARE_INTERVAL, Box::new(Server::poll_peers));
     Server::prepare_handover(cx);
 }
 
@@ -171,19 +171,19 @@ impl<M: Machine> devts::Node for Store<M> {
 
     #[on]
     fn ask(&mut self, ask: Ask, cx: &mut Context<Self>) -> Deferred<Answer> {
-        let (reply, later) = cx.defer();
+        let (reply, deferred) = cx.defer();
         match ask {
             Ask::Write(write) => _ = handlers::write(self.server(), write, reply, cx),
             Ask::Read => self.server().begin_read(reply, cx),
         }
-        later
+        deferred
     }
 
     #[on]
     fn propose(&mut self, propose: Propose, cx: &mut Context<Self>) -> Deferred<Answer> {
-        let (reply, later) = cx.defer();
+        let (reply, deferred) = cx.defer();
         handlers::propose(self.server(), propose, reply, cx);
-        later
+        deferred
     }
 
     #[on]
@@ -206,7 +206,7 @@ impl<M: Machine> devts::Node for Store<M> {
 
     #[on]
     fn leads(&mut self, _: AskLeads, cx: &mut Context<Self>) -> bool {
-        self.server().leads_majority(cx.now(), CONFIRMED)
+        self.server().leads_quorum(cx.now(), CONFIRMED)
     }
 
     #[on]
@@ -231,9 +231,9 @@ impl<M: Machine> devts::Node for Store<M> {
 
     #[on]
     fn read(&mut self, read: Read, cx: &mut Context<Self>) -> Deferred<Page> {
-        let (reply, later) = cx.defer();
+        let (reply, deferred) = cx.defer();
         read.answer(reply, cx);
-        later
+        deferred
     }
 
     #[on]
@@ -253,23 +253,23 @@ impl<M: Machine> devts::Node for Store<M> {
 
     #[on]
     fn back_up(&mut self, ask: AskBackup, cx: &mut Context<Self>) -> Deferred<Piece> {
-        let (reply, later) = cx.defer();
+        let (reply, deferred) = cx.defer();
         ask.answer(self.server(), reply, cx);
-        later
+        deferred
     }
 
     #[on]
     fn write_for(&mut self, write: WriteFor, cx: &mut Context<Self>) -> Deferred<Option<u64>> {
-        let (reply, later) = cx.defer();
+        let (reply, deferred) = cx.defer();
         write.answer(reply, cx);
-        later
+        deferred
     }
 
     #[on]
     fn forget(&mut self, forget: Forget, cx: &mut Context<Self>) -> Deferred<bool> {
-        let (reply, later) = cx.defer();
+        let (reply, deferred) = cx.defer();
         forget.answer(reply, cx);
-        later
+        deferred
     }
 
     #[on]
@@ -280,8 +280,8 @@ impl<M: Machine> devts::Node for Store<M> {
 
     #[on]
     fn reach(&mut self, Reach(index): Reach, cx: &mut Context<Self>) -> Deferred<()> {
-        let (reply, later) = cx.defer();
+        let (reply, deferred) = cx.defer();
         self.server().wait_until_applied(index, reply);
-        later
+        deferred
     }
 }

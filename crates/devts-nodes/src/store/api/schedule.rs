@@ -14,9 +14,10 @@ use std::marker::PhantomData;
 use std::time::Duration;
 
 /// Durations are clamped to this value, so that arithmetic on them cannot overflow.
-const LONGEST: Duration = Duration::from_secs(365 * 24 * 3600);
+const MAX_DURATION: Duration = Duration::from_secs(365 * 24 * 3600);
 
-/// A job that runs at the times of a cron expression. Created by [`LeaseBuilder::schedule`](crate::store::LeaseBuilder::schedule).
+/// A job that runs at the times of a cron expression. Created by
+/// [`LeaseBuilder::schedule`](crate::store::LeaseBuilder::schedule).
 ///
 /// ```
 /// # use devts_nodes::store::{Store, StoreHandle};
@@ -73,41 +74,45 @@ impl<M: Machine> Schedule<M> {
 
     /// Sets how long a graceful stop of the node waits for a run in progress. Default: 20 s.
     ///
-    /// After that the run is dropped and recorded as [interrupted](crate::store::RunOutcome::Interrupted). The supervisor of
-    /// the process must allow this much time before SIGKILL, plus the time that the node needs to stop.
+    /// After that the run is dropped and recorded as [interrupted](crate::store::RunOutcome::Interrupted).
+    /// The supervisor of the process must allow this much time before SIGKILL, plus the time that the node
+    /// needs to stop.
     pub fn grace_period(mut self, grace: Duration) -> Schedule<M> {
-        self.options.grace = grace.min(LONGEST);
+        self.options.grace = grace.min(MAX_DURATION);
         self
     }
 
     /// Limits the duration of each attempt. Default: no limit.
     ///
-    /// An attempt that exceeds the limit is dropped at its next `.await`, and has [failed](crate::store::RunOutcome::Failed).
+    /// An attempt that exceeds the limit is dropped at its next `.await`, and has
+    /// [failed](crate::store::RunOutcome::Failed).
     pub fn timeout(mut self, limit: Duration) -> Schedule<M> {
-        self.options.timeout = Some(limit.min(LONGEST));
+        self.options.timeout = Some(limit.min(MAX_DURATION));
         self
     }
 
     /// Retries a failed or interrupted run up to `retries` times, with the same [`Due`]. Default: 0.
     ///
     /// The job must be idempotent: an interrupted attempt may have done part or all of its work. A retry runs
-    /// on whichever node owns the lease by then. Later due times wait for it, subject to [`Missed`].
+    /// on whichever node holds the lease by then. Later due times wait for it, subject to [`Missed`].
     pub fn retries(mut self, retries: u32) -> Schedule<M> {
         self.options.retries = retries;
         self
     }
 
-    /// Sets the delay before the first retry. It doubles for each further retry, at most six times. Default: 5 s.
+    /// Sets the delay before the first retry. It doubles for each further retry, at most six times. Default:
+    /// 5 s.
     pub fn retry_delay(mut self, delay: Duration) -> Schedule<M> {
-        self.options.retry_delay = delay.min(LONGEST);
+        self.options.retry_delay = delay.min(MAX_DURATION);
         self
     }
 
-    /// Competes for the lease, and runs `work` at each due time while this node owns it.
+    /// Competes for the lease, and runs `work` at each due time while this node holds it.
     ///
-    /// Runs never overlap, and without [`retries`](Schedule::retries) each due time starts at most once in the
-    /// cluster. Its [outcome](crate::store::RunOutcome) is recorded in the store, and logged unless the run completed. As with
-    /// [`LeaseBuilder::spawn`](crate::store::LeaseBuilder::spawn), a run is dropped at its next `.await` if the lease is lost.
+    /// Runs never overlap, and without [`retries`](Schedule::retries) each due time starts at most once in
+    /// the cluster. Its [outcome](crate::store::RunOutcome) is recorded in the store, and logged unless the
+    /// run completed. As with [`LeaseBuilder::spawn`](crate::store::LeaseBuilder::spawn), a run is dropped at
+    /// its next `.await` if the lease is lost.
     ///
     /// Several schedules on one lease form a single job that runs at the times of all of them. If two are due
     /// in the same second, only one runs, and a warning is logged.

@@ -18,9 +18,9 @@ use futures_util::future::{BoxFuture, join_all};
 use std::time::Duration;
 
 /// The number of values that are buffered for a slow observer.
-const OBSERVED: usize = 16;
+const OBSERVER_BUFFER: usize = 16;
 /// The timeout of one query that checks whether a peer can decode a command.
-const PATIENCE: Duration = Duration::from_millis(500);
+const QUERY_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl Client {
     /// Submits a command of the machine `name`, and waits until this node has applied it.
@@ -30,11 +30,11 @@ impl Client {
         encoded: Result<Bytes, String>,
         makes_room: bool,
     ) -> BoxFuture<'_, Result<Box<dyn AnyReply>, StoreError>> {
-        let end = self.node().now() + self.time;
+        let deadline = self.node().now() + self.call_timeout;
         let command = self.check_command(name, encoded);
-        Box::pin(
-            async move { self.submit(Call { command: command?, makes_room, is_known: false, end }).await },
-        )
+        Box::pin(async move {
+            self.submit(Call { command: command?, makes_room, is_known: false, deadline }).await
+        })
     }
 
     fn check_command(&self, name: &str, encoded: Result<Bytes, String>) -> Result<Bytes, StoreError> {
@@ -53,19 +53,19 @@ impl Client {
     async fn submit(&self, mut call: Call) -> Result<Box<dyn AnyReply>, StoreError> {
         // Stop retrying after three quarters of the timeout. A command sent later would probably time out in
         // flight, which turns a definite failure into `Unknown`.
-        let last = call.end - self.time / 4;
+        let last = call.deadline - self.call_timeout / 4;
         loop {
-            let again = call.clone();
-            match self.node().with(move |server, cx| server.begin_call(again, cx)).await?? {
-                Admission::Taken { id, ending, check } => {
-                    let reply = ending.await.unwrap_or(Err(StoreError::Stopped));
+            let attempt = call.clone();
+            match self.node().with(move |server, cx| server.begin_call(attempt, cx)).await?? {
+                Admission::Accepted { id, receiver, check } => {
+                    let reply = receiver.await.unwrap_or(Err(StoreError::Stopped));
                     check.iter().for_each(|check| check.ended(id, reply.as_ref().err()));
                     return reply;
                 }
-                Admission::Later(error) if self.node().now() >= last => return Err(error),
-                Admission::Later(_) => self.node().sleep(RETRY).await,
-                Admission::Unsure => {
-                    self.until_known(&call.command, last).await?;
+                Admission::Retry(error) if self.node().now() >= last => return Err(error),
+                Admission::Retry(_) => self.node().sleep(RETRY).await,
+                Admission::Unconfirmed => {
+                    self.wait_until_peers_know(&call.command, last).await?;
                     call.is_known = true;
                 }
             }
@@ -74,34 +74,38 @@ impl Client {
 
     /// Waits until a quorum is present and every peer has confirmed that it can decode the command. A node
     /// that finds an unknown command in the Raft log has to stop.
-    async fn until_known(&self, command: &Bytes, end: Duration) -> Result<(), StoreError> {
+    async fn wait_until_peers_know(&self, command: &Bytes, deadline: Duration) -> Result<(), StoreError> {
         loop {
-            let look = |server: &mut Server, _: &mut _| {
-                (server.permit(), server.sees_majority(), server.members().unverified())
+            let inspect = |server: &mut Server, _: &mut _| {
+                (server.permit(), server.sees_quorum(), server.members().unverified())
             };
-            let (permit, has_majority, unverified) = self.node().with(look).await?;
+            let (permit, has_quorum, unverified) = self.node().with(inspect).await?;
             let Some(_permit) = permit else {
-                if self.node().now() >= end {
+                if self.node().now() >= deadline {
                     return Err(StoreError::Busy);
                 }
                 self.node().sleep(RETRY).await;
                 continue;
             };
-            let ask = |node| self.node().request(node, Knows { command: command.clone() }).timeout(PATIENCE);
-            let answers = join_all(unverified.iter().copied().map(ask)).await;
-            let mut silent = Vec::new();
-            for (node, knows) in unverified.into_iter().zip(answers) {
+            let query =
+                |node| self.node().request(node, Knows { command: command.clone() }).timeout(QUERY_TIMEOUT);
+            let responses = join_all(unverified.iter().copied().map(query)).await;
+            let mut unresponsive = Vec::new();
+            for (node, knows) in unverified.into_iter().zip(responses) {
                 match knows {
                     Ok(true) => {}
                     Ok(false) => return Err(StoreError::NotYet { node }),
-                    Err(_) => silent.push(node),
+                    Err(_) => unresponsive.push(node),
                 }
             }
-            if has_majority && silent.is_empty() {
+            if has_quorum && unresponsive.is_empty() {
                 return Ok(());
             }
-            if self.node().now() >= end {
-                return Err(self.node().with(move |server, _| server.blame_silence(&silent)).await?);
+            if self.node().now() >= deadline {
+                return Err(self
+                    .node()
+                    .with(move |server, _| server.unresponsive_error(&unresponsive))
+                    .await?);
             }
             self.node().sleep(RETRY).await;
         }
@@ -122,7 +126,7 @@ impl Client {
             }
             server.machine().read(read)
         };
-        self.see(read).await?
+        self.read_linearizable(read).await?
     }
 
     /// Reads the local state, which may be stale.
@@ -131,43 +135,43 @@ impl Client {
         T: Send + 'static,
         F: FnOnce(&dyn AnyMachine) -> T + Send + 'static,
     {
-        self.see_here(|server| server.machine().read(read)).await?
+        self.read_monotonic(|server| server.machine().read(read)).await?
     }
 
     /// Streams the distinct values of a projection of the local state.
-    pub(crate) async fn observe<T, F>(&self, see: F) -> Result<Feed<T>, StoreError>
+    pub(crate) async fn observe<T, F>(&self, closure: F) -> Result<Feed<T>, StoreError>
     where
         T: Clone + PartialEq + Send + 'static,
         F: Fn(&dyn AnyMachine) -> T + Send + 'static,
     {
         let node = self.node().clone();
         let observe = move |server: &mut Server| {
-            let mut told = Listeners::new(OBSERVED);
-            let feed = told.listen(String::new());
+            let mut listeners = Listeners::new(OBSERVER_BUFFER);
+            let feed = listeners.listen(String::new());
             let mut last = server.machine().read(|state| {
-                let first = see(state);
-                told.tell("", &first, 1);
+                let first = closure(state);
+                listeners.notify("", &first, 1);
                 first
             })?;
             let observer = move |state: &dyn AnyMachine| {
-                let new = see(state);
+                let new = closure(state);
                 if new != last {
                     last = new;
-                    told.tell("", &last, 1);
+                    listeners.notify("", &last, 1);
                 }
-                told.count() > 0
+                listeners.count() > 0
             };
-            server.machine().follow(Box::new(observer), &node);
+            server.machine().add_observer(Box::new(observer), &node);
             Ok(feed)
         };
-        self.see_here(observe).await?
+        self.read_monotonic(observe).await?
     }
 
     /// Returns the map for a backup, including every acknowledged write, and the index of its last entry.
     ///
-    /// The map normally holds an earlier state and the commands after it. Once states have diverged, replaying
-    /// those could produce yet another state, so the served state is encoded instead. That blocks the node for as
-    /// long as it takes, which is why it is not done always.
+    /// The map normally holds an earlier state and the commands after it. Once states have diverged,
+    /// replaying those could produce yet another state, so the served state is encoded instead. That blocks
+    /// the node for as long as it takes, which is why it is not done always.
     pub(crate) async fn map_for_backup(&self) -> Result<(u64, Map), StoreError> {
         let copy = |server: &mut Server| {
             let machine_type = server.machine_type();
@@ -176,7 +180,7 @@ impl Client {
                 machine.has_diverged().then(|| (machine_type, machine.state().encode(), machine.time()));
             Some((server.applied(), server.map_at(0)?.clone(), served))
         };
-        let (applied, mut map, served) = self.see(copy).await?.ok_or(StoreError::NoMajority)?;
+        let (applied, mut map, served) = self.read_linearizable(copy).await?.ok_or(StoreError::NoMajority)?;
         let Some((machine_type, state, time)) = served else { return Ok((applied, map)) };
         let index = map.machine.last();
         let base = unblock_disk(self.node(), move || {
@@ -194,13 +198,13 @@ impl Client {
 
     /// Reads the local state, once it is at least as recent as any state that was read before. After a disk
     /// error, the replica restarts from its last checkpoint and is behind for a while.
-    async fn see_here<T, F>(&self, see: F) -> Result<T, StoreError>
+    async fn read_monotonic<T, F>(&self, closure: F) -> Result<T, StoreError>
     where
         T: Send + 'static,
         F: FnOnce(&mut Server) -> T + Send + 'static,
     {
-        let end = self.node().now() + self.time;
-        let shown = self.node().with(|server, _| server.machine().shown()).await?;
-        self.see_at(shown.max(1), end, see).await
+        let deadline = self.node().now() + self.call_timeout;
+        let observed_index = self.node().with(|server, _| server.machine().observed_index()).await?;
+        self.read_at(observed_index.max(1), deadline, closure).await
     }
 }

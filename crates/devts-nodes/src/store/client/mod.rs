@@ -1,7 +1,7 @@
 //! The client side of a store: it finds the leader, and retries a call for as long as that is safe.
 //!
-//! The methods that the public API calls return boxed futures. The body of an `async fn` would be compiled again in
-//! every crate that awaits it.
+//! The methods that the public API calls return boxed futures. The body of an `async fn` would be compiled
+//! again in every crate that awaits it.
 
 mod machine;
 
@@ -24,11 +24,11 @@ pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
 /// The delay before a refused call is retried.
 pub(crate) const RETRY: Duration = Duration::from_millis(50);
 /// How long a reader waits to be woken before it checks the applied index again.
-const REACH: Duration = Duration::from_secs(1);
+const APPLY_POLL: Duration = Duration::from_secs(1);
 
 /// The id of a write that is forwarded to the leader, and a feed that yields its outcome from the local Raft
 /// log.
-type Sent = (u64, Feed<Answer>);
+type Forwarded = (u64, Feed<Answer>);
 
 type Entries = Vec<(String, Versioned)>;
 
@@ -36,7 +36,7 @@ type Entries = Vec<(String, Versioned)>;
 struct Route {
     leader: NodeId,
     /// Set for a write that is forwarded to another node.
-    sent: Option<Sent>,
+    forwarded: Option<Forwarded>,
     /// Counts a forwarded user call towards the limit of calls in flight.
     permit: Option<Arc<()>>,
 }
@@ -46,15 +46,15 @@ impl Route {
     /// traffic cannot starve renewals.
     fn to(leader: NodeId, written: Option<Part>, server: &mut Server, cx: &mut Cx) -> Result<Route, Refused> {
         if leader == cx.id() {
-            return Ok(Route { leader, sent: None, permit: None });
+            return Ok(Route { leader, forwarded: None, permit: None });
         }
         let permit = match written {
             Some(Part::Leases) => None,
             _ => Some(server.permit().ok_or(Refused::Busy)?),
         };
         let id = cx.random();
-        let sent = written.map(|_| (id, server.writers().sent(id)));
-        Ok(Route { leader, sent, permit })
+        let forwarded = written.map(|_| (id, server.writers().sent(id)));
+        Ok(Route { leader, forwarded, permit })
     }
 }
 
@@ -63,12 +63,12 @@ impl Route {
 pub(crate) struct Client {
     node: Handle,
     /// The timeout of a call.
-    time: Duration,
+    call_timeout: Duration,
 }
 
 impl Client {
     pub(crate) fn new(node: Handle) -> Client {
-        Client { node, time: TIMEOUT }
+        Client { node, call_timeout: TIMEOUT }
     }
 
     pub(crate) fn node(&self) -> &Handle {
@@ -76,8 +76,8 @@ impl Client {
     }
 
     /// Sets the timeout of a call.
-    pub(crate) fn within(mut self, time: Duration) -> Client {
-        self.time = time;
+    pub(crate) fn within(mut self, call_timeout: Duration) -> Client {
+        self.call_timeout = call_timeout;
         self
     }
 
@@ -85,29 +85,31 @@ impl Client {
     pub(crate) fn put(self, write: Write) -> BoxFuture<'static, Result<u64, StoreError>> {
         Box::pin(async move {
             validate(&write)?;
-            self.write(write, self.time).await
+            self.write(write, self.call_timeout).await
         })
     }
 
     pub(crate) fn get(&self, key: &str) -> BoxFuture<'_, Result<Option<Versioned>, StoreError>> {
         let key = key.to_owned();
-        Box::pin(self.see(move |server| server.map_at(0).and_then(|map| map.get(&key)).cloned()))
+        Box::pin(
+            self.read_linearizable(move |server| server.map_at(0).and_then(|map| map.get(&key)).cloned()),
+        )
     }
 
     pub(crate) fn scan(&self, prefix: &str) -> BoxFuture<'_, Result<Entries, StoreError>> {
         let prefix = prefix.to_owned();
-        Box::pin(self.see(move |server| entries(server, &prefix)))
+        Box::pin(self.read_linearizable(move |server| entries(server, &prefix)))
     }
 
     pub(crate) fn watch(&self, prefix: &str) -> BoxFuture<'_, Result<(Entries, Feed<Change>), StoreError>> {
         let prefix = prefix.to_owned();
-        Box::pin(self.see(move |server| (entries(server, &prefix), server.watch(prefix))))
+        Box::pin(self.read_linearizable(move |server| (entries(server, &prefix), server.watch(prefix))))
     }
 
     /// Requests from the leader the index that a linearizable read must wait for.
-    fn read_index(&self, end: Duration) -> BoxFuture<'_, Result<u64, StoreError>> {
+    fn read_index(&self, deadline: Duration) -> BoxFuture<'_, Result<u64, StoreError>> {
         Box::pin(async move {
-            match self.ask(Ask::Read, end).await? {
+            match self.ask(Ask::Read, deadline).await? {
                 Answer::Read(index) => Ok(index),
                 _ => Err(StoreError::NoMajority),
             }
@@ -116,18 +118,23 @@ impl Client {
 
     /// Performs a linearizable read: runs `read` once this node has applied every write that was acknowledged
     /// before the call.
-    pub(crate) async fn see<T, F>(&self, read: F) -> Result<T, StoreError>
+    pub(crate) async fn read_linearizable<T, F>(&self, read: F) -> Result<T, StoreError>
     where
         T: Send + 'static,
         F: FnOnce(&mut Server) -> T + Send + 'static,
     {
-        let end = self.node.now() + self.time;
-        let index = self.read_index(end).await?;
-        self.see_at(index, end, read).await
+        let deadline = self.node.now() + self.call_timeout;
+        let index = self.read_index(deadline).await?;
+        self.read_at(index, deadline, read).await
     }
 
     /// Runs `read` once this node has applied the entry at `index`.
-    pub(crate) async fn see_at<T, F>(&self, index: u64, end: Duration, mut read: F) -> Result<T, StoreError>
+    pub(crate) async fn read_at<T, F>(
+        &self,
+        index: u64,
+        deadline: Duration,
+        mut read: F,
+    ) -> Result<T, StoreError>
     where
         T: Send + 'static,
         F: FnOnce(&mut Server) -> T + Send + 'static,
@@ -141,12 +148,12 @@ impl Client {
                 Ok(found) => return Ok(found),
                 Err(read) => read,
             };
-            if self.node.now() >= end {
+            if self.node.now() >= deadline {
                 let is_full = self.node.with(|server, _| server.is_disk_full()).await?;
                 return Err(if is_full { StoreError::StorageFull } else { StoreError::NoMajority });
             }
             // The wake-up can get lost during a disk error, hence the timeout.
-            match self.node.request(self.node.id(), Reach(index)).timeout(REACH).await {
+            match self.node.request(self.node.id(), Reach(index)).timeout(APPLY_POLL).await {
                 Ok(()) => {}
                 Err(RequestError::Stopped) => return Err(StoreError::Stopped),
                 Err(_) => self.node.sleep(RETRY).await,
@@ -155,8 +162,8 @@ impl Client {
     }
 
     /// Commits a write within the given timeout, and returns its version.
-    pub(crate) async fn write(&self, write: Write, time: Duration) -> Result<u64, StoreError> {
-        match self.ask(Ask::Write(write), self.node.now() + time).await? {
+    pub(crate) async fn write(&self, write: Write, call_timeout: Duration) -> Result<u64, StoreError> {
+        match self.ask(Ask::Write(write), self.node.now() + call_timeout).await? {
             Answer::Wrote(Outcome::Done(version)) => Ok(version),
             Answer::Wrote(Outcome::Changed(now)) => Err(StoreError::Changed { now }),
             Answer::Read(_) | Answer::Refused(_) => Err(StoreError::Unknown),
@@ -165,7 +172,7 @@ impl Client {
 
     /// Sends a request to the leader. Retries until the deadline, but only while the request is certain to
     /// have had no effect.
-    pub(crate) async fn ask(&self, ask: Ask, end: Duration) -> Result<Answer, StoreError> {
+    pub(crate) async fn ask(&self, ask: Ask, deadline: Duration) -> Result<Answer, StoreError> {
         let mut refused = StoreError::NoMajority;
         let written = match &ask {
             Ask::Write(write) => Some(Part::of(&write.key)),
@@ -176,13 +183,13 @@ impl Client {
                 server.leader(cx.id()).map(|leader| Route::to(leader, written, server, cx))
             };
             let found = self.node.with(find).await?;
-            let left = end.saturating_sub(self.node.now());
-            if left.is_zero() {
+            let remaining = deadline.saturating_sub(self.node.now());
+            if remaining.is_zero() {
                 return Err(refused); // a request with a zero timeout would hide the real cause
             }
             if let Some(route) = found {
                 let answer = match route {
-                    Ok(route) => self.ask_leader(route, &ask, left).await?,
+                    Ok(route) => self.send_to_leader(route, &ask, remaining).await?,
                     Err(refused) => Answer::Refused(refused),
                 };
                 match answer {
@@ -204,11 +211,11 @@ impl Client {
         &self,
         leader: NodeId,
         write: &Write,
-        (id, mut outcome): Sent,
-        left: Duration,
+        (id, mut outcome): Forwarded,
+        remaining: Duration,
     ) -> Result<Answer, RequestError> {
-        let end = self.node.now() + left;
-        let answer = self.node.request(leader, Propose { write: write.clone(), id }).timeout(left);
+        let deadline = self.node.now() + remaining;
+        let answer = self.node.request(leader, Propose { write: write.clone(), id }).timeout(remaining);
         let mut outcome = pin!(outcome.next());
         let error = match select(outcome.as_mut(), answer).await {
             Either::Left((Some(Fed::Item(answer)), _)) => return Ok(answer),
@@ -217,20 +224,25 @@ impl Client {
             Either::Right((answer, _)) => return answer,
         };
         _ = self.node.with(move |server, _| server.writers().lost(id)).await;
-        match select(outcome, pin!(self.node.sleep(end.saturating_sub(self.node.now())))).await {
+        match select(outcome, pin!(self.node.sleep(deadline.saturating_sub(self.node.now())))).await {
             Either::Left((Some(Fed::Item(answer)), _)) => Ok(answer),
             _ => Err(error),
         }
     }
 
-    async fn ask_leader(&self, route: Route, ask: &Ask, left: Duration) -> Result<Answer, StoreError> {
-        let Route { leader, sent, permit: _permit } = route;
-        let mut answer = match (ask, sent) {
-            (Ask::Write(write), Some(sent)) => self.propose(leader, write, sent, left).await,
-            _ => self.node.request(leader, ask.clone()).timeout(left).await,
+    async fn send_to_leader(
+        &self,
+        route: Route,
+        ask: &Ask,
+        remaining: Duration,
+    ) -> Result<Answer, StoreError> {
+        let Route { leader, forwarded, permit: _permit } = route;
+        let mut answer = match (ask, forwarded) {
+            (Ask::Write(write), Some(forwarded)) => self.propose(leader, write, forwarded, remaining).await,
+            _ => self.node.request(leader, ask.clone()).timeout(remaining).await,
         };
         if let Err(RequestError::NoHandler { .. }) = answer {
-            answer = self.node.request(leader, ask.clone()).timeout(left).await; // an older leader
+            answer = self.node.request(leader, ask.clone()).timeout(remaining).await; // an older leader
         }
         match answer {
             Ok(answer) => Ok(answer),

@@ -2,7 +2,7 @@
 //! and runs the work.
 
 use super::renew::{Claim, Ended, HeldLease};
-use super::{LeaseClient, PAUSE};
+use super::{LeaseClient, RETRY_DELAY};
 use crate::store::client::TIMEOUT;
 use crate::store::error::StoreError;
 use crate::store::lease_state::grant::{Grant, Plan};
@@ -21,10 +21,10 @@ use std::time::Duration;
 
 /// The initial backoff after the work has failed. It doubles up to the maximum, and is reset by work that
 /// runs for longer than the current backoff.
-const AFTER_FAILURE: Duration = Duration::from_secs(1);
-const LONGEST_PAUSE: Duration = Duration::from_secs(60);
+const INITIAL_BACKOFF: Duration = Duration::from_secs(1);
+const MAX_BACKOFF: Duration = Duration::from_secs(60);
 /// How often continuous work checks whether a schedule holds its lease.
-const CONFLICT: Duration = Duration::from_secs(15);
+const CONFLICT_CHECK_INTERVAL: Duration = Duration::from_secs(15);
 
 /// Starts the work of a lease. It is called each time this node acquires the lease.
 pub(crate) type LeaseWork = Box<dyn FnMut(HeldLease) -> BoxFuture<'static, Result> + Send>;
@@ -35,7 +35,8 @@ impl LeaseClient {
         let node = self.store.node().clone();
         let task = async move {
             let work: LeaseWork = Box::new(move |lease| {
-                lease.set_plan(Plan::default()); // a previous version of the application may have had a schedule
+                // A previous version of the application may have had a schedule.
+                lease.set_plan(Plan::default());
                 work(lease)
             });
             select(pin!(self.compete(work)), pin!(self.watch_for_schedule())).await;
@@ -49,9 +50,9 @@ impl LeaseClient {
     pub(crate) async fn compete(&self, mut work: LeaseWork) {
         let node = self.store.node();
         let name = self.name();
-        let mut pause = AFTER_FAILURE;
-        while let Some(claim) = self.unless_stopping(self.take()).await {
-            let began = node.now();
+        let mut backoff = INITIAL_BACKOFF;
+        while let Some(claim) = self.unless_stopping(self.acquire()).await {
+            let started = node.now();
             match claim {
                 Err(StoreError::Stopped) => return,
                 Err(error) => self.warn("take", format_args!("cannot acquire the lease {name:?}: {error}")),
@@ -73,11 +74,11 @@ impl LeaseClient {
                     }
                 }
             }
-            if node.now() - began > pause {
-                pause = AFTER_FAILURE;
+            if node.now() - started > backoff {
+                backoff = INITIAL_BACKOFF;
             }
-            self.unless_stopping(node.sleep(pause)).await;
-            pause = (2 * pause).min(LONGEST_PAUSE);
+            self.unless_stopping(node.sleep(backoff)).await;
+            backoff = (2 * backoff).min(MAX_BACKOFF);
         }
     }
 
@@ -86,13 +87,13 @@ impl LeaseClient {
         let node = self.store.node();
         let mut previous = None;
         loop {
-            node.sleep(CONFLICT).await;
+            node.sleep(CONFLICT_CHECK_INTERVAL).await;
             let key = self.key.clone();
             let found = node.with(move |server, _| server.watched_value(&key)).await.ok().flatten();
             let grant = found.and_then(|found| Grant::read(&found).ok());
             let owner =
                 grant.filter(|grant| !grant.is_free() && grant.plan.next > 0).map(|grant| grant.holder);
-            // A new owner carries the plan of its predecessor until its first renewal.
+            // A new holder carries the plan of its predecessor until its first renewal.
             if owner.is_some() && owner == previous {
                 let name = self.name();
                 let text = format!(
@@ -107,37 +108,38 @@ impl LeaseClient {
 
     /// Waits until this node has acquired the lease. Fails if the node stops, or if the stored grant cannot
     /// be decoded.
-    async fn take(&self) -> std::result::Result<Claim, StoreError> {
+    async fn acquire(&self) -> std::result::Result<Claim, StoreError> {
         let store = &self.store;
-        let (ownership, mut found, mut changes) = self.enter().await?;
+        let (ownership, mut found, mut changes) = self.register().await?;
         // The claim exists before the first write, so that dropping this future releases a grant that is in
         // flight.
         let mut claim = Claim { lease: HeldLease::new(self.clone(), ownership.clone()), running: None };
         // When this node first saw the current version of the grant. The holder sent that version earlier,
         // and counts its lease from then. So measuring the expiry from here errs on the safe side, and needs
         // no synchronized clocks.
-        let mut seen = Moment::of(store.node());
+        let mut seen_at = Moment::of(store.node());
         // When the first write with an unknown outcome was sent. We may learn much later that it succeeded.
         // The lease must then count from this time, because other nodes may have been counting since.
-        let mut unknown: Option<Moment> = None;
+        let mut unknown_at: Option<Moment> = None;
         let mut failures = 0;
         loop {
             let grant = found.as_ref().map(Grant::read).transpose()?;
-            let free = match &grant {
+            let free_at = match &grant {
                 // The grant is ours, so one of our writes with an unknown outcome was applied.
                 Some(grant) if grant.holder == ownership.holder => {
                     let version = version(found.as_ref());
-                    claim.running = Some(ownership.hold(grant.clone(), version, unknown.unwrap_or(seen)));
+                    claim.running =
+                        Some(ownership.hold(grant.clone(), version, unknown_at.unwrap_or(seen_at)));
                     return Ok(claim);
                 }
-                Some(grant) if !grant.is_free() => seen.now + grant.expiry(),
-                _ => seen.now,
+                Some(grant) if !grant.is_free() => seen_at.now + grant.expiry(),
+                _ => seen_at.now,
             };
             let now = Moment::of(store.node());
-            if now.now < free {
+            if now.now < free_at {
                 let change = pin!(changes.next());
                 if let Either::Left((change, _)) =
-                    select(change, pin!(store.node().sleep(free - now.now))).await
+                    select(change, pin!(store.node().sleep(free_at - now.now))).await
                 {
                     let now = match change {
                         None => return Err(StoreError::Stopped),
@@ -146,7 +148,8 @@ impl LeaseClient {
                         Some(Fed::Lagged(_)) => self.read_again().await?,
                     };
                     if version(now.as_ref()) != version(found.as_ref()) {
-                        (found, seen) = (now, Moment::of(store.node()));
+                        found = now;
+                        seen_at = Moment::of(store.node());
                     }
                 }
                 continue;
@@ -164,24 +167,23 @@ impl LeaseClient {
                     return Ok(claim);
                 }
                 Err(StoreError::Changed { now }) => {
-                    (found, seen) = (now, Moment::of(store.node()));
-                    ownership.has_none();
+                    found = now;
+                    seen_at = Moment::of(store.node());
+                    ownership.clear_grant();
                     failures = 0;
                 }
                 Err(error @ (StoreError::Stopped | StoreError::InTurn)) => return Err(error),
                 Err(error) => {
                     if error == StoreError::Unknown {
-                        unknown.get_or_insert(now);
+                        unknown_at.get_or_insert(now);
                     }
                     failures += 1;
                     if failures == 2 {
                         let name = self.name();
-                        self.warn(
-                            "contest",
-                            format_args!("cannot acquire the lease {name:?}, retrying: {error}"),
-                        );
+                        let text = format!("cannot acquire the lease {name:?}, retrying: {error}");
+                        self.warn("contest", text);
                     }
-                    store.node().sleep(PAUSE).await;
+                    store.node().sleep(RETRY_DELAY).await;
                 }
             }
         }
@@ -193,19 +195,20 @@ impl LeaseClient {
         Ok(self.store.node().with(move |server, _| server.watched_value(&key)).await?)
     }
 
-    /// Registers this node as a candidate. Returns its ownership, the stored grant, and a feed of later changes.
-    async fn enter(
+    /// Registers this node as a candidate. Returns its ownership, the stored grant, and a feed of later
+    /// changes.
+    async fn register(
         &self,
     ) -> std::result::Result<(Arc<Ownership>, Option<Versioned>, Feed<Change>), StoreError> {
         let key = self.key.clone();
         let duration = self.duration;
-        let enter = move |server: &mut Server, cx: &mut Cx| {
+        let register = move |server: &mut Server, cx: &mut Cx| {
             let found = server.watched_value(&key);
             let ownership = Arc::new(Ownership::new(key.clone(), duration, cx.random()));
             server.register_lease(ownership.clone());
             (ownership, found, server.watch(key))
         };
-        Ok(self.store.node().with(enter).await?)
+        Ok(self.store.node().with(register).await?)
     }
 
     /// Builds a new grant, which inherits the `once` number and the plan of the previous one. `fence` is 0

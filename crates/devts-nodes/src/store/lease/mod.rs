@@ -26,9 +26,9 @@ use std::time::Duration;
 
 /// The default lease duration.
 const DURATION: Duration = Duration::from_secs(10);
-const LONGEST: Duration = Duration::from_secs(365 * 24 * 3600);
+const MAX_DURATION: Duration = Duration::from_secs(365 * 24 * 3600);
 /// The delay before a failed write is retried.
-pub(crate) const PAUSE: Duration = Duration::from_millis(200);
+pub(crate) const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// A named lease, whether or not this node holds it.
 #[derive(Clone, Debug)]
@@ -48,7 +48,7 @@ impl LeaseClient {
     }
 
     pub(crate) fn set_duration(&mut self, duration: Duration) {
-        self.duration = duration.clamp(Duration::from_secs(1), LONGEST);
+        self.duration = duration.clamp(Duration::from_secs(1), MAX_DURATION);
     }
 
     pub(crate) fn name(&self) -> &str {
@@ -57,7 +57,7 @@ impl LeaseClient {
 
     /// Returns the timeout for one write of the lease. It leaves time for a second attempt, which reaches a
     /// new leader if the old one's disk hangs.
-    pub(crate) fn patience(&self) -> Duration {
+    pub(crate) fn write_timeout(&self) -> Duration {
         (self.duration / 2).min(TIMEOUT)
     }
 

@@ -1,6 +1,6 @@
 //! Holding a lease: it is renewed while its work runs, and released afterwards.
 
-use super::{LeaseClient, PAUSE};
+use super::{LeaseClient, RETRY_DELAY};
 use crate::store::error::StoreError;
 use crate::store::lease_state::grant::Plan;
 use crate::store::lease_state::ownership::{Moment, Ownership, Running};
@@ -18,7 +18,7 @@ use std::time::Duration;
 /// A lease that this node has acquired.
 #[derive(Clone, Debug)]
 pub(crate) struct HeldLease {
-    of: LeaseClient,
+    client: LeaseClient,
     ownership: Arc<Ownership>,
 }
 
@@ -32,8 +32,8 @@ pub(crate) struct Claim {
 
 impl Drop for Claim {
     fn drop(&mut self) {
-        if self.lease.ownership.may_have() {
-            self.lease.of.store.node().spawn(self.lease.clone().give_back());
+        if self.lease.ownership.may_have_grant() {
+            self.lease.client.store.node().spawn(self.lease.clone().release_when_idle());
         }
     }
 }
@@ -47,14 +47,14 @@ pub(crate) enum Ended {
 }
 
 impl HeldLease {
-    pub(crate) fn new(of: LeaseClient, ownership: Arc<Ownership>) -> HeldLease {
-        HeldLease { of, ownership }
+    pub(crate) fn new(client: LeaseClient, ownership: Arc<Ownership>) -> HeldLease {
+        HeldLease { client, ownership }
     }
 
     /// Wraps an ownership that another task of this node may have acquired. The duration is the one that task
     /// configured.
     pub(crate) fn resume(lease: &LeaseClient, ownership: Arc<Ownership>) -> HeldLease {
-        HeldLease { of: LeaseClient { duration: ownership.duration, ..lease.clone() }, ownership }
+        HeldLease { client: LeaseClient { duration: ownership.duration, ..lease.clone() }, ownership }
     }
 
     pub(crate) fn ownership(&self) -> Arc<Ownership> {
@@ -62,11 +62,11 @@ impl HeldLease {
     }
 
     pub(crate) fn node(&self) -> &Cluster {
-        self.of.store.node()
+        self.client.store.node()
     }
 
     pub(crate) fn client(&self) -> &LeaseClient {
-        &self.of
+        &self.client
     }
 
     /// Returns the greatest number that [`once`](HeldLease::once) has committed.
@@ -76,14 +76,14 @@ impl HeldLease {
 
     /// Prevents the lease from being released until the returned guard is dropped.
     pub(crate) fn retain(&self) -> std::result::Result<Running, StoreError> {
-        self.ownership.begin_closure().ok_or(StoreError::LeaseLost)
+        self.ownership.try_retain().ok_or(StoreError::LeaseLost)
     }
 
     /// Returns the reason why the work is being dropped before it has completed.
     pub(crate) fn why_dropped(&self) -> &'static str {
         if self.ownership.is_given_up() {
             "it gave up the lease"
-        } else if self.node().now() >= self.until() {
+        } else if self.node().now() >= self.expires_at() {
             "its node lost the lease"
         } else if self.node().stop_requested().now_or_never().is_some() {
             "its node stopped"
@@ -105,11 +105,11 @@ impl HeldLease {
     }
 
     pub(crate) fn is_valid(&self) -> bool {
-        let is_certain = self.is_certain();
-        if !is_certain {
+        let is_valid_despite_suspend = self.is_valid_despite_suspend();
+        if !is_valid_despite_suspend {
             self.ownership.waker.wake(); // trigger a renewal right away
         }
-        is_certain && self.has_time()
+        is_valid_despite_suspend && self.is_unexpired()
     }
 
     pub(crate) fn give_up(&self) {
@@ -117,28 +117,28 @@ impl HeldLease {
     }
 
     /// Returns whether the work may continue, judging by the monotonic clock alone.
-    fn has_time(&self) -> bool {
+    fn is_unexpired(&self) -> bool {
         let may_work =
             !self.ownership.is_stopping() && !self.ownership.is_given_up() && !self.ownership.has_ended();
-        may_work && self.of.store.node().now() < self.until()
+        may_work && self.client.store.node().now() < self.expires_at()
     }
 
     /// Returns the monotonic time at which the lease expires unless it is renewed.
-    fn until(&self) -> Duration {
-        self.ownership.renewed().now + self.of.duration
+    fn expires_at(&self) -> Duration {
+        self.ownership.renewed().now + self.client.duration
     }
 
     /// Returns an upper bound for the time since the last successful renewal was sent.
     fn age(&self) -> Duration {
-        Moment::of(self.of.store.node()).since(self.ownership.renewed())
+        Moment::of(self.client.store.node()).since(self.ownership.renewed())
     }
 
     /// Returns whether the lease is valid even if the host was suspended.
     ///
     /// The monotonic clock may stop during a suspend, which looks the same as a jump of the wall clock. If
     /// this returns `false`, only a successful renewal can show that the lease is still ours.
-    fn is_certain(&self) -> bool {
-        self.age() < self.of.duration
+    fn is_valid_despite_suspend(&self) -> bool {
+        self.age() < self.client.duration
     }
 
     /// Commits a number, and returns whether this is the first call with that number or a greater one.
@@ -147,8 +147,8 @@ impl HeldLease {
     }
 
     async fn commit_number(&self, number: u64) -> std::result::Result<bool, StoreError> {
-        while self.has_time() {
-            if let Some(is_first) = self.ownership.number(number, self.of.store.node().now()) {
+        while self.is_unexpired() {
+            if let Some(is_first) = self.ownership.number(number, self.client.store.node().now()) {
                 return Ok(is_first);
             }
             match self.renew(Some(number)).await {
@@ -156,7 +156,7 @@ impl HeldLease {
                 Err(
                     StoreError::Unknown | StoreError::NoMajority | StoreError::Busy | StoreError::StorageFull,
                 ) => {
-                    self.of.store.node().sleep(PAUSE).await;
+                    self.client.store.node().sleep(RETRY_DELAY).await;
                 }
                 Err(error) => return Err(error),
             }
@@ -171,7 +171,7 @@ impl HeldLease {
         F: FnOnce() -> T + Send + 'static,
     {
         let mut closure = closure;
-        while self.has_time() {
+        while self.is_unexpired() {
             let lease = self.clone();
             let running = self.retain()?;
             let work = move || {
@@ -179,12 +179,13 @@ impl HeldLease {
                 // Check again: the lease may have expired while the closure waited for a turn and a thread.
                 if lease.is_valid() { Ok(closure()) } else { Err(closure) }
             };
-            let result = self.of.store.node().with(move |_, cx| cx.unblock(work)).await?;
+            let result = self.client.store.node().with(move |_, cx| cx.unblock(work)).await?;
             closure = match result.await {
                 Ok(value) => return Ok(value),
                 Err(closure) => closure,
             };
-            self.of.store.node().sleep(PAUSE).await; // a pending renewal may make the lease valid again
+            // A pending renewal may make the lease valid again.
+            self.client.store.node().sleep(RETRY_DELAY).await;
         }
         Err(StoreError::LeaseLost)
     }
@@ -193,8 +194,8 @@ impl HeldLease {
     /// next call of `once` may be hours away.
     fn log_skipped(&self) {
         if let Some((number, last)) = self.ownership.skipped(self.node().now()) {
-            let name = self.of.name();
-            self.of.warn(
+            let name = self.client.name();
+            self.client.warn(
                 "skipped",
                 format_args!(
                     "the lease {name:?} skips the number {number}, because {last} was already used. Either a \
@@ -207,14 +208,14 @@ impl HeldLease {
 
     /// Renews the lease with a compare-and-swap, and optionally commits a `once` number with it.
     async fn renew(&self, number: Option<u64>) -> std::result::Result<(), StoreError> {
-        let store = &self.of.store;
+        let store = &self.client.store;
         let ownership = &self.ownership;
-        // Read the clocks before sending. Other nodes start their expiry timers only when they see the write, so
-        // our lease always runs out first.
+        // Read the clocks before sending. Other nodes start their expiry timers only when they see the write,
+        // so our lease always runs out first.
         let sent = Moment::of(store.node());
         let (grant, version) = ownership.renewal(sent, number);
-        let write = grant.write(self.of.key.clone(), Only::Version(version));
-        match store.write(write, self.of.patience()).await {
+        let write = grant.write(self.client.key.clone(), Only::Version(version));
+        match store.write(write, self.client.write_timeout()).await {
             Ok(version) => {
                 ownership.learn(version, grant);
                 ownership.extend(sent);
@@ -223,7 +224,7 @@ impl HeldLease {
             // The version has changed but the grant is still ours: a concurrent renewal, one with an unknown
             // outcome, or `renumber` wrote it. We adopt the version without extending the lease, since we
             // cannot tell when that write was sent. The caller retries.
-            Err(StoreError::Changed { now: Some(now) }) if ownership.sees(&now) => Ok(()),
+            Err(StoreError::Changed { now: Some(now) }) if ownership.adopt_if_ours(&now) => Ok(()),
             Err(StoreError::Changed { .. }) => Err(StoreError::LeaseLost),
             Err(error) => Err(error),
         }
@@ -233,11 +234,11 @@ impl HeldLease {
     /// plan to publish.
     ///
     /// The clocks are read on every poll, because the timer can fire late after a suspend.
-    async fn due(&self) {
-        let node = self.of.store.node();
-        let quarter = self.of.duration / 4;
+    async fn renewal_due(&self) {
+        let node = self.client.store.node();
+        let quarter = self.client.duration / 4;
         let mut timer = pin!(node.sleep(quarter.saturating_sub(self.age())));
-        poll_fn(|cx| match self.age() >= quarter || self.ownership.has_news() {
+        poll_fn(|cx| match self.age() >= quarter || self.ownership.has_new_plan() {
             true => Poll::Ready(()),
             false => timer.as_mut().poll(cx),
         })
@@ -245,23 +246,23 @@ impl HeldLease {
     }
 
     /// Renews the lease until it is lost.
-    async fn keep(&self) {
+    async fn keep_renewing(&self) {
         loop {
-            self.due().await;
+            self.renewal_due().await;
             self.log_skipped();
             match self.renew(None).await {
                 Ok(()) => {}
                 Err(StoreError::LeaseLost | StoreError::Stopped) => return,
-                Err(_) => self.of.store.node().sleep(PAUSE).await,
+                Err(_) => self.client.store.node().sleep(RETRY_DELAY).await,
             }
         }
     }
 
     /// Waits until the lease expires. Renewals move the deadline in the meantime.
-    async fn end(&self) {
-        let node = self.of.store.node();
+    async fn expired(&self) {
+        let node = self.client.store.node();
         loop {
-            let left = self.until().saturating_sub(node.now());
+            let left = self.expires_at().saturating_sub(node.now());
             if left.is_zero() {
                 return;
             }
@@ -271,26 +272,26 @@ impl HeldLease {
 
     /// Keeps renewing the lease until all blocking closures have returned, then releases it so that another
     /// node can acquire it immediately. If the release cannot be committed, the lease simply expires.
-    async fn give_back(self) {
+    async fn release_when_idle(self) {
         let has_ended = poll_fn(|cx| {
             self.ownership.waker.register(cx.waker());
             if self.ownership.has_ended() { Poll::Ready(()) } else { Poll::Pending }
         });
-        select(has_ended, pin!(self.keep())).await;
-        let node = self.of.store.node();
-        let end = node.now() + self.of.duration;
-        while let Some((release, version)) = self.ownership.release().filter(|_| node.now() < end) {
+        select(has_ended, pin!(self.keep_renewing())).await;
+        let node = self.client.store.node();
+        let deadline = node.now() + self.client.duration;
+        while let Some((release, version)) = self.ownership.release().filter(|_| node.now() < deadline) {
             // Make the release conditional on the version. Otherwise it could overwrite a concurrent
             // `renumber` with the old number.
             let release = Write { only: Only::Version(version), ..release };
-            match self.of.store.write(release, self.of.patience()).await {
-                Err(StoreError::Changed { now: Some(now) }) if self.ownership.sees(&now) => {}
+            match self.client.store.write(release, self.client.write_timeout()).await {
+                Err(StoreError::Changed { now: Some(now) }) if self.ownership.adopt_if_ours(&now) => {}
                 Ok(_) | Err(StoreError::Changed { .. }) => break,
                 Err(StoreError::Stopped) => return, // the `stopping` hook releases the lease
-                Err(_) => node.sleep(PAUSE).await,
+                Err(_) => node.sleep(RETRY_DELAY).await,
             }
         }
-        self.ownership.has_none();
+        self.ownership.clear_grant();
     }
 }
 
@@ -298,11 +299,11 @@ impl Claim {
     /// Polls the work for as long as the lease is valid, then drops the work and releases the lease.
     pub(crate) async fn run<W: Future<Output = Result>>(self, work: impl FnOnce(HeldLease) -> W) -> Ended {
         let lease = self.lease.clone();
-        let node = lease.of.store.node();
+        let node = lease.client.store.node();
         let work = async { work(lease.clone()).await };
         let ended = {
-            let mut end = pin!(lease.end());
-            let mut keep = pin!(lease.keep());
+            let mut expired = pin!(lease.expired());
+            let mut keep_renewing = pin!(lease.keep_renewing());
             let mut work = pin!(AssertUnwindSafe(work).catch_unwind());
             // The work, the renewals and the expiry timer share one task, and the work is polled last. So
             // every poll of the work is directly preceded by a check that the lease is valid.
@@ -314,13 +315,15 @@ impl Claim {
                 if lease.ownership.is_given_up() {
                     return Poll::Ready(Ended::GivenUp);
                 }
-                if !lease.has_time() || end.as_mut().poll(cx).is_ready() || keep.as_mut().poll(cx).is_ready()
+                if !lease.is_unexpired()
+                    || expired.as_mut().poll(cx).is_ready()
+                    || keep_renewing.as_mut().poll(cx).is_ready()
                 {
                     return Poll::Ready(Ended::Lost);
                 }
                 // The host may have been suspended. Do not poll the work until the renewal that is now in
                 // flight has succeeded.
-                if !lease.is_certain() {
+                if !lease.is_valid_despite_suspend() {
                     return Poll::Pending;
                 }
                 let panicked = |_| Err(Error::msg("it panicked"));

@@ -3,8 +3,8 @@
 //! A ledger has a key of its own. It cannot be part of the lease's grant, because a node of the previous
 //! version drops the fields it does not know whenever it rewrites a grant.
 //!
-//! Every update is a compare-and-swap, and a new owner of the lease starts by writing the ledger. So when a
-//! previous owner and its successor both try to record the outcome of a run, exactly one of them succeeds.
+//! Every update is a compare-and-swap, and a new holder of the lease starts by writing the ledger. So when a
+//! previous holder and its successor both try to record the outcome of a run, exactly one of them succeeds.
 
 use super::runs::{CurrentRun, RunOutcome, Runs};
 use crate::store::error::StoreError;
@@ -28,9 +28,9 @@ pub(crate) const ABANDONED: &str =
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Ledger {
-    /// The fencing token of the last owner that wrote the ledger.
+    /// The fencing token of the last holder that wrote the ledger.
     pub(crate) fence: u64,
-    /// The descriptions of that owner's schedules.
+    /// The descriptions of that holder's schedules.
     pub(crate) schedules: Vec<String>,
     /// The due times up to this one, in seconds, have an outcome or are the current run.
     pub(crate) settled: u64,

@@ -41,7 +41,7 @@ pub(crate) struct Ownership {
     pub(crate) duration: Duration,
     /// A random id that identifies this acquisition in the grant. Never all zeros.
     pub(crate) holder: [u8; 8],
-    inside: Mutex<Inside>,
+    state: Mutex<State>,
     is_stopping: AtomicBool,
     is_given_up: AtomicBool,
     /// Wakes the task that runs the work and renews the lease.
@@ -49,11 +49,11 @@ pub(crate) struct Ownership {
 }
 
 #[derive(Debug, Default)]
-struct Inside {
+struct State {
     /// The latest grant that this holder has written, or has seen with its own id.
     grant: Grant,
     /// Whether the map may contain a grant of this holder, which would have to be released.
-    may_have: bool,
+    may_have_grant: bool,
     /// The schedule's current plan, which the next renewal publishes.
     plan: Plan,
     /// The last known version of the lease's key.
@@ -62,7 +62,7 @@ struct Inside {
     renewed: Moment,
     /// The last `once` number for which a caller has received `true`. After a cancelled call, the grant has a
     /// greater one.
-    answered: Option<(u64, u64)>,
+    acknowledged_once: Option<(u64, u64)>,
     /// Set while `once` is being called only with numbers below the last committed one.
     skipped: Option<Skipped>,
     /// The number of [`Running`] guards. Once it has dropped to 0 it never rises again, because the lease may
@@ -96,15 +96,15 @@ impl Ownership {
             key,
             duration,
             holder: holder.max(1).to_le_bytes(),
-            inside: Mutex::default(),
+            state: Mutex::default(),
             is_stopping: AtomicBool::new(false),
             is_given_up: AtomicBool::new(false),
             waker: AtomicWaker::new(),
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Inside> {
-        self.inside.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     // ---- acquiring and releasing ----
@@ -112,36 +112,41 @@ impl Ownership {
     /// Records a grant before it is written, so that it is released even if the outcome of the write is never
     /// known.
     pub(crate) fn attempt(&self, grant: Grant) {
-        let mut inside = self.lock();
-        (inside.answered, inside.plan, inside.grant, inside.may_have) = (grant.once, grant.plan, grant, true);
+        let mut state = self.lock();
+        state.acknowledged_once = grant.once;
+        state.plan = grant.plan;
+        state.grant = grant;
+        state.may_have_grant = true;
     }
 
     /// Records that the map contains no grant of this holder, and that none is in flight.
-    pub(crate) fn has_none(&self) {
-        self.lock().may_have = false;
+    pub(crate) fn clear_grant(&self) {
+        self.lock().may_have_grant = false;
     }
 
-    pub(crate) fn may_have(&self) -> bool {
-        self.lock().may_have
+    pub(crate) fn may_have_grant(&self) -> bool {
+        self.lock().may_have_grant
     }
 
     /// Records that the lease was acquired with this version, by a write that was sent at `renewed`. Returns
     /// the guard for the work.
     pub(crate) fn hold(self: &Arc<Ownership>, grant: Grant, version: u64, renewed: Moment) -> Running {
         self.attempt(Grant { fence: version, ..grant });
-        let mut inside = self.lock();
-        (inside.version, inside.renewed, inside.running) = (version, renewed, 1);
+        let mut state = self.lock();
+        state.version = version;
+        state.renewed = renewed;
+        state.running = 1;
         Running(self.clone())
     }
 
     /// Returns another guard, or `None` if the lease may already have been released. The check and the
     /// increment share one lock, so they cannot race with the release.
-    pub(crate) fn begin_closure(self: &Arc<Ownership>) -> Option<Running> {
-        let mut inside = self.lock();
-        if inside.running == 0 {
+    pub(crate) fn try_retain(self: &Arc<Ownership>) -> Option<Running> {
+        let mut state = self.lock();
+        if state.running == 0 {
             return None;
         }
-        inside.running += 1;
+        state.running += 1;
         Some(Running(self.clone()))
     }
 
@@ -177,9 +182,9 @@ impl Ownership {
     /// The write rolls back a `once` number that was committed but never returned to a caller, so the next
     /// holder can claim it.
     pub(crate) fn release(&self) -> Option<(Write, u64)> {
-        let inside = self.lock();
-        let grant = Grant { once: inside.answered, plan: inside.plan, ..inside.grant.clone() };
-        inside.may_have.then(|| (grant.release(self.key.clone()), inside.version))
+        let state = self.lock();
+        let grant = Grant { once: state.acknowledged_once, plan: state.plan, ..state.grant.clone() };
+        state.may_have_grant.then(|| (grant.release(self.key.clone()), state.version))
     }
 
     // ---- while the lease is held ----
@@ -199,12 +204,12 @@ impl Ownership {
     /// Returns the grant for the next renewal, optionally with a new `once` number, and the version that it
     /// must replace.
     pub(crate) fn renewal(&self, sent: Moment, number: Option<u64>) -> (Grant, u64) {
-        let inside = self.lock();
-        let before = &inside.grant;
+        let state = self.lock();
+        let before = &state.grant;
         let new = number.filter(|number| before.once.is_none_or(|(last, _)| last < *number));
         let once = new.map(|number| (number, u64::from_le_bytes(self.holder))).or(before.once);
         let renewed = sent.wall.as_millis() as u64;
-        (Grant { once, renewed, plan: inside.plan, ..before.clone() }, inside.version)
+        (Grant { once, renewed, plan: state.plan, ..before.clone() }, state.version)
     }
 
     pub(crate) fn plan(&self) -> Plan {
@@ -218,13 +223,13 @@ impl Ownership {
     }
 
     /// Returns whether the plan has changed since the last renewal.
-    pub(crate) fn has_news(&self) -> bool {
-        let inside = self.lock();
-        inside.plan != inside.grant.plan
+    pub(crate) fn has_new_plan(&self) -> bool {
+        let state = self.lock();
+        state.plan != state.grant.plan
     }
 
     /// Adopts a stored grant if it belongs to this holder, and returns whether it does.
-    pub(crate) fn sees(&self, found: &Versioned) -> bool {
+    pub(crate) fn adopt_if_ours(&self, found: &Versioned) -> bool {
         let grant = Grant::read(found).ok().filter(|grant| grant.holder == self.holder);
         grant.map(|grant| self.learn(found.version, grant)).is_some()
     }
@@ -232,20 +237,21 @@ impl Ownership {
     /// Adopts a grant of this holder, unless a later version is already known. Concurrent renewals can
     /// complete out of order.
     pub(crate) fn learn(&self, version: u64, grant: Grant) {
-        let mut inside = self.lock();
-        if version > inside.version {
+        let mut state = self.lock();
+        if version > state.version {
             if grant.once.is_none() {
-                inside.answered = None; // `renumber` has reset the numbers
+                state.acknowledged_once = None; // `renumber` has reset the numbers
             }
-            (inside.version, inside.grant) = (version, grant);
+            state.version = version;
+            state.grant = grant;
         }
     }
 
     /// Extends the lease after a successful renewal that was sent at `sent`. It is never shortened.
     pub(crate) fn extend(&self, sent: Moment) {
-        let mut inside = self.lock();
-        if sent.now > inside.renewed.now {
-            inside.renewed = sent;
+        let mut state = self.lock();
+        if sent.now > state.renewed.now {
+            state.renewed = sent;
         }
     }
 
@@ -255,16 +261,16 @@ impl Ownership {
     /// The result is `true` exactly once per committed number. It goes to the first caller that gets here,
     /// which need not be the one that wrote the number, since that one may have been cancelled.
     pub(crate) fn number(&self, number: u64, now: Duration) -> Option<bool> {
-        let mut inside = self.lock();
-        let done = inside.grant.once.filter(|(last, _)| *last >= number && inside.running > 0)?;
-        let is_first = done.0 == number && inside.answered != Some(done);
+        let mut state = self.lock();
+        let done = state.grant.once.filter(|(last, _)| *last >= number && state.running > 0)?;
+        let is_first = done.0 == number && state.acknowledged_once != Some(done);
         if is_first {
-            inside.answered = Some(done);
+            state.acknowledged_once = Some(done);
         }
         if number == done.0 {
-            inside.skipped = None;
+            state.skipped = None;
         } else {
-            inside.skipped.get_or_insert(Skipped { number, since: now, is_logged: false });
+            state.skipped.get_or_insert(Skipped { number, since: now, is_logged: false });
         }
         Some(is_first)
     }
@@ -272,9 +278,9 @@ impl Ownership {
     /// Returns a rejected number that should be logged, and the last committed one. Each episode is reported
     /// once, and only after [`CATCH_UP`].
     pub(crate) fn skipped(&self, now: Duration) -> Option<(u64, u64)> {
-        let mut inside = self.lock();
-        let (last, _) = inside.grant.once?;
-        let skipped = inside.skipped.as_mut().filter(|skipped| now >= skipped.since + CATCH_UP)?;
+        let mut state = self.lock();
+        let (last, _) = state.grant.once?;
+        let skipped = state.skipped.as_mut().filter(|skipped| now >= skipped.since + CATCH_UP)?;
         (!std::mem::replace(&mut skipped.is_logged, true)).then_some((skipped.number, last))
     }
 }

@@ -74,7 +74,8 @@ pub struct CurrentRun {
     pub awaits_retry: Option<(RunOutcome, String)>,
 }
 
-/// The outcomes of a schedule's due times, across all nodes. See [`LeaseInfo::runs`](crate::store::LeaseInfo).
+/// The outcomes of a schedule's due times, across all nodes. See
+/// [`LeaseInfo::runs`](crate::store::LeaseInfo).
 ///
 /// Each due time counts once, with the outcome of its last attempt.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]

@@ -21,15 +21,15 @@ const MAX_BYTES: usize = 8 << 20;
 const BATCH: usize = 256 << 10;
 
 /// Receives the reply once this node has applied the command. It is closed without a reply if the node stops.
-pub(crate) type Ending<R> = Receiver<Result<R, StoreError>>;
+pub(crate) type ReplyReceiver<R> = Receiver<Result<R, StoreError>>;
 
 struct Caller<R> {
     value: Bytes,
     reply: Sender<Result<R, StoreError>>,
     /// The deadline of the call.
-    end: Duration,
+    deadline: Duration,
     /// The last log position that the command can have. `None` while the command is not in flight.
-    latest: Option<Position>,
+    last_possible: Option<Position>,
     /// A snapshot was installed after the command was sent, and may contain it.
     may_be_skipped: bool,
 }
@@ -56,34 +56,42 @@ pub(crate) struct Callers<R> {
     /// The ids of the commands to send. Some of their callers may have timed out.
     queue: VecDeque<u64>,
     /// The term of the batch in flight. Only one batch per term is in flight at a time.
-    sends: Option<u64>,
+    in_flight_term: Option<u64>,
     /// A term, and the commands sent in it whose response was lost.
     unanswered: (u64, Vec<u64>),
     /// Why the leader refused part of the last batch.
     refused: Option<StoreError>,
     /// Whether the next batch has to wait for a tick, because the last one was refused or lost.
-    pauses: bool,
+    is_paused: bool,
 }
 
 impl<R> Default for Callers<R> {
     fn default() -> Callers<R> {
-        let (callers, queue, unanswered) = Default::default();
-        Callers { callers, bytes: 0, queue, sends: None, unanswered, refused: None, pauses: false }
+        Callers {
+            callers: BTreeMap::new(),
+            bytes: 0,
+            queue: VecDeque::new(),
+            in_flight_term: None,
+            unanswered: (0, Vec::new()),
+            refused: None,
+            is_paused: false,
+        }
     }
 }
 
 impl<R> Callers<R> {
-    pub(crate) fn has_room(&self) -> bool {
+    pub(crate) fn has_capacity(&self) -> bool {
         self.bytes < MAX_BYTES
     }
 
     /// Queues a command. `value` is the payload of its log entry.
-    pub(crate) fn add(&mut self, id: u64, value: Bytes, end: Duration) -> Ending<R> {
-        let (reply, ending) = channel();
+    pub(crate) fn add(&mut self, id: u64, value: Bytes, deadline: Duration) -> ReplyReceiver<R> {
+        let (reply, receiver) = channel();
         self.bytes += value.len();
-        self.callers.insert(id, Caller { value, reply, end, latest: None, may_be_skipped: false });
+        self.callers
+            .insert(id, Caller { value, reply, deadline, last_possible: None, may_be_skipped: false });
         self.queue.push_back(id);
-        ending
+        receiver
     }
 
     /// Completes a call, if the command with this id was submitted on this node.
@@ -97,7 +105,7 @@ impl<R> Callers<R> {
     /// Returns the next batch for the leader of this term, and its payloads. An empty batch only queries the
     /// leader's last index.
     pub(crate) fn next(&mut self, term: u64) -> Option<(Batch, Vec<Bytes>)> {
-        if self.pauses || self.sends == Some(term) {
+        if self.is_paused || self.in_flight_term == Some(term) {
             return None;
         }
         let mut ids = Vec::new();
@@ -107,18 +115,18 @@ impl<R> Callers<R> {
             && let Some(id) = self.queue.pop_front()
         {
             if let Some(caller) = self.callers.get_mut(&id) {
-                caller.latest = Some(end_of(term));
+                caller.last_possible = Some(end_of(term));
                 bytes += caller.value.len();
                 ids.push(id);
                 values.push(caller.value.clone());
             }
         }
-        let (of, unanswered) = std::mem::take(&mut self.unanswered);
-        let unanswered = if of == term { unanswered } else { Vec::new() };
+        let (unanswered_term, unanswered) = std::mem::take(&mut self.unanswered);
+        let unanswered = if unanswered_term == term { unanswered } else { Vec::new() };
         if ids.is_empty() && unanswered.is_empty() {
             return None;
         }
-        self.sends = Some(term);
+        self.in_flight_term = Some(term);
         Some((Batch { term, ids, unanswered }, values))
     }
 
@@ -134,7 +142,7 @@ impl<R> Callers<R> {
         let term = batch.term;
         for id in batch.ids.split_off(taken.min(batch.ids.len())).into_iter().rev() {
             if let Some(caller) = self.sent(id, term) {
-                caller.latest = None;
+                caller.last_possible = None;
                 caller.may_be_skipped = false;
                 self.queue.push_front(id);
             }
@@ -146,8 +154,9 @@ impl<R> Callers<R> {
             None if term >= self.unanswered.0 => self.unanswered = (term, open),
             None => {}
         }
-        (self.pauses, self.refused) = (last.is_none() || refused.is_some(), refused);
-        self.sends.take_if(|sends| *sends == term);
+        self.is_paused = last.is_none() || refused.is_some();
+        self.refused = refused;
+        self.in_flight_term.take_if(|in_flight_term| *in_flight_term == term);
     }
 
     /// Handles a batch whose response was lost. Any of its commands may have been appended.
@@ -158,11 +167,11 @@ impl<R> Callers<R> {
     /// Returns the caller of a command that was sent in this term and has no tighter bound on its position
     /// yet.
     fn sent(&mut self, id: u64, term: u64) -> Option<&mut Caller<R>> {
-        self.callers.get_mut(&id).filter(|caller| caller.latest == Some(end_of(term)))
+        self.callers.get_mut(&id).filter(|caller| caller.last_possible == Some(end_of(term)))
     }
 
-    fn place(&mut self, id: u64, latest: Position) {
-        self.callers.entry(id).and_modify(|caller| caller.latest = Some(latest));
+    fn place(&mut self, id: u64, last_possible: Position) {
+        self.callers.entry(id).and_modify(|caller| caller.last_possible = Some(last_possible));
     }
 
     /// Requeues the commands that can no longer appear after `applied`, and fails the calls that have timed
@@ -170,30 +179,32 @@ impl<R> Callers<R> {
     pub(crate) fn tick(&mut self, applied: Position, now: Duration) {
         let mut ended = Vec::new();
         for (id, caller) in &mut self.callers {
-            if caller.may_be_skipped && caller.latest.is_some_and(|latest| latest <= applied) {
+            if caller.may_be_skipped
+                && caller.last_possible.is_some_and(|last_possible| last_possible <= applied)
+            {
                 ended.push((*id, StoreError::Unknown));
                 continue;
             }
-            if caller.latest.take_if(|latest| *latest <= applied).is_some() {
+            if caller.last_possible.take_if(|last_possible| *last_possible <= applied).is_some() {
                 self.queue.push_back(*id);
             }
-            if now >= caller.end || caller.reply.is_canceled() {
+            if now >= caller.deadline || caller.reply.is_canceled() {
                 let refused = self.refused.clone().unwrap_or(StoreError::NoMajority);
-                ended.push((*id, if caller.latest.is_some() { StoreError::Unknown } else { refused }));
+                ended.push((*id, if caller.last_possible.is_some() { StoreError::Unknown } else { refused }));
             }
         }
         ended.into_iter().for_each(|(id, error)| self.end(id, Err(error)));
         self.queue.retain(|id| self.callers.contains_key(id));
-        self.pauses = false;
+        self.is_paused = false;
     }
 
     /// A snapshot has replaced the state, so not seeing a command no longer proves that it was not applied.
     ///
-    /// The commands that were sent must not be retried, unless the leader refuses them. Their callers keep waiting,
-    /// because a command can still arrive after the snapshot.
+    /// The commands that were sent must not be retried, unless the leader refuses them. Their callers keep
+    /// waiting, because a command can still arrive after the snapshot.
     pub(super) fn skipped_entries(&mut self) {
         for caller in self.callers.values_mut() {
-            caller.may_be_skipped = caller.latest.is_some();
+            caller.may_be_skipped = caller.last_possible.is_some();
         }
     }
 }
@@ -203,7 +214,7 @@ mod tests {
     use super::{Callers, Position, StoreError};
     use std::time::Duration;
 
-    const END: Duration = Duration::from_secs(10);
+    const DEADLINE: Duration = Duration::from_secs(10);
 
     /// Advances the applied position, and returns the next batch with its concatenated payloads.
     fn sent_at(callers: &mut Callers<()>, term: u64, index: u64) -> Option<(super::Batch, String)> {
@@ -215,7 +226,7 @@ mod tests {
     #[test]
     fn unacknowledged_command_is_resent_only_after_the_leaders_last_index_is_applied() {
         let mut callers = Callers::default();
-        let _endings = [callers.add(1, "a".into(), END), callers.add(2, "b".into(), END)];
+        let _receivers = [callers.add(1, "a".into(), DEADLINE), callers.add(2, "b".into(), DEADLINE)];
         let (batch, values) = sent_at(&mut callers, 1, 5).unwrap();
         assert_eq!(values, "ab");
         assert!(sent_at(&mut callers, 1, 5).is_none(), "only one batch may be in flight");
@@ -231,7 +242,7 @@ mod tests {
     #[test]
     fn late_response_from_an_earlier_term_is_ignored() {
         let mut callers = Callers::default();
-        let _ending = callers.add(1, "a".into(), END);
+        let _receiver = callers.add(1, "a".into(), DEADLINE);
         let (early, _) = sent_at(&mut callers, 1, 5).unwrap();
         let (late, values) = sent_at(&mut callers, 2, 6).unwrap();
         assert_eq!(values, "a");
@@ -243,8 +254,8 @@ mod tests {
     #[test]
     fn snapshot_leaves_only_accepted_commands_in_doubt() {
         let mut callers = Callers::default();
-        let mut accepted = callers.add(1, "a".into(), END);
-        let _refused = callers.add(2, "b".into(), END);
+        let mut accepted = callers.add(1, "a".into(), DEADLINE);
+        let _refused = callers.add(2, "b".into(), DEADLINE);
         let (batch, _) = sent_at(&mut callers, 1, 5).unwrap();
         callers.skipped_entries();
         callers.answered(batch, 1, Some(StoreError::Busy), Some(6));
@@ -255,11 +266,11 @@ mod tests {
     #[test]
     fn timeout_is_unknown_only_for_commands_that_the_leader_accepted() {
         let mut callers = Callers::default();
-        let mut endings = [callers.add(1, "a".into(), END), callers.add(2, "b".into(), END)];
+        let mut receivers = [callers.add(1, "a".into(), DEADLINE), callers.add(2, "b".into(), DEADLINE)];
         let (batch, _) = sent_at(&mut callers, 1, 5).unwrap();
         callers.answered(batch, 1, Some(StoreError::Busy), Some(6));
-        callers.tick(Position { term: 1, index: 5 }, END);
-        let errors = endings.each_mut().map(|ending| ending.try_recv().unwrap().unwrap().unwrap_err());
+        callers.tick(Position { term: 1, index: 5 }, DEADLINE);
+        let errors = receivers.each_mut().map(|receiver| receiver.try_recv().unwrap().unwrap().unwrap_err());
         assert_eq!((errors, callers.bytes), ([StoreError::Unknown, StoreError::Busy], 0));
     }
 }

@@ -49,12 +49,12 @@ struct Record<M> {
     /// For each command id, the highest index that any caller had seen when the call started.
     began: BTreeMap<u64, u64>,
     /// The log index of each applied command, by id.
-    happened: BTreeMap<u64, u64>,
+    applied_at: BTreeMap<u64, u64>,
     /// Calls that failed and were definitely not applied.
-    denied: BTreeSet<u64>,
+    definitely_failed: BTreeSet<u64>,
     /// The highest index that any caller has seen.
     known: u64,
-    wrong: Option<String>,
+    violation: Option<String>,
 }
 
 impl<M: Machine> Clone for Check<M> {
@@ -66,7 +66,7 @@ impl<M: Machine> Clone for Check<M> {
 impl<M: Machine> Record<M> {
     fn verify(&mut self, holds: bool, text: impl FnOnce() -> String) {
         if !holds {
-            self.wrong.get_or_insert_with(text);
+            self.violation.get_or_insert_with(text);
         }
     }
 }
@@ -78,7 +78,7 @@ impl<M: Machine> Check<M> {
     ///
     /// Returns a description of the first violation.
     pub fn verdict(&self) -> Result<(), String> {
-        self.lock().wrong.clone().map_or(Ok(()), Err)
+        self.lock().violation.clone().map_or(Ok(()), Err)
     }
 
     fn lock(&self) -> MutexGuard<'_, Record<M>> {
@@ -127,7 +127,7 @@ impl<M: Machine> Verifier for Check<M> {
             let expected = self::result(&record.model, &reply);
             record.results.insert(index, expected);
             let began = record.began.get(&id).copied();
-            let earlier = record.happened.insert(id, index);
+            let earlier = record.applied_at.insert(id, index);
             record
                 .verify(earlier.is_none(), || format!("command {index} was already applied at {earlier:?}"));
             record.verify(began < Some(index), || {
@@ -135,9 +135,10 @@ impl<M: Machine> Verifier for Check<M> {
                     "command {index} is ordered before index {began:?}, which completed before it started"
                 )
             });
-            let is_denied = record.denied.contains(&id);
-            record
-                .verify(!is_denied, || format!("command {index} was applied after it had definitely failed"));
+            let has_failed = record.definitely_failed.contains(&id);
+            record.verify(!has_failed, || {
+                format!("command {index} was applied after it had definitely failed")
+            });
         }
         let is_same = record.results[&index] == result;
         record.verify(is_same, || format!("two nodes differ after command {index}: {reply:?}"));
@@ -145,12 +146,12 @@ impl<M: Machine> Verifier for Check<M> {
 
     fn ended(&self, id: u64, error: Option<&StoreError>) {
         let mut record = self.lock();
-        let index = record.happened.get(&id).copied();
+        let index = record.applied_at.get(&id).copied();
         match error {
             None => record.known = record.known.max(index.unwrap_or_default()),
             Some(StoreError::Unknown | StoreError::Stopped) => {}
             Some(error) => {
-                record.denied.insert(id);
+                record.definitely_failed.insert(id);
                 record.verify(index.is_none(), || {
                     format!("command {index:?} was applied, but its caller got a definite failure: {error}")
                 });

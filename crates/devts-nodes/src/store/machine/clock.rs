@@ -1,7 +1,7 @@
 //! The time that a node puts into its commands: the median of the wall clocks of the store's nodes.
 //!
-//! [`At::time`](super::At::time) never goes back, so a single timestamp from the future would freeze it on all
-//! nodes. A median is not moved by one wrong clock, whether that is the caller's or the leader's.
+//! [`At::time`](super::At::time) never goes back, so a single timestamp from the future would freeze it on
+//! all nodes. A median is not moved by one wrong clock, whether that is the caller's or the leader's.
 
 use crate::store::storage::record::DiskId;
 use std::collections::BTreeMap;
@@ -12,16 +12,17 @@ pub(crate) const TOLERANCE: Duration = Duration::from_secs(10);
 
 /// A peer's wall clock, and our monotonic clock when the reading arrived.
 ///
-/// Extrapolating with the monotonic clock makes the estimate independent of our own wall clock. A delayed response
-/// or a suspended machine can only make the estimate too early, which at worst holds the time back briefly.
+/// Extrapolating with the monotonic clock makes the estimate independent of our own wall clock. A delayed
+/// response or a suspended machine can only make the estimate too early, which at worst holds the time back
+/// briefly.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Reading {
     pub(crate) wall: Duration,
     pub(crate) received: Duration,
 }
 
-/// The clocks of the other nodes. The last reading of a node that is down still counts, and breaks the tie between
-/// the two remaining nodes of a store of three.
+/// The clocks of the other nodes. The last reading of a node that is down still counts, and breaks the tie
+/// between the two remaining nodes of a store of three.
 #[derive(Debug, Default)]
 pub(crate) struct Clocks {
     /// `None` for a node of a release that does not report its clock.
@@ -43,8 +44,9 @@ impl Clocks {
 
     /// Returns the median of all clocks. `agreed` is the time of the last command.
     ///
-    /// Of two middle values this takes the earlier one, because a timestamp from the future cannot be taken back.
-    /// The exception is a clock that has evidently been set back, which would freeze the time just the same.
+    /// Of two middle values this takes the earlier one, because a timestamp from the future cannot be taken
+    /// back. The exception is a clock that has evidently been set back, which would freeze the time just the
+    /// same.
     pub(crate) fn median(&self, own_wall: Duration, now: Duration, agreed: Duration) -> Duration {
         let estimate = |reading: &Reading| reading.wall.saturating_add(now.saturating_sub(reading.received));
         let mut times: Vec<Duration> =

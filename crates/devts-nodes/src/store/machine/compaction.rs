@@ -11,7 +11,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 /// The minimum size of the stored commands that justifies a compaction.
-const LEAST: usize = 1 << 20;
+const MIN_COMMAND_BYTES: usize = 1 << 20;
 /// The largest state that a turn encodes routinely. A larger one is sampled from a replay on another thread.
 const ROUTINE_LEN: usize = 2 << 20;
 /// The largest state that a turn encodes when the store is idle, or after states were found to differ.
@@ -19,10 +19,10 @@ const EXCEPTIONAL_LEN: usize = 32 << 20;
 /// All nodes sample the state after the first command of each such period, by the commands' timestamps.
 const PERIOD: Duration = Duration::from_secs(60);
 /// The period doubles when the state reaches twice this size, and again with each further doubling.
-const LONG: usize = 16 << 20;
+const LARGE_STATE: usize = 16 << 20;
 /// The minimum interval between two samples. After a restart, a node may apply many minutes' worth of
 /// commands at once.
-const PAUSE: Duration = Duration::from_secs(1);
+const MIN_SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 /// The number of samples that are kept for comparison with lagging nodes.
 const SAMPLES: usize = 64;
 
@@ -38,10 +38,10 @@ struct Sampling {
 pub(crate) struct Compaction {
     max_bytes: usize,
     /// The last index that the previous compaction covered, and whether that compaction failed.
-    tried: u64,
-    fails: bool,
+    last_index: u64,
+    has_failed: bool,
     /// The earliest time for the next compaction after a failure.
-    rests: Duration,
+    retry_at: Duration,
     planned: Option<Sampling>,
     next_sample: Duration,
     /// The last command, and when to sample the state after it if no other command follows.
@@ -51,7 +51,7 @@ pub(crate) struct Compaction {
 }
 
 fn period(encoded: &Encoded) -> Duration {
-    PERIOD * (1 << (encoded.state_len() / LONG).max(1).ilog2())
+    PERIOD * (1 << (encoded.state_len() / LARGE_STATE).max(1).ilog2())
 }
 
 /// Estimates the encoded size of the running state.
@@ -90,8 +90,8 @@ impl Compaction {
     }
 
     pub(super) fn succeeded(&mut self, index: u64, sample: Option<Sample>) {
-        self.tried = index;
-        self.fails = false;
+        self.last_index = index;
+        self.has_failed = false;
         if let Some(sample) = sample {
             self.samples.truncate(SAMPLES - 1);
             self.samples.push_front((index, sample));
@@ -100,9 +100,9 @@ impl Compaction {
 
     /// Backs off, so that failing compactions use at most a tenth of a thread.
     pub(crate) fn failed(&mut self, index: u64, started: Duration, now: Duration) {
-        self.tried = index;
-        self.fails = true;
-        self.rests = now + 9 * (now - started);
+        self.last_index = index;
+        self.has_failed = true;
+        self.retry_at = now + 9 * (now - started);
     }
 
     /// Returns the index of the command after which the newest sample was taken.
@@ -127,12 +127,12 @@ impl Compaction {
         let period = period(encoded).as_secs();
         if running.time.as_secs() / period > before.as_secs() / period && now() >= self.next_sample {
             self.plan(running, encoded, if has_diverged { EXCEPTIONAL_LEN } else { ROUTINE_LEN });
-            self.next_sample = now() + PAUSE;
+            self.next_sample = now() + MIN_SAMPLE_INTERVAL;
         }
     }
 
-    /// Plans a sample once no command has arrived for a whole period. Otherwise a divergence in the last commands
-    /// would stay unnoticed for as long as the store only serves reads.
+    /// Plans a sample once no command has arrived for a whole period. Otherwise a divergence in the last
+    /// commands would stay unnoticed for as long as the store only serves reads.
     fn plan_if_idle(&mut self, running: &Loaded, encoded: &Encoded, now: Duration) {
         let last = encoded.last();
         if self.idle.0 != last {
@@ -153,7 +153,7 @@ impl Compaction {
 
     /// Returns the error for new commands, if the state currently accepts only commands that free up space.
     pub(crate) fn refusal(&self, encoded: &Encoded) -> Option<StoreError> {
-        if self.fails {
+        if self.has_failed {
             return Some(StoreError::Invalid { text: "the state cannot be stored: see the node's log" });
         }
         if encoded.state_len() > self.max_bytes {
@@ -165,14 +165,15 @@ impl Compaction {
 
     /// Returns whether the last compaction covered all commands.
     pub(crate) fn is_current(&self, encoded: &Encoded) -> bool {
-        encoded.last() <= self.tried.max(encoded.base().index)
+        encoded.last() <= self.last_index.max(encoded.base().index)
     }
 
     /// Returns whether to compact: either the commands are large relative to the state, or commands are being
     /// refused and a new measurement may change that.
     fn is_due(&self, encoded: &Encoded, now: Duration) -> bool {
         let len = encoded.state_len();
-        let is_long = encoded.commands_len() >= (len / 2).min(self.max_bytes.saturating_sub(len)).max(LEAST);
-        (is_long || self.refusal(encoded).is_some()) && !self.is_current(encoded) && now >= self.rests
+        let is_large = encoded.commands_len()
+            >= (len / 2).min(self.max_bytes.saturating_sub(len)).max(MIN_COMMAND_BYTES);
+        (is_large || self.refusal(encoded).is_some()) && !self.is_current(encoded) && now >= self.retry_at
     }
 }

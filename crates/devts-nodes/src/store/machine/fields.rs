@@ -1,9 +1,10 @@
 //! Which fields of a stored state an older binary may drop.
 //!
 //! A new binary writes its new `#[serde(default)]` fields into every snapshot, even if no command has changed
-//! them. An old binary can replay such a history from the Raft log, so it must be able to read the snapshot too.
-//! Only the writer knows the defaults, so the writer lists the fields that have their default value everywhere in
-//! the state. A reader drops an unknown field if it is on that list, and refuses the state otherwise.
+//! them. An old binary can replay such a history from the Raft log, so it must be able to read the snapshot
+//! too. Only the writer knows the defaults, so the writer lists the fields that have their default value
+//! everywhere in the state. A reader drops an unknown field if it is on that list, and refuses the state
+//! otherwise.
 //!
 //! The values of listed fields are still stored, so a later change of a default does not change the state.
 
@@ -16,7 +17,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// A set of fields, as names grouped by [`Field::parent`].
 ///
-/// Type names are not part of a field's identity, because they are not stored and may change between releases.
+/// Type names are not part of a field's identity, because they are not stored and may change between
+/// releases.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct FieldSet(BTreeMap<String, BTreeSet<String>>);
 
@@ -50,8 +52,8 @@ pub(crate) struct FieldUsage {
 impl FieldUsage {
     /// Classifies the fields that occur in an encoded state, apart from those already known to be in use.
     ///
-    /// Each test decodes and encodes the whole state, so fields are tested in groups, and a group that fails is
-    /// bisected.
+    /// Each test decodes and encodes the whole state, so fields are tested in groups, and a group that fails
+    /// is bisected.
     pub(crate) fn of(
         machine_type: MachineType,
         state: &[u8],
@@ -81,8 +83,8 @@ impl FieldUsage {
     }
 }
 
-/// Decodes the state without these fields. Returns the fields that were hidden, if there were any and the result
-/// is the same state.
+/// Decodes the state without these fields. Returns the fields that were hidden, if there were any and the
+/// result is the same state.
 fn hide_without_loss(
     machine_type: MachineType,
     state: &[u8],

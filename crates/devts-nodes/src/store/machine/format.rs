@@ -32,7 +32,8 @@ pub(super) fn catch<T>(run: impl FnOnce() -> T) -> Result<T, String> {
     })
 }
 
-/// Runs fallible user code. A panic is an error too, even with `OnPanic::Continue`, because its effects are unknown.
+/// Runs fallible user code. A panic is an error too, even with `OnPanic::Continue`, because its effects are
+/// unknown.
 pub(crate) fn guard<T>(run: impl FnOnce() -> Result<T, String>) -> Result<T, String> {
     catch(run).unwrap_or_else(|message| Err(format!("user code panicked: {message}")))
 }

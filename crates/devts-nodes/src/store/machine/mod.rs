@@ -1,8 +1,8 @@
 //! The user's state machine: every node applies the same commands to it, in the order of the Raft log.
 //!
-//! A command is a write to a reserved key, tagged with the term in which it is valid. Each node applies it to the
-//! running state, and appends it to the encoded state in its map. So a store with a state machine uses the same
-//! log, files and messages as one without.
+//! A command is a write to a reserved key, tagged with the term in which it is valid. Each node applies it to
+//! the running state, and appends it to the encoded state in its map. So a store with a state machine uses
+//! the same log, files and messages as one without.
 
 pub(crate) mod callers;
 pub(crate) mod check;
@@ -71,17 +71,18 @@ use std::time::Duration;
 ///
 /// # Upgrades
 ///
-/// States and commands are stored in CBOR, with the names of their fields and variants. After a restart, a node
-/// replays its last commands with the binary that it runs then. So once a store has data:
+/// States and commands are stored in CBOR, with the names of their fields and variants. After a restart, a
+/// node replays its last commands with the binary that it runs then. So once a store has data:
 ///
 /// - Never change what a command does. Add a variant instead. Until all running nodes know it,
 ///   [`StoreHandle::apply`] returns [`StoreError::NotYet`].
-/// - Give a new field of the state `#[serde(default)]`, and let only new commands change it. Old and new binaries can
-///   run side by side and replace each other until the first new command is applied.
-/// - Only a field that no command reads can be removed, in two releases. In the first, give it `#[serde(default)]`,
-///   stop issuing commands that change it, and apply a new command that resets it to its default. In the second,
-///   declare it as `#[serde(default, skip_serializing)] name: serde::de::IgnoredAny`.
-/// - Defaults may change. A store keeps the values that it got when it was founded, or when a field was added.
+/// - Give a new field of the state `#[serde(default)]`, and let only new commands change it. Old and new
+///   binaries can run side by side and replace each other until the first new command is applied.
+/// - Only a field that no command reads can be removed, in two releases. In the first, give it
+///   `#[serde(default)]`, stop issuing commands that change it, and apply a new command that resets it to its
+///   default. In the second, declare it as `#[serde(default, skip_serializing)] name: serde::de::IgnoredAny`.
+/// - Defaults may change. A store keeps the values that it got when it was bootstrapped, or when a field was
+///   added.
 ///
 /// A node refuses a state with an unknown field that holds data. It cannot see unknown fields inside
 /// `#[serde(flatten)]`, `#[serde(tag = "..")]` and `#[serde(untagged)]`.
@@ -115,8 +116,8 @@ pub trait Machine: Default + Serialize + DeserializeOwned + Send + 'static {
     /// Nodes compare their states about once a minute, large ones less often, and log any difference. A node
     /// stops only if a majority is known to agree on a different state.
     ///
-    /// It must not panic. If it does, each node stops with an error at this command, and resumes there once it runs a
-    /// corrected binary.
+    /// It must not panic. If it does, each node stops with an error at this command, and resumes there once
+    /// it runs a corrected binary.
     fn apply(&mut self, command: Self::Command, at: &mut At) -> Self::Reply;
 
     /// Returns whether a command only removes data. The default is `false`.
@@ -145,8 +146,8 @@ impl At {
 
     /// Returns the time at which the command was issued, as a duration since the Unix epoch.
     ///
-    /// This is the median of the wall clocks of the store's nodes, so with three nodes or more, one wrong clock does
-    /// not move it. It never goes back: if an earlier command had a later time, this is that time.
+    /// This is the median of the wall clocks of the store's nodes, so with three nodes or more, one wrong
+    /// clock does not move it. It never goes back: if an earlier command had a later time, this is that time.
     pub fn time(&self) -> Duration {
         self.time
     }

@@ -7,7 +7,7 @@ use super::erased::{AnyMachine, AnyReply, MachineType};
 use super::fields::{FieldSet, FieldUsage};
 use super::filter::Field;
 use super::format::{Sent, encode, guard};
-use crate::store::storage::encoded::{Base, Encoded, long};
+use crate::store::storage::encoded::{Base, Encoded, freed_in_steps};
 use bytes::Bytes;
 use devts::Codec;
 use serde::{Deserialize, Serialize};
@@ -66,8 +66,8 @@ impl Loaded {
 
     /// Replays all commands. Fails if this binary cannot read the state or apply a command.
     ///
-    /// The state must not depend on the defaults of the running binary. So if `encoded` has no initial state, or
-    /// its base is missing fields of the state, the base is replaced, and the caller must persist it.
+    /// The state must not depend on the defaults of the running binary. So if `encoded` has no initial state,
+    /// or its base is missing fields of the state, the base is replaced, and the caller must persist it.
     pub(crate) fn of(machine_type: MachineType, encoded: &mut Encoded) -> Result<Loaded, String> {
         if machine_type.is_none() {
             return match *encoded == Encoded::default() {
@@ -171,8 +171,8 @@ pub(crate) struct Compacted {
     pub(crate) replayed: Option<Digest>,
 }
 
-/// Folds the commands up to this index into a new base. If `served` is given, it is the encoding of the running
-/// state at that index, and takes precedence over the replay.
+/// Folds the commands up to this index into a new base. If `served` is given, it is the encoding of the
+/// running state at that index, and takes precedence over the replay.
 pub(super) fn compact(
     machine_type: MachineType,
     encoded: &Encoded,
@@ -227,7 +227,7 @@ fn decode_with_fields(
 
 /// Encodes a state and frees it.
 fn into_bytes(state: Box<dyn AnyMachine>) -> Result<Bytes, String> {
-    state.encode().map(long)
+    state.encode().map(freed_in_steps)
 }
 
 #[cfg(test)]

@@ -39,7 +39,7 @@ pub(crate) struct RunningMachine {
     callers: Callers<Box<dyn AnyReply>>,
     observers: Vec<Observer>,
     /// The highest log index that local readers and observers have seen.
-    shown: u64,
+    observed_index: u64,
     check: Option<Arc<dyn Verifier>>,
 }
 
@@ -69,7 +69,7 @@ impl RunningMachine {
             fingerprints: (machine_type.schemas)().map(|schema| hash_bytes(schema.as_bytes())),
             callers: Callers::default(),
             observers: Vec::new(),
-            shown: 0,
+            observed_index: 0,
             check: None,
         }
     }
@@ -78,7 +78,8 @@ impl RunningMachine {
         &*self.running.state
     }
 
-    /// Runs a closure that only reads the state. It cannot have changed anything, so a panic fails only its call.
+    /// Runs a closure that only reads the state. It cannot have changed anything, so a panic fails only its
+    /// call.
     pub(crate) fn read<T>(&self, read: impl FnOnce(&dyn AnyMachine) -> T) -> Result<T, StoreError> {
         catch(|| read(self.state())).map_err(|message| StoreError::Panicked { message })
     }
@@ -116,14 +117,14 @@ impl RunningMachine {
         self.has_diverged = true;
     }
 
-    pub(crate) fn shown(&self) -> u64 {
-        self.shown
+    pub(crate) fn observed_index(&self) -> u64 {
+        self.observed_index
     }
 
     /// Forgets the highest index seen. Called when the disk was replaced, since log indexes may then start
     /// over.
-    pub(crate) fn reset_shown(&mut self) {
-        self.shown = 0;
+    pub(crate) fn reset_observed_index(&mut self) {
+        self.observed_index = 0;
     }
 
     /// Runs an applied log entry on the state machine, if it is a command. Fails if this binary cannot apply
@@ -165,16 +166,16 @@ impl RunningMachine {
 
     /// Notifies the observers of the state at index `applied`, unless they saw a later state before a disk
     /// error.
-    pub(crate) fn show(&mut self, applied: u64, node: &Cluster) {
-        if applied > self.shown {
-            self.shown = applied;
-            self.tell(node);
+    pub(crate) fn notify_observers_at(&mut self, applied: u64, node: &Cluster) {
+        if applied > self.observed_index {
+            self.observed_index = applied;
+            self.notify(node);
         }
     }
 
     /// Adds an observer, and removes those whose feed has been dropped.
-    pub(crate) fn follow(&mut self, observer: Observer, node: &Cluster) {
-        self.tell(node);
+    pub(crate) fn add_observer(&mut self, observer: Observer, node: &Cluster) {
+        self.notify(node);
         self.observers.push(observer);
     }
 
@@ -244,9 +245,9 @@ impl RunningMachine {
         Some(base)
     }
 
-    fn tell(&mut self, node: &Cluster) {
-        self.observers.retain_mut(|sees| {
-            guard(|| Ok(sees(&*self.running.state))).unwrap_or_else(|why| {
+    fn notify(&mut self, node: &Cluster) {
+        self.observers.retain_mut(|observer| {
+            guard(|| Ok(observer(&*self.running.state))).unwrap_or_else(|why| {
                 let text = format!("closed an observer of `{}`: {why}", self.machine_type.name);
                 warn_throttled(node, module_path!(), "observer", text);
                 false

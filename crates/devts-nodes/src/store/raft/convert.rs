@@ -13,7 +13,7 @@ pub(super) fn from_core(at: LogPosition) -> Position {
 }
 
 pub(super) fn to_config(voters: &Voters) -> ClusterConfig {
-    let ids = |of: &BTreeSet<DiskId>| of.iter().copied().map(noraft::NodeId::new).collect();
+    let ids = |set: &BTreeSet<DiskId>| set.iter().copied().map(noraft::NodeId::new).collect();
     let mut config = ClusterConfig::new();
     config.voters = ids(&voters.voters);
     config.new_voters = ids(&voters.next);
@@ -22,7 +22,7 @@ pub(super) fn to_config(voters: &Voters) -> ClusterConfig {
 }
 
 pub(super) fn from_config(config: &ClusterConfig) -> Voters {
-    let ids = |of: &BTreeSet<noraft::NodeId>| of.iter().map(|id| id.get()).collect();
+    let ids = |set: &BTreeSet<noraft::NodeId>| set.iter().map(|id| id.get()).collect();
     Voters { voters: ids(&config.voters), next: ids(&config.new_voters), others: ids(&config.non_voters) }
 }
 

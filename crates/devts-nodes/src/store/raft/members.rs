@@ -10,10 +10,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// The interval between two reviews of the membership.
-const PAUSE: Duration = Duration::from_millis(250);
+const REVIEW_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The interval between two log lines about a missing quorum.
-const REPORT: Duration = Duration::from_secs(5);
+const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The other nodes of this kind, as described by their `Hello` messages.
 #[derive(Debug, Default)]
@@ -32,7 +32,7 @@ pub(crate) struct Members {
     /// When the next review of the membership is due.
     next: Duration,
     /// When quorum was lost, or when we last logged that.
-    waits_since: Option<Duration>,
+    no_quorum_since: Option<Duration>,
     /// Whether the loss of quorum has been logged as a warning. Reminders are logged at info level.
     has_warned: bool,
 
@@ -108,7 +108,7 @@ impl Members {
     pub(crate) fn start_review(&mut self, now: Duration) -> bool {
         let is_due = now >= self.next;
         if is_due {
-            self.next = now + PAUSE;
+            self.next = now + REVIEW_INTERVAL;
         }
         is_due
     }
@@ -144,12 +144,13 @@ impl Members {
         self.is_behind
     }
 
-    /// Checks whether a peer belongs to another store with a longer log. Returns the peer when it is first detected.
+    /// Checks whether a peer belongs to another store with a longer log. Returns the peer when it is first
+    /// detected.
     pub(crate) fn compare_stores(&mut self, applied: u64, founders: &BTreeSet<DiskId>) -> Option<NodeId> {
-        let is_further = |hello: &Hello| {
+        let is_ahead = |hello: &Hello| {
             hello.founders != *founders && (Some(applied), founders) < (hello.decides, &hello.founders)
         };
-        let other = self.known.iter().find(|(_, hello)| is_further(hello)).map(|(node, _)| *node);
+        let other = self.known.iter().find(|(_, hello)| is_ahead(hello)).map(|(node, _)| *node);
         let was_behind = std::mem::replace(&mut self.is_behind, other.is_some());
         other.filter(|_| !was_behind)
     }
@@ -157,13 +158,13 @@ impl Members {
     /// Periodically logs why the store has no quorum. `None` means that it has one.
     pub(crate) fn report(&mut self, missing: Option<String>, node: &Cluster) {
         let Some(missing) = missing else {
-            self.waits_since = None;
+            self.no_quorum_since = None;
             self.has_warned = false;
             return;
         };
         let now = node.now();
-        if now >= *self.waits_since.get_or_insert(now) + REPORT {
-            self.waits_since = Some(now);
+        if now >= *self.no_quorum_since.get_or_insert(now) + REPORT_INTERVAL {
+            self.no_quorum_since = Some(now);
             let has_warned = std::mem::replace(&mut self.has_warned, true);
             log_line(node, if has_warned { Level::Info } else { Level::Warn }, module_path!(), missing);
         }

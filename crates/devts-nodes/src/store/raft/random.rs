@@ -70,7 +70,7 @@ impl Machine {
 
 /// The global history that the invariants are checked against.
 #[derive(Default)]
-struct Facts {
+struct History {
     entries: BTreeMap<u64, (u64, Option<Write>)>,
     /// A hash of the map after each entry.
     maps: BTreeMap<u64, u64>,
@@ -79,7 +79,7 @@ struct Facts {
     reads: u64,
 }
 
-impl Facts {
+impl History {
     fn check_map(&mut self, replica: &Replica) {
         let hash = hash_bytes(&encode(replica.map()));
         let known = *self.maps.entry(replica.applied()).or_insert(hash);
@@ -105,8 +105,8 @@ struct World {
     machines: BTreeMap<DiskId, Machine>,
     network: VecDeque<(DiskId, Packet)>,
     /// One side of a network partition.
-    cut: BTreeSet<DiskId>,
-    facts: Facts,
+    partition: BTreeSet<DiskId>,
+    history: History,
 }
 
 impl World {
@@ -115,8 +115,13 @@ impl World {
         bytes[..8].copy_from_slice(&seed.to_le_bytes());
         let rng = TestRng::from_seed(RngAlgorithm::ChaCha, &bytes);
         let machines = (1..=MACHINES).map(|id| (id, Machine::default())).collect();
-        let (network, cut, facts) = Default::default();
-        World { rng, machines, network, cut, facts }
+        World {
+            rng,
+            machines,
+            network: VecDeque::new(),
+            partition: BTreeSet::new(),
+            history: History::default(),
+        }
     }
 
     fn below(&mut self, bound: u64) -> u64 {
@@ -134,8 +139,8 @@ impl World {
                 return;
             }
             let output = replica.take_output();
-            let checkpoint = replica.is_long(MAX_LOG).then(|| encode(&replica.checkpoint()));
-            replica.shorten(MAX_LOG / 4, MAX_LOG, |disk| disk % 2 == 0);
+            let checkpoint = replica.needs_checkpoint(MAX_LOG).then(|| encode(&replica.checkpoint()));
+            replica.trim_log(MAX_LOG / 4, MAX_LOG, |disk| disk % 2 == 0);
             if output.has_records() || checkpoint.is_some() {
                 machine.writing = Some((output, checkpoint));
                 return;
@@ -157,15 +162,15 @@ impl World {
     fn perform(&mut self, id: DiskId, output: Output) {
         let machine = self.machines.get_mut(&id).expect("the host exists");
         let Some(replica) = &mut machine.replica else { return };
-        assert!(output.losers.is_empty(), "no disk loses acknowledged entries in this test");
+        assert!(output.lost_data.is_empty(), "no disk loses acknowledged entries in this test");
         self.network.extend(output.packets);
         while let Some(applied) = replica.apply_next(output.commit) {
             let entry = (applied.position.term, applied.write.map(|(write, _)| write));
-            let known = self.facts.entries.entry(applied.position.index).or_insert_with(|| entry.clone());
+            let known = self.history.entries.entry(applied.position.index).or_insert_with(|| entry.clone());
             assert_eq!(*known, entry, "two different entries were committed at {}", applied.position.index);
-            self.facts.check_map(replica);
+            self.history.check_map(replica);
             if machine.writers.remove(&applied.position) {
-                self.facts.acknowledged = self.facts.acknowledged.max(applied.position.index);
+                self.history.acknowledged = self.history.acknowledged.max(applied.position.index);
             }
         }
         let packets = output.snapshots.into_iter().filter_map(|to| Some((to, replica.snapshot()?)));
@@ -180,13 +185,13 @@ impl World {
         if self.below(30) > 0 {
             self.network.remove(at);
         }
-        if self.below(20) == 0 || self.cut.contains(&packet.from) != self.cut.contains(&to) {
+        if self.below(20) == 0 || self.partition.contains(&packet.from) != self.partition.contains(&to) {
             return;
         }
         if let Some(replica) = self.machines.get_mut(&to).and_then(|machine| machine.replica.as_mut())
             && replica.receive(packet).expect("committed entries never conflict").is_some()
         {
-            self.facts.check_map(replica);
+            self.history.check_map(replica);
         }
         self.advance(to);
     }
@@ -194,19 +199,19 @@ impl World {
     /// Performs the action that `kind` selects: a timeout, a write, a read or a configuration change.
     fn act(&mut self, id: DiskId, kind: u64) {
         let random = self.rng.next_u64();
-        let acknowledged = self.facts.acknowledged;
+        let acknowledged = self.history.acknowledged;
         let machine = self.machines.get_mut(&id).expect("the host exists");
         let Some(replica) = &mut machine.replica else { return };
         if machine.writing.is_some() && kind < 18 {
             self.network.extend(replica.heartbeat_during_write());
         }
         match kind {
-            0..18 if replica.is_leader() || random % 60 == 0 => replica.time_is_up(),
+            0..18 if replica.is_leader() || random.is_multiple_of(60) => replica.on_timeout(),
             18.. if !replica.is_ready() => {}
             18..34 => {
                 let key = ["a", "b"][random as usize % 2].into();
                 let value = Some(random.to_string().into());
-                let only = if random % 3 == 0 { Only::Version(acknowledged) } else { Only::Always };
+                let only = if random.is_multiple_of(3) { Only::Version(acknowledged) } else { Only::Always };
                 machine.writers.extend(replica.propose(Write { key, value, only }));
             }
             34..46 => {
@@ -241,15 +246,15 @@ impl World {
                 self.machines.get_mut(&id).expect("the host exists").start(id);
                 self.advance(id);
             }
-            990..992 => self.machines.get_mut(&id).expect("the host exists").crash(other % 2 == 0),
-            992..994 => self.cut = [id, other].into(),
-            994.. => self.cut.clear(),
+            990..992 => self.machines.get_mut(&id).expect("the host exists").crash(other.is_multiple_of(2)),
+            992..994 => self.partition = [id, other].into(),
+            994.. => self.partition.clear(),
             _ => {}
         }
         while self.network.len() > MAX_PACKETS {
             self.network.pop_front();
         }
-        self.machines.iter_mut().for_each(|(id, machine)| self.facts.check(*id, machine));
+        self.machines.iter_mut().for_each(|(id, machine)| self.history.check(*id, machine));
     }
 }
 
@@ -260,7 +265,8 @@ fn replicas_agree() {
     let seeds = from_seeds("cargo test -p devts-nodes --lib replicas_agree", |seed| {
         let mut world = World::new(seed);
         (0..STEPS).for_each(|_| world.step());
-        (entries, reads) = (entries + world.facts.acknowledged, reads + world.facts.reads);
+        entries += world.history.acknowledged;
+        reads += world.history.reads;
     });
     assert!(
         seeds == 1 || entries > 20 * seeds && reads > 5 * seeds,

@@ -44,7 +44,7 @@ pub(crate) struct Output {
     /// The followers that need a snapshot.
     pub(crate) snapshots: BTreeSet<DiskId>,
     /// The followers that have lost acknowledged entries and are being repaired. Only used for logging.
-    pub(crate) losers: BTreeSet<DiskId>,
+    pub(crate) lost_data: BTreeSet<DiskId>,
     /// Entries up to this index can be applied once the records are stored.
     pub(crate) commit: u64,
 }
@@ -90,28 +90,28 @@ pub(crate) struct Replica {
     digests: VecDeque<(u64, u64)>,
     /// The commit index that was recovered from the journal. `noraft` does not restore it, but relearns it
     /// from the leader.
-    stored: u64,
+    recovered_commit: u64,
     output: Output,
     /// The last log position that is durable while the most recently taken output is being written.
     on_disk: Position,
     /// The last log position that will be durable once that write completes.
-    taken: Position,
+    being_written: Position,
     /// Whether the election timer, or the leader's heartbeat timer, has to be reset.
-    restarts_timer: bool,
+    resets_timer: bool,
     /// The bytes of records since the last checkpoint.
     since_checkpoint: usize,
     /// The last round that this replica has started as the leader.
     round: u64,
     /// The highest round received from a leader.
-    heard: Round,
+    leader_round: Round,
     /// The highest round that each follower has echoed.
     confirmed: BTreeMap<DiskId, Round>,
     /// The round of the last catch-up message to each follower.
-    repeated: BTreeMap<DiskId, Round>,
+    catch_up_rounds: BTreeMap<DiskId, Round>,
     /// For each follower, the current round at the time its match index last advanced.
     acknowledged: BTreeMap<DiskId, u64>,
     /// The followers that are being repaired after losing acknowledged entries.
-    refilled: BTreeSet<DiskId>,
+    under_repair: BTreeSet<DiskId>,
 }
 
 impl Replica {
@@ -147,20 +147,20 @@ impl Replica {
             map: saved.map,
             applied: saved.applied,
             digests: VecDeque::new(),
-            stored: committed,
+            recovered_commit: committed,
             output: Output { commit: committed, ..Output::default() },
             on_disk: last,
-            taken: last,
-            restarts_timer: false,
+            being_written: last,
+            resets_timer: false,
             since_checkpoint,
             round: 0,
-            heard: Round::default(),
+            leader_round: Round::default(),
             confirmed: BTreeMap::new(),
-            repeated: BTreeMap::new(),
+            catch_up_rounds: BTreeMap::new(),
             acknowledged: BTreeMap::new(),
-            refilled: BTreeSet::new(),
+            under_repair: BTreeSet::new(),
         };
-        replica.learn(&entries, saved.entries);
+        replica.store_payloads(&entries, saved.entries);
         replica
     }
 
@@ -235,7 +235,7 @@ impl Replica {
     ///
     /// The leader retransmits appends, so they can be dropped. The first append of a new leader cannot,
     /// because it is how this replica learns who leads.
-    pub(crate) fn can_wait(&self, packet: &Packet) -> bool {
+    pub(crate) fn is_droppable(&self, packet: &Packet) -> bool {
         let leader = self.leader() == Some(packet.from);
         let is_known = packet.term < self.term() || packet.term == self.term() && leader;
         is_known && matches!(packet.body, Body::Append { .. })
@@ -247,12 +247,12 @@ impl Replica {
 
     /// Returns whether the disks that satisfy `has` form a quorum. During joint consensus, that takes a
     /// majority of both the old and the new voters.
-    pub(crate) fn is_majority(&self, has: impl Fn(DiskId) -> bool) -> bool {
+    pub(crate) fn is_quorum(&self, has: impl Fn(DiskId) -> bool) -> bool {
         let config = self.raft.config();
-        let most = |of: &BTreeSet<noraft::NodeId>| {
-            of.is_empty() || of.iter().filter(|id| has(id.get())).count() > of.len() / 2
+        let majority = |set: &BTreeSet<noraft::NodeId>| {
+            set.is_empty() || set.iter().filter(|id| has(id.get())).count() > set.len() / 2
         };
-        most(&config.voters) && most(&config.new_voters)
+        majority(&config.voters) && majority(&config.new_voters)
     }
 
     // ---- input ----
@@ -294,17 +294,17 @@ impl Replica {
         };
         // The lower median is the highest round that a majority has reached. An empty set, as outside of
         // joint consensus, imposes no bound.
-        let most = |of: &BTreeSet<noraft::NodeId>| {
-            let mut rounds: Vec<u64> = of.iter().map(round).collect();
+        let majority = |set: &BTreeSet<noraft::NodeId>| {
+            let mut rounds: Vec<u64> = set.iter().map(round).collect();
             rounds.sort_unstable();
-            rounds.get(of.len().saturating_sub(1) / 2).copied().unwrap_or(u64::MAX)
+            rounds.get(set.len().saturating_sub(1) / 2).copied().unwrap_or(u64::MAX)
         };
         let config = self.raft.config();
-        most(&config.voters).min(most(&config.new_voters)).min(self.round)
+        majority(&config.voters).min(majority(&config.new_voters)).min(self.round)
     }
 
     /// Handles the expiry of the timer: a leader sends heartbeats, and any other replica starts an election.
-    pub(crate) fn time_is_up(&mut self) {
+    pub(crate) fn on_timeout(&mut self) {
         self.drain();
         if !self.is_overloaded() {
             self.raft.handle_election_timeout();
@@ -322,8 +322,8 @@ impl Replica {
     /// Fails if the sender's log conflicts with an entry that is committed here.
     pub(crate) fn receive(&mut self, packet: Packet) -> Result<Option<Map>, Conflict> {
         self.drain();
-        if self.is_overloaded() && self.can_wait(&packet) {
-            self.restarts_timer = true; // the leader is alive, and will retransmit the entries
+        if self.is_overloaded() && self.is_droppable(&packet) {
+            self.resets_timer = true; // the leader is alive, and will retransmit the entries
             return Ok(None);
         }
         let from = noraft::NodeId::new(packet.from);
@@ -336,35 +336,36 @@ impl Replica {
                 // A deposed leader can legitimately have entries that were overwritten since. A current
                 // leader must have every committed entry.
                 if packet.term >= self.term() {
-                    self.compare(&list, packet.from)?;
+                    self.check_committed(&list, packet.from)?;
                 }
                 if after.index <= self.last().index {
-                    // `noraft` rejects entries after a gap. Their payloads would pile up during a snapshot transfer.
-                    self.learn(&list, entries);
+                    // `noraft` rejects entries after a gap. Their payloads would pile up during a snapshot
+                    // transfer.
+                    self.store_payloads(&list, entries);
                 }
-                self.heard = self.heard.max(Round { term: packet.term, number: round });
+                self.leader_round = self.leader_round.max(Round { term: packet.term, number: round });
                 Message::AppendEntriesCall { from, term, commit_index: LogIndex::new(commit), entries: list }
             }
             Body::Appended { last, round } => {
                 let round = Round { term: packet.term, number: round };
-                self.answered(packet.from, round, last);
+                self.on_append_response(packet.from, round, last);
                 Message::AppendEntriesReply { from, term, last_position: to_core(last) }
             }
             Body::Snapshot { at, voters, map } => {
-                self.compare(&to_entries(at, &[]), packet.from)?;
-                // `noraft` rejects a snapshot from a term that it has not seen yet. So adopt the sender's term
-                // first, using a message that has no other effect.
+                self.check_committed(&to_entries(at, &[]), packet.from)?;
+                // `noraft` rejects a snapshot from a term that it has not seen yet. So adopt the sender's
+                // term first, using a message that has no other effect.
                 self.handle(&Message::RequestVoteReply { from, term, vote_granted: false });
                 return Ok(self.install(at, &voters, map));
             }
         };
-        let had = self.matched(packet.from);
+        let matched_before = self.matched(packet.from);
         self.handle(&message);
         // Remember the round in which the match index advanced. A shorter log in the response to any later
         // round means that the follower has lost data.
-        if self.matched(packet.from) > had {
+        if self.matched(packet.from) > matched_before {
             self.acknowledged.insert(packet.from, self.round);
-            self.refilled.remove(&packet.from);
+            self.under_repair.remove(&packet.from);
         }
         Ok(None)
     }
@@ -408,7 +409,7 @@ impl Replica {
 
     /// Returns the highest index that this replica knows to be committed.
     pub(crate) fn committed(&self) -> u64 {
-        self.raft.commit_index().get().max(self.stored)
+        self.raft.commit_index().get().max(self.recovered_commit)
     }
 
     /// Returns a follower's match index, or 0 if this replica is not the leader.
@@ -419,8 +420,8 @@ impl Replica {
     // ---- output ----
 
     /// Returns whether the timer has to be reset, and clears that flag.
-    pub(crate) fn take_restart(&mut self) -> bool {
-        std::mem::take(&mut self.restarts_timer)
+    pub(crate) fn take_timer_reset(&mut self) -> bool {
+        std::mem::take(&mut self.resets_timer)
     }
 
     /// Takes the pending output. The previous output must have been persisted, which is what lets `on_disk`
@@ -429,7 +430,7 @@ impl Replica {
         self.drain();
         let state = self.output.state.as_ref().map(|Saved { map, .. }| map.bytes() + map.machine.state_len());
         self.since_checkpoint += state.unwrap_or(0) + self.output.records.len();
-        self.on_disk = std::mem::replace(&mut self.taken, from_core(self.raft.log().last_position()));
+        self.on_disk = std::mem::replace(&mut self.being_written, from_core(self.raft.log().last_position()));
         std::mem::take(&mut self.output)
     }
 

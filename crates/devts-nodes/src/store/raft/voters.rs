@@ -16,7 +16,7 @@ const LOST: Duration = Duration::from_secs(10);
 #[derive(Debug, Default)]
 pub(crate) struct Votes {
     /// When each absent disk was first seen to be absent.
-    away: BTreeMap<DiskId, Duration>,
+    absent_since: BTreeMap<DiskId, Duration>,
     /// The voters at the previous review.
     voters: Option<BTreeSet<DiskId>>,
     /// The commit index at the previous review. A spare that has reached it counts as caught up, because
@@ -43,7 +43,7 @@ impl Votes {
         &mut self,
         replica: &mut Replica,
         members: &Members,
-        there: &BTreeSet<DiskId>,
+        present: &BTreeSet<DiskId>,
         shortage: Option<Shortage>,
         node: &Cluster,
     ) {
@@ -51,9 +51,9 @@ impl Votes {
         let me = replica.me();
         let Voters { voters, others, .. } = replica.voters();
         let committed = self.committed.replace(replica.committed());
-        self.away.retain(|disk, _| !there.contains(disk));
-        for disk in voters.union(&others).filter(|disk| !there.contains(disk)) {
-            self.away.entry(*disk).or_insert(now);
+        self.absent_since.retain(|disk, _| !present.contains(disk));
+        for disk in voters.union(&others).filter(|disk| !present.contains(disk)) {
+            self.absent_since.entry(*disk).or_insert(now);
         }
         let before = self.voters.get_or_insert_with(|| voters.clone());
         if !replica.is_ready() || !replica.is_steady() {
@@ -64,14 +64,14 @@ impl Votes {
             let text = format!("promoted node {} to voter", short(peer));
             log_line(node, Level::Info, module_path!(), text);
         }
-        let is_lost = |disk: &DiskId| self.away.get(disk).is_some_and(|since| now >= *since + LOST);
+        let is_lost = |disk: &DiskId| self.absent_since.get(disk).is_some_and(|since| now >= *since + LOST);
         // Prefer the founders as voters, then older disks. When a store is scaled down, the nodes that were
         // added last are removed first.
         let rank = |disk: &DiskId| (!replica.founders().contains(disk), *disk);
         let last = voters.iter().copied().filter(|disk| *disk != me).max_by_key(rank);
-        let has_all = |disk: &DiskId| committed.is_some_and(|index| replica.matched(*disk) >= index);
-        let stays = |disk: &DiskId| there.contains(disk) && members.stopping_since(*disk).is_none();
-        let ready = others.iter().copied().filter(|disk| stays(disk) && has_all(disk)).min_by_key(rank);
+        let is_caught_up = |disk: &DiskId| committed.is_some_and(|index| replica.matched(*disk) >= index);
+        let stays = |disk: &DiskId| present.contains(disk) && members.stopping_since(*disk).is_none();
+        let ready = others.iter().copied().filter(|disk| stays(disk) && is_caught_up(disk)).min_by_key(rank);
         let is_large = voters.len() > node.expected();
         let is_even = voters.len().is_multiple_of(2);
         let leaving = last.filter(|disk| is_large && members.has_left(*disk));
@@ -92,7 +92,7 @@ impl Votes {
             change.others.retain(|disk| Some(*disk) != to);
         } else {
             change.others.retain(|disk| !is_lost(disk));
-            change.others.extend(there.difference(&voters));
+            change.others.extend(present.difference(&voters));
         }
         if change.others != others || !change.next.is_empty() {
             replica.change(&change);

@@ -152,13 +152,14 @@ impl Forget {
 impl Follow {
     pub(crate) fn answer(self, server: &mut Server, channel: Channel<Followed, ()>, cx: &Cx) {
         let changes = server.watch(self.prefix);
-        let shown =
+        let to_change =
             |Change { key, value }| crate::kv::map::Change { key, value: value.map(|value| value.value) };
-        cx.spawn(remote::follow(changes, channel, shown));
+        cx.spawn(remote::follow(changes, channel, to_change));
     }
 }
 
-/// Handles a write that a node of this store has sent to its leader. Returns the position of the write in the log.
+/// Handles a write that a node of this store has sent to its leader. Returns the position of the write in the
+/// log.
 pub(crate) fn write(
     server: &mut Server,
     write: Write,
@@ -168,8 +169,8 @@ pub(crate) fn write(
     if reply.is_awaited() || server.refusal(Some(&write)).is_none() {
         return server.write(write, reply, cx);
     }
-    // A node that stops while there is no leader sends its lease releases to all peers. It cannot retry them, so
-    // this node does that on its behalf.
+    // A node that stops while there is no leader sends its lease releases to all peers. It cannot retry them,
+    // so this node does that on its behalf.
     if matches!(write.only, Only::Begins(_)) {
         let client = Client::new(cx.handle());
         cx.spawn(async move { _ = client.write(write, TIMEOUT).await });

@@ -15,10 +15,10 @@ use handlers::{Follow, Forget, Page, Read, WriteFor};
 use std::time::Duration;
 
 /// The default timeout that the store's node applies to a request.
-const TIME: Duration = Duration::from_secs(10);
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The extra time that the client allows for the round trip. If it timed out before the node did, it would
 /// not learn whether a write was applied.
-const WAY: Duration = Duration::from_secs(2);
+const ROUND_TRIP_MARGIN: Duration = Duration::from_secs(2);
 
 /// A client for the map of a [`Store`](crate::store::Store), for use by nodes of other kinds, such as guests.
 ///
@@ -63,7 +63,7 @@ pub struct RemoteStore {
 impl RemoteStore {
     /// Creates a client that sends its requests to `node`, which can be any node of the store.
     pub fn new(cluster: &Cluster, node: NodeId) -> RemoteStore {
-        RemoteStore { cluster: cluster.clone(), node, time: TIME }
+        RemoteStore { cluster: cluster.clone(), node, time: DEFAULT_TIMEOUT }
     }
 
     /// Sets the timeout of a request. Default: 10 s.
@@ -103,7 +103,7 @@ impl RemoteStore {
         if_version: Option<u64>,
     ) -> Result<Option<u64>, RequestError> {
         let write = WriteFor { key: key.into(), value, if_version, time: self.millis() };
-        self.cluster.request(self.node, write).timeout(self.time.saturating_add(WAY)).await
+        self.cluster.request(self.node, write).timeout(self.time.saturating_add(ROUND_TRIP_MARGIN)).await
     }
 
     /// Returns whether a write that failed with this error may have been applied, or may still be applied. If
@@ -141,7 +141,7 @@ impl RemoteStore {
 
     async fn forget(&self, name: String, numbers: bool) -> Result<bool, RequestError> {
         let forget = Forget { name, time: self.millis(), numbers };
-        self.cluster.request(self.node, forget).timeout(self.time.saturating_add(WAY)).await
+        self.cluster.request(self.node, forget).timeout(self.time.saturating_add(ROUND_TRIP_MARGIN)).await
     }
 
     /// Returns a backup of the map, the leases and the state machine.
@@ -153,7 +153,11 @@ impl RemoteStore {
         let mut from = None;
         loop {
             let ask = AskBackup { time: self.millis(), from };
-            let piece = self.cluster.request(self.node, ask).timeout(self.time.saturating_add(WAY)).await?;
+            let piece = self
+                .cluster
+                .request(self.node, ask)
+                .timeout(self.time.saturating_add(ROUND_TRIP_MARGIN))
+                .await?;
             file.extend_from_slice(&piece.bytes);
             from = piece.next;
             if from.is_none() {
@@ -182,7 +186,7 @@ impl RemoteStore {
 
     async fn read(&self, key: &str, is_prefix: bool, after: Option<String>) -> Result<Page, RequestError> {
         let read = Read { key: key.into(), is_prefix, after, time: self.millis() };
-        self.cluster.request(self.node, read).timeout(self.time.saturating_add(WAY)).await
+        self.cluster.request(self.node, read).timeout(self.time.saturating_add(ROUND_TRIP_MARGIN)).await
     }
 
     fn millis(&self) -> u64 {

@@ -70,7 +70,8 @@ impl Attempt {
         let node = self.lease.node();
         let due = job.times.due(secs(self.run.due)).expect("the time was derived from a valid date");
         let work = async {
-            // Nodes of the previous version ignore the ledger. `once` keeps them from repeating this due time.
+            // Nodes of the previous version ignore the ledger. `once` keeps them from repeating this due
+            // time.
             if !self.lease.once(due.secs()).await? && self.run.attempt == 1 {
                 return Ok((RunOutcome::Skipped, "another caller of `Lease::once` took its number".into()));
             }

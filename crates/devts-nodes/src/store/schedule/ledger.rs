@@ -1,7 +1,7 @@
 //! Reads and commits the ledger of a schedule.
 
 use crate::store::error::StoreError;
-use crate::store::lease::{LeaseClient, PAUSE};
+use crate::store::lease::{LeaseClient, RETRY_DELAY};
 use crate::store::lease_state::ledger::{Ledger, key};
 use crate::store::storage::map::{Only, Write};
 
@@ -9,7 +9,7 @@ impl Ledger {
     /// Loads the ledger with a linearizable read. It is empty if the schedule has never run.
     pub(crate) async fn load(lease: &LeaseClient) -> Result<Ledger, StoreError> {
         let key = key(lease.name());
-        let found = lease.store.see(move |server| server.map_at(0)?.get(&key).cloned()).await?;
+        let found = lease.store.read_linearizable(move |server| server.map_at(0)?.get(&key).cloned()).await?;
         found.as_ref().map_or(Ok(Ledger::default()), Ledger::decode)
     }
 
@@ -23,14 +23,14 @@ impl Ledger {
         let write =
             Write { key: key(lease.name()), value: Some(value.clone()), only: Only::Version(self.version) };
         self.version = loop {
-            match lease.store.write(write.clone(), lease.patience()).await {
+            match lease.store.write(write.clone(), lease.write_timeout()).await {
                 Ok(version) => break version,
                 // An earlier attempt with an unknown result has been applied.
                 Err(StoreError::Changed { now: Some(now) }) if now.value == value => break now.version,
                 Err(StoreError::Changed { .. }) => return Err(StoreError::LeaseLost),
                 Err(
                     StoreError::Unknown | StoreError::NoMajority | StoreError::Busy | StoreError::StorageFull,
-                ) if node.now() < deadline => node.sleep(PAUSE).await,
+                ) if node.now() < deadline => node.sleep(RETRY_DELAY).await,
                 Err(error) => return Err(error),
             }
         };

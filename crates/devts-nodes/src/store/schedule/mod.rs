@@ -1,4 +1,4 @@
-//! Runs a job at the times of a cron expression, on the node that owns a lease.
+//! Runs a job at the times of a cron expression, on the node that holds a lease.
 //!
 //! Every due time gets exactly one outcome in the lease's ledger. An attempt is committed before the job
 //! starts, so any node can tell that it never ended.
@@ -10,12 +10,12 @@ mod runner;
 pub(crate) mod standby;
 
 use crate::store::cron::times::Times;
-use crate::store::lease::{LeaseClient, PAUSE};
+use crate::store::lease::{LeaseClient, RETRY_DELAY};
 use crate::store::lease_state::jobs::{Job, JobWork, Options};
 use attempt::{RECORDING, first};
 use devts::Task;
 
-/// Starts the task that competes for the lease, and runs `work` at each due time while this node owns it.
+/// Starts the task that competes for the lease, and runs `work` at each due time while this node holds it.
 pub(crate) fn spawn(lease: LeaseClient, times: Times, options: Options, work: JobWork) -> Task {
     let (job, alive) = Job::new(times, options, work);
     let node = lease.store.node().clone();
@@ -35,7 +35,7 @@ pub(crate) fn spawn(lease: LeaseClient, times: Times, options: Options, work: Jo
         drop(guard);
         // The task of another schedule may be running this job, which returning would cancel.
         while node.with(|server, _| server.jobs().is_running()).await.unwrap_or(false) {
-            node.sleep(PAUSE).await;
+            node.sleep(RETRY_DELAY).await;
         }
     };
     // The task renews its lease for as long as the node runs, so it must not join the caller's trace.

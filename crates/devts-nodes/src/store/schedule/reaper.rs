@@ -1,7 +1,7 @@
-//! The Raft leader closes runs whose owner has died and has no successor.
+//! The Raft leader closes runs whose holder has died and has no successor.
 //!
-//! Normally the next owner of the lease records the interruption. But the dead node may have been the only one
-//! with the schedule, and its run would then appear to be in progress forever.
+//! Normally the next holder of the lease records the interruption. But the dead node may have been the only
+//! one with the schedule, and its run would then appear to be in progress forever.
 
 use crate::store::client::{Client, TIMEOUT};
 use crate::store::lease::LeaseClient;
@@ -14,22 +14,22 @@ use crate::store::storage::map::{Only, Write};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// The head start of a successor, or of a previous owner that is still recording the true outcome.
+/// The head start of a successor, or of a previous holder that is still recording the true outcome.
 const MARGIN: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Default)]
 pub(crate) struct Reaper {
-    /// For each lease with an open attempt: the versions of its ledger and of the owner's grant, and since when
-    /// they have not changed. As for the lease itself, expiry is measured without comparing clocks.
+    /// For each lease with an open attempt: the versions of its ledger and of the holder's grant, and since
+    /// when they have not changed. As for the lease itself, expiry is measured without comparing clocks.
     watched: BTreeMap<String, ((u64, Option<u64>), Duration)>,
 }
 
 impl Reaper {
-    /// Runs periodically on each node.
+    /// Looks for abandoned runs. This is called periodically on every node, but only the leader acts.
     pub(crate) fn run(&mut self, server: &Server, cx: &Cx) {
         let previous = std::mem::take(&mut self.watched);
-        // While there is no quorum the owner cannot renew, so only time spent as a working leader counts.
-        let Some(map) = server.map_at(0).filter(|_| server.leads_majority(cx.now(), MARGIN)) else { return };
+        // While there is no quorum the holder cannot renew, so only time spent as a working leader counts.
+        let Some(map) = server.map_at(0).filter(|_| server.leads_quorum(cx.now(), MARGIN)) else { return };
         let mut watched = BTreeMap::new();
         for (name, ledger) in ledger::all(map) {
             let stored = map.get(&ledger::grant_key(name));

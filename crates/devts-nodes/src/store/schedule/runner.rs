@@ -30,8 +30,9 @@ pub(crate) async fn run(lease: HeldLease, group: Arc<Group>) -> devts::Result {
     let now = lease.node().wall().as_secs();
     let mut runner = Runner { lease, group, ledger: Ledger::default(), cursor: now, idle_since: now };
     match runner.run().await {
-        // Another node may be healthier. Giving up also invalidates the lease for any task or blocking closure
-        // that the attempt has left behind, and no other run starts before such a closure has returned.
+        // Another node may be healthier. Giving up also invalidates the lease for any task or blocking
+        // closure that the attempt has left behind, and no other run starts before such a closure has
+        // returned.
         Ok(()) | Err(StoreError::LeaseLost) => runner.lease.give_up(),
         Err(StoreError::Stopped) => {}
         Err(error) => return Err(error.into()),
@@ -88,7 +89,7 @@ impl Runner {
         self.ledger.save(self.lease.client()).await
     }
 
-    /// Ends the current attempt on behalf of a previous owner.
+    /// Ends the current attempt on behalf of a previous holder.
     async fn end_attempt(&mut self, outcome: RunOutcome, cause: &str) -> Result<(), StoreError> {
         let Some(run) = self.ledger.runs.current.clone() else { return Ok(()) };
         self.ledger.runs.end_attempt(outcome, cause);
@@ -105,14 +106,14 @@ impl Runner {
         self.end_attempt(outcome, &cause).await
     }
 
-    /// Fences out the previous owner, and accounts for what it has left behind.
+    /// Fences out the previous holder, and records the outcome of any run that it left unfinished.
     async fn take_over(&mut self) -> Result<(), StoreError> {
         let plan = self.lease.plan();
         self.ledger = Ledger::load(self.lease.client()).await?;
         self.ledger.fence = self.lease.fence();
         self.ledger.schedules = descriptions(&self.group.jobs());
         match self.ledger.runs.running().map(|run| secs(run.due)) {
-            // A node of the previous version has completed this run. It could start it because the owner had
+            // A node of the previous version has completed this run. It could start it because the holder had
             // crashed between recording the attempt and calling `once`.
             Some(due) if due == plan.last => self.end_attempt(RunOutcome::Completed, "").await?,
             Some(due) => {
@@ -121,8 +122,8 @@ impl Runner {
             }
             None => self.save().await?,
         }
-        // A new schedule starts now. Otherwise we resume at the time that the previous owner was waiting for,
-        // not at its last run: if the expression has changed, the times in between were never due.
+        // A new schedule starts now. Otherwise we resume at the time that the previous holder was waiting
+        // for, not at its last run: if the expression has changed, the times in between were never due.
         if plan.next > 0 {
             self.adopt_unrecorded_run(plan).await?;
             self.cursor = self.ledger.settled.max(plan.next - 1);
@@ -150,14 +151,15 @@ impl Runner {
         }
     }
 
-    /// If a run awaits a retry, waits for the backoff. Returns the job, the due time and the attempt's number.
+    /// If a run awaits a retry, waits for the backoff. Returns the job, the due time and the attempt's
+    /// number.
     async fn next_retry(&mut self) -> Result<Option<(Arc<Job>, u64, u32)>, StoreError> {
         let Some(run) = &self.ledger.runs.current else { return Ok(None) };
         let due = secs(run.due);
         let attempts = run.attempt;
         let jobs = self.group.jobs();
-        // A deployment may have changed the schedules since the last attempt. A job that is not due at this time
-        // may be a different job, and must not take over the retry.
+        // A deployment may have changed the schedules since the last attempt. A job that is not due at this
+        // time may be a different job, and must not take over the retry.
         let job = jobs.iter().find(|job| job.times.contains(due));
         let Some(job) = job.filter(|job| attempts <= job.options.retries) else {
             self.abandon_retries().await?;
@@ -198,7 +200,7 @@ impl Runner {
         }
     }
 
-    /// Publishes the plan in the lease, for the next owner and for operators.
+    /// Publishes the plan in the lease, for the next holder and for operators.
     fn publish(&self, next: u64) {
         let plan = self.lease.plan();
         let last = self.ledger.runs.last_completed().unwrap_or(plan.last);
@@ -208,11 +210,11 @@ impl Runner {
     }
 
     /// Returns whether a due time may run. The same time comes up again if our clock is behind that of a
-    /// previous owner.
+    /// previous holder.
     async fn is_unused(&mut self, due: u64) -> Result<bool, StoreError> {
         if self.lease.last_number().is_none_or(|last| last < due) {
-            // A time that was settled recently already has its outcome. If `settled` is more than `SKEW` ahead, a
-            // wrong clock has skipped this time, and running it is better than losing it.
+            // A time that was settled recently already has its outcome. If `settled` is more than `SKEW`
+            // ahead, a wrong clock has skipped this time, and running it is better than losing it.
             return Ok(!(due..=due + SKEW).contains(&self.ledger.settled));
         }
         self.lease.once(due).await?; // logs the advice to renumber if this persists

@@ -2,7 +2,7 @@
 //! detecting conflicting schedules.
 
 use crate::store::client::Client;
-use crate::store::lease::{LeaseClient, PAUSE};
+use crate::store::lease::{LeaseClient, RETRY_DELAY};
 use crate::store::lease_state::grant::Grant;
 use crate::store::lease_state::jobs::Job;
 use crate::store::lease_state::ledger::{self, Ledger};
@@ -39,13 +39,13 @@ impl Activity {
 
 /// Keeps a stopping node alive while a run on another node depends on its vote.
 ///
-/// When all instances are stopped at once, the owner would otherwise lose quorum, and with it the lease and the
-/// ability to record an outcome. A node reports that it is stopping before it queries its peers, so two nodes
-/// cannot both leave on the assumption that the other one stays.
+/// When all instances are stopped at once, the holder would otherwise lose quorum, and with it the lease and
+/// the ability to record an outcome. A node reports that it is stopping before it queries its peers, so two
+/// nodes cannot both leave on the assumption that the other one stays.
 pub(super) async fn support_runs(store: &Client) {
     // The local map cannot tell whether a run is in progress: its start may not be committed yet.
     while is_vote_needed(store).await {
-        store.node().sleep(PAUSE).await;
+        store.node().sleep(RETRY_DELAY).await;
     }
 }
 
@@ -69,7 +69,7 @@ async fn is_vote_needed(store: &Client) -> bool {
     node.with(move |server, _| server.is_vote_needed(&staying)).await.unwrap_or(false)
 }
 
-/// Warns at each due time at which the owner of the lease does not have this schedule. Never returns.
+/// Warns at each due time at which the holder of the lease does not have this schedule. Never returns.
 ///
 /// Such a difference cannot be an error, because it is normal while a deployment changes an expression.
 pub(super) async fn watch_owner(lease: &LeaseClient, job: &Job) {
@@ -100,7 +100,7 @@ pub(super) async fn watch_owner(lease: &LeaseClient, job: &Job) {
 /// Describes the work that the lease is held for, if that is known not to include `schedule`.
 fn other_work(map: &Map, name: &str, schedule: &String) -> Option<String> {
     let grant = Grant::read(map.get(&ledger::grant_key(name))?).ok()?;
-    // Before its first renewal, an owner has not published its plan.
+    // Before its first renewal, a holder has not published its plan.
     if grant.is_free() || grant.fence == 0 {
         return None;
     }

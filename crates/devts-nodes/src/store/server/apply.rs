@@ -13,7 +13,7 @@ use std::ops::ControlFlow;
 /// The maximum size of the entries that one turn applies. After a restart there can be millions of entries.
 const TURN_BYTES: usize = 8 << 20;
 /// The minimum size that an entry is charged against that budget.
-const LEAST_ENTRY: usize = 4 << 10;
+const MIN_ENTRY_BYTES: usize = 4 << 10;
 
 impl Server {
     /// Sends the packets and applies the entries of a persisted output. Returns `Break` if the turn's budget
@@ -22,7 +22,7 @@ impl Server {
         for (to, packet) in output.packets {
             self.send(to, packet, cx);
         }
-        for disk in output.losers {
+        for disk in output.lost_data {
             let text = format!(
                 "the disk of {} has lost writes that it had acknowledged; sending them again. It was either \
                  restored from an old copy, or does not honor fsync. Find the cause: if two disks do this at \
@@ -53,12 +53,12 @@ impl Server {
             }
             self.writers.answer(&applied);
             self.watchers.applied(&applied);
-            bytes += applied.write.map_or(0, |(write, _)| write.len()).max(LEAST_ENTRY);
+            bytes += applied.write.map_or(0, |(write, _)| write.len()).max(MIN_ENTRY_BYTES);
         }
         if replica.map().machine.last() > last_command {
             replica.announce(); // callers on followers get their reply only once their node applies the command
         }
-        self.machine.show(replica.applied(), cx);
+        self.machine.notify_observers_at(replica.applied(), cx);
         self.readers.applied(replica.applied());
     }
 

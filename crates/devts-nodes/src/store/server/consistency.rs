@@ -12,9 +12,9 @@ use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
 /// The interval between two comparisons.
-pub(crate) const COMPARE: Duration = Duration::from_secs(2);
+pub(crate) const COMPARE_INTERVAL: Duration = Duration::from_secs(2);
 /// How long a node waits for the responses.
-const PATIENCE: Duration = Duration::from_secs(1);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Requests the most recent `(index, digest)` of the map at or before `until`. Older releases have no handler
 /// for it.
@@ -39,21 +39,23 @@ impl Server {
         let others =
             self.members.of_store(replica.founders()).into_iter().filter_map(|disk| self.members.node(disk));
         let others: Vec<NodeId> = others.collect();
-        let answers = async move {
-            let ask =
-                async |to| Some((to, node.request(to, AskDigest { until }).timeout(PATIENCE).await.ok()??));
-            join_all(others.into_iter().map(ask)).await
+        let responses = async move {
+            let query = async |to| {
+                Some((to, node.request(to, AskDigest { until }).timeout(REQUEST_TIMEOUT).await.ok()??))
+            };
+            join_all(others.into_iter().map(query)).await
         };
-        cx.then(answers, |server, cx, answers| {
+        cx.then(responses, |server, cx, responses| {
             let Some(replica) = &server.replica else { return };
-            let own = |index| replica.digest(index).filter(|(at, _)| *at == index);
-            let known = answers.into_iter().flatten().filter(|(_, (index, _))| own(*index).is_some());
+            let local_digest = |index| replica.digest(index).filter(|(at, _)| *at == index);
+            let known =
+                responses.into_iter().flatten().filter(|(_, (index, _))| local_digest(*index).is_some());
             let (same, differ): (Vec<_>, Vec<_>) =
-                known.partition(|(_, digest)| own(digest.0) == Some(*digest));
+                known.partition(|(_, digest)| local_digest(digest.0) == Some(*digest));
             if let Some((other, _)) = differ.first()
                 && differ.len() + usize::from(!replica.is_leader()) > same.len() + 1
             {
-                server.give_up(
+                server.halt_diverged(
                     &format!("the map of node {} differs from that of this node", short(*other)),
                     cx,
                 );
@@ -62,17 +64,17 @@ impl Server {
     }
 
     /// Stops the node because the leader's log conflicts with a committed entry.
-    pub(super) fn contradict(&mut self, Conflict { with, index }: Conflict, cx: &Cx) {
+    pub(super) fn halt_on_conflict(&mut self, Conflict { with, index }: Conflict, cx: &Cx) {
         let other = self.members.name(with);
         let text = format!(
             "entry {index} is committed on this node, but the leader, {other}, has a different entry there"
         );
-        self.give_up(&text, cx);
+        self.halt_diverged(&text, cx);
     }
 
     /// Stops the node after replicas have diverged. Only an operator can decide which of them has the right
     /// data.
-    fn give_up(&mut self, why: &str, cx: &Cx) {
+    fn halt_diverged(&mut self, why: &str, cx: &Cx) {
         let text = "Disks were restored from old copies, or have lost data. This node stops to avoid serving \
                     inconsistent results. To continue with the data of the other nodes, restart it with an \
                     empty directory";
@@ -82,7 +84,8 @@ impl Server {
     /// Stops the node with an error. The replica and the journal are closed first, so that nothing more is
     /// persisted or served.
     pub(super) fn halt(&mut self, why: String, cx: &Cx) {
-        (self.replica, self.journal) = (None, JournalState::Closed);
+        self.replica = None;
+        self.journal = JournalState::Closed;
         cx.stop_with_error(why);
     }
 }

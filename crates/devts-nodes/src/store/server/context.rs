@@ -1,8 +1,8 @@
 //! The server's access to its node, without the type of the state machine.
 //!
-//! `Context<Store<M>>` and `NodeHandle<Store<M>>` would make every function that uses them generic. [`Cx`] and
-//! [`Handle`] offer the same operations through trait objects, at the cost of boxing closures and their results.
-//! Both dereference to the [`Cluster`].
+//! `Context<Store<M>>` and `NodeHandle<Store<M>>` would make every function that uses them generic. [`Cx`]
+//! and [`Handle`] offer the same operations through trait objects, at the cost of boxing closures and their
+//! results. Both dereference to the [`Cluster`].
 
 use super::Server;
 use crate::store::raft::message::{Ask, Hello, Packet, Place};

@@ -32,10 +32,10 @@ const DISK_RETRY: Duration = Duration::from_secs(1);
 const MAX_LOG: usize = 4 << 20;
 
 /// An open journal, with the disk's contents or the reason why this binary cannot use them.
-type Opened = (Journal, Result<Held, String>);
+type Opened = (Journal, Result<Contents, String>);
 
 /// The contents of a disk, with the decoded state machine.
-enum Held {
+enum Contents {
     Nothing,
     /// The disk belongs to no store yet, and has a backup to bootstrap one from.
     Backup(Box<Saved>, Loaded),
@@ -90,21 +90,22 @@ impl Server {
     }
 
     /// Resumes from the contents of a journal that has just been opened.
-    fn opened(&mut self, (journal, held): Opened, cx: &Cx) -> Result<(), String> {
-        self.log_contents(&journal, &held, cx);
+    fn opened(&mut self, (journal, contents): Opened, cx: &Cx) -> Result<(), String> {
+        self.log_contents(&journal, &contents, cx);
         if std::mem::replace(&mut self.me, journal.identity().disk) != journal.identity().disk {
             self.members = Members::default(); // the disk id has changed, so redo the handshakes
             self.votes = Votes::default();
-            self.watchers.begin_anew();
-            self.machine.reset_shown();
+            self.watchers.reset();
+            self.machine.reset_observed_index();
         }
         self.journal = JournalState::Idle(Arc::new(Mutex::new(journal)));
-        (self.is_founded, self.backup) = (false, None);
-        match held? {
-            Held::Nothing => {}
-            Held::Backup(saved, loaded) => self.backup = Some((*saved, loaded)),
-            Held::Replica(replica, loaded) => {
-                self.is_founded = true;
+        self.has_joined_store = false;
+        self.backup = None;
+        match contents? {
+            Contents::Nothing => {}
+            Contents::Backup(saved, loaded) => self.backup = Some((*saved, loaded)),
+            Contents::Replica(replica, loaded) => {
+                self.has_joined_store = true;
                 self.begin(*replica, loaded, cx);
             }
         }
@@ -112,17 +113,17 @@ impl Server {
     }
 
     /// Logs what the directory holds. A wrong path or an unmounted volume looks like a new directory.
-    fn log_contents(&self, journal: &Journal, held: &Result<Held, String>, cx: &Cx) {
-        let contents = match held {
-            Ok(Held::Nothing) => {
+    fn log_contents(&self, journal: &Journal, contents: &Result<Contents, String>, cx: &Cx) {
+        let summary = match contents {
+            Ok(Contents::Nothing) => {
                 journal.warn_of_leftovers(&self.directory);
                 "none yet"
             }
-            Ok(Held::Backup(restored, _)) => {
+            Ok(Contents::Backup(restored, _)) => {
                 backup::check_clock(restored, cx);
                 "a backup to restore"
             }
-            Ok(Held::Replica(..)) => "a replica of a store",
+            Ok(Contents::Replica(..)) => "a replica of a store",
             Err(_) => return,
         };
         if !self.directory.as_os_str().is_empty() {
@@ -130,7 +131,7 @@ impl Server {
                 cx,
                 Level::Info,
                 "devts",
-                format_args!("data in {}: {contents}", self.directory.display()),
+                format_args!("data in {}: {summary}", self.directory.display()),
             );
         }
     }
@@ -152,15 +153,16 @@ impl Server {
             discard(cx, std::mem::take(&mut map.machine));
             self.watchers.keep(map, applied);
         }
-        (self.journal, self.writers) = (JournalState::Closed, Writers::default());
+        self.journal = JournalState::Closed;
+        self.writers = Writers::default();
         self.reopen(cx);
     }
 
     fn reopen(&mut self, cx: &mut Cx) {
-        let pause = cx.sleep(DISK_RETRY);
+        let delay = cx.sleep(DISK_RETRY);
         let open = self.open_disk(cx);
         let opened = async move {
-            pause.await;
+            delay.await;
             open.await
         };
         cx.then(opened, |server, cx, opened| match opened {
@@ -176,8 +178,8 @@ impl Server {
     /// Processes the replica's output, unless a write is in progress. Output accumulates during a write, and
     /// is then persisted as one group commit.
     ///
-    /// Replication batches the writes of many callers, and under load each completed batch starts the next one.
-    /// If it inherited the span of the current turn, that caller's trace would never complete.
+    /// Replication batches the writes of many callers, and under load each completed batch starts the next
+    /// one. If it inherited the span of the current turn, that caller's trace would never complete.
     pub(crate) fn advance(&mut self, cx: &mut Cx) {
         devts::untraced(|| self.advance_replica(cx));
     }
@@ -189,11 +191,12 @@ impl Server {
                 break;
             }
             let mut output = replica.take_output();
-            let state = (!self.writes_checkpoint && replica.is_long(MAX_LOG)).then(|| replica.checkpoint());
+            let state =
+                (!self.writes_checkpoint && replica.needs_checkpoint(MAX_LOG)).then(|| replica.checkpoint());
             // A snapshot leaves the outcome of a follower's pending commands unknown, so a store with a state
             // machine keeps more of its log.
             replica
-                .shorten(MAX_LOG, self.machine_type.max_bytes / 4, |disk| self.members.node(disk).is_some());
+                .trim_log(MAX_LOG, self.machine_type.max_bytes / 4, |disk| self.members.node(disk).is_some());
             if !self.machine_type.is_none() {
                 replica.drop_first_entry();
             }
@@ -210,7 +213,7 @@ impl Server {
             let written = unblock_disk(cx, move || write(&journal, &records(), state));
             cx.then(written, |server, cx, written| server.written(written, output, cx));
         }
-        if self.replica.as_mut().is_some_and(Replica::take_restart) {
+        if self.replica.as_mut().is_some_and(Replica::take_timer_reset) {
             self.restart_timer(cx);
         }
         self.begin_compaction(cx);
@@ -243,7 +246,7 @@ impl Server {
                     self.latency.end(cx); // time spent waiting for free space is not latency
                 }
                 self.journal = JournalState::Idle(journal);
-                if !std::mem::replace(&mut self.is_founded, true) {
+                if !std::mem::replace(&mut self.has_joined_store, true) {
                     self.announce(cx);
                 }
                 if self.handle_output(output, cx).is_continue() {
@@ -259,11 +262,11 @@ impl Server {
                     self.writers = Writers::default();
                 }
                 self.journal = JournalState::Full(journal.clone());
-                let pause = cx.sleep(DISK_RETRY);
-                let again = unblock_disk(cx, move || write(&journal, &[], None));
+                let delay = cx.sleep(DISK_RETRY);
+                let retry = unblock_disk(cx, move || write(&journal, &[], None));
                 let written = async move {
-                    pause.await;
-                    again.await
+                    delay.await;
+                    retry.await
                 };
                 cx.then(written, |server, cx, written| server.written(written, output, cx));
             }
@@ -295,16 +298,15 @@ fn open(
         let backup = backup.filter(|_| stored.is_none()).map(|backup| backup.restore(now)).transpose()?;
         Ok((stored, found.commits.iter().map(Bytes::len).sum(), backup))
     })?;
-    let held = match (stored, backup) {
+    let contents = match (stored, backup) {
         (Some(mut stored), _) => load(machine_type, &mut journal, &mut stored).map(|loaded| {
-            Held::Replica(Box::new(Replica::restart(journal.identity().disk, stored, logged)), loaded)
+            Contents::Replica(Box::new(Replica::restart(journal.identity().disk, stored, logged)), loaded)
         }),
-        (None, Some(mut saved)) => {
-            Loaded::of(machine_type, &mut saved.map.machine).map(|loaded| Held::Backup(saved.into(), loaded))
-        }
-        (None, None) => Ok(Held::Nothing),
+        (None, Some(mut saved)) => Loaded::of(machine_type, &mut saved.map.machine)
+            .map(|loaded| Contents::Backup(saved.into(), loaded)),
+        (None, None) => Ok(Contents::Nothing),
     };
-    Ok((journal, held))
+    Ok((journal, contents))
 }
 
 /// Decodes the stored state machine. If that filled in defaults from this binary, persists the result so that

@@ -17,21 +17,21 @@ use std::time::Duration;
 pub(crate) const CONFIRMED: Duration = Duration::from_millis(500);
 /// After the leader has left the view, the voters campaign one after the other, this far apart, to avoid a
 /// split vote.
-const SUCCESSION: Duration = Duration::from_millis(200);
+const CAMPAIGN_STAGGER: Duration = Duration::from_millis(200);
 
 impl Server {
     pub(super) fn restart_timer(&mut self, cx: &mut Cx) {
         let is_leader = self.replica.as_ref().is_some_and(Replica::is_leader);
-        let more = Duration::from_micros(cx.random() % ELECTION.as_micros() as u64);
-        let timeout = if is_leader { HEARTBEAT } else { ELECTION + more + self.latency.of_votes() };
+        let jitter = Duration::from_micros(cx.random() % ELECTION.as_micros() as u64);
+        let timeout = if is_leader { HEARTBEAT } else { ELECTION + jitter + self.latency.vote_delay() };
         self.timer.set(cx.now() + timeout);
     }
 
     /// Handles a member that has left or failed. If it was the leader, brings the next election forward.
-    pub(super) fn lose(&mut self, node: NodeId, cx: &Cx) {
+    pub(super) fn on_member_gone(&mut self, node: NodeId, cx: &Cx) {
         if self.leader(cx.id()) == Some(node) {
-            let pause = SUCCESSION * self.voters_before_me(node);
-            self.timer.set(self.timer.deadline().min(cx.now() + pause));
+            let delay = CAMPAIGN_STAGGER * self.voters_before_me(node);
+            self.timer.set(self.timer.deadline().min(cx.now() + delay));
         }
         self.members.forget(node);
     }
@@ -39,8 +39,8 @@ impl Server {
     /// Returns the number of present voters with a lower disk id than ours, not counting `except`.
     fn voters_before_me(&self, except: NodeId) -> u32 {
         let voters = self.replica.as_ref().map(Replica::voters).unwrap_or_default().voters;
-        let is_there = |disk: &DiskId| self.members.node(*disk).is_some_and(|node| node != except);
-        voters.range(..self.me).filter(|disk| is_there(disk)).count() as u32
+        let is_present = |disk: &DiskId| self.members.node(*disk).is_some_and(|node| node != except);
+        voters.range(..self.me).filter(|disk| is_present(disk)).count() as u32
     }
 
     /// Handles the expiry of the timer. A leader sends heartbeats.
@@ -48,17 +48,17 @@ impl Server {
     /// Any other node first queries its peers, similar to Raft's PreVote. It does not campaign if the leader
     /// responds that it still leads, because a pause of this node or a large message may merely have delayed
     /// the heartbeats.
-    pub(crate) fn time_is_up(&mut self, cx: &mut Cx) {
+    pub(crate) fn on_timeout(&mut self, cx: &mut Cx) {
         let leader = self.leader(cx.id());
-        let sees_majority = self.sees_majority();
+        let sees_quorum = self.sees_quorum();
         let Some(replica) = self.replica.as_mut().filter(|_| !self.journal.is_full()) else { return };
         if replica.is_leader() {
-            return replica.time_is_up();
+            return replica.on_timeout();
         }
         // Only the founder has the initial state or the backup, so no other node may lead before it has
         // replicated entries.
         let may_lead = replica.last().index > 0 || replica.founders().first() == Some(&self.me);
-        if !sees_majority {
+        if !sees_quorum {
             return;
         }
         if !may_lead {
@@ -74,7 +74,7 @@ impl Server {
         let last = replica.last();
         let voters: Vec<NodeId> =
             replica.voters().voters.into_iter().filter_map(|disk| self.members.node(disk)).collect();
-        let asked = async move {
+        let queries = async move {
             let further = voters.iter().map(|to| node.request(*to, AskFurther { last }).timeout(CONFIRMED));
             let leads = async {
                 let Some(leader) = leader else { return false };
@@ -83,12 +83,12 @@ impl Server {
             let (leads, further) = join(leads, join_all(further)).await;
             (leads, further.contains(&Ok(true)))
         };
-        cx.then(asked, move |server, cx, (leads, is_behind)| {
+        cx.then(queries, move |server, cx, (leads, is_behind)| {
             // If the deadline has moved during the queries, a heartbeat arrived or the leader left.
             let is_silent = server.timer.deadline() == deadline;
             let Some(replica) = server.replica.as_mut().filter(|_| is_silent && !leads) else { return };
             if server.timer.should_campaign(is_behind) {
-                replica.time_is_up();
+                replica.on_timeout();
                 server.advance(cx);
             }
         });
@@ -112,7 +112,7 @@ impl Server {
         let can_lead = |replica: &&Replica| {
             !self.journal.is_full()
                 && !may_hang
-                && self.sees_majority()
+                && self.sees_quorum()
                 && replica.voters().voters.contains(&self.me)
         };
         self.replica.as_ref().filter(can_lead).is_some_and(|replica| replica.last() > last)

@@ -12,7 +12,7 @@ impl Server {
         self.latency.observe(cx.now());
         if cx.now() >= self.timer.deadline() {
             self.restart_timer(cx);
-            self.time_is_up(cx);
+            self.on_timeout(cx);
         }
         if self.journal.get().is_some() {
             self.review_membership(cx);
@@ -28,14 +28,14 @@ impl Server {
         }
     }
 
-    /// Handles a Raft message. If it is a snapshot, `loaded` has its decoded state machine, which is taken only
-    /// if the snapshot is installed.
+    /// Handles a Raft message. If it is a snapshot, `loaded` has its decoded state machine, which is taken
+    /// only if the snapshot is installed.
     pub(crate) fn receive(&mut self, packet: Packet, loaded: &mut Option<Loaded>, cx: &mut Cx) {
         let Some(replica) = self.replica.as_mut().filter(|replica| replica.store_id() == packet.store_id)
         else {
             return;
         };
-        if self.journal.is_full() && replica.can_wait(&packet) {
+        if self.journal.is_full() && replica.is_droppable(&packet) {
             return; // the entries would pile up in memory
         }
         match replica.receive(packet) {
@@ -45,7 +45,7 @@ impl Server {
                     return self.halt(why, cx);
                 }
             }
-            Err(conflict) => return self.contradict(conflict, cx),
+            Err(conflict) => return self.halt_on_conflict(conflict, cx),
         }
         self.advance(cx);
     }

@@ -19,15 +19,15 @@ impl Server {
             PeerEvent::Joined(member) => self.members.forget(member.id),
             PeerEvent::Left(member) => {
                 self.members.leaves(member.id);
-                self.lose(member.id, cx);
+                self.on_member_gone(member.id, cx);
             }
-            PeerEvent::Failed(member) => self.lose(member.id, cx),
+            PeerEvent::Failed(member) => self.on_member_gone(member.id, cx),
             _ => {}
         }
     }
 
-    fn introduce(&self, wants_answer: bool) -> Hello {
-        let founders = self.replica.as_ref().filter(|_| self.is_founded).map(Replica::founders);
+    fn hello(&self, wants_answer: bool) -> Hello {
+        let founders = self.replica.as_ref().filter(|_| self.has_joined_store).map(Replica::founders);
         let blank = if self.replica.is_some() { BTreeSet::new() } else { self.members.blank(self.me) };
         Hello {
             disk: self.me,
@@ -40,18 +40,18 @@ impl Server {
 
     /// Returns the applied index, if this node belongs to a store that can serve requests.
     fn decides(&self) -> Option<u64> {
-        (self.is_founded && self.goes_on()).then(|| self.applied())
+        (self.has_joined_store && self.is_serving()).then(|| self.applied())
     }
 
     /// Returns whether a quorum is present, and this store has not yielded to a second store in the cluster.
-    pub(super) fn goes_on(&self) -> bool {
-        !self.members.is_behind() && self.sees_majority()
+    pub(super) fn is_serving(&self) -> bool {
+        !self.members.is_behind() && self.sees_quorum()
     }
 
     /// Returns whether a quorum of the voters is present. Members of another store do not count.
-    pub(crate) fn sees_majority(&self) -> bool {
+    pub(crate) fn sees_quorum(&self) -> bool {
         let Some(replica) = &self.replica else { return false };
-        replica.is_majority(|disk| disk == self.me || self.members.may_vote(disk, replica.founders()))
+        replica.is_quorum(|disk| disk == self.me || self.members.may_vote(disk, replica.founders()))
     }
 
     /// Handles a peer's `Hello`. If this node's disk is blank, it joins the peer's store.
@@ -60,10 +60,10 @@ impl Server {
             return;
         }
         if hello.disk == self.me {
-            cx.send(cx.from(), Outgoing::Hello(self.introduce(false)));
+            cx.send(cx.from(), Outgoing::Hello(self.hello(false)));
             if hello.wants_answer {
-                // This may be a delayed message from the previous process with this directory. Only a response
-                // proves that a second copy is running.
+                // This may be a delayed message from the previous process with this directory. Only a
+                // response proves that a second copy is running.
                 return;
             }
             let text = format!(
@@ -86,9 +86,9 @@ impl Server {
         let wants_answer = hello.wants_answer;
         self.members.record(cx.from(), cx.view().member(cx.from()), hello);
         if wants_answer {
-            cx.send(cx.from(), Outgoing::Hello(self.introduce(false)));
+            cx.send(cx.from(), Outgoing::Hello(self.hello(false)));
         }
-        if self.can_begin() {
+        if self.should_start_first_election() {
             self.timer.set(cx.now());
         }
     }
@@ -112,17 +112,17 @@ impl Server {
     /// Notifies the peers that this disk now belongs to a store.
     pub(crate) fn announce(&self, cx: &mut Cx) {
         for node in self.members.nodes() {
-            cx.send(node, Outgoing::Hello(self.introduce(false)));
+            cx.send(node, Outgoing::Hello(self.hello(false)));
         }
     }
 
     /// Returns whether this node is the founder and a quorum has joined. It then campaigns immediately,
     /// because a contested first election could take seconds.
-    fn can_begin(&self) -> bool {
+    fn should_start_first_election(&self) -> bool {
         let Some(replica) = &self.replica else { return false };
         let joined = self.members.of_store(replica.founders());
         let has_joined = |disk| disk == self.me || joined.contains(&disk);
-        replica.term() == 0 && replica.founders().first() == Some(&self.me) && replica.is_majority(has_joined)
+        replica.term() == 0 && replica.founders().first() == Some(&self.me) && replica.is_quorum(has_joined)
     }
 
     /// Checks for a second store in the cluster. With two stores a lease could have two holders, so the one
@@ -152,11 +152,11 @@ impl Server {
             // Keep sending until the peer has joined this store. A blank peer needs to learn about this store
             // or the other blank disks, and a peer of another store needs our applied index.
             if !self.members.has_joined(*node, &founders) {
-                cx.send(*node, Outgoing::Hello(self.introduce(true)));
+                cx.send(*node, Outgoing::Hello(self.hello(true)));
             }
         }
         let missing = match &self.replica {
-            None => self.try_to_found(others.len() + 1, cx),
+            None => self.try_bootstrap(others.len() + 1, cx),
             Some(replica) => {
                 self.members.retain_disks(&replica.voters());
                 self.missing_votes()
@@ -177,7 +177,7 @@ impl Server {
             .filter(is_missing)
             .map(|disk| self.members.name(*disk))
             .collect();
-        (!self.sees_majority()).then(|| {
+        (!self.sees_quorum()).then(|| {
             format!(
                 "the store has no quorum: it needs more than half of its {} voters, and these are missing: {}. \
                  Restart these nodes with their existing directories",
@@ -202,7 +202,7 @@ impl Server {
     /// Exactly the expected number of nodes must be present, all with blank disks, and all must report the
     /// same set of disks. The disk with the lowest id is the founder. Two stores can therefore only arise if
     /// more nodes than expected start with blank disks.
-    fn try_to_found(&mut self, members: usize, cx: &mut Cx) -> Option<String> {
+    fn try_bootstrap(&mut self, members: usize, cx: &mut Cx) -> Option<String> {
         let blank = self.members.blank(self.me);
         let expected = cx.expected();
         let all_see_the_same = self.members.all_report(&blank);
@@ -216,16 +216,16 @@ impl Server {
             match self.backup.take() {
                 Some((backup, loaded)) => self.start_replica(blank, backup, Some(loaded), cx),
                 None if self.machine_type.is_none() => self.start_replica(blank, Saved::default(), None, cx),
-                // The log starts after an entry that never existed, so all other nodes get the founder's initial
-                // state in a snapshot, instead of each using the `Default` of its own binary.
+                // The log starts after an entry that never existed, so all other nodes get the founder's
+                // initial state in a snapshot, instead of each using the `Default` of its own binary.
                 None => self.start_replica(blank, Saved::starting_after(1), None, cx),
             }
             return None;
         }
         let new = blank.len();
         Some(format!(
-            "the first start of a store waits for exactly {expected} nodes with empty directories: {members} are \
-             there, {new} of them with an empty directory"
+            "the first start of a store waits for exactly {expected} nodes with empty directories: \
+             {members} are there, {new} of them with an empty directory"
         ))
     }
 }

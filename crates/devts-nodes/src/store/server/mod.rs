@@ -1,7 +1,7 @@
 //! The Raft server of a store: it connects the replica to the disk, the network and the callers.
 //!
-//! [`Server`] is the state of the node, and is only accessed in turns. Its parts come from the layers below and
-//! own their state. The files here coordinate the parts, one activity per file.
+//! [`Server`] is the state of the node, and is only accessed in turns. Its parts come from the layers below
+//! and own their state. The files here coordinate the parts, one activity per file.
 
 mod apply;
 pub(crate) mod consistency;
@@ -62,7 +62,7 @@ pub(crate) struct Server {
     /// A backup that another node is reading.
     open_backup: Option<OpenBackup>,
     /// Whether the disk has persisted which store it belongs to.
-    is_founded: bool,
+    has_joined_store: bool,
     /// Whether a checkpoint is being written. Appends to the write-ahead log continue meanwhile.
     writes_checkpoint: bool,
     members: Members,
@@ -93,7 +93,7 @@ impl Server {
             replica: None,
             backup: None,
             open_backup: None,
-            is_founded: false,
+            has_joined_store: false,
             writes_checkpoint: false,
             members: Members::default(),
             votes: Votes::default(),
@@ -133,9 +133,9 @@ impl Server {
     }
 
     /// Returns whether this node is the leader, and a quorum has confirmed that within the given time.
-    pub(crate) fn leads_majority(&self, now: Duration, within: Duration) -> bool {
+    pub(crate) fn leads_quorum(&self, now: Duration, within: Duration) -> bool {
         let Some(replica) = self.replica.as_ref().filter(|replica| replica.is_leader()) else { return false };
-        let is_alone = !self.journal.is_full() && replica.is_majority(|disk| disk == self.me);
+        let is_alone = !self.journal.is_full() && replica.is_quorum(|disk| disk == self.me);
         is_alone || now < self.readers.confirmed_at() + within
     }
 
@@ -149,7 +149,7 @@ impl Server {
         let stays = |disk| self.members.node(disk).is_some_and(|peer| staying.contains(&peer));
         self.replica
             .as_ref()
-            .is_some_and(|replica| replica.voters().voters.contains(&self.me) && !replica.is_majority(stays))
+            .is_some_and(|replica| replica.voters().voters.contains(&self.me) && !replica.is_quorum(stays))
     }
 
     pub(crate) fn is_disk_full(&self) -> bool {
@@ -164,7 +164,7 @@ impl Server {
     /// Returns the value of a key, or `None` while the map is behind what watchers have seen, as it is after
     /// a disk error.
     pub(crate) fn watched_value(&self, key: &str) -> Option<Versioned> {
-        self.map_at(self.watchers.told()).and_then(|map| map.get(key)).cloned()
+        self.map_at(self.watchers.notified()).and_then(|map| map.get(key)).cloned()
     }
 
     /// Registers a lease, so that a graceful shutdown releases it.

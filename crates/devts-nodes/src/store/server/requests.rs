@@ -14,7 +14,7 @@ impl Server {
             return Some(Refused::NotLeader);
         };
         match write {
-            _ if !self.goes_on() => Some(Refused::NotLeader),
+            _ if !self.is_serving() => Some(Refused::NotLeader),
             None => None,
             Some(_) if self.journal.is_full() => Some(Refused::StorageFull),
             Some(write) => self.writers.refusal(write, replica.map()),

@@ -94,7 +94,8 @@ impl Server {
                     let encoded = machine(&mut packet).cloned();
                     let mut loaded = Some(loaded);
                     server.receive(packet, &mut loaded, cx);
-                    discard(cx, (encoded, loaded)); // if the snapshot was not installed, these are the last references
+                    // If the snapshot was not installed, these are the last references.
+                    discard(cx, (encoded, loaded));
                 }
                 Some((_, Err(why), _)) => server.halt(why, cx),
                 None => {}
@@ -102,7 +103,8 @@ impl Server {
         });
     }
 
-    /// Completes the installation of a snapshot, after the replica has replaced `old` with the snapshot's map.
+    /// Completes the installation of a snapshot, after the replica has replaced `old` with the snapshot's
+    /// map.
     ///
     /// Takes the state machine out of `loaded`. That is empty only for a store without a state machine, whose
     /// snapshots arrive as plain messages.

@@ -61,10 +61,10 @@ impl Server {
 
     fn status_without_leases(&self, now: Duration) -> Status {
         let voters = self.replica.as_ref().map(Replica::voters).unwrap_or_default();
-        let is_ready = self.replica.as_ref().is_some_and(Replica::is_ready) && self.goes_on();
+        let is_ready = self.replica.as_ref().is_some_and(Replica::is_ready) && self.is_serving();
         Status {
             // No follower starts an election within the minimum election timeout.
-            leads: is_ready && self.leads_majority(now, ELECTION),
+            leads: is_ready && self.leads_quorum(now, ELECTION),
             votes: voters.voters.contains(&self.me),
             voters: voters.voters.len() as u64,
             term: self.replica.as_ref().map_or(0, Replica::term),

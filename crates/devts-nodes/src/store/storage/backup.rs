@@ -1,6 +1,7 @@
 //! The backup file: its format, and how a new store is restored from it.
 //!
-//! Unlike a copy of a data directory, the file contains no Raft votes, so restoring it cannot cast a vote twice.
+//! Unlike a copy of a data directory, the file contains no Raft votes, so restoring it cannot cast a vote
+//! twice.
 
 use super::map::Map;
 use super::record::{Position, Saved, encode};
@@ -27,7 +28,7 @@ const SKIPPED_VERSIONS: u64 = 1 << 32;
 /// The size of the pieces in which a backup is transferred.
 const PIECE: usize = 4 << 20;
 /// How long a node keeps a partly transferred backup after the last request.
-const PATIENCE: Duration = Duration::from_secs(30);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A piece of a backup.
 #[derive(Debug, Serialize, Deserialize)]
@@ -42,12 +43,12 @@ pub(crate) struct Piece {
 pub(crate) struct OpenBackup {
     id: u64,
     file: Bytes,
-    until: Duration,
+    expires_at: Duration,
 }
 
 impl OpenBackup {
     pub(crate) fn new(id: u64, file: Bytes) -> OpenBackup {
-        OpenBackup { id, file, until: Duration::ZERO }
+        OpenBackup { id, file, expires_at: Duration::ZERO }
     }
 
     pub(crate) fn id(&self) -> u64 {
@@ -55,13 +56,13 @@ impl OpenBackup {
     }
 
     pub(crate) fn has_expired(&self, now: Duration) -> bool {
-        now >= self.until
+        now >= self.expires_at
     }
 
     pub(crate) fn piece(&mut self, offset: usize, now: Duration) -> Piece {
         let end = self.file.len().min(offset.saturating_add(PIECE));
         let next = (end < self.file.len()).then_some((self.id, end));
-        self.until = if next.is_some() { now + PATIENCE } else { now };
+        self.expires_at = if next.is_some() { now + IDLE_TIMEOUT } else { now };
         Piece { bytes: self.file.slice(offset.min(end)..end), next }
     }
 }
@@ -80,8 +81,8 @@ pub(crate) struct Backup {
     content: io::Result<Vec<u8>>,
 }
 
-/// Looks for a backup, and returns it with the identity for a new disk. The disk with the lowest id founds the
-/// store, so a disk with a backup gets an id below all others.
+/// Looks for a backup, and returns it with the identity for a new disk. The disk with the lowest id founds
+/// the store, so a disk with a backup gets an id below all others.
 pub(crate) fn find(disk: &dyn Disk, new: Identity) -> (Identity, Option<Backup>) {
     // A dangling symbolic link is listed but not found. The user meant to restore from it.
     let is_listed = || disk.list().is_ok_and(|names| names.iter().any(|name| name == FILE));
@@ -114,9 +115,9 @@ fn parse(backup: &[u8]) -> Option<(u64, Map)> {
 /// Returns the Raft log index at which a restored store starts. Versions and fencing tokens are log indexes.
 ///
 /// The index must exceed all that were used after the backup was taken, by the original store and by every
-/// earlier restore. The backup cannot know those, so the index is the wall-clock time in microseconds: no store
-/// sustains a million writes per second, so no log overtakes the clock. The result stays below 2^53, which
-/// JSON clients represent exactly.
+/// earlier restore. The backup cannot know those, so the index is the wall-clock time in microseconds: no
+/// store sustains a million writes per second, so no log overtakes the clock. The result stays below 2^53,
+/// which JSON clients represent exactly.
 fn first_index(last_in_backup: u64, now: Duration) -> u64 {
     match now >= EARLIEST_VALID_TIME && micros(now) > last_in_backup {
         true => micros(now),

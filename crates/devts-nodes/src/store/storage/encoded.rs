@@ -19,26 +19,26 @@ const STATE: &str = "\0machine/state";
 /// The minimum size of a sealed chunk of commands. Clones share sealed chunks.
 const CHUNK: usize = 256 << 10;
 /// The number of bytes that a large buffer returns to the allocator at a time.
-const RETURNED: usize = 16 << 20;
+const FREE_STEP: usize = 16 << 20;
 
 /// Wraps a large buffer so that it is freed in steps. Freeing a gibibyte at once blocks the allocations of
 /// other threads for about 100 ms.
-pub(crate) fn long(bytes: Bytes) -> Bytes {
-    Bytes::from_owner(Long(bytes.into()))
+pub(crate) fn freed_in_steps(bytes: Bytes) -> Bytes {
+    Bytes::from_owner(FreedInSteps(bytes.into()))
 }
 
-struct Long(Vec<u8>);
+struct FreedInSteps(Vec<u8>);
 
-impl AsRef<[u8]> for Long {
+impl AsRef<[u8]> for FreedInSteps {
     fn as_ref(&self) -> &[u8] {
         &self.0
     }
 }
 
-impl Drop for Long {
+impl Drop for FreedInSteps {
     fn drop(&mut self) {
-        while self.0.len() > RETURNED {
-            self.0.truncate(self.0.len() - RETURNED);
+        while self.0.len() > FREE_STEP {
+            self.0.truncate(self.0.len() - FREE_STEP);
             self.0.shrink_to_fit();
         }
     }
@@ -64,7 +64,7 @@ pub(crate) struct Encoded {
     open: Vec<u8>,
     /// The index of the last command, and the total size of the stored commands.
     last: u64,
-    added: usize,
+    command_bytes: usize,
 }
 
 impl Encoded {
@@ -84,7 +84,7 @@ impl Encoded {
 
     /// Returns the size of the stored commands.
     pub(crate) fn commands_len(&self) -> usize {
-        self.added
+        self.command_bytes
     }
 
     /// Returns the index of the last command, or 0 if there has never been one.
@@ -98,7 +98,8 @@ impl Encoded {
         self.open.put_u64_le(index);
         self.open.put_u32_le(u32::try_from(command.len()).expect("a command fits into a message"));
         self.open.put_slice(command);
-        (self.last, self.added) = (index, self.added + self.open.len() - before);
+        self.last = index;
+        self.command_bytes += self.open.len() - before;
         if self.open.len() >= CHUNK {
             self.chunks.insert(index, Bytes::copy_from_slice(&self.open));
             self.open.clear();
@@ -126,7 +127,7 @@ impl Encoded {
             self.open.clear();
         }
         let later = self.chunks.split_off(&(base.index + 1));
-        self.added = later.values().map(Bytes::len).sum::<usize>() + self.open.len();
+        self.command_bytes = later.values().map(Bytes::len).sum::<usize>() + self.open.len();
         (std::mem::replace(&mut self.base, base), std::mem::replace(&mut self.chunks, later))
     }
 
@@ -138,9 +139,9 @@ impl Encoded {
             encoded.last = encoded.last.max(version);
             match &*key {
                 MACHINE => encoded.base.head = value,
-                STATE => (encoded.base.state, encoded.base.index) = (long(value), version),
+                STATE => (encoded.base.state, encoded.base.index) = (freed_in_steps(value), version),
                 _ => {
-                    encoded.added += value.len();
+                    encoded.command_bytes += value.len();
                     encoded.chunks.insert(version, value);
                 }
             }

@@ -1,7 +1,7 @@
 //! The reads that wait for the Raft log.
 //!
-//! A linearizable read has two steps (ReadIndex). The leader confirms with a round of heartbeats that it still
-//! leads, and returns its commit index. The caller's node then waits until it has applied that index.
+//! A linearizable read has two steps (ReadIndex). The leader confirms with a round of heartbeats that it
+//! still leads, and returns its commit index. The caller's node then waits until it has applied that index.
 
 use crate::store::raft::message::{Answer, Refused};
 use crate::store::raft::replica::Replica;

@@ -24,7 +24,7 @@ pub(crate) struct Watchers {
     /// The listeners for each [`Part`] of the map. Lease changes go only to the tasks that watch leases.
     listeners: [Listeners<Change>; 3],
     /// The index up to which the watchers have been notified.
-    told: u64,
+    notified: u64,
     /// The map that the watchers last saw, kept after a disk error because the replica restarts from its last
     /// checkpoint. A snapshot is diffed against it.
     known: Option<Map>,
@@ -32,7 +32,7 @@ pub(crate) struct Watchers {
 
 impl Default for Watchers {
     fn default() -> Watchers {
-        Watchers { listeners: [(); 3].map(|()| Listeners::new(FEED_BYTES)), told: 0, known: None }
+        Watchers { listeners: [(); 3].map(|()| Listeners::new(FEED_BYTES)), notified: 0, known: None }
     }
 }
 
@@ -43,46 +43,48 @@ impl Watchers {
     }
 
     /// Returns the index up to which the watchers have been notified.
-    pub(crate) fn told(&self) -> u64 {
-        self.told
+    pub(crate) fn notified(&self) -> u64 {
+        self.notified
     }
 
     /// Notifies the watchers of an applied entry, unless they saw it before a disk error.
     pub(crate) fn applied(&mut self, applied: &Applied) {
-        if applied.position.index <= self.told {
+        if applied.position.index <= self.notified {
             return;
         }
-        (self.told, self.known) = (applied.position.index, None);
+        self.notified = applied.position.index;
+        self.known = None;
         if let Some((write, Outcome::Done(version))) = &applied.write {
             let value = write.value.clone().map(|value| Versioned { value, version: *version });
-            self.tell(&write.key, value);
+            self.notify(&write.key, value);
         }
     }
 
     /// Notifies the watchers of the differences after a snapshot at `index` has replaced the map.
     pub(crate) fn replaced(&mut self, old: &Map, new: &Map, index: u64) {
-        if index <= self.told {
+        if index <= self.notified {
             return; // the watchers are ahead of the snapshot
         }
-        self.told = index;
+        self.notified = index;
         let known = self.known.take();
         self.skip(); // a diff hides intermediate values, so report a lag
         for (key, value) in new.changes(known.as_ref().unwrap_or(old)) {
-            self.tell(key, value.cloned());
+            self.notify(key, value.cloned());
         }
     }
 
     /// Keeps the map of a replica that was dropped after a disk error. `index` is its applied index.
     pub(crate) fn keep(&mut self, map: Map, index: u64) {
-        if index >= self.told {
+        if index >= self.notified {
             self.known = Some(map);
         }
     }
 
     /// Starts over after the disk was replaced, possibly with another store. The watchers are notified of a
     /// lag.
-    pub(crate) fn begin_anew(&mut self) {
-        (self.told, self.known) = (0, None);
+    pub(crate) fn reset(&mut self) {
+        self.notified = 0;
+        self.known = None;
         self.skip();
     }
 
@@ -91,8 +93,8 @@ impl Watchers {
         self.listeners.iter().for_each(Listeners::skip);
     }
 
-    fn tell(&self, key: &str, value: Option<Versioned>) {
+    fn notify(&self, key: &str, value: Option<Versioned>) {
         let len = key.len() + value.as_ref().map_or(0, |value| value.value.len());
-        self.listeners[Part::of(key) as usize].tell(key, &Change { key: key.to_owned(), value }, len);
+        self.listeners[Part::of(key) as usize].notify(key, &Change { key: key.to_owned(), value }, len);
     }
 }

@@ -59,7 +59,7 @@ impl Caller {
         match self {
             Caller::Request(Some(reply)) => reply.send(answer),
             Caller::Request(None) => {}
-            Caller::Task(task) => task.tell("", &answer, 0),
+            Caller::Task(task) => task.notify("", &answer, 0),
         }
     }
 }
@@ -93,7 +93,8 @@ impl Writers {
     /// Registers a write that was appended at this position.
     pub(crate) fn add(&mut self, at: Position, (part, len): (Part, usize), reply: Option<Reply<Answer>>) {
         let load = &mut self.loads[part as usize];
-        (load.writes, load.bytes) = (load.writes + 1, load.bytes + len);
+        load.writes += 1;
+        load.bytes += len;
         self.waiting.insert(at, Writer { part, len, reply });
     }
 
@@ -132,7 +133,8 @@ impl Writers {
         }
         let (at, Writer { part, len, reply }) = take_first(&mut self.waiting, until)?;
         let load = &mut self.loads[part as usize];
-        (load.writes, load.bytes) = (load.writes - 1, load.bytes - len);
+        load.writes -= 1;
+        load.bytes -= len;
         Some((at, Caller::Request(reply)))
     }
 
@@ -162,8 +164,8 @@ impl Writers {
     }
 }
 
-fn take_first<T>(of: &mut BTreeMap<Position, T>, until: Position) -> Option<(Position, T)> {
-    Some(of.first_entry().filter(|first| *first.key() <= until)?.remove_entry())
+fn take_first<T>(map: &mut BTreeMap<Position, T>, until: Position) -> Option<(Position, T)> {
+    Some(map.first_entry().filter(|first| *first.key() <= until)?.remove_entry())
 }
 
 #[cfg(test)]

@@ -24,8 +24,8 @@ impl Replica {
         self.matched(follower) < self.raft.log().snapshot_position().index.get()
     }
 
-    /// Drops the first entry once it is applied, so that a follower with an empty log gets a snapshot. Replaying
-    /// the whole log would not tell it the initial state of a machine.
+    /// Drops the first entry once it is applied, so that a follower with an empty log gets a snapshot.
+    /// Replaying the whole log would not tell it the initial state of a machine.
     pub(crate) fn drop_first_entry(&mut self) {
         let log = self.raft.log();
         if log.snapshot_position().index == LogIndex::ZERO
@@ -37,32 +37,37 @@ impl Replica {
     }
 
     /// Returns the log size beyond which writing or sending the whole map is cheaper than the log.
-    fn longest_log(&self) -> usize {
+    fn max_log_bytes(&self) -> usize {
         2 * self.map.bytes() + self.map.machine.state_len()
     }
 
     /// Returns whether the journal has grown enough to be replaced by a checkpoint.
-    pub(crate) fn is_long(&self, limit: usize) -> bool {
-        self.since_checkpoint > limit.max(self.longest_log())
+    pub(crate) fn needs_checkpoint(&self, limit: usize) -> bool {
+        self.since_checkpoint > limit.max(self.max_log_bytes())
     }
 
     /// Trims applied entries from the in-memory log, down to about `kept` bytes. A follower that needs
     /// trimmed entries gets a snapshot.
     ///
-    /// Entries that a connected follower still needs are kept for longer: up to `patience` bytes, or the size
-    /// that triggers a checkpoint. Otherwise a follower that is receiving a snapshot would miss the entries
-    /// written in the meantime, and would need another snapshot.
-    pub(crate) fn shorten(&mut self, kept: usize, patience: usize, is_there: impl Fn(DiskId) -> bool) {
-        let followers = self.raft.peers().filter(|id| is_there(id.get()));
-        let had_by_all = followers.filter_map(|id| self.raft.follower_match_index(id)).min();
-        let most = self.longest_log().max(kept).max(patience);
-        let mut left = self.writes.bytes();
-        let goes = |(index, len): &(u64, usize)| {
-            left -= len;
-            let is_needed = had_by_all.is_some_and(|had| had.get() < *index);
-            *index <= self.applied && left >= if is_needed { most } else { kept }
+    /// Entries that a connected follower still needs are kept for longer: up to `grace_bytes` bytes, or the
+    /// size that triggers a checkpoint. Otherwise a follower that is receiving a snapshot would miss the
+    /// entries written in the meantime, and would need another snapshot.
+    pub(crate) fn trim_log(
+        &mut self,
+        kept: usize,
+        grace_bytes: usize,
+        is_connected: impl Fn(DiskId) -> bool,
+    ) {
+        let followers = self.raft.peers().filter(|id| is_connected(id.get()));
+        let min_match = followers.filter_map(|id| self.raft.follower_match_index(id)).min();
+        let most = self.max_log_bytes().max(kept).max(grace_bytes);
+        let mut remaining = self.writes.bytes();
+        let can_trim = |(index, len): &(u64, usize)| {
+            remaining -= len;
+            let is_needed = min_match.is_some_and(|matched| matched.get() < *index);
+            *index <= self.applied && remaining >= if is_needed { most } else { kept }
         };
-        let until = self.writes.lens().take(STEP).take_while(goes).map(|(index, _)| index).max();
+        let until = self.writes.lens().take(STEP).take_while(can_trim).map(|(index, _)| index).max();
         let log = self.raft.log();
         if let Some((at, config)) = until.and_then(|until| log.get_position_and_config(LogIndex::new(until)))
         {
@@ -113,13 +118,13 @@ impl Replica {
 
     /// Returns an append for each follower with the entries that it is missing. The leader sends these when
     /// it shuts down.
-    pub(crate) fn farewell(&self) -> Vec<(DiskId, Packet)> {
-        let lacks = |to: noraft::NodeId| {
-            let has = self.raft.follower_match_index(to)?;
-            let term = self.raft.log().entries().get_term(has)?;
-            let entries = self.raft.log().entries().since(LogPosition::new(term, has))?;
+    pub(crate) fn final_appends(&self) -> Vec<(DiskId, Packet)> {
+        let missing_entries = |to: noraft::NodeId| {
+            let matched = self.raft.follower_match_index(to)?;
+            let term = self.raft.log().entries().get_term(matched)?;
+            let entries = self.raft.log().entries().since(LogPosition::new(term, matched))?;
             Some((to.get(), self.append(entries)))
         };
-        self.raft.peers().filter_map(lacks).collect()
+        self.raft.peers().filter_map(missing_entries).collect()
     }
 }

@@ -25,17 +25,17 @@ impl Replica {
     ///
     /// An entry before the start of our log cannot be compared directly. But terms never decrease along a
     /// log, so it conflicts if its term is higher than the term at our start.
-    pub(super) fn compare(&self, list: &LogEntries, with: DiskId) -> Result<(), Conflict> {
+    pub(super) fn check_committed(&self, list: &LogEntries, with: DiskId) -> Result<(), Conflict> {
         let committed = self.committed();
-        let own = self.raft.log().entries();
-        let differs = |at: &LogPosition| match own.get_term(at.index) {
+        let local = self.raft.log().entries();
+        let differs = |at: &LogPosition| match local.get_term(at.index) {
             _ if at.index.get() > committed => false,
             Some(term) => at.term != term,
-            None => at.term > own.prev_position().term,
+            None => at.term > local.prev_position().term,
         };
-        let mut places =
+        let mut positions =
             std::iter::once(list.prev_position()).chain(list.iter_with_positions().map(|(at, _)| at));
-        places.find(differs).map_or(Ok(()), |at| Err(Conflict { with, index: at.index.get() }))
+        positions.find(differs).map_or(Ok(()), |at| Err(Conflict { with, index: at.index.get() }))
     }
 
     /// Records a follower's response to `round`, and checks whether the follower has lost data.
@@ -43,19 +43,19 @@ impl Replica {
     /// If `last` is below the match index, `noraft` assumes that the response was delayed and ignores it. But
     /// if the round started after the follower had acknowledged that index, the response is fresh, and its
     /// disk has lost entries.
-    pub(super) fn answered(&mut self, from: DiskId, round: Round, last: Position) {
+    pub(super) fn on_append_response(&mut self, from: DiskId, round: Round, last: Position) {
         let confirmed = self.confirmed.entry(from).or_default();
         *confirmed = round.max(*confirmed);
         let acknowledged = self.acknowledged.get(&from).copied().unwrap_or_default();
         if round.term == self.term() && last.index < self.matched(from) && round.number > acknowledged {
-            self.refill(from, last);
+            self.repair(from, last);
         }
     }
 
     /// Resends the entries after `last`, or a snapshot if they have been trimmed. This bypasses `noraft`,
     /// whose match index never decreases.
-    fn refill(&mut self, to: DiskId, last: Position) {
-        if !self.repeat(to) {
+    fn repair(&mut self, to: DiskId, last: Position) {
+        if !self.start_catch_up(to) {
             return;
         }
         let entries = self.raft.log().entries();
@@ -71,8 +71,8 @@ impl Replica {
             Some(packet) => self.output.packets.push((to, packet)),
             None => _ = self.output.snapshots.insert(to),
         }
-        if self.refilled.insert(to) {
-            self.output.losers.insert(to);
+        if self.under_repair.insert(to) {
+            self.output.lost_data.insert(to);
         }
     }
 

@@ -20,9 +20,9 @@ impl Replica {
             self.round += 1;
             let body = Body::Append { after: at, entries: Vec::new(), commit: at.index, round: self.round };
             (self.raft.peers().map(|id| id.get()).collect(), body)
-        } else if self.heard.term == term && self.raft.log().entries().contains(to_core(last)) {
+        } else if self.leader_round.term == term && self.raft.log().entries().contains(to_core(last)) {
             // Report the whole durable log, or the leader would conclude that the rest was lost.
-            (self.leader().into_iter().collect(), Body::Appended { last, round: self.heard.number })
+            (self.leader().into_iter().collect(), Body::Appended { last, round: self.leader_round.number })
         } else {
             // Either no leader was heard in this term, or the write in progress truncates the durable log.
             return Vec::new();

@@ -13,7 +13,7 @@ impl Replica {
         let mut voted = false;
         while let Some(action) = self.raft.actions_mut().next() {
             match action {
-                Action::SetElectionTimeout => self.restarts_timer = true,
+                Action::SetElectionTimeout => self.resets_timer = true,
                 Action::SaveCurrentTerm | Action::SaveVotedFor => voted = true,
                 Action::AppendLogEntries(list) => {
                     let after = list.prev_position().index.get();
@@ -33,7 +33,8 @@ impl Replica {
                     self.output.packets.extend(peers);
                 }
                 Action::SendMessage(to, message) => {
-                    if matches!(message, Message::AppendEntriesCall { .. }) && !self.repeat(to.get()) {
+                    if matches!(message, Message::AppendEntriesCall { .. }) && !self.start_catch_up(to.get())
+                    {
                         continue;
                     }
                     let packet = self.packet(&message);
@@ -55,14 +56,13 @@ impl Replica {
     /// Under continuous writes a follower is always behind, so each response would trigger an append and each
     /// append a response, and their number would grow without bound. So only one is in flight: the follower
     /// must first echo its round, or a later round if it was lost.
-    pub(super) fn repeat(&mut self, to: DiskId) -> bool {
+    pub(super) fn start_catch_up(&mut self, to: DiskId) -> bool {
         let term = self.raft.current_term().get();
-        let last = self.repeated.get(&to).copied().unwrap_or_default();
-        let is_answered =
-            last.term < term || self.confirmed.get(&to).is_some_and(|answered| *answered >= last);
+        let last = self.catch_up_rounds.get(&to).copied().unwrap_or_default();
+        let is_answered = last.term < term || self.confirmed.get(&to).is_some_and(|echoed| *echoed >= last);
         if is_answered {
             self.round += 1;
-            self.repeated.insert(to, Round { term, number: self.round });
+            self.catch_up_rounds.insert(to, Round { term, number: self.round });
         }
         is_answered
     }
@@ -73,7 +73,7 @@ impl Replica {
             Message::RequestVoteCall { last_position, .. } => Body::Vote { last: from_core(*last_position) },
             Message::RequestVoteReply { vote_granted, .. } => Body::Voted { granted: *vote_granted },
             Message::AppendEntriesReply { last_position, .. } => {
-                let round = if self.heard.term == term { self.heard.number } else { 0 };
+                let round = if self.leader_round.term == term { self.leader_round.number } else { 0 };
                 Body::Appended { last: from_core(*last_position), round }
             }
             Message::AppendEntriesCall { commit_index, entries, .. } => Body::Append {
@@ -86,8 +86,8 @@ impl Replica {
         Packet { store_id: self.store_id(), from: self.me, term, body }
     }
 
-    /// Returns the entries with their payloads, up to a total of `room` bytes but at least one entry.
-    pub(super) fn entries(&self, list: &LogEntries, mut room: usize) -> Vec<Entry> {
+    /// Returns the entries with their payloads, up to a total of `budget` bytes but at least one entry.
+    pub(super) fn entries(&self, list: &LogEntries, mut budget: usize) -> Vec<Entry> {
         let mut entries = Vec::new();
         for (at, entry) in list.iter_with_positions() {
             let entry = match entry {
@@ -96,17 +96,17 @@ impl Replica {
                 LogEntry::Command => Entry::Write(self.writes.get(from_core(at)).clone()),
             };
             let len = if let Entry::Write(write) = &entry { write.len() } else { 0 };
-            if len > room && !entries.is_empty() {
+            if len > budget && !entries.is_empty() {
                 break;
             }
-            room = room.saturating_sub(len);
+            budget = budget.saturating_sub(len);
             entries.push(entry);
         }
         entries
     }
 
     /// Stores the payloads of `entries`, whose positions are in `list`.
-    pub(super) fn learn(&mut self, list: &LogEntries, entries: Vec<Entry>) {
+    pub(super) fn store_payloads(&mut self, list: &LogEntries, entries: Vec<Entry>) {
         for ((at, _), entry) in list.iter_with_positions().zip(entries) {
             if let Entry::Write(write) = entry {
                 self.writes.insert(from_core(at), write);

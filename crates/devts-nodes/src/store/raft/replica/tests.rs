@@ -9,7 +9,7 @@ use crate::store::storage::record::{Entry, Position};
 #[test]
 fn follower_installs_a_snapshot_from_an_earlier_term() {
     let mut leader = Replica::new_store(1, [1].into());
-    leader.time_is_up();
+    leader.on_timeout();
     leader
         .propose(Write { key: "a".into(), value: Some("1".into()), only: Only::Always })
         .expect("the replica is the leader");
@@ -27,7 +27,7 @@ fn follower_installs_a_snapshot_from_an_earlier_term() {
 #[test]
 fn messages_in_flight_stay_bounded_under_continuous_writes() {
     let mut replicas = [1, 2, 3].map(|id| Replica::new_store(id, [1, 2, 3].into()));
-    replicas[0].time_is_up();
+    replicas[0].on_timeout();
     let mut packets = Vec::new();
     let mut most = 0;
     for _ in 0..100 {
@@ -54,7 +54,7 @@ fn follower_drops_appends_while_its_disk_is_behind() {
     let mut exchange = |follower: &mut Replica, is_stored: bool| {
         let value = Some(vec![0; 1 << 20].into());
         leader.propose(Write { key: "a".into(), value, only: Only::Always });
-        leader.time_is_up();
+        leader.on_timeout();
         for (_, packet) in leader.take_output().packets.into_iter().filter(|(to, _)| *to == 2) {
             follower.receive(packet).unwrap();
         }
@@ -100,7 +100,7 @@ fn entries_covered_by_a_snapshot_are_dropped() {
     let entries = vec![Entry::Write(Write { key: "a".into(), value: None, only: Only::Always }); 9000];
     let after = Position { term: 1, index: 1 };
     follower.receive(packet(Body::Append { after, entries, commit: 1, round: 1 })).unwrap();
-    follower.shorten(0, 0, |_| true);
+    follower.trim_log(0, 0, |_| true);
     assert_eq!(follower.writes.bytes(), 0);
 }
 
@@ -108,15 +108,15 @@ fn entries_covered_by_a_snapshot_are_dropped() {
 #[test]
 fn pending_output_is_bounded_while_the_disk_hangs() {
     let mut leader = Replica::new_store(1, [1, 2, 3].into());
-    leader.time_is_up();
+    leader.on_timeout();
     let vote = leader.take_output().packets.remove(0).1;
     leader.receive(Packet { from: 2, body: Body::Voted { granted: true }, ..vote }).unwrap();
     assert!(leader.is_leader());
     let mut candidate = Replica::new_store(2, [1, 2, 3].into());
     for _ in 0..20_000 {
-        leader.time_is_up();
+        leader.on_timeout();
         leader.begin_round();
-        candidate.time_is_up();
+        candidate.on_timeout();
     }
     for mut replica in [leader, candidate] {
         let Output { packets, records, .. } = replica.take_output();
@@ -134,7 +134,7 @@ fn data_loss_is_detected_for_a_truncated_log_but_not_for_a_slow_disk() {
     let deliver = |from: &mut Replica, to: &mut Replica| {
         from.take_output().packets.into_iter().for_each(|(_, packet)| _ = to.receive(packet).unwrap());
     };
-    leader.time_is_up();
+    leader.on_timeout();
     while leader.committed() == 0 {
         deliver(&mut leader, &mut follower);
         deliver(&mut follower, &mut leader);
@@ -155,11 +155,11 @@ fn data_loss_is_detected_for_a_truncated_log_but_not_for_a_slow_disk() {
         leader.receive(packet).unwrap();
     }
     assert!(leader.confirmed_round() >= round);
-    assert!(leader.take_output().losers.is_empty());
+    assert!(leader.take_output().lost_data.is_empty());
 
     let mut older = Replica::new_store(2, [1, 2].into());
     leader.begin_round();
     deliver(&mut leader, &mut older);
     deliver(&mut older, &mut leader);
-    assert_eq!(leader.take_output().losers, [2].into());
+    assert_eq!(leader.take_output().lost_data, [2].into());
 }

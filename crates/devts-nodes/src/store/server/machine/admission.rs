@@ -1,7 +1,7 @@
 //! Admission control: decides whether this node accepts a command, and gives it an id and a timestamp.
 
 use crate::store::error::StoreError;
-use crate::store::machine::callers::Ending;
+use crate::store::machine::callers::ReplyReceiver;
 use crate::store::machine::check::Verifier;
 use crate::store::machine::erased::AnyReply;
 use crate::store::machine::format::{Sent, encode};
@@ -21,20 +21,20 @@ pub(crate) struct Call {
     /// Whether every peer has confirmed that it can decode this command.
     pub(crate) is_known: bool,
     /// The deadline of the call.
-    pub(crate) end: Duration,
+    pub(crate) deadline: Duration,
 }
 
 /// The result of admission control.
 pub(crate) enum Admission {
-    Taken {
+    Accepted {
         id: u64,
-        ending: Ending<Box<dyn AnyReply>>,
+        receiver: ReplyReceiver<Box<dyn AnyReply>>,
         check: Option<Arc<dyn Verifier>>,
     },
     /// Retry shortly, or return this error if the deadline has passed.
-    Later(StoreError),
+    Retry(StoreError),
     /// No quorum is present, or some peers may not be able to decode the command.
-    Unsure,
+    Unconfirmed,
 }
 
 impl Server {
@@ -49,38 +49,42 @@ impl Server {
             return if self.machine.compaction().is_current(machine) {
                 Err(refusal)
             } else {
-                Ok(Admission::Later(refusal))
+                Ok(Admission::Retry(refusal))
             };
         }
-        if !self.machine.callers().has_room() {
-            return Ok(Admission::Later(StoreError::Busy));
+        if !self.machine.callers().has_capacity() {
+            return Ok(Admission::Retry(StoreError::Busy));
         }
-        if !(call.is_known || self.sees_majority() && self.members.unverified().is_empty()) {
-            return Ok(Admission::Unsure);
+        if !(call.is_known || self.sees_quorum() && self.members.unverified().is_empty()) {
+            return Ok(Admission::Unconfirmed);
         }
         let clocks = &self.clocks;
         let has_clock = |disk| disk == self.me || clocks.has_heard(disk);
-        if !self.replica.as_ref().is_some_and(|replica| replica.is_majority(has_clock)) {
-            return Ok(Admission::Later(StoreError::NoMajority));
+        if !self.replica.as_ref().is_some_and(|replica| replica.is_quorum(has_clock)) {
+            return Ok(Admission::Retry(StoreError::NoMajority));
         }
         let time = clocks.median(cx.wall(), cx.now(), self.machine.time());
         let id = cx.random();
         let check = self.machine.verifier().cloned();
         check.iter().for_each(|check| check.begins(id));
         let sent = Sent::Command { id, time, command: call.command };
-        let ending =
-            self.machine.callers().add(id, encode(&sent).expect("numbers and bytes always encode"), call.end);
+        let receiver = self.machine.callers().add(
+            id,
+            encode(&sent).expect("numbers and bytes always encode"),
+            call.deadline,
+        );
         self.advance(cx);
-        Ok(Admission::Taken { id, ending, check })
+        Ok(Admission::Accepted { id, receiver, check })
     }
 
     /// Returns the error for a call that timed out waiting for these nodes to confirm that they can decode
     /// its command.
-    pub(crate) fn blame_silence(&self, silent: &[NodeId]) -> StoreError {
-        let responds =
-            |disk| disk == self.me || self.members.node(disk).is_some_and(|node| !silent.contains(&node));
-        match silent.first() {
-            Some(node) if self.replica.as_ref().is_some_and(|replica| replica.is_majority(responds)) => {
+    pub(crate) fn unresponsive_error(&self, unresponsive: &[NodeId]) -> StoreError {
+        let responds = |disk| {
+            disk == self.me || self.members.node(disk).is_some_and(|node| !unresponsive.contains(&node))
+        };
+        match unresponsive.first() {
+            Some(node) if self.replica.as_ref().is_some_and(|replica| replica.is_quorum(responds)) => {
                 StoreError::Unresponsive { node: *node }
             }
             _ => StoreError::NoMajority,

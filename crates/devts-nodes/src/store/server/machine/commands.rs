@@ -44,8 +44,8 @@ impl Taken {
 impl Server {
     /// Handles the commands of another node.
     ///
-    /// The sender computes the replies by applying the commands itself, which it cannot do if they reach it inside
-    /// a snapshot. So a sender that needs a snapshot is refused, and retries until it has caught up.
+    /// The sender computes the replies by applying the commands itself, which it cannot do if they reach it
+    /// inside a snapshot. So a sender that needs a snapshot is refused, and retries until it has caught up.
     pub(crate) fn take_from(&mut self, sender: NodeId, commands: Commands) -> Taken {
         let disk = self.members.disk(sender);
         if self.replica.as_ref().zip(disk).is_some_and(|(replica, disk)| replica.needs_snapshot(disk)) {

@@ -1,8 +1,8 @@
 //! Detects and handles a state machine that has diverged from those of other nodes.
 //!
 //! A node stops only on evidence about the states that are being served: its own, and that of a majority. The
-//! digest of a large state comes from a replay instead. If `apply` is not deterministic, a replay says nothing about
-//! the served state, so a difference there is reported and stops no node.
+//! digest of a large state comes from a replay instead. If `apply` is not deterministic, a replay says
+//! nothing about the served state, so a difference there is reported and stops no node.
 
 use crate::store::machine::digest::{Digest, Sample};
 use crate::store::server::Server;
@@ -39,7 +39,7 @@ impl Server {
             sample.is_some_and(|(_, sample)| sample.is_served && sample.digest.content == digest.content)
         };
         let mut digests = samples.iter().map(|(_, sample)| sample.digest);
-        let majority = digests.find(|digest| replica.is_majority(|disk| serves(disk, *digest)));
+        let majority = digests.find(|digest| replica.is_quorum(|disk| serves(disk, *digest)));
         let problem = format!(
             "the nodes have different states of `{}` after command {index}: either `apply` is not \
              deterministic, or an upgrade has changed what it does with a stored command",

@@ -23,8 +23,8 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
 /// The interval between announcements.
 const RETRY: Duration = Duration::from_millis(100);
-/// How long the leader waits before it moves a vote. In a fast rolling restart, the node that was restarted last
-/// may be up without having introduced itself yet.
+/// How long the leader waits before it moves a vote. In a fast rolling restart, the node that was restarted
+/// last may be up without having introduced itself yet.
 const SETTLE: Duration = Duration::from_millis(500);
 
 /// Announces that the sender is stopping. Older releases have no handler for it.
@@ -76,7 +76,8 @@ impl Server {
             return None;
         }
         let since = voters.iter().filter_map(|disk| self.members.stopping_since(*disk)).max()?;
-        // Voters that are already gone come first. The leader comes last, since replacing it costs an election.
+        // Voters that are already gone come first. The leader comes last, since replacing it costs an
+        // election.
         let voter =
             voters.difference(&staying).min_by_key(|disk| (present.contains(disk), **disk == self.me))?;
         Some(Shortage { voter: *voter, is_settled: now >= since + SETTLE })
@@ -84,7 +85,7 @@ impl Server {
 
     /// Returns the nodes to which a stop is announced, including this one. Empty if no vote could move.
     fn handover_audience(&self, me: NodeId) -> Vec<NodeId> {
-        let Some(replica) = self.replica.as_ref().filter(|_| self.goes_on()) else { return Vec::new() };
+        let Some(replica) = self.replica.as_ref().filter(|_| self.is_serving()) else { return Vec::new() };
         let Voters { voters, .. } = replica.voters();
         let present = self.present();
         if present.is_subset(&voters) && replica.is_steady() {

@@ -11,8 +11,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// How long the shutdown waits for lease work to be dropped, and for a journal write in progress.
-const PATIENCE: Duration = Duration::from_secs(1);
-const PAUSE: Duration = Duration::from_millis(5);
+const TIMEOUT: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 impl Server {
     /// Stops the work of all leases, then releases them.
@@ -23,15 +23,15 @@ impl Server {
     async fn stop_and_release(&mut self, cx: &mut Cx) {
         let ownerships = std::mem::take(&mut self.ownerships);
         ownerships.iter().for_each(|ownership| ownership.stop());
-        let end = cx.now() + PATIENCE;
-        while cx.now() < end && !ownerships.iter().all(|ownership| ownership.has_ended()) {
-            cx.sleep(PAUSE).await;
+        let deadline = cx.now() + TIMEOUT;
+        while cx.now() < deadline && !ownerships.iter().all(|ownership| ownership.has_ended()) {
+            cx.sleep(POLL_INTERVAL).await;
         }
         // Work that is still blocking its thread must keep its lease, which then expires normally.
         let ended = ownerships.iter().filter(|ownership| ownership.has_ended());
         let releases = ended.filter_map(|ownership| {
             if let Some(found) = self.map_at(0).and_then(|map| map.get(&ownership.key)) {
-                ownership.sees(found);
+                ownership.adopt_if_ours(found);
             }
             ownership.release().map(|(release, _)| release)
         });
@@ -55,8 +55,8 @@ impl Server {
         // This hook is the last turn, so the normal write path will not run again. Persist the releases here,
         // and send each follower the entries that it is missing, so that the next leader commits them.
         let is_writing = || Arc::strong_count(journal) > 1;
-        while is_writing() && cx.now() < end {
-            cx.sleep(PAUSE).await;
+        while is_writing() && cx.now() < deadline {
+            cx.sleep(POLL_INTERVAL).await;
         }
         if is_writing() {
             return;
@@ -64,7 +64,7 @@ impl Server {
         let journal = journal.clone();
         let records = replica.take_output().take_records();
         if unblock_disk(cx, move || write(&journal, &records(), None)).await.is_ok() {
-            for (to, packet) in replica.farewell() {
+            for (to, packet) in replica.final_appends() {
                 if let Some(node) = self.members.node(to) {
                     _ = cx.send_packet(node, packet);
                 }

@@ -1,6 +1,6 @@
 //! Tests of state machines with mixed binaries, and of their size limits, in virtual time.
 
-use crate::lines;
+use crate::logs;
 use crate::store_hosts::{start_all, with_hosts};
 use devts::Result;
 use devts::rt::Runtime;
@@ -145,7 +145,7 @@ fn node_with_a_diverged_state_stops() {
 #[test]
 fn divergence_without_a_majority_is_logged_and_stops_no_node() {
     block_on(5, async |runtime| {
-        lines::keep();
+        logs::capture();
         let nodes = try_join3(
             start::<Times<1>>(&runtime, 1),
             start::<Times<2>>(&runtime, 2),
@@ -154,7 +154,7 @@ fn divergence_without_a_majority_is_logged_and_stops_no_node() {
         let (one, two, three) = nodes.await?;
         assert_eq!(one.apply(Order::Tea(1)).await?, 1);
         runtime.sleep(10 * SECOND).await;
-        assert!(lines::here("different states of `stock`") > 0);
+        assert!(logs::count("different states of `stock`") > 0);
         assert_eq!((two.apply(Order::Tea(1)).await?, three.apply(Order::Tea(1)).await?), (4, 9));
         Result::Ok(())
     })
@@ -182,7 +182,7 @@ impl Machine for Unordered {
 #[test]
 fn different_hash_set_orders_are_logged_and_stop_no_node() {
     block_on(6, async |runtime| {
-        lines::keep();
+        logs::capture();
         let nodes = try_join3(
             start::<Unordered>(&runtime, 1),
             start::<Unordered>(&runtime, 2),
@@ -199,7 +199,7 @@ fn different_hash_set_orders_are_logged_and_stop_no_node() {
                 assert_eq!(store.apply(0).await?, keys as usize);
             }
         }
-        assert!(lines::here("the state of `unordered` in different orders") > 0);
+        assert!(logs::count("the state of `unordered` in different orders") > 0);
         Result::Ok(())
     })
     .unwrap();
@@ -229,14 +229,14 @@ impl Machine for Forgetful {
 #[test]
 fn dependence_on_an_unserialized_field_is_logged() {
     block_on(10, async |runtime| {
-        lines::keep();
+        logs::capture();
         let check = Check::default();
         let store = Store::on(runtime.disk(Path::new("store"))?).machine::<Forgetful>().check(&check);
         let store = StoreHandle::from(devts::join((), store).expect(1).runtime(runtime.clone()).await?);
         for (takings, lines) in [(1, 0), (3, 1)] {
             assert_eq!(store.apply(()).await?, takings);
             runtime.sleep(61 * SECOND).await;
-            assert_eq!(lines::here("does not reproduce the running state"), lines);
+            assert_eq!(logs::count("does not reproduce the running state"), lines);
             assert_eq!(check.verdict().is_ok(), lines == 0);
         }
         Result::Ok(())
@@ -252,7 +252,11 @@ fn new_command_is_not_submitted_while_old_nodes_are_unreachable() {
     let ended = world.block_on(async {
         let machines = ["n1", "n2", "n3"].map(|name| world.machine(name));
         let [first, second, third] = &machines;
-        let nodes = try_join3(apart::<Stock>(first), apart::<Stock>(second), apart::<Later>(third));
+        let nodes = try_join3(
+            start_on_host::<Stock>(first),
+            start_on_host::<Stock>(second),
+            start_on_host::<Later>(third),
+        );
         let (one, two, new) = nodes.await?;
         for (cut, tea) in [(SECOND, 1), (6 * SECOND, 2)] {
             assert_eq!(new.apply(LaterOrder::Tea(1)).await?, 2 * tea - 1);
@@ -316,7 +320,7 @@ fn starting_node_does_not_delay_commands() {
 }
 
 /// Starts a node on its own simulated host.
-async fn apart<M: Machine>(machine: &sim::Machine) -> Result<StoreHandle<M>> {
+async fn start_on_host<M: Machine>(machine: &sim::Machine) -> Result<StoreHandle<M>> {
     let runtime: Arc<dyn Runtime> = Arc::new(machine.clone());
     let store = Store::on(runtime.disk(Path::new("store"))?).machine::<M>();
     let node = devts::join("n1:4001,n2:4001,n3:4001", store).expect(3).bind(format!("{}:4001", machine.ip()));
@@ -350,14 +354,14 @@ impl Machine for Counted {
 #[test]
 fn replay_after_a_restart_does_not_encode_the_state_repeatedly() {
     block_on(8, async |runtime| {
-        let counted = alone::<Counted>(&runtime, "store").await?;
+        let counted = single_node::<Counted>(&runtime, "store").await?;
         for _ in 0..50 {
             counted.apply(1).await?;
             runtime.sleep(60 * SECOND).await;
         }
         counted.node().stop().await?;
         assert!(ENCODED.swap(0, Relaxed) >= 50);
-        let counted = alone::<Counted>(&runtime, "store").await?;
+        let counted = single_node::<Counted>(&runtime, "store").await?;
         assert_eq!(counted.apply(1).await?, 51);
         assert!(ENCODED.load(Relaxed) < 20, "{ENCODED:?}");
         Result::Ok(())
@@ -377,10 +381,11 @@ fn restarted_node_applies_its_committed_log_without_peers() {
         one.apply(Order::Tea(0)).await?; // this append also persists the commit index of the others
         try_join3(one.node().stop(), two.node().stop(), three.node().stop()).await?;
         let disk = runtime.disk(Path::new("store-1"))?;
-        let alone = devts::join((), Store::on(disk).machine::<Stock>()).expect(1).runtime(runtime.clone());
-        let alone = StoreHandle::from(alone.await?);
+        let single_node =
+            devts::join((), Store::on(disk).machine::<Stock>()).expect(1).runtime(runtime.clone());
+        let single_node = StoreHandle::from(single_node.await?);
         runtime.sleep(SECOND / 10).await;
-        assert_eq!(alone.read_local(|stock| stock.tea).await?, 5000);
+        assert_eq!(single_node.read_local(|stock| stock.tea).await?, 5000);
         Result::Ok(())
     })
     .unwrap();
@@ -414,7 +419,7 @@ impl Machine for Pile {
     }
 }
 
-async fn alone<M: Machine>(runtime: &Arc<dyn Runtime>, directory: &str) -> Result<StoreHandle<M>> {
+async fn single_node<M: Machine>(runtime: &Arc<dyn Runtime>, directory: &str) -> Result<StoreHandle<M>> {
     let store = Store::on(runtime.disk(Path::new(directory))?).machine::<M>();
     Ok(StoreHandle::from(devts::join((), store).expect(1).runtime(runtime.clone()).await?))
 }
@@ -422,8 +427,8 @@ async fn alone<M: Machine>(runtime: &Arc<dyn Runtime>, directory: &str) -> Resul
 #[test]
 fn full_state_accepts_only_commands_that_free_space() {
     block_on(3, async |runtime| {
-        lines::keep();
-        let pile = alone::<Pile>(&runtime, "store").await?;
+        logs::capture();
+        let pile = single_node::<Pile>(&runtime, "store").await?;
         let text = "x".repeat(1_000_000);
         let mut added = 0;
         let error = loop {
@@ -433,7 +438,7 @@ fn full_state_accepts_only_commands_that_free_space() {
             }
         };
         assert!(error == StoreError::Full && (9..12).contains(&added), "{error} after {added} MB");
-        assert_eq!(lines::here("its `MAX_BYTES` of 8388608"), 1);
+        assert_eq!(logs::count("its `MAX_BYTES` of 8388608"), 1);
         pile.put("key", text.clone()).await?; // the map has a limit of its own
         assert_eq!(pile.apply(Change::Clear).await?, 0);
         assert_eq!(pile.apply(Change::Add(text)).await?, 1);
@@ -447,7 +452,7 @@ fn full_state_accepts_only_commands_that_free_space() {
 #[test]
 fn observe_leases_status_and_backup_work_with_a_state_machine() {
     block_on(4, async |runtime| {
-        let stock = alone::<Stock>(&runtime, "store").await?;
+        let stock = single_node::<Stock>(&runtime, "store").await?;
         let mut boxes = stock.observe(|stock| stock.tea / 10).await?;
         assert_eq!(boxes.next().await, Some(Fed::Item(0)));
         for tea in [5, 4, 3] {
@@ -472,7 +477,7 @@ fn observe_leases_status_and_backup_work_with_a_state_machine() {
         let file = disk.open("backup")?;
         file.write_at(0, &backup)?;
         file.sync()?;
-        let new = alone::<Stock>(&runtime, "new").await?;
+        let new = single_node::<Stock>(&runtime, "new").await?;
         assert_eq!(new.apply(Order::Tea(1)).await?, 14);
         Result::Ok(())
     })

@@ -1,6 +1,6 @@
 //! Tests of bootstrapping a `Store`: one node becomes the leader quickly, and stays the leader.
 
-use crate::store::{ends_within, on, start};
+use crate::store::{completes_within, start, store_on};
 use devts::Result;
 use devts::sim::{Faults, Run, Shared, Sim, seeds};
 use devts_nodes::store::{Store, StoreHandle, status};
@@ -28,10 +28,10 @@ fn new_store_accepts_writes_promptly_and_keeps_its_first_leader() {
                     run.sleep(Duration::from_millis(10)).await;
                 }
                 let node = run.node(0).expect("all nodes are running");
-                let began = run.now();
+                let started = run.now();
                 let store = StoreHandle::from(node.clone());
                 store.put(format!("{task}"), "first").await?;
-                let took = run.now() - began;
+                let took = run.now() - started;
                 let most = Duration::from_millis(600) + 14 * sync;
                 assert!(took < most, "the first write took {took:?}, and an fsync takes {sync:?}");
                 while !run.is_over() {
@@ -54,8 +54,8 @@ fn new_store_accepts_writes_promptly_and_keeps_its_first_leader() {
 fn write_before_bootstrap_fails_with_an_explanation() {
     seeds(1).check(|sim: &mut Sim<Store>| {
         sim.joining(2, start);
-        ends_within(sim, 20, async |run: Run<Store>| -> Result {
-            let error = on(&run, 0).put("a", "1").await.unwrap_err();
+        completes_within(sim, 20, async |run: Run<Store>| -> Result {
+            let error = store_on(&run, 0).put("a", "1").await.unwrap_err();
             assert!(error.to_string().contains("first start"), "{error}");
             Ok(())
         });

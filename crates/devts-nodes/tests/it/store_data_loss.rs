@@ -1,7 +1,7 @@
 //! Tests of `Store` disks that have lost data, because they were restored from old copies or disk images.
 
-use crate::lines;
-use crate::store::{ends_within, leader, on, start};
+use crate::logs;
+use crate::store::{completes_within, leader, start, store_on};
 use devts::sim::{Disk, Run, Shared, Sim, seeds};
 use devts::{Result, Runtime};
 use devts_nodes::store::{RemoteStore, Store, StoreHandle};
@@ -32,7 +32,7 @@ fn save(disk: &Disk) -> Image {
     disk.list().into_iter().map(read).collect()
 }
 
-fn put_back(disk: &Disk, image: &Image) {
+fn restore_image(disk: &Disk, image: &Image) {
     disk.list().iter().for_each(|name| disk.remove(name).expect("the file exists"));
     for (name, bytes) in image {
         let file = disk.open(name).expect("the disk is healthy");
@@ -42,11 +42,11 @@ fn put_back(disk: &Disk, image: &Image) {
 }
 
 async fn put(run: &Run<Store>, at: usize, value: &str) -> Result {
-    Ok(on(run, at).put("a", value).await.map(drop)?)
+    Ok(store_on(run, at).put("a", value).await.map(drop)?)
 }
 
 async fn get(run: &Run<Store>, at: usize) -> Result<String> {
-    let found = on(run, at).get("a").await?;
+    let found = store_on(run, at).get("a").await?;
     Ok(String::from_utf8(found.expect("the key was written").value.to_vec())?)
 }
 
@@ -56,8 +56,8 @@ async fn get(run: &Run<Store>, at: usize) -> Result<String> {
 fn leader_repairs_a_follower_that_lost_its_log_tail() {
     seeds(2).check(|sim: &mut Sim<Store>| {
         sim.joining(3, start);
-        ends_within(sim, 60, async move |run: Run<Store>| -> Result {
-            lines::keep();
+        completes_within(sim, 60, async move |run: Run<Store>| -> Result {
+            logs::capture();
             run.sleep(Duration::from_secs(5)).await;
             put(&run, 0, "1").await?;
             let leads = leader(&run).await;
@@ -73,11 +73,11 @@ fn leader_repairs_a_follower_that_lost_its_log_tail() {
             }
             run.sleep(Duration::from_secs(1)).await;
             run.kill(at);
-            put_back(&disk(&run, at), &old);
+            restore_image(&disk(&run, at), &old);
             run.start(at);
             run.sleep(Duration::from_secs(3)).await;
             assert_eq!(get(&run, at).await?, "9");
-            assert_eq!(lines::here("has lost writes that it had acknowledged"), 1);
+            assert_eq!(logs::count("has lost writes that it had acknowledged"), 1);
             run.kill(other);
             put(&run, leads, "10").await?;
             run.start(other);
@@ -92,8 +92,8 @@ fn leader_repairs_a_follower_that_lost_its_log_tail() {
 fn node_stops_instead_of_discarding_committed_entries() {
     seeds(2).check(|sim: &mut Sim<Store>| {
         sim.joining(3, start);
-        ends_within(sim, 60, async move |run: Run<Store>| -> Result {
-            lines::keep();
+        completes_within(sim, 60, async move |run: Run<Store>| -> Result {
+            logs::capture();
             expect_halts(&run);
             run.sleep(Duration::from_secs(5)).await;
             put(&run, 0, "1").await?;
@@ -109,14 +109,14 @@ fn node_stops_instead_of_discarding_committed_entries() {
             run.sleep(Duration::from_secs(1)).await;
             run.kill(leads);
             run.kill(at);
-            put_back(&disk(&run, at), &old);
+            restore_image(&disk(&run, at), &old);
             run.start(at);
             run.start(away);
             run.sleep(Duration::from_secs(5)).await;
             put(&run, at, "other").await?;
             run.start(leads);
             run.sleep(Duration::from_secs(5)).await;
-            assert_eq!(lines::here("This node stops to avoid serving inconsistent results"), 1);
+            assert_eq!(logs::count("This node stops to avoid serving inconsistent results"), 1);
             assert!(run.node(leads).is_none());
             assert_eq!(get(&run, away).await?, "other");
             Ok(())
@@ -131,7 +131,7 @@ fn hosts_restored_from_different_images_converge_on_the_newest() {
     seeds(3).check(|sim: &mut Sim<Store>| {
         sim.joining(3, start);
         let large = sim.random().is_multiple_of(2);
-        ends_within(sim, 60, async move |run: Run<Store>| -> Result {
+        completes_within(sim, 60, async move |run: Run<Store>| -> Result {
             run.sleep(Duration::from_secs(5)).await;
             let mut images = Vec::new();
             let mut number = 0;
@@ -139,19 +139,19 @@ fn hosts_restored_from_different_images_converge_on_the_newest() {
                 for _ in 0..30 {
                     number += 1;
                     let value = if large { vec![number; 300_000] } else { vec![number] };
-                    on(&run, 0).put(format!("key/{}", number % 10), value).await?;
+                    store_on(&run, 0).put(format!("key/{}", number % 10), value).await?;
                 }
                 run.sleep(Duration::from_secs(1)).await;
                 images.push(save(&disk(&run, at)));
             }
             (0..3).for_each(|at| run.kill(at));
             for (at, image) in images.iter().enumerate() {
-                put_back(&disk(&run, at), image);
+                restore_image(&disk(&run, at), image);
                 run.start(at);
             }
             run.sleep(Duration::from_secs(10)).await;
             for at in 0..3 {
-                let store = on(&run, at);
+                let store = store_on(&run, at);
                 let found = store.scan("key/").await?;
                 let values: Vec<u8> = found.iter().map(|(_, found)| found.value[0]).collect();
                 assert_eq!(values, [90, 81, 82, 83, 84, 85, 86, 87, 88, 89], "node {at}");
@@ -171,8 +171,8 @@ fn node_stops_when_its_map_diverges_from_the_majority() {
     seeds(2).check(move |sim: &mut Sim<Store>| {
         let compared = compared.clone();
         sim.joining(3, start);
-        ends_within(sim, 90, async move |run: Run<Store>| -> Result {
-            lines::keep();
+        completes_within(sim, 90, async move |run: Run<Store>| -> Result {
+            logs::capture();
             expect_halts(&run);
             run.sleep(Duration::from_secs(5)).await;
             put(&run, 0, "1").await?;
@@ -185,7 +185,7 @@ fn node_stops_when_its_map_diverges_from_the_majority() {
             run.sleep(Duration::from_secs(1)).await;
             (0..3).for_each(|at| run.kill(at));
             for (at, old) in [1, 2].into_iter().zip(&old) {
-                put_back(&disk(&run, at), old);
+                restore_image(&disk(&run, at), old);
                 run.start(at);
             }
             run.sleep(Duration::from_secs(5)).await;
@@ -193,7 +193,7 @@ fn node_stops_when_its_map_diverges_from_the_majority() {
             run.start(0);
             run.sleep(Duration::from_secs(8)).await;
             assert!(run.node(0).is_none(), "the diverged node must stop");
-            compared.with(|compared| *compared += lines::here("differs from that of this node"));
+            compared.with(|compared| *compared += logs::count("differs from that of this node"));
             assert_eq!(get(&run, 2).await?, "second");
             Ok(())
         });
@@ -206,7 +206,7 @@ fn node_stops_when_its_map_diverges_from_the_majority() {
 fn new_store_is_restored_from_a_backup_on_one_node() {
     seeds(2).check(|sim: &mut Sim<Store>| {
         sim.joining(3, start);
-        ends_within(sim, 60, async move |run: Run<Store>| -> Result {
+        completes_within(sim, 60, async move |run: Run<Store>| -> Result {
             run.sleep(Duration::from_secs(5)).await;
             put(&run, 0, "1").await?;
             let node = run.node(1).expect("the node is running");
@@ -215,7 +215,7 @@ fn new_store_is_restored_from_a_backup_on_one_node() {
             let last = StoreHandle::from(node).put("b", "later").await?;
             (0..3).for_each(|at| run.kill(at));
             for at in 0..3 {
-                put_back(&disk(&run, at), &Image::new());
+                restore_image(&disk(&run, at), &Image::new());
                 if at == 1 {
                     let machine = run.cluster().machine(at).expect("the host exists");
                     let file = Runtime::disk(&machine, "store".as_ref())?.open("backup")?;
@@ -228,7 +228,7 @@ fn new_store_is_restored_from_a_backup_on_one_node() {
             for at in 0..3 {
                 assert_eq!(get(&run, at).await?, "1");
             }
-            let store = on(&run, 2);
+            let store = store_on(&run, 2);
             assert_eq!(store.get("b").await?, None);
             assert!(store.put("b", "new").await? > last, "fencing tokens must increase across a restore");
             Ok(())

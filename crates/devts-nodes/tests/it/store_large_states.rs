@@ -1,7 +1,7 @@
 //! Tests of a state machine that is larger than the message limit: on disk, in snapshots and in backups.
 
-use crate::lines;
-use crate::store::{ends_within, leader};
+use crate::logs;
+use crate::store::{completes_within, leader};
 use bytes::Bytes;
 use devts::sim::{Fault, MachineId, Run, Shared, Sim, seeds};
 use devts::{Result, Runtime};
@@ -49,7 +49,7 @@ fn replaceable(sim: &mut Sim<Store<Book>>) -> Shared<[u32; 3]> {
     disks
 }
 
-fn on(run: &Run<Store<Book>>, at: usize) -> StoreHandle<Book> {
+fn store_on(run: &Run<Store<Book>>, at: usize) -> StoreHandle<Book> {
     StoreHandle::from(run.node(at).expect("the node is running"))
 }
 
@@ -72,12 +72,12 @@ async fn writes(store: StoreHandle<Book>) -> Result<Option<u64>> {
 fn large_snapshot_is_sent_only_once_under_continuous_writes() {
     seeds(1).check(|sim: &mut Sim<Store<Book>>| {
         let disks = replaceable(sim);
-        ends_within(sim, 60, async move |run: Run<Store<Book>>| -> Result {
-            fill(&on(&run, 0)).await?;
-            lines::keep();
+        completes_within(sim, 60, async move |run: Run<Store<Book>>| -> Result {
+            fill(&store_on(&run, 0)).await?;
+            logs::capture();
             let at = leader(&run).await;
             let new = (at + 1) % 3;
-            let store = on(&run, at);
+            let store = store_on(&run, at);
             let from = MachineId(at).into();
             let to = MachineId(new).into();
             let latency = Duration::from_millis(1);
@@ -94,8 +94,8 @@ fn large_snapshot_is_sent_only_once_under_continuous_writes() {
                 }
                 run.sleep(SECOND).await;
             }
-            assert_eq!(writes(on(&run, new)).await?, Some(last));
-            assert_eq!(lines::here("the state of `book`"), 1, "only one snapshot may be sent");
+            assert_eq!(writes(store_on(&run, new)).await?, Some(last));
+            assert_eq!(logs::count("the state of `book`"), 1, "only one snapshot may be sent");
             for (id, status) in status(store.node()).await {
                 assert_eq!(status?.term, 1, "node {id} saw an unexpected election");
             }
@@ -103,7 +103,7 @@ fn large_snapshot_is_sent_only_once_under_continuous_writes() {
             (0..3).for_each(|at| run.start(at));
             run.sleep(5 * SECOND).await;
             for at in 0..3 {
-                assert_eq!(writes(on(&run, at)).await?, Some(last));
+                assert_eq!(writes(store_on(&run, at)).await?, Some(last));
             }
             Ok(())
         });
@@ -114,10 +114,10 @@ fn large_snapshot_is_sent_only_once_under_continuous_writes() {
 fn large_state_is_restored_from_a_backup() {
     seeds(1).check(|sim: &mut Sim<Store<Book>>| {
         let disks = replaceable(sim);
-        ends_within(sim, 60, async move |run: Run<Store<Book>>| -> Result {
-            let store = on(&run, 0);
+        completes_within(sim, 60, async move |run: Run<Store<Book>>| -> Result {
+            let store = store_on(&run, 0);
             fill(&store).await?;
-            let backup = RemoteStore::new(store.node(), on(&run, 1).node().id()).backup().await?;
+            let backup = RemoteStore::new(store.node(), store_on(&run, 1).node().id()).backup().await?;
             (0..3).for_each(|at| run.kill(at));
             disks.set([1; 3]);
             let machine = run.cluster().machine(2).expect("the host exists");
@@ -127,7 +127,7 @@ fn large_state_is_restored_from_a_backup() {
             file.sync()?;
             run.sleep(10 * SECOND).await;
             for at in 0..3 {
-                assert_eq!(writes(on(&run, at)).await?, Some(PAGES.into()));
+                assert_eq!(writes(store_on(&run, at)).await?, Some(PAGES.into()));
             }
             Ok(())
         });

@@ -28,7 +28,7 @@ fn this_thread() -> ThreadId {
 }
 
 /// Starts capturing, and clears the lines of this thread. Each simulation runs on its own thread.
-pub(crate) fn keep() {
+pub(crate) fn capture() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
         log::set_logger(&Lines).unwrap();
@@ -43,7 +43,7 @@ pub(crate) fn contain(text: &str) -> bool {
 }
 
 /// Counts the lines that this thread has logged and that contain `text`.
-pub(crate) fn here(text: &str) -> usize {
+pub(crate) fn count(text: &str) -> usize {
     let lines = LINES.lock().unwrap();
     lines.iter().filter(|(thread, line)| *thread == this_thread() && line.contains(text)).count()
 }
