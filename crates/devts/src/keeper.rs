@@ -1,4 +1,7 @@
-//! The keeper: the task that writes a node's log into its journal. It waits for each write.
+//! The journal writer: a task that appends a node's buffered records to the write-ahead log.
+//!
+//! Only one write is in flight at a time. Records that arrive in the meantime share the next fsync (group
+//! commit). Checkpoints are written by separate tasks, so they do not delay commits.
 
 use crate::data::log::{Log, Step};
 use crate::data::{Checkpoint, Journal};
@@ -12,14 +15,15 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-/// How often the keeper looks whether a full disk has room again.
+/// How often to check whether a full disk has free space again.
 const RETRY: Duration = Duration::from_secs(1);
-/// How long after a failure the node tries to store its state again.
+/// The retry delay after a failed checkpoint.
 const STORE_AGAIN: Duration = Duration::from_secs(60);
-/// The room that is kept for what was accepted before the disk was full.
+/// The disk space reserved for records that were accepted before the disk filled up.
 const RESERVE: u64 = 4 << 20;
 
-/// Closes the log however the keeper ends, so that nobody waits for it.
+/// Closes the log when the journal writer exits, even by panic or abort, so that no task waits for it
+/// forever.
 struct End(Arc<Log>);
 
 impl Drop for End {
@@ -28,14 +32,15 @@ impl Drop for End {
     }
 }
 
-/// Writes until the node ends.
+/// Runs the journal writer until the node stops or the disk fails.
 pub(crate) async fn run(core: Arc<Core>, log: Arc<Log>, mut journal: Journal) {
     let _end = End(log.clone());
     journal.set_reserve(RESERVE);
-    let mut steps = Vec::new(); // the first round makes the reserve
-    // The last own event that was taken from the log. While the disk is full, it waits in the journal, and a later round writes it.
+    let mut steps = Vec::new(); // the first iteration only allocates the reserve
+    // The sequence number of this node's last event taken from the log. On a full disk the event stays in the
+    // journal's buffer, and a later iteration commits it.
     let mut emitted = 0;
-    // A checkpoint whose state comes in a later round.
+    // A checkpoint that has been started, and whose state arrives in a later iteration.
     let mut checkpoint = None;
     let mut full = false;
     loop {
@@ -54,17 +59,19 @@ pub(crate) async fn run(core: Arc<Core>, log: Arc<Log>, mut journal: Journal) {
                     format_args!("stopping: cannot write to the disk: {error}"),
                 );
                 core.stop(Cause::Data(error.to_string()));
-                core.blame(Cause::Data(error.to_string())); // it may be stopping already
+                core.blame(Cause::Data(error.to_string())); // in case it was already stopping
                 log.close();
                 core.driver.wake();
                 return;
             }
         };
         log.written(written.synced.then_some(emitted), written.full);
+        // The driver holds back this node's events until they are durable.
         core.driver.wake();
         checkpoint = written.checkpoint;
         for (of, state) in written.states {
-            // The state replaces earlier records, so those after it must be on the disk first.
+            // A checkpoint deletes the older segments, so the records that must survive it have to be durable
+            // first.
             let of = if written.synced { of } else { Err(ErrorKind::StorageFull.into()) };
             core.tasks.spawn(store(core.clone(), log.clone(), of, state));
         }
@@ -91,18 +98,18 @@ pub(crate) async fn run(core: Arc<Core>, log: Arc<Log>, mut journal: Journal) {
     }
 }
 
-/// What one round of the keeper has written.
+/// The result of one iteration of the journal writer.
 #[derive(Default)]
 struct Written {
-    /// All records are on the disk.
+    /// Whether all records are durable.
     synced: bool,
     full: bool,
-    /// The checkpoint of the next state.
+    /// A started checkpoint that is still waiting for its state.
     checkpoint: Option<Begun>,
     states: Vec<(Begun, Vec<u8>)>,
 }
 
-/// A checkpoint, or why there was no room for it.
+/// A started checkpoint, or the disk-full error that prevented it.
 type Begun = io::Result<Checkpoint>;
 
 fn write(journal: &mut Journal, checkpoint: Option<Begun>, steps: Vec<Step>) -> io::Result<Written> {
@@ -127,7 +134,7 @@ fn write(journal: &mut Journal, checkpoint: Option<Begun>, steps: Vec<Step>) -> 
     Ok(written)
 }
 
-/// Whether the disk had room for a write.
+/// Maps a disk-full error to `Ok(false)` and success to `Ok(true)`.
 fn fits(result: io::Result<()>) -> io::Result<bool> {
     match result {
         Err(error) if is_full(&error) => Ok(false),
@@ -135,7 +142,7 @@ fn fits(result: io::Result<()>) -> io::Result<bool> {
     }
 }
 
-/// Stores a state while the journal continues. If that fails, the records before it stay.
+/// Writes a checkpoint concurrently with further commits. On failure, the older segments are kept.
 async fn store(core: Arc<Core>, log: Arc<Log>, checkpoint: Begun, state: Vec<u8>) {
     let stored = match checkpoint {
         Ok(checkpoint) => on_disk(core.runtime.clone(), move || checkpoint.store(&state)).await,
@@ -145,7 +152,7 @@ async fn store(core: Arc<Core>, log: Arc<Log>, checkpoint: Begun, state: Vec<u8>
         core.not_stored(&error.to_string());
     }
     log.stored(stored.is_ok());
-    core.driver.wake(); // it may wait for the end of all writes
+    core.driver.wake(); // a stopping driver waits for all writes
     if stored.is_err() {
         core.store_later().await;
     } else if log.needs_state() {
@@ -154,7 +161,10 @@ async fn store(core: Arc<Core>, log: Arc<Log>, checkpoint: Begun, state: Vec<u8>
 }
 
 impl Core {
-    /// Logs why a state is not on the disk. A stop also returns it, unless the log has all changes: no later state has them.
+    /// Logs that the state could not be persisted.
+    ///
+    /// During shutdown there will be no retry, so `stop` also returns the error, unless replaying the log
+    /// reproduces all changes.
     pub(crate) fn not_stored(&self, why: &str) {
         let text = format!("cannot store the state: {why}");
         let has_events = self.log.as_ref().is_some_and(|log| log.has_handled_events());
@@ -164,7 +174,7 @@ impl Core {
         self.log_problem(Level::Warn, "devts", "store", text);
     }
 
-    /// After a state could not replace the log, another one is to do so in a minute.
+    /// Requests another checkpoint after [`STORE_AGAIN`].
     pub(crate) async fn store_later(&self) {
         self.runtime.sleep(STORE_AGAIN).await;
         if let Some(log) = &self.log {

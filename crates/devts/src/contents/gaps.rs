@@ -1,39 +1,42 @@
-//! Ranges of events, such as those that a state lacks. These follow each snapshot, so that a node that restores it can report them too.
+//! Sets of event ranges, mainly the gaps in a state. A snapshot carries its gaps, so that a node that
+//! restores it can report them too.
 
 use bytes::{Buf, BufMut, Bytes};
 use devts_proto::{Life, NodeId};
 use std::collections::BTreeMap;
 
-/// A range of events of one origin that no reachable node has any more.
+/// A range of events from one origin that are no longer available on any reachable node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Gap {
-    /// The process that emitted them.
+    /// The process that emitted the events.
     pub origin: Life,
-    /// The number of the first missing event.
+    /// The sequence number of the first missing event.
     pub first: u64,
-    /// The number of the last missing event.
+    /// The sequence number of the last missing event.
     pub last: u64,
 }
 
 impl Gap {
-    /// The events after number `known` up to `last`, if there are any.
+    /// Returns the range `known + 1..=last`, or `None` if it is empty.
     pub(crate) fn between(origin: Life, known: u64, last: u64) -> Option<Gap> {
         (known < last).then_some(Gap { origin, first: known + 1, last })
     }
 }
 
-/// Above this limit a new range is joined with the one before it. The result also covers events that are not lost.
+/// The maximum number of ranges. Beyond it, [`Gaps::add`] coalesces a new range with the preceding one, so
+/// the set may also cover events that were not lost.
 const MAX_GAPS: usize = 1024;
-/// The length of one encoded range: node, boot, first and last.
+/// The size of an encoded range: node id, boot number, first and last sequence number.
 const ENTRY: usize = 32;
 
-/// The last event of each range, by its first. Ranges neither overlap nor touch each other.
+/// A set of event ranges, stored as a map from `(origin, first)` to `last`. Ranges never overlap and are
+/// never adjacent.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Gaps(BTreeMap<(Life, u64), u64>);
 
 impl Gaps {
-    /// Adds a range, within the limit.
+    /// Adds a range, coalescing it with the preceding one if there are already [`MAX_GAPS`].
     pub(crate) fn add(&mut self, mut gap: Gap) {
         let before = self.0.range((gap.origin, 0)..(gap.origin, gap.first)).next_back();
         if let Some((&(_, first), _)) = before.filter(|_| self.0.len() >= MAX_GAPS) {
@@ -42,12 +45,12 @@ impl Gaps {
         self.extend([gap]);
     }
 
-    /// Removes the ranges of a life.
+    /// Removes all ranges of `origin`.
     pub(crate) fn forget(&mut self, origin: Life) {
         self.0.retain(|(of, _), _| *of != origin);
     }
 
-    /// Removes the first events of a life in `first..=last` that are in a range, up to its end. Returns the first and last of them.
+    /// Finds the first range that overlaps `first..=last`, removes the overlap, and returns its bounds.
     pub(crate) fn take(&mut self, origin: Life, first: u64, last: u64) -> Option<(u64, u64)> {
         let around = self.of(origin, first).next_back().filter(|gap| gap.last >= first);
         let after = || self.0.range((origin, first)..=(origin, last)).next().map(to_gap);
@@ -59,22 +62,23 @@ impl Gaps {
         Some(taken)
     }
 
-    /// The ranges of a life that begin up to event `last`.
+    /// Returns the ranges of `origin` that start at or before `last`.
     pub(crate) fn of(&self, origin: Life, last: u64) -> impl DoubleEndedIterator<Item = Gap> {
         self.0.range((origin, 0)..=(origin, last)).map(to_gap)
     }
 
-    /// The last range that overlaps with this one or touches it.
+    /// Returns the last range that overlaps or is adjacent to `first..=last`.
     fn near(&self, origin: Life, first: u64, last: u64) -> Option<Gap> {
         self.of(origin, last.saturating_add(1)).next_back().filter(|near| near.last + 1 >= first)
     }
 
-    /// The number of events.
+    /// Returns the total number of events in all ranges.
     pub(crate) fn count(&self) -> u64 {
         self.iter().map(|gap| gap.last - gap.first + 1).fold(0, u64::saturating_add)
     }
 
-    /// A number that is lower for fewer events. Different ranges have different ones, except by chance.
+    /// Returns a number that orders sets by their event count. A checksum in the low 32 bits breaks ties, so
+    /// different sets almost always have different ranks.
     pub(crate) fn rank(&self) -> u64 {
         let mut encoded = Vec::new();
         self.append_to(&mut encoded);
@@ -85,7 +89,7 @@ impl Gaps {
         self.0.iter().map(to_gap)
     }
 
-    /// Appends the ranges to an encoded state, which may be large and is not copied.
+    /// Appends the ranges to an encoded state. They form a trailer, so that a large state need not be copied.
     pub(crate) fn append_to(&self, state: &mut Vec<u8>) {
         for Gap { origin, first, last } in self.iter() {
             let numbers = [origin.node.get(), origin.boot, first, last];
@@ -94,7 +98,8 @@ impl Gaps {
         state.put_u32_le(self.0.len() as u32);
     }
 
-    /// Splits an encoded state from its gaps. Returns `None` if they are invalid.
+    /// Splits the trailer that [`Gaps::append_to`] wrote off an encoded state. Returns `None` if it is
+    /// malformed.
     pub(crate) fn split(mut state: Bytes) -> Option<(Gaps, Bytes)> {
         let count = state.split_off(state.len().checked_sub(4)?).get_u32_le() as usize;
         let mut numbers = state.split_off(state.len().checked_sub(count.checked_mul(ENTRY)?)?);
@@ -112,7 +117,7 @@ fn to_gap((&(origin, first), &last): (&(Life, u64), &u64)) -> Gap {
     Gap { origin, first, last }
 }
 
-/// Adds exactly these ranges, whatever their number.
+/// Adds exactly the given ranges, ignoring [`MAX_GAPS`].
 impl Extend<Gap> for Gaps {
     fn extend<T: IntoIterator<Item = Gap>>(&mut self, gaps: T) {
         for Gap { origin, mut first, mut last } in gaps {

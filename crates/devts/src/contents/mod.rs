@@ -1,4 +1,4 @@
-//! The events that a state contains, and which of two states has more.
+//! Tracks which events a state contains, so that two states can be compared and merged.
 
 mod gaps;
 
@@ -10,18 +10,21 @@ use devts_proto::Life;
 use devts_proto::claim::Vector;
 use devts_proto::history::Forgotten;
 
-/// Of each life all events up to the last one, without the gaps.
+/// A set of events, represented as a version vector minus a set of gaps.
+///
+/// For each origin, the set contains every event up to the origin's position, except those in `gaps`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Contents {
-    /// The last event of each life that members list.
+    /// The positions of the origins that the cluster still tracks.
     pub(crate) listed: Vector,
-    /// `listed` has none of these lives.
+    /// The positions of origins that the cluster has forgotten. Disjoint from `listed`.
     pub(crate) forgotten: Forgotten,
     pub(crate) gaps: Gaps,
 }
 
 impl Contents {
-    /// Splits a state as it was given or stored into the events that it contains and the state itself. `None` if it is invalid.
+    /// Splits a received or stored snapshot into its event set and the encoded state. Returns `None` if it is
+    /// malformed.
     pub(crate) fn split(vector: Vector, encoded: Bytes) -> Option<(Contents, Bytes)> {
         let (gaps, state) = Gaps::split(encoded)?;
         Some((Contents { listed: vector, gaps, ..Contents::default() }, state))
@@ -31,12 +34,13 @@ impl Contents {
         self.listed.is_empty() && self.forgotten.is_empty()
     }
 
-    /// The number of the last event of an origin.
+    /// Returns the position of `origin`, or 0 if it is unknown.
     pub(crate) fn last(&self, origin: Life) -> u64 {
         self.listed.get(&origin).copied().or_else(|| self.forgotten.get(origin)).unwrap_or(0)
     }
 
-    /// The same. The origin is no longer forgotten: it may have returned, and send earlier events again.
+    /// Like [`Self::last`], but also moves a forgotten origin back to `listed`. The origin may have
+    /// reconnected and be resending old events.
     pub(crate) fn position(&mut self, origin: Life) -> u64 {
         if let Some(last) = self.listed.get(&origin) {
             return *last;
@@ -46,14 +50,15 @@ impl Contents {
         last
     }
 
-    /// Adds the events of an origin up to `last`. Returns up to which one they were there before.
+    /// Raises the position of `origin` to at least `last`. Returns the previous position.
     pub(crate) fn advance(&mut self, origin: Life, last: u64) -> u64 {
         let known = self.position(origin);
         self.listed.insert(origin, last.max(known));
         known
     }
 
-    /// No member lists this life any more. Its events up to `last` are there, except its gaps.
+    /// Marks `origin` as forgotten, at a position of at least `last`. Its gaps are kept until it is evicted
+    /// from the bounded table of forgotten origins.
     pub(crate) fn forget(&mut self, origin: Life, last: u64) {
         let last = last.max(self.last(origin));
         self.listed.remove(&origin);
@@ -62,12 +67,13 @@ impl Contents {
         }
     }
 
-    /// Whether members list the origin of a gap. Other gaps only count when states are compared.
+    /// Returns whether the cluster still tracks the origin of `gap`. Gaps of forgotten origins only matter
+    /// when states are compared.
     pub(crate) fn is_recent(&self, gap: &Gap) -> bool {
         self.listed.contains_key(&gap.origin)
     }
 
-    /// Whether one of these events is in a gap.
+    /// Returns whether any of `events` falls into a gap.
     pub(crate) fn has_gap_in(&self, events: Gap) -> bool {
         self.gaps.of(events.origin, events.last).any(|gap| gap.last >= events.first)
     }
@@ -87,18 +93,21 @@ impl Contents {
         }
     }
 
-    /// Whether the other one has events of a gap.
+    /// Returns whether `other` contains an event from one of our gaps.
     pub(crate) fn is_filled_by(&self, other: &Contents) -> bool {
         self.gaps.iter().any(|gap| other.has_some(gap))
     }
 
-    /// The events of a life up to `last` that are missing here.
+    /// Returns the events of `origin` up to `last` that are not in this set.
     pub(crate) fn missing(&self, origin: Life, last: u64) -> impl Iterator<Item = Gap> {
         let gaps = self.gaps.of(origin, last).map(move |gap| Gap { last: gap.last.min(last), ..gap });
         gaps.chain(Gap::between(origin, self.last(origin), last))
     }
 
-    /// Whether an event of the other one is missing here. A state that names very many lives may have dropped those that the other one has forgotten.
+    /// Returns whether `other` contains an event that this set does not.
+    ///
+    /// The table of forgotten origins is bounded. If this set lists so many origins that some may have been
+    /// evicted, the forgotten origins of `other` are ignored.
     pub(crate) fn lacks(&self, other: &Contents) -> bool {
         let is_missing = |(origin, last)| self.missing(origin, last).any(|gap| other.has_some(gap));
         let names_all = self.listed.len() < Forgotten::MAX;
@@ -106,17 +115,20 @@ impl Contents {
             || (names_all && other.forgotten.in_order().any(is_missing))
     }
 
-    /// Whether one of these events is there.
+    /// Returns whether this set contains at least one event of the range.
     fn has_some(&self, Gap { origin, first, last }: Gap) -> bool {
         let missing =
             self.missing(origin, last).map(|gap| (gap.last + 1).saturating_sub(gap.first.max(first)));
         missing.sum::<u64>() < last + 1 - first
     }
 
-    /// Goes on with a later state of this node. Members had forgotten the lives that it does not list, so it has their events.
+    /// Advances to a later stored state of the same node, during recovery.
+    ///
+    /// An origin that `later` does not list had been forgotten by then. The state still contains its events,
+    /// so its position is kept.
     pub(crate) fn follow(&mut self, later: Contents) {
         let (before, gaps) = (std::mem::replace(&mut self.listed, later.listed), later.gaps);
-        self.listed.keys().for_each(|origin| _ = self.forgotten.remove(*origin)); // some have returned
+        self.listed.keys().for_each(|origin| _ = self.forgotten.remove(*origin)); // no longer forgotten
         self.gaps = gaps;
         for (origin, last) in before {
             if !self.listed.contains_key(&origin) {
@@ -125,7 +137,9 @@ impl Contents {
         }
     }
 
-    /// Replaces the contents by those of a restored state, which lacks none of these events. It may not know of the later gaps.
+    /// Adopts the event set of a restored snapshot, which must be a superset of this one.
+    ///
+    /// Our gaps beyond the snapshot's positions are kept, because the donor may not know about them.
     pub(crate) fn replace(&mut self, mut given: Contents) {
         let beyond = |gap: Gap| Gap::between(gap.origin, given.last(gap.origin).max(gap.first - 1), gap.last);
         let unknown: Vec<Gap> = self.gaps.iter().filter_map(beyond).collect();
@@ -138,18 +152,21 @@ impl Contents {
         self.gaps = given.gaps;
     }
 
-    /// Whether this state has got as far as the other one in each listed life, with or without gaps.
+    /// Returns whether our version vector dominates that of `other`, ignoring gaps and the origins that
+    /// `other` has forgotten.
     pub(crate) fn reaches(&self, other: &Contents) -> bool {
         other.listed.iter().all(|(origin, last)| self.last(*origin) >= *last)
     }
 
-    /// Adds the events of a merged state. Returns the gaps in what is new.
+    /// Forms the union with the event set of a merged snapshot. Returns the gaps beyond our previous
+    /// positions, which have not been reported yet.
     pub(crate) fn merge(&mut self, given: Contents) -> Vec<Gap> {
         let (mut gaps, mut new) = (self.gaps.clone(), Vec::new());
         for (&origin, &last) in &given.listed {
             let known = self.last(origin);
             let upto = last.max(known);
             gaps.forget(origin);
+            // An event remains a gap only if both sets are missing it.
             for here in self.missing(origin, upto) {
                 for there in given.missing(origin, here.last).filter(|there| there.last >= here.first) {
                     let both = Gap { first: here.first.max(there.first), ..there };
@@ -183,8 +200,9 @@ mod tests {
         contents
     }
 
-    /// All contents of two lives with up to three events each, as the sets of these. Each is there twice: the second one knows all three events, and
-    /// has gaps for the last ones too.
+    /// Enumerates all event sets over two origins with up to three events each, along with their bit masks.
+    /// Each set appears twice: once with the lowest possible positions, and once with position 3 and trailing
+    /// gaps.
     fn all() -> Vec<(Contents, u8)> {
         let sets = (0..1_u8 << 7).map(|number| {
             let (mut contents, set, knows_all) = (Contents::default(), number & 63, number >= 64);
@@ -226,7 +244,7 @@ mod tests {
         }
     }
 
-    /// How many of the gaps are no news.
+    /// Counts the events in the gaps of the merged set that lie within the original set's positions.
     fn merged_before(one: &Contents, both: &Contents) -> u64 {
         let known =
             |gap: &Gap| (gap.first..=gap.last).filter(|number| *number <= one.last(gap.origin)).count();

@@ -1,4 +1,4 @@
-//! A checkpoint of a journal: its state goes to a file in pieces, and replaces the records before it.
+//! Writes a checkpoint of a journal and removes the segments that it replaces.
 
 use super::directory::{create_with, number, state_name};
 use super::format::{FRAME, Header, MAX_PAYLOAD, checksum, head};
@@ -9,10 +9,14 @@ use serde::Serialize;
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
 
-/// So many bytes are written and synced at a time. A sync of the journal may have to wait for them.
+/// The state is written and fsynced in chunks of this size, because an fsync of the journal may have to wait
+/// for all pending writes.
 const PIECE: usize = 8 << 20;
 
-/// The place of a checkpoint that was begun. It can be stored while the journal continues. Until then nobody else can open the directory.
+/// A checkpoint that has been started, but not written yet.
+///
+/// It can be stored while the journal continues to accept records. It shares the directory lock, so the
+/// directory cannot be reopened until the checkpoint is stored or dropped.
 #[derive(Debug)]
 pub struct Checkpoint {
     pub(super) disk: Arc<dyn Disk>,
@@ -22,10 +26,11 @@ pub struct Checkpoint {
 }
 
 impl Checkpoint {
-    /// Stores the state, and removes the records that it replaces.
+    /// Stores the state and removes the records that it replaces.
     ///
     /// # Errors
-    /// After an error the records are still there, and the journal is as good as before.
+    /// Fails if the state cannot be written. The records are kept in that case, and the journal remains
+    /// usable.
     pub fn store(self, state: &[u8]) -> io::Result<()> {
         self.store_with(&|payload| payload.add(state))
     }
@@ -34,7 +39,7 @@ impl Checkpoint {
     /// whole encoding in memory.
     ///
     /// # Errors
-    /// As [`store`](Checkpoint::store), and if the state cannot be serialized.
+    /// Fails like [`store`](Checkpoint::store), and also if the state cannot be serialized.
     pub fn store_encoded(self, state: &impl Serialize) -> io::Result<()> {
         self.store_with(&|payload| {
             let mut failed = None;
@@ -51,6 +56,7 @@ impl Checkpoint {
             let mut payload = Payload { file, start, written: 0, sum, piece: Vec::new() };
             write(&mut payload)?;
             payload.write()?;
+            // The frame header holds the payload's length and checksum, so it is written last.
             let head = head(self.number, frame, payload.written, payload.sum);
             file.write_at(0, &[&header[..], head.as_flattened()].concat())
         })?;
@@ -60,23 +66,23 @@ impl Checkpoint {
     fn remove_earlier(&self) -> io::Result<()> {
         for name in self.disk.list()? {
             if number(&name).is_some_and(|number| number < self.number) {
-                // Another checkpoint that is stored at the same time may have removed it.
+                // A concurrent checkpoint may already have removed the file.
                 self.disk.remove(&name).or_else(|error| match error.kind() {
                     ErrorKind::NotFound => Ok(()),
                     _ => Err(error),
                 })?;
             }
         }
-        self.disk.sync() // until then a power loss can bring the earlier state back
+        self.disk.sync() // without this, a power loss could bring the removed files back
     }
 }
 
 /// The payload of a frame that is being written.
 struct Payload<'a> {
     file: &'a dyn File,
-    /// Its offset in the file.
+    /// The offset of the payload in the file.
     start: u64,
-    /// The length of what is written, and its checksum.
+    /// The number of bytes written so far. `sum` is their checksum.
     written: usize,
     sum: u32,
     piece: Vec<u8>,
@@ -106,7 +112,8 @@ impl Payload<'_> {
     }
 }
 
-/// Lets postcard write a payload. Its own errors have no room for the cause.
+/// Adapts a [`Payload`] to postcard. I/O errors are kept in `failed`, because postcard's error type cannot
+/// carry a cause.
 struct Encoder<'a, 'b> {
     payload: &'a mut Payload<'b>,
     failed: &'a mut Option<io::Error>,

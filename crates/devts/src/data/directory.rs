@@ -1,4 +1,4 @@
-//! The files of a journal: which of them make it up, and how they are written.
+//! Finds, validates and creates the files of a journal.
 
 use super::format::{self, Content, Header, Identity, Owner};
 use super::manifest::Manifest;
@@ -7,38 +7,42 @@ use devts_rt::{Disk, File, is_full};
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 
-/// A file with this name lets the next node have the directory, whatever it belonged to.
+/// If a file with this name exists, the next node to start takes over the directory, regardless of its owner.
 pub(super) const TAKE_OVER: &str = "take-over";
 /// The running node holds a lock on this file.
 pub(super) const LOCK: &str = "lock";
-/// For people who look into the directory.
+/// Explains the directory to operators.
 pub(super) const README: &str = "README";
 /// The first sentence of the README. It identifies the file as written by devts, so it must never change.
 pub(super) const README_TITLE: &str = "A node of devts keeps its data here.";
 const EXPLANATION: &str = "\
-It needs each file whose name begins with `log-` or `state-`.
+It needs every file whose name starts with `log-` or `state-`.
 
-- Copy the directory only while the node is stopped: a copy of a running node lacks parts. Never start two nodes with one and its copy.
+- Copy the directory only while the node is stopped: a copy of a running node is incomplete. Never run nodes from both the original and the copy.
 - To start the node without this data, stop it and move the directory away.
-- To give the data to another cluster, kind or node id, stop the node, create an empty file `take-over` here, and start it with the new one.
+- To give the data to another cluster, kind or node id, stop the node, create an empty file `take-over` here, and start it with the new settings.
 ";
-/// The end of the name of a file that is being written.
+/// The suffix of a file that is still being written.
 pub(super) const NEW: &str = ".new";
 
 /// The checkpoint and the segments that make up a journal.
 pub(super) struct Chain {
     pub(super) found: Found,
-    /// The header of the last segment, which says to whom the directory belongs.
+    /// The header of the last segment, which names the current owner of the directory.
     pub(super) header: Header,
-    /// The number of the last segment, and where its whole frames end. `None` if it does not exist.
+    /// The number of the last segment. `end` is the offset after its last intact frame, or `None` if the
+    /// segment does not exist yet.
     pub(super) last: u64,
     pub(super) end: Option<usize>,
     pub(super) unused: Vec<String>,
 }
 
 impl Chain {
-    /// Takes the newest checkpoint and the segments after it. It is whole: a file gets its name after its sync. Earlier files can still be there, and
-    /// lack records if they are from an earlier copy of the directory.
+    /// Reads the newest checkpoint and the segments that follow it.
+    ///
+    /// A checkpoint cannot be torn, because it is renamed into place only after its fsync. Older files may
+    /// still exist, and may be truncated if they are left over from an earlier copy of the directory. They
+    /// are returned in `unused`.
     pub(super) fn find(disk: &dyn Disk, owner: &Owner, new: Identity) -> Result<Chain, DataError> {
         let names = disk.list().map_err(DataError::io("the directory"))?;
         let unfinished = names.iter().filter(|name| is_unfinished(name)).cloned();
@@ -64,7 +68,7 @@ impl Chain {
         if !names.iter().any(|name| name == TAKE_OVER) {
             format::check(&header, owner)?;
         }
-        let first = states.pop().unwrap_or(0); // a journal without a checkpoint begins with segment 0
+        let first = states.pop().unwrap_or(0); // without a checkpoint, the journal starts at segment 0
         let manifest =
             Manifest::read(disk).filter(|found| found.header.identity.disk == header.identity.disk);
         let newest = last.max(first).max(manifest.map_or(0, |manifest| manifest.segment));
@@ -88,6 +92,8 @@ impl Chain {
         for (&number, content) in &segments {
             let name = segment_name(number);
             check(&name, content)?;
+            // Only the last segment may have a torn tail. Each header records the length of the previous
+            // segment, which also reveals a truncation at a frame boundary.
             let follower = segments.get(&(number + 1));
             let len = follower.and_then(|follower| follower.header.before).unwrap_or(content.end as u64);
             if number < first {
@@ -102,7 +108,7 @@ impl Chain {
     }
 }
 
-/// The error for a directory that another node has locked.
+/// Returns the error for a directory that another node has locked.
 ///
 /// Waiting for the lock makes sense only if the holder is this node's predecessor. If the data belongs to
 /// another owner, the directory would be refused even after the holder has stopped.
@@ -121,7 +127,7 @@ fn read(disk: &dyn Disk, name: &str, number: u64) -> Result<Content, DataError> 
     format::read(name, number, bytes.into())
 }
 
-// ---- names ---------------------------------------------------------------------------------------------------
+// ---- File names ----
 
 pub(super) fn segment_name(number: u64) -> String {
     format!("log-{number}")
@@ -131,7 +137,7 @@ pub(super) fn state_name(number: u64) -> String {
     format!("state-{number}")
 }
 
-/// The number of a segment or checkpoint. Other files may be in the directory, and stay there.
+/// Parses the number of a segment or checkpoint. Returns `None` for unrelated files, which are left alone.
 pub(super) fn number(name: &str) -> Option<u64> {
     number_after(name, "state-").or_else(|| number_after(name, "log-"))
 }
@@ -141,26 +147,27 @@ fn number_after(name: &str, prefix: &str) -> Option<u64> {
     (name == format!("{prefix}{number}")).then_some(number)
 }
 
-/// Whether a process ended while it wrote this file.
+/// Returns whether `name` is a temporary segment or checkpoint file, left behind by an interrupted write.
 pub(super) fn is_unfinished(name: &str) -> bool {
     name.strip_suffix(NEW).is_some_and(|name| number(name).is_some())
 }
 
-/// The numbers of the files with this prefix, ascending.
+/// Returns the numbers of the files with this prefix, in ascending order.
 fn numbers(names: &[String], prefix: &str) -> Vec<u64> {
     let mut numbers: Vec<u64> = names.iter().filter_map(|name| number_after(name, prefix)).collect();
     numbers.sort_unstable();
     numbers
 }
 
-// ---- writing -------------------------------------------------------------------------------------------------
+// ---- Writing ----
 
-/// Creates a file, or replaces it. It gets its name once it is durable. If the disk is full, nothing has changed.
+/// Atomically creates or replaces a file: writes a temporary file, fsyncs it and renames it. If the disk is
+/// full, the directory is left unchanged.
 pub(super) fn create(disk: &dyn Disk, name: &str, content: &[u8]) -> io::Result<Box<dyn File>> {
     create_with(disk, name, &|file| file.write_at(0, content))
 }
 
-/// The same with a function that writes the content.
+/// Like [`create`], but calls `write` to produce the content.
 pub(super) fn create_with(
     disk: &dyn Disk,
     name: &str,
@@ -173,11 +180,16 @@ pub(super) fn create_with(
         _ = disk.remove(&new);
         return Err(error);
     }
+    // The rename has already changed the directory. Wrap the error so that callers cannot mistake it for a
+    // full disk, which they would retry.
     disk.sync().map_err(io::Error::other)?;
     Ok(file)
 }
 
-/// Writes the whole frames of a segment again: after a failed sync some may be in memory only, and no later sync writes them.
+/// Rewrites the first `end` bytes of a segment, discarding a torn tail.
+///
+/// After a failed fsync, frames may exist only in the page cache, marked as clean. A later fsync would not
+/// persist them, so they have to be written again.
 pub(super) fn rewrite(disk: &dyn Disk, name: &str, end: usize) -> io::Result<Box<dyn File>> {
     let file = disk.open(name)?;
     let mut content = file.read()?;
@@ -189,16 +201,17 @@ pub(super) fn rewrite(disk: &dyn Disk, name: &str, end: usize) -> io::Result<Box
         if !is_full(&error) {
             return Err(error);
         }
-        // There is no room for a copy.
+        // There is no space for a copy, so rewrite the file in place.
         file.set_len(end as u64)?;
         file.write_at(0, &content)?;
         file.sync()?;
-        disk.sync()?; // earlier files are removed next
+        disk.sync()?; // the caller removes older files next
         Ok(file)
     })
 }
 
-/// A process without a free file descriptor has no room for another file, either. Nothing has changed then, and the files that are open suffice.
+/// Maps "too many open files" to a full disk, because both are handled alike: nothing has changed, and the
+/// journal can continue with the files that are already open.
 pub(super) fn no_room(error: io::Error) -> io::Error {
     const ENFILE: i32 = 23;
     const EMFILE: i32 = 24;
@@ -208,7 +221,7 @@ pub(super) fn no_room(error: io::Error) -> io::Error {
     }
 }
 
-/// Ends the permission to take the directory over.
+/// Removes the take-over marker, so that it applies to one start only.
 pub(super) fn end_take_over(disk: &dyn Disk) -> io::Result<()> {
     match disk.remove(TAKE_OVER) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
@@ -216,7 +229,7 @@ pub(super) fn end_take_over(disk: &dyn Disk) -> io::Result<()> {
     }
 }
 
-/// Says in a file what the directory holds. A node needs no such file, so it goes on without it.
+/// Creates the README if it is missing. Errors are ignored, because the node does not need it.
 pub(super) fn explain(disk: &dyn Disk) {
     if disk.read(README).is_err_and(|error| error.kind() == ErrorKind::NotFound) {
         _ = create(disk, README, format!("{README_TITLE} {EXPLANATION}").as_bytes());

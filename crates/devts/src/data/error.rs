@@ -1,4 +1,4 @@
-//! Why a directory cannot be used.
+//! Errors from opening a data directory.
 
 use super::directory::TAKE_OVER;
 use devts_rt::is_full;
@@ -7,50 +7,51 @@ use std::fmt;
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 
-/// Why the data in a directory cannot be used. Nothing in it was changed.
+/// An error from opening a data directory. The directory is left unchanged.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum DataError {
-    /// A call to the file system failed.
+    /// A file system operation failed.
     Io {
         /// The file, or the directory itself.
         file: String,
-        /// The error of the operating system.
+        /// The underlying I/O error.
         source: io::Error,
     },
-    /// Another node uses the directory, in this process or another.
+    /// The directory is locked by another node, in this process or another.
     InUse,
     /// The data belongs to another cluster, kind or node.
     Other {
-        /// What differs.
+        /// Which part of the identity differs.
         what: Belongs,
-        /// To which the data belongs.
+        /// The value that is stored in the directory.
         found: String,
-        /// That of this node.
+        /// The value that this node is configured with.
         own: String,
     },
-    /// A newer version of devts has written the data.
+    /// The data was written by a newer version of devts.
     Newer {
-        /// Its format.
+        /// The format version of the data.
         format: String,
     },
-    /// A file was changed by something else than devts, or the disk has lost a part of it.
+    /// A file is corrupt: it was modified outside of devts, or the disk lost part of it.
     Damaged {
-        /// The file.
+        /// The name of the corrupt file.
         file: String,
-        /// The offset of the first byte that is not as it was written.
+        /// The byte offset at which the corruption starts.
         at: u64,
     },
-    /// Parts are missing, as in a copy of the directory that was made while its node ran.
+    /// A file is missing or truncated, for example because the directory was copied while its node was
+    /// running.
     Incomplete {
         /// The first file that is missing or too short, or `log-*` if the whole log is missing.
         file: String,
     },
-    /// Files of two directories were put into one.
+    /// The directory contains files from two different data directories.
     Mixed {
-        /// A file of the one.
+        /// A file from the first directory.
         file: String,
-        /// A file of the other.
+        /// A file from the second directory.
         other: String,
     },
     /// A running node of another cluster, kind or node id uses the directory, in this process or another.
@@ -65,15 +66,15 @@ pub enum DataError {
     },
 }
 
-/// To what a directory belongs.
+/// The part of a directory's identity that does not match the node. See [`DataError::Other`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Belongs {
-    /// To the cluster of this name.
+    /// The cluster name.
     Cluster,
-    /// To nodes of this kind.
+    /// The node kind.
     Kind,
-    /// To the node with this id.
+    /// The node id.
     Node,
 }
 
@@ -83,7 +84,7 @@ impl DataError {
         move |source| DataError::Io { file, source }
     }
 
-    /// Whether the same directory can be opened later, without a change of it or of the settings.
+    /// Returns whether a later attempt may succeed without changes to the directory or the configuration.
     pub(crate) fn is_retryable(&self) -> bool {
         match self {
             DataError::Io { source, .. } => !matches!(

@@ -1,13 +1,16 @@
-//! Format 1 of stored data: a file is a header and frames.
+//! The on-disk file format, version 1. A file consists of a magic string, a header and a sequence of frames.
 //!
 //! | part | bytes |
 //! |---|---|
 //! | magic | `devts 1\n` |
-//! | header | a frame: node id (8), disk id (8), length and text of the cluster's name (1 + n), the same of the kind; after the first log, the length of the one before (8), which earlier versions neither write nor read |
-//! | frame | length of the payload (4), checksum of that length (4), checksum of the payload (4), payload |
+//! | header | a frame: node id (8), disk id (8), cluster name (1 + n), kind (1 + n), optional length of the previous segment (8) |
+//! | frame | payload length (4), checksum of the length (4), checksum of the payload (4), payload |
 //!
-//! Numbers are little endian. A checksum is a CRC-32C that begins with the number of the file and the frame's offset, so a frame at a wrong
-//! place is invalid.
+//! The length of the previous segment is absent in the first segment. Older versions neither write nor read
+//! it.
+//!
+//! Integers are little endian. Checksums are CRC-32C, seeded with the file number and the frame's offset, so
+//! a misplaced frame fails validation.
 
 use super::{Belongs, DataError};
 use bytes::{Buf, BufMut, Bytes};
@@ -16,30 +19,30 @@ use std::ops::Range;
 
 const FORMAT: u32 = 1;
 const MAGIC: &[u8] = b"devts 1\n";
-/// Disks write so many bytes at once, or a multiple.
+/// The smallest unit that a disk writes.
 const SECTOR: usize = 512;
-/// The length of a frame without its payload.
+/// The size of a frame header.
 pub(super) const FRAME: usize = 12;
-/// The longest payload.
+/// The maximum payload size.
 pub(super) const MAX_PAYLOAD: usize = u32::MAX as usize;
 
-/// To whom a directory must belong.
+/// The expected owner of a data directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Owner {
     /// The name of the cluster, at most 255 bytes.
     pub cluster: String,
     /// The kind of the node, at most 255 bytes.
     pub kind: String,
-    /// The node. `None` takes the one to which the directory belongs.
+    /// The node id. `None` accepts whichever id the directory has.
     pub node: Option<NodeId>,
 }
 
-/// What tells a directory from all others.
+/// The unique identity of a data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Identity {
-    /// The node to which it belongs.
+    /// The node that owns the directory.
     pub node: NodeId,
-    /// A random number. Only a copy of the directory has the same.
+    /// A random id, shared only with copies of the directory.
     pub disk: u64,
 }
 
@@ -49,19 +52,19 @@ pub(super) struct Header {
     pub(super) cluster: String,
     pub(super) kind: String,
     pub(super) identity: Identity,
-    /// The length of the log before this one, if it is known.
+    /// The length of the previous segment, if known.
     pub(super) before: Option<u64>,
 }
 
 impl Header {
-    /// That of a directory with this identity, once it belongs to the owner.
+    /// Returns the header for a directory with identity `found` that belongs to `owner`.
     pub(super) fn of(owner: &Owner, found: Identity) -> Header {
         let Owner { cluster, kind, node } = owner.clone();
         let identity = Identity { node: node.unwrap_or(found.node), ..found };
         Header { cluster, kind, identity, before: None }
     }
 
-    /// The beginning of file `number`.
+    /// Encodes the magic string and the header frame of file `number`.
     pub(super) fn encode(&self, number: u64) -> Vec<u8> {
         let mut file = [MAGIC, &[0; FRAME]].concat();
         file.put_u64_le(self.identity.node.get());
@@ -98,7 +101,7 @@ pub(super) fn seal(number: u64, offset: u64, frame: &mut [u8]) {
     );
 }
 
-/// The first [`FRAME`] bytes of a frame whose payload has this length and this checksum.
+/// Returns the frame header for a payload with the given length and checksum.
 pub(super) fn head(number: u64, offset: u64, len: usize, sum: u32) -> [[u8; 4]; 3] {
     let len = u32::try_from(len).expect("the length is checked before").to_le_bytes();
     [len, checksum(number, offset, &len).to_le_bytes(), sum.to_le_bytes()]
@@ -109,7 +112,8 @@ pub(super) fn checksum(number: u64, offset: u64, bytes: &[u8]) -> u32 {
     crc32c::crc32c_append(place, bytes)
 }
 
-/// The payload of the frame at `offset`, if its length is valid. It may end after the file.
+/// Returns the payload range of the frame at `offset` if its length field is intact. The range may extend
+/// past the end of the file.
 fn payload(number: u64, file: &[u8], offset: usize) -> Option<Range<usize>> {
     let (len, sums) = file.get(offset..offset + FRAME)?.split_first_chunk()?;
     let start = offset + FRAME;
@@ -117,15 +121,17 @@ fn payload(number: u64, file: &[u8], offset: usize) -> Option<Range<usize>> {
     is_valid.then(|| start..start + u32::from_le_bytes(*len) as usize)
 }
 
-/// The payload of the frame at `offset`, if it is whole.
+/// Returns the payload range of the frame at `offset` if both checksums match.
 fn frame(number: u64, file: &[u8], offset: usize) -> Option<Range<usize>> {
     let payload = payload(number, file, offset)?;
     let sum = checksum(number, offset as u64, file.get(payload.clone())?).to_le_bytes();
     (sum == file[offset + 8..offset + FRAME]).then_some(payload)
 }
 
-/// Whether a write that did not end can have left what follows `offset`: the file is too short, or has a sector that was never written, and reads as
-/// zeros. Other changes are damage, since the write may have been acknowledged.
+/// Returns whether the bytes from `offset` on look like a torn write: the file is too short, or a sector was
+/// never written and reads as zeros.
+///
+/// Any other mismatch is corruption and must not be discarded, because the write may have been acknowledged.
 fn is_torn(number: u64, file: &[u8], offset: usize) -> bool {
     let is_short = match payload(number, file, offset) {
         Some(payload) => payload.end > file.len(),
@@ -136,23 +142,23 @@ fn is_torn(number: u64, file: &[u8], offset: usize) -> bool {
     is_short || is_unwritten(first) || others.chunks(SECTOR).any(is_unwritten)
 }
 
-/// The format of a file: every magic is `devts `, a number and a line feed.
+/// Parses the format version from the magic string, which is `devts <version>\n` in every version.
 fn format(file: &[u8]) -> Option<u32> {
     let line = file.strip_prefix(b"devts ")?.split(|byte| *byte == b'\n').next()?;
     std::str::from_utf8(line).ok()?.parse().ok()
 }
 
-/// A file, as far as it is whole.
+/// The intact part of a file.
 pub(super) struct Content {
     pub(super) header: Header,
     pub(super) frames: Vec<Bytes>,
-    /// The offset after the last frame. A write that did not end may follow it.
+    /// The offset after the last intact frame. A torn write may follow.
     pub(super) end: usize,
-    /// Whether nothing follows the last frame.
+    /// Whether the file ends exactly at `end`.
     pub(super) complete: bool,
 }
 
-/// Reads a file. Its header is always whole, since a file gets its name after its first sync.
+/// Parses a file. The header cannot be torn, because a file is renamed into place only after its first fsync.
 pub(super) fn read(name: &str, number: u64, file: Bytes) -> Result<Content, DataError> {
     let damaged = |at: usize| DataError::Damaged { file: name.into(), at: at as u64 };
     if let Some(format) = format(&file).filter(|format| *format > FORMAT) {
@@ -166,7 +172,8 @@ pub(super) fn read(name: &str, number: u64, file: Bytes) -> Result<Content, Data
         end = payload.end;
         frames.push(file.slice(payload));
     }
-    // Each frame is synced before the next is written. So only the last can be torn, and no whole one follows it.
+    // Each frame is fsynced before the next is written, so only the last frame can be torn. An intact frame
+    // after a bad one therefore proves corruption.
     let complete = end == file.len();
     let is_followed = || (end + 1..file.len()).any(|offset| frame(number, &file, offset).is_some());
     if !complete && (!is_torn(number, &file, end) || is_followed()) {
@@ -175,7 +182,7 @@ pub(super) fn read(name: &str, number: u64, file: Bytes) -> Result<Content, Data
     Ok(Content { header, frames, end, complete })
 }
 
-/// Checks that a directory belongs to this node.
+/// Checks that a header matches the expected owner.
 pub(super) fn check(found: &Header, own: &Owner) -> Result<(), DataError> {
     let other = |what, found: String, own: String| Err(DataError::Other { what, found, own });
     if found.cluster != own.cluster {

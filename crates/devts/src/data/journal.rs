@@ -1,4 +1,5 @@
-//! A directory that keeps records: segments `log-N`, and checkpoints `state-N`, each of which holds what was before `log-N`.
+//! The write-ahead log. It consists of segments `log-N` and checkpoints `state-N`. Checkpoint `N` replaces
+//! all segments before `log-N`.
 
 use super::directory::{
     Chain, LOCK, TAKE_OVER, create, end_take_over, explain, in_use, no_room, rewrite, segment_name,
@@ -13,13 +14,15 @@ use std::io::{self, ErrorKind};
 use std::path::Path;
 use std::sync::Arc;
 
-/// A longer segment is followed by a new one. The last one is written again at each start.
+/// The size at which the journal rotates to a new segment. It limits the work at startup, when the last
+/// segment is rewritten.
 const SEGMENT: u64 = 16 << 20;
 
-/// Keeps records in a directory: those since the last checkpoint, and its state.
+/// A write-ahead log with checkpoints, stored in a directory.
 ///
-/// [`push`](Journal::push) and [`commit`](Journal::commit) add records. A checkpoint replaces all earlier ones. After a crash or a power loss
-/// [`open`](Journal::open) finds every record whose commit has returned.
+/// [`push`](Journal::push) buffers a record, and [`commit`](Journal::commit) makes the buffered records
+/// durable. A checkpoint replaces all earlier records. After a crash or a power loss, [`open`](Journal::open)
+/// recovers the last checkpoint and every record that was committed after it.
 ///
 /// ```
 /// use devts::NodeId;
@@ -41,26 +44,28 @@ const SEGMENT: u64 = 16 << 20;
 /// # devts::Result::Ok(())
 /// ```
 ///
-/// All calls block.
+/// All methods perform blocking I/O.
 #[derive(Debug)]
 pub struct Journal {
     disk: Arc<dyn Disk>,
     header: Header,
-    /// The last segment, its number, and its length.
+    /// The active segment. `number` is its number and `end` its committed length.
     file: Box<dyn File>,
     number: u64,
     end: u64,
-    /// The records of the next commit, after room for the frame.
+    /// The next commit: space for the frame header, followed by the buffered records.
     buffer: Vec<u8>,
     reserve: Reserve,
-    /// Why a write or sync has failed. Nobody knows what the disk holds then, until the journal is opened again.
+    /// The error of a failed write or fsync. The contents of the disk are unknown after such an error, so the
+    /// journal refuses all writes until it is reopened.
     failed: Option<String>,
     lock: Arc<Locked>,
     /// If this process created the journal: the entries that were already in the directory.
     leftovers: Vec<String>,
 }
 
-/// The lock of the directory. Checkpoints share it: they remove files, which a later process would miss.
+/// The directory lock. Pending checkpoints share it, because they delete files and must not do so after
+/// another process has opened the directory.
 pub(super) struct Locked(#[expect(dead_code, reason = "dropping it unlocks the directory")] Lock);
 
 impl std::fmt::Debug for Locked {
@@ -69,29 +74,31 @@ impl std::fmt::Debug for Locked {
     }
 }
 
-/// What a journal held when it was opened.
+/// The data that was recovered when a journal was opened.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Found {
     /// The state of the last checkpoint.
     pub state: Option<Bytes>,
-    /// The records after it. Those of one commit follow each other without a mark between them.
+    /// The commits since that checkpoint. The records within a commit are concatenated without separators.
     pub commits: Vec<Bytes>,
 }
 
 impl Journal {
-    /// Opens the journal of a directory. A new one gets the identity `new`. A directory that has lost its log
-    /// does not count as new.
+    /// Opens the journal in a directory, or creates one with the identity `new`. A directory that has lost
+    /// its log does not count as new.
     ///
     /// # Errors
-    /// Says why the data cannot be used. The directory is unchanged then.
+    /// Fails if the directory is locked, belongs to another owner, or is corrupt or inaccessible. The
+    /// directory is left unchanged.
     pub fn open(disk: Arc<dyn Disk>, owner: &Owner, new: Identity) -> Result<(Journal, Found), DataError> {
         Journal::open_with(disk, owner, new, Ok)
     }
 
-    /// Opens the journal, and reads what it held. If `read` fails, the directory is unchanged.
+    /// Like [`open`](Journal::open), but passes the recovered data to `read` before anything is written. If
+    /// `read` fails, the directory is left unchanged.
     ///
     /// # Errors
-    /// As [`open`](Journal::open), and those of `read`.
+    /// Fails like [`open`](Journal::open), or with the error of `read`.
     pub fn open_with<T>(
         disk: Arc<dyn Disk>,
         owner: &Owner,
@@ -115,7 +122,7 @@ impl Journal {
             }
         };
         let file = file.map_err(DataError::io(segment_name(last)))?;
-        unused.iter().for_each(|name| _ = disk.remove(name)); // the next start tries again
+        unused.iter().for_each(|name| _ = disk.remove(name)); // retried at the next start
         let mut journal = Journal {
             reserve: Reserve::new(disk.clone(), header.identity.disk),
             disk,
@@ -134,7 +141,8 @@ impl Journal {
         Ok((journal, found))
     }
 
-    /// If the directory belonged to another owner, a new segment says to whom it does now.
+    /// Records a change of owner by starting a new segment, then removes the take-over marker. In this order,
+    /// a crash in between cannot lose the take-over.
     fn take_over(&mut self, owner: &Owner) -> Result<(), DataError> {
         let own = Header { before: self.header.before, ..Header::of(owner, self.header.identity) };
         if own != self.header {
@@ -161,7 +169,7 @@ impl Journal {
         );
     }
 
-    /// The identity of the directory.
+    /// Returns the identity of the directory.
     pub fn identity(&self) -> Identity {
         self.header.identity
     }
@@ -171,11 +179,12 @@ impl Journal {
         self.buffer.extend_from_slice(record);
     }
 
-    /// Writes what was pushed, with one write and one sync. After a power loss all of it is found, or nothing.
+    /// Persists the buffered records with one write and one fsync. A commit is atomic: after a power loss,
+    /// either all of its records are recovered or none.
     ///
     /// # Errors
-    /// If the disk is [full](devts_rt::is_full), the records stay here, and the next commit writes them. After any other error every further call
-    /// fails, until the journal is opened again.
+    /// If the disk is [full](devts_rt::is_full), the records stay buffered and the next commit retries them.
+    /// After any other I/O error, all further commits fail until the journal is reopened.
     pub fn commit(&mut self) -> io::Result<()> {
         self.check()?;
         if self.buffer.len() == FRAME {
@@ -192,50 +201,57 @@ impl Journal {
         self.end += self.buffer.len() as u64;
         self.buffer.truncate(FRAME);
         self.buffer.shrink_to(SEGMENT as usize);
+        // The commit is already durable. If there is no space for a new segment, keep appending to this one.
         match self.end >= SEGMENT {
             true => self.begin().or_else(|error| if self.is_failed() { Err(error) } else { Ok(()) }),
             false => Ok(()),
         }
     }
 
-    /// Writes and syncs the buffer. Some disks notice only at the sync that they are full, such as those of NFS. A part may have been written then: the
-    /// next try writes all of it again.
+    /// Writes and fsyncs the buffer.
+    ///
+    /// Some file systems, such as NFS, report a full disk only at the fsync. Part of the buffer may have been
+    /// written by then, so a retry rewrites all of it.
     fn write(&mut self) -> io::Result<()> {
         let written = self.file.write_at(self.end, &self.buffer).and_then(|()| self.file.sync());
         self.note(written).inspect_err(|error| {
             if is_full(error) {
-                _ = self.file.set_len(self.end); // others may need the room
+                _ = self.file.set_len(self.end); // free the space of the partial write
             }
         })
     }
 
-    /// Keeps so many bytes of the disk for commits that find it full.
+    /// Sets how much disk space to reserve for commits on a full disk.
+    /// [`fill_reserve`](Journal::fill_reserve) allocates it.
     pub fn set_reserve(&mut self, bytes: u64) {
         self.reserve.set_len(bytes);
     }
 
-    /// Takes the reserved room again if a commit has used it.
+    /// Allocates the reserved space if it is not currently allocated.
     ///
     /// # Errors
-    /// A [full disk](devts_rt::is_full), while there is no room for it.
+    /// Fails if the disk is too [full](devts_rt::is_full) to hold the reserve.
     pub fn fill_reserve(&mut self) -> io::Result<()> {
         self.reserve.fill()
     }
 
-    /// Whether a commit has used the reserved room.
+    /// Returns whether the reserve is missing, because a commit has used it or it has not been allocated yet.
     pub fn is_low(&self) -> bool {
         self.reserve.is_low()
     }
 
-    /// Whether an error has ended this journal, so that it must be opened again.
+    /// Returns whether an I/O error has made the journal unusable until it is reopened.
     pub fn is_failed(&self) -> bool {
         self.failed.is_some()
     }
 
-    /// Commits, and begins a checkpoint: a state that contains exactly the records until now can be stored at any later time.
+    /// Commits the buffered records and starts a checkpoint.
+    ///
+    /// The state that is passed to the returned [`Checkpoint`] must reflect exactly the records up to this
+    /// call. It can be stored at any later time.
     ///
     /// # Errors
-    /// As [`commit`](Journal::commit). A process without a free file descriptor counts as a full disk here.
+    /// Fails like [`commit`](Journal::commit). Running out of file descriptors is reported as a full disk.
     pub fn checkpoint(&mut self) -> io::Result<Checkpoint> {
         self.commit()?;
         self.begin()?;
@@ -252,7 +268,7 @@ impl Journal {
         }
     }
 
-    /// After any error but a full disk the journal has failed.
+    /// Marks the journal as failed on any error except a full disk.
     fn note<T>(&mut self, result: io::Result<T>) -> io::Result<T> {
         result.inspect_err(|error| {
             if !is_full(error) {
@@ -261,6 +277,7 @@ impl Journal {
         })
     }
 
+    /// Rotates to a new segment.
     fn begin(&mut self) -> io::Result<()> {
         let number = self.number + 1;
         self.header.before = Some(self.end);

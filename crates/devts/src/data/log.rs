@@ -1,4 +1,17 @@
-//! What a node still has to write to its disk, between the tasks that produce it and the keeper that writes it.
+//! The write buffer between the tasks that produce journal records and the journal writer that persists them.
+//!
+//! Recovery depends on these invariants:
+//!
+//! - An event of this node is sent to peers only once it is durable ([`Log::has`]). A crash therefore cannot
+//!   leave peers with an event that its origin does not remember.
+//! - An event of a peer is recorded after its handler has run, so a handler that crashes the process does not
+//!   crash the replay as well.
+//! - A *reaction* is an event that a handler emits, to peers only, while it handles another event. Replaying
+//!   the cause repeats the reaction's effect on the state, so reactions are marked and are not replayed
+//!   themselves.
+//! - Records are held back during a turn, so that a reaction and its cause are committed atomically.
+//! - A checkpoint is a [`Step::Cut`] followed by a [`Step::State`]. The outbox is locked during the cut, so
+//!   every emitted event is either covered by the state or recorded after the cut.
 
 use super::Recovered;
 use super::record::{Records, StoredState, TypeTables};
@@ -14,95 +27,105 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::task::Poll;
 use std::time::Duration;
 
-/// While so many bytes wait, no turn runs. With what a turn can emit, this fits the reserve of the disk.
+/// No turn starts while this many bytes are buffered. Together with what one turn can emit, this fits into
+/// the journal's reserved disk space.
 const MAX_WAITING: usize = 1 << 20;
-/// A log that is longer than this and than the last state is replaced by a new state.
+/// A checkpoint is taken once the log is larger than both this and the previous checkpoint.
 const MIN_LOG: usize = 16 << 20;
 
-/// So many bytes of the last state get a second, since a long one takes longer than a stop may.
+/// The assumed write throughput of a checkpoint. It extends the stop timeout, which a large state would
+/// otherwise exceed.
 const PER_SECOND: usize = 8 << 20;
 
-/// A step of the keeper.
+/// A unit of work for the journal writer.
 #[derive(Debug)]
 pub(crate) enum Step {
     Records(Vec<u8>),
-    /// The next state replaces the records before this.
+    /// Starts a checkpoint. The next [`Step::State`] replaces all records before this point.
     Cut,
     State(Vec<u8>),
 }
 
-/// What becomes of what the node emits.
+/// Determines what happens to the events that the node emits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Mode {
-    /// An earlier process has emitted it.
+    /// The node is replaying its journal. A previous process has already emitted these events.
     Replay,
-    /// It is written, and then sent.
+    /// Events are persisted and then sent.
     Open,
-    /// The disk is full. The node may not emit, and what others emit is not written, until a new state was.
+    /// The disk is full. The node cannot emit, and events of peers are not recorded. The next checkpoint
+    /// covers them.
     Full,
 }
 
-/// Whose events the running turns handle. A start repeats such turns, so it must only count what they emit.
+/// The input of the current turns. Turns that handle events are replayed after a restart, so what they emit
+/// is marked as a reaction.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Handles {
-    /// They are hooks, calls or closures.
+    /// Hooks, calls or closures. These are not replayed.
     #[default]
     NoEvents,
-    /// What this node has emitted to itself too. The log has it already.
+    /// Events that this node emitted to all members including itself. They were recorded when they were
+    /// emitted.
     Own,
-    /// Those of other nodes. They are written after their turns.
+    /// Events of peers. They are recorded after their turns.
     Others,
 }
 
-/// See the module.
+/// The write buffer. See the module documentation.
 #[derive(Debug, Default)]
 pub(crate) struct Log {
     inside: Mutex<Inside>,
     keeper: AtomicWaker,
-    /// Whether the turns have emitted anything since the last recorded event. Dispatch looks after each event.
+    /// Whether a handler has emitted anything since the last peer event was recorded. It is outside the mutex
+    /// because dispatch reads it after every event.
     has_reacted: AtomicBool,
 }
 
 #[derive(Debug, Default)]
 struct Inside {
-    /// This life, once it is a member.
+    /// This node's incarnation. `None` until it has joined.
     me: Option<Life>,
     own_types: Vec<TypeEntry>,
-    /// How many of them were written.
+    /// How many of `own_types` have been recorded.
     types_written: usize,
     types: TypeTables,
-    /// How many types of each other life the log has since the last cut. Most lives emit nothing, and their types are never written.
+    /// How many types of each peer have been recorded since the last cut. Types are recorded lazily, because
+    /// most peers never emit an event.
     others_written: BTreeMap<Life, usize>,
-    /// For how long each life has been over that is out of the view.
+    /// The time since each departed incarnation ended.
     ended: Vec<(Life, Duration)>,
     steps: Vec<Step>,
-    /// The records after the last step.
+    /// The records that have not been moved to `steps` yet.
     records: Records,
-    /// The last event of this node in the records, in the steps, and on the disk.
+    /// The sequence number of this node's last event in `records`, in `steps`, and on disk.
+    /// `durable <= passed <= emitted`.
     emitted: u64,
     passed: u64,
     durable: u64,
-    /// A turn runs, and has not waited for anything yet. Its records are held back, so that what it emits is written together with the events
-    /// that it handled.
+    /// Whether a turn is running and has not suspended yet. Its records are held back, so that its reactions
+    /// are committed together with their cause.
     holds: bool,
     handles: Handles,
-    /// Whether the turn has emitted an event to the others alone, so that it makes the event's change itself.
+    /// Whether the turn has emitted an event to peers only, which means that it applies the event's change
+    /// itself.
     has_emitted: bool,
-    /// What was emitted in the turns of events that are not written yet: the first and last number of each range.
+    /// The sequence number ranges of reactions whose cause has not been recorded yet.
     reactions: Vec<(u64, u64)>,
-    /// The bytes since the last state, and its length.
+    /// The size of the records since the last checkpoint. `state` is the size of that checkpoint.
     since_state: usize,
     state: usize,
-    /// The keeper writes something.
+    /// Whether the journal writer has taken steps that are not durable yet.
     busy: bool,
-    /// The number of states that are not stored yet.
+    /// The number of checkpoints in progress.
     storing: usize,
     full: bool,
-    /// The records lack something that only a state has: what came while the disk was full, or a state that could not be stored.
+    /// Whether a checkpoint is needed because the records alone cannot rebuild the state: the disk was full,
+    /// or a checkpoint failed or was deferred.
     incomplete: bool,
-    /// How many events were handled and not written, since the disk was full.
+    /// How many batches of handled events were not recorded because the disk was full.
     skipped: u64,
-    /// The same until the last cut, and those that a stored state contains.
+    /// The value of `skipped` at the last cut, and at the cut of the last durable checkpoint.
     skipped_at_cut: u64,
     skipped_in_state: u64,
     closed: bool,
@@ -126,7 +149,7 @@ impl Inside {
         self.waiting() < MAX_WAITING
     }
 
-    /// Whether the keeper can take something.
+    /// Returns whether the journal writer has work.
     fn has_steps(&self) -> bool {
         !self.steps.is_empty() || (!self.holds && !self.records.bytes.is_empty())
     }
@@ -136,8 +159,8 @@ impl Inside {
             || (!self.busy && self.storing == 0 && self.steps.is_empty() && self.records.bytes.is_empty())
     }
 
-    /// Writes the new ones of this node's types. A later program needs them to read the events after them, and to know which ones this process
-    /// could read.
+    /// Records this node's new event types. The next process needs them to decode the events that follow, and
+    /// to know which events this process could handle.
     fn write_own_types(&mut self, me: Life) {
         if self.types_written < self.own_types.len() {
             self.records.types(me, self.types_written as u16, &self.own_types[self.types_written..]);
@@ -145,7 +168,7 @@ impl Inside {
         }
     }
 
-    /// Writes the new types of another life, before events that need them.
+    /// Records the new event types of `origin`. Must be called before its events are recorded.
     fn write_types(&mut self, origin: Life) {
         let types = self.types.get(&origin).map_or(&[][..], Vec::as_slice);
         let written = self.others_written.entry(origin).or_default();
@@ -155,7 +178,7 @@ impl Inside {
         }
     }
 
-    /// Moves the records to the steps.
+    /// Moves the buffered records into a step.
     fn end_records(&mut self) {
         self.passed = self.emitted;
         if !self.records.bytes.is_empty() {
@@ -167,7 +190,7 @@ impl Inside {
 }
 
 impl Log {
-    /// Continues what an earlier process has stored.
+    /// Creates a log that continues the recovered journal.
     pub(crate) fn after(stored: &Recovered) -> Log {
         let state = stored.state.as_ref().map_or(0, |state| state.bytes.len());
         let inside =
@@ -175,9 +198,9 @@ impl Log {
         Log { inside: Mutex::new(inside), ..Log::default() }
     }
 
-    // ---- from turns and callers ------------------------------------------------------------------------------
+    // ---- Called by turns and emitters ----
 
-    /// The replay has ended, and this life begins.
+    /// Ends replay mode and sets this node's incarnation.
     pub(crate) fn joined(&self, me: Life) {
         lock(&self.inside).me = Some(me);
     }
@@ -190,7 +213,10 @@ impl Log {
         lock(&self.inside).own_types.extend_from_slice(entries);
     }
 
-    /// This node emits an event. `turn`: in a turn, and whether to the others alone. The caller holds the outbox, so the numbers ascend.
+    /// Records an event that this node emits.
+    ///
+    /// `turn` is `None` outside of a turn. Otherwise it says whether the event goes to peers only. The caller
+    /// must hold the outbox lock, which keeps the records in sequence order.
     pub(crate) fn emitted(&self, number: u64, event: &[u8], turn: Option<bool>) {
         self.add(|inside| {
             let Some(me) = inside.me else { return };
@@ -210,15 +236,17 @@ impl Log {
         });
     }
 
-    /// This node has handled events of another one. If its process dies before that, it handles them and reacts again. So the earlier reactions
-    /// become part of the record only now.
+    /// Records events of a peer after they have been handled, along with the reactions to them.
+    ///
+    /// The reactions are marked only now. If the process crashes earlier, the cause is not replayed, so the
+    /// reactions have to be replayed as ordinary events.
     pub(crate) fn handled(&self, (origin, first, count): (Life, u64, u32), events: &[u8]) {
         self.add(|inside| {
             let reactions = std::mem::take(&mut inside.reactions);
             self.has_reacted.store(false, Relaxed);
             if let (Some(me), Mode::Open) = (inside.me, inside.mode()) {
                 inside.write_own_types(me);
-                inside.write_types(origin); // the reactions are directly before their event
+                inside.write_types(origin); // first, because reactions must directly precede their cause
                 reactions
                     .into_iter()
                     .for_each(|range| inside.records.reactions(me, range, Some((origin, first))));
@@ -229,14 +257,17 @@ impl Log {
         });
     }
 
-    /// Whether the handled event must be recorded before the next one begins. Otherwise a panic or a crash there would repeat it, and its reactions are
-    /// in the log.
+    /// Returns whether the event just handled must be recorded before the next handler runs.
+    ///
+    /// Its reactions are already buffered. If the next handler panicked or crashed, they would be persisted
+    /// without their cause, and the node would react a second time after a restart.
     #[inline]
     pub(crate) fn has_reacted(&self) -> bool {
         self.has_reacted.load(Relaxed)
     }
 
-    /// This node has given up events of another one, or forgotten it.
+    /// Appends a record, such as a gap or a forgotten origin. Does nothing during replay or while the disk is
+    /// full.
     pub(crate) fn record(&self, write: impl FnOnce(&mut Records)) {
         self.add(|inside| {
             if inside.mode() == Mode::Open {
@@ -245,10 +276,12 @@ impl Log {
         });
     }
 
-    /// Adds events that the state contains, since no other member has them: the origin, the first number, the count and the events.
+    /// Records events again that a checkpoint covers, because no other member has them. Each item is the
+    /// origin, the first sequence number, the count and the encoded events.
     pub(crate) fn keep<'a>(&self, events: impl Iterator<Item = (Life, u64, u32, &'a [u8])>) {
         self.add(|inside| {
-            let has_room = inside.mode() == Mode::Open; // else the disk still has the log with these events
+            // On a full disk the checkpoint fails, so the old segments with these events are kept.
+            let has_room = inside.mode() == Mode::Open;
             for (origin, first, count, events) in events.take_while(|_| has_room) {
                 inside.write_types(origin);
                 inside.records.events(origin, first, count, events);
@@ -273,24 +306,27 @@ impl Log {
         inside.others_written.remove(&origin);
     }
 
-    /// Turns begin. Their records are held back.
+    /// Holds back the records of the turns that are about to run.
     pub(crate) fn hold(&self, handles: Handles) {
         let mut inside = lock(&self.inside);
         (inside.holds, inside.handles, inside.has_emitted) = (true, handles, false);
     }
 
-    /// Whether a start repeats changes of the last turns: they have handled events, or emitted some.
+    /// Returns whether replay would repeat changes of the last turns, because they handled or emitted events.
     pub(crate) fn has_repeatable_turns(&self) -> bool {
         let inside = lock(&self.inside);
         inside.handles != Handles::NoEvents || inside.has_emitted
     }
 
-    /// Lets the keeper write everything: the turn has ended, or it waits, perhaps for a node that hears of its events once they are on the disk.
+    /// Releases the held records to the journal writer.
+    ///
+    /// Called when a turn ends, and also when it suspends: it may be waiting for a peer to respond to one of
+    /// its events, which is sent only once it is durable.
     pub(crate) fn release(&self) {
         self.add(|inside| inside.holds = false);
     }
 
-    /// Changes what there is to write, and wakes the keeper if it can take something.
+    /// Applies `change` and wakes the journal writer if it has work.
     fn add(&self, change: impl FnOnce(&mut Inside)) {
         let mut inside = lock(&self.inside);
         change(&mut inside);
@@ -301,14 +337,14 @@ impl Log {
         }
     }
 
-    /// Whether a state should replace the log, since it is long or incomplete.
+    /// Returns whether a checkpoint is due, because the log is too long or incomplete.
     pub(crate) fn needs_state(&self) -> bool {
         let inside = lock(&self.inside);
         let is_long = inside.since_state + inside.waiting() > MIN_LOG.max(inside.state);
         (is_long || inside.incomplete) && inside.storing == 0 && inside.mode() == Mode::Open
     }
 
-    /// Whether an earlier state is still being stored. Then the log needs the next one after that.
+    /// Returns whether a checkpoint is in progress. If so, schedules another one for when it completes.
     pub(crate) fn defers_state(&self) -> bool {
         let mut inside = lock(&self.inside);
         let is_storing = inside.storing > 0;
@@ -316,29 +352,32 @@ impl Log {
         is_storing
     }
 
-    /// The next state replaces the records until now. `repeated` has those that are still needed. The caller holds the outbox.
+    /// Starts a checkpoint. `repeated` holds the records that must survive it. The caller must hold the
+    /// outbox lock.
     pub(crate) fn cut(&self, mut repeated: Records) {
         self.add(|inside| {
             inside.end_records();
             inside.ended.iter().for_each(|(origin, age)| repeated.ended(*origin, *age));
             (inside.since_state, inside.incomplete) = (repeated.bytes.len(), false);
+            // The checkpoint deletes the type records of peers, so they have to be recorded again.
             inside.others_written.clear();
             inside.skipped_at_cut = inside.skipped;
             inside.steps.extend([Step::Cut, Step::Records(repeated.bytes)]);
         });
     }
 
-    /// Notes for how long each life has been over.
+    /// Sets the time since each departed incarnation ended.
     pub(crate) fn set_ended(&self, ended: Vec<(Life, Duration)>) {
         lock(&self.inside).ended = ended;
     }
 
-    /// Adds a state, with this node's event types. It replaces the records before the last cut, or it is a record itself.
+    /// Appends a state together with this node's event types. With `after_cut` it completes a checkpoint,
+    /// otherwise it is an ordinary record.
     pub(crate) fn store(&self, mut state: StoredState, after_cut: bool) {
         self.add(|inside| {
             if let Some(me) = inside.me {
                 state.types.insert(me, inside.own_types.clone());
-                state.contents.listed.entry(me).or_default(); // its events may follow
+                state.contents.listed.entry(me).or_default(); // only listed origins have their types stored
             }
             let state = state.encode();
             if after_cut {
@@ -351,60 +390,61 @@ impl Log {
         });
     }
 
-    // ---- what waits for the disk -----------------------------------------------------------------------------
+    // ---- Durability ----
 
-    /// Whether this node's events up to this one are on the disk.
+    /// Returns whether this node's events up to sequence number `number` are durable.
     pub(crate) fn has(&self, number: u64) -> bool {
         lock(&self.inside).durable >= number
     }
 
-    /// Whether nothing more is written. While the node runs, its disk has failed then.
+    /// Returns whether the journal writer has exited. On a running node, this means that the disk has failed.
     pub(crate) fn is_closed(&self) -> bool {
         lock(&self.inside).closed
     }
 
-    /// Whether all is written.
+    /// Returns whether there is nothing left to write.
     pub(crate) fn is_idle(&self) -> bool {
         lock(&self.inside).is_idle()
     }
 
-    /// Whether the disk has each handled event, or a state that contains it.
+    /// Returns whether every handled event was either recorded or is covered by a durable checkpoint.
     pub(crate) fn has_handled_events(&self) -> bool {
         let inside = lock(&self.inside);
         inside.skipped == inside.skipped_in_state
     }
 
-    /// Whether everything but states is written.
+    /// Returns whether all records are durable. Checkpoints may still be pending.
     pub(crate) fn has_all_events(&self) -> bool {
         let inside = lock(&self.inside);
         let is_state = |step: &Step| matches!(step, Step::State(_));
         !inside.busy && inside.records.bytes.is_empty() && inside.steps.iter().all(is_state)
     }
 
-    /// How long the disk may take for a state that is not stored yet.
+    /// Returns the extra time to allow for a pending checkpoint.
     pub(crate) fn time_for_state(&self) -> Duration {
         let inside = lock(&self.inside);
         let len = if inside.storing > 0 { inside.state } else { 0 };
         Duration::from_secs((len / PER_SECOND) as u64)
     }
 
-    /// Waits until everything that this node has emitted is on the disk. `false` if it never gets there.
+    /// Waits until every event that this node has emitted so far is durable. Returns `false` if the log is
+    /// closed first.
     pub(crate) async fn synced(&self) -> bool {
         let last = lock(&self.inside).emitted;
         self.until(|inside| inside.durable >= last).await
     }
 
-    /// Waits until there is room for more.
+    /// Waits until the buffer is below its limit.
     pub(crate) async fn room(&self) {
         self.until(Inside::has_room).await;
     }
 
-    /// Whether there is room for more. Until then no turn runs.
+    /// Returns whether the buffer is below its limit. Dispatch runs no turns while it is not.
     pub(crate) fn has_room(&self) -> bool {
         lock(&self.inside).has_room()
     }
 
-    /// Waits for a condition. `false` if nothing more is written before it holds.
+    /// Waits for a condition. Returns `false` if the log is closed before the condition holds.
     async fn until(&self, holds: impl Fn(&Inside) -> bool) -> bool {
         let mut waiting = Waiting { log: self, key: None };
         poll_fn(|cx| {
@@ -419,11 +459,12 @@ impl Log {
         .await
     }
 
-    // ---- the keeper ------------------------------------------------------------------------------------------
+    // ---- Called by the journal writer ----
 
-    /// Waits for something to write. Returns it with the number of the last own event in it.
+    /// Waits for work. Returns the steps, and the sequence number of this node's last event in them.
     pub(crate) async fn next(&self) -> (Vec<Step>, u64) {
         poll_fn(|cx| {
+            // Register before checking, so that a record added in between cannot be missed.
             self.keeper.register(cx.waker());
             let mut inside = lock(&self.inside);
             if !inside.holds {
@@ -438,13 +479,17 @@ impl Log {
         .await
     }
 
-    /// A write has ended, and all waiters look again. The disk has everything up to the own event `synced`, or the write did not fit. If it is `full`,
-    /// the node emits nothing. Once there is room again, types are written again before any event that needs them.
+    /// Reports the result of a write and wakes all waiters.
+    ///
+    /// `synced` is this node's last durable event, or `None` if the write did not fit on the disk. While
+    /// `full` is set, the node cannot emit.
     pub(crate) fn written(&self, synced: Option<u64>, full: bool) {
         self.change(|inside| {
             if let Some(emitted) = synced {
                 (inside.durable, inside.busy) = (emitted, false);
             }
+            // Records were dropped while the disk was full. Record the types again before any event that
+            // needs them, and request a checkpoint.
             if std::mem::replace(&mut inside.full, full) && !full {
                 inside.others_written.clear();
                 (inside.types_written, inside.incomplete) = (0, true);
@@ -452,12 +497,12 @@ impl Log {
         });
     }
 
-    /// A state could not be stored, so another one is needed.
+    /// Requests another checkpoint after one has failed.
     pub(crate) fn set_incomplete(&self) {
         self.change(|inside| inside.incomplete = true);
     }
 
-    /// One of the states is stored, or never will be.
+    /// Reports that a checkpoint has completed or failed.
     pub(crate) fn stored(&self, is_stored: bool) {
         self.change(|inside| {
             inside.storing -= 1;
@@ -467,7 +512,7 @@ impl Log {
         });
     }
 
-    /// Nothing more is written.
+    /// Marks the log as closed and wakes all waiters.
     pub(crate) fn close(&self) {
         self.change(|inside| inside.closed = true);
     }
@@ -481,7 +526,7 @@ impl Log {
     }
 }
 
-/// Removes the waker of a dropped future.
+/// Deregisters a waker when its future is dropped.
 struct Waiting<'a> {
     log: &'a Log,
     key: Option<u64>,

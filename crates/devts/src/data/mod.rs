@@ -1,4 +1,4 @@
-//! Data that stays: a [`Journal`] in a directory, and why one cannot be opened.
+//! Persistent storage: the [`Journal`], a write-ahead log in a directory, and its errors.
 
 mod checkpoint;
 mod directory;

@@ -1,20 +1,33 @@
-//! What a node writes into its journal: the events that it emits and handles, and its state.
+//! The records in a node's journal: the events that it emits and handles, and its state.
 //!
-//! A record is its kind (1), the length of its body (4) and the body. Numbers are little endian.
+//! A record consists of its kind (1), the length of its body (4) and the body. Sizes are in bytes, and
+//! integers are little endian.
 //!
 //! | kind | body |
 //! |---|---|
-//! | 1: events | origin (16), first number (8), count (4), events in wire format |
-//! | 2: event types | origin (16), index of the first (2), entries |
-//! | 3: gap | origin (16), first number (8), last number (8) |
-//! | 4: state | a state that does not follow from the records before |
-//! | 5: ended life | origin (16), for how many seconds it has been over (8) |
-//! | 6: forgotten life | origin (16), the last of its events that the state contains (8). No member lists it any more, and neither do later states |
-//! | 7: reactions | origin (16), first number (8), last number (8): events that this node has emitted in the turns of events. A start repeats those turns, so it only counts the reactions. If the turns handled events of another node, its life (16) and the number of the first one (8) follow: that record may be skipped |
+//! | 1: events | origin (16), first sequence number (8), count (4), events in wire format |
+//! | 2: event types | origin (16), index of the first entry (2), type entries |
+//! | 3: gap | origin (16), first and last sequence number (8 each) |
+//! | 4: state | a state that cannot be rebuilt from the preceding records |
+//! | 5: ended incarnation | origin (16), seconds since it ended (8) |
+//! | 6: forgotten incarnation | origin (16), its position in the state (8) |
+//! | 7: reactions | origin (16), first and last sequence number (8 each), optional cause (24) |
 //!
-//! An entry is the version (2), the hash of the definition (8), the codec (1), and the length (1) and text of the name. A state is the number of
-//! its origins (4), for each the origin (16), the last event (8), the number of its types (2) and their
-//! entries; the length (4) and text of the shape of its type; and then what a donor gives.
+//! A forgotten incarnation is no longer tracked by any member, and later states omit it.
+//!
+//! Reactions are events that this node emitted while it handled other events. Replaying those events repeats
+//! the effect, so the reactions only advance the position. If the cause came from a peer, the record ends
+//! with that origin (16) and the cause's first sequence number (8), because recovery may have to skip the
+//! cause.
+//!
+//! A type entry consists of the version (2), the schema fingerprint (8), the codec (1) and the name (1 + n).
+//!
+//! A state consists of:
+//!
+//! - the number of origins (4);
+//! - for each origin, the origin (16), its position (8), the number of type entries (2) and the entries;
+//! - the schema of the state (4 + n);
+//! - the snapshot as a donor would send it: the encoded state, followed by its gaps.
 
 use crate::contents::Contents;
 use bytes::{Buf, BufMut, Bytes};
@@ -30,9 +43,9 @@ const STATE: u8 = 4;
 const ENDED: u8 = 5;
 const FORGOTTEN: u8 = 6;
 const REACTIONS: u8 = 7;
-/// The length of a record's kind and length.
+/// The size of a record header: kind and length.
 const HEAD: usize = 5;
-/// The length of an events record before the events.
+/// The size of the fixed fields in the body of an events record.
 const EVENTS_HEAD: usize = 28;
 
 /// The event types of each origin.
@@ -50,7 +63,7 @@ pub(crate) enum Record {
     State(StoredState),
 }
 
-/// Consecutive events of one life.
+/// A batch of consecutive events from one origin.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Run {
     pub(crate) origin: Life,
@@ -64,7 +77,7 @@ impl Run {
         self.first + u64::from(self.count) - 1
     }
 
-    /// Those of its events.
+    /// Returns the events `first..=last` of this batch.
     pub(crate) fn part(&self, first: u64, last: u64) -> Run {
         let (mut events, count) =
             (self.events.slice(skip(&self.events, first - self.first)..), last + 1 - first);
@@ -75,7 +88,7 @@ impl Run {
     }
 }
 
-/// The offset of the event after the first `count`.
+/// Returns the offset just past the first `count` events.
 pub(crate) fn skip(bytes: &[u8], count: u64) -> usize {
     let mut at = 0;
     for _ in 0..count {
@@ -87,16 +100,16 @@ pub(crate) fn skip(bytes: &[u8], count: u64) -> usize {
     at
 }
 
-/// Records that wait to be written.
+/// A buffer of encoded records.
 #[derive(Debug, Default)]
 pub(crate) struct Records {
     pub(crate) bytes: Vec<u8>,
-    /// The place of the last record, if it has events of this node, and their origin. More of them can follow there.
+    /// The offset of the last record if it holds this node's own events. Further events extend that record.
     own: Option<usize>,
 }
 
 impl Records {
-    /// Adds an event that this node emits.
+    /// Appends an event that this node emits.
     pub(crate) fn emitted(&mut self, me: Life, number: u64, event: &[u8]) {
         let at = match self.own {
             Some(at) => at,
@@ -114,7 +127,7 @@ impl Records {
         add(&mut self.bytes[count..], 1);
     }
 
-    /// Adds consecutive events of one life.
+    /// Appends consecutive events of one origin.
     pub(crate) fn events(&mut self, origin: Life, first: u64, count: u32, events: &[u8]) {
         self.begin(EVENTS, EVENTS_HEAD + events.len(), origin);
         self.bytes.put_u64_le(first);
@@ -122,7 +135,7 @@ impl Records {
         self.bytes.extend_from_slice(events);
     }
 
-    /// Adds event types, of which the first has this index.
+    /// Appends event types, starting at index `first`.
     pub(crate) fn types(&mut self, origin: Life, first: u16, entries: &[TypeEntry]) {
         let mut body = Vec::new();
         put_entries(&mut body, entries);
@@ -131,14 +144,15 @@ impl Records {
         self.bytes.extend_from_slice(&body);
     }
 
-    /// Adds events that this node never gets.
+    /// Appends a range of events that this node will never receive.
     pub(crate) fn gap(&mut self, origin: Life, first: u64, last: u64) {
         self.begin(GAP, 32, origin);
         self.bytes.put_u64_le(first);
         self.bytes.put_u64_le(last);
     }
 
-    /// Adds which of this node's events it has emitted in the turns of its own events, or of those of another life from a number on.
+    /// Marks a range of this node's events as reactions. `to` is the peer event that caused them, or `None`
+    /// if the cause was one of this node's own events.
     pub(crate) fn reactions(&mut self, me: Life, (first, last): (u64, u64), to: Option<(Life, u64)>) {
         self.begin(REACTIONS, if to.is_some() { 56 } else { 32 }, me);
         self.bytes.put_u64_le(first);
@@ -149,19 +163,19 @@ impl Records {
         }
     }
 
-    /// Adds for how long a life has been over.
+    /// Appends the time since an incarnation ended.
     pub(crate) fn ended(&mut self, origin: Life, age: Duration) {
         self.begin(ENDED, 24, origin);
         self.bytes.put_u64_le(age.as_secs());
     }
 
-    /// Adds a life that no member lists any more.
+    /// Appends an origin that the cluster has forgotten.
     pub(crate) fn forgotten(&mut self, origin: Life, last: u64) {
         self.begin(FORGOTTEN, 24, origin);
         self.bytes.put_u64_le(last);
     }
 
-    /// Adds a state.
+    /// Appends an encoded state.
     pub(crate) fn state(&mut self, state: &[u8]) {
         self.head(STATE, state.len());
         self.bytes.extend_from_slice(state);
@@ -179,13 +193,14 @@ impl Records {
     }
 }
 
-/// Adds to a number of four bytes.
+/// Increments the little-endian `u32` at the start of `number`.
 fn add(number: &mut [u8], more: usize) {
     let (number, _) = number.split_first_chunk_mut::<4>().expect("the record has a head");
     *number = (u32::from_le_bytes(*number) + more as u32).to_le_bytes();
 }
 
-/// Takes the next record. `None` if there is none, or if the bytes begin with one that this version does not know.
+/// Parses the next record. Returns `None` and consumes nothing at the end of the input, or if this version
+/// does not know the record.
 pub(crate) fn next(bytes: &mut Bytes) -> Option<Record> {
     let mut rest = bytes.clone();
     let record = read(&mut rest)?;
@@ -222,12 +237,13 @@ fn read(bytes: &mut Bytes) -> Option<Record> {
     })
 }
 
-/// A state with its contents, and the event types of the process that stored it. Earlier versions added those of all other origins.
+/// A state with its event set and the event types of the process that stored it. States written by older
+/// versions also hold the types of all other origins.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct StoredState {
     pub(crate) contents: Contents,
     pub(crate) types: TypeTables,
-    /// The shape of the state's type.
+    /// The schema of the state's type.
     pub(crate) shape: String,
     pub(crate) bytes: Bytes,
 }
@@ -286,7 +302,7 @@ fn put_entries(out: &mut Vec<u8>, entries: &[TypeEntry]) {
     }
 }
 
-/// So many entries, or all that follow.
+/// Reads `count` type entries, or all remaining entries if `count` is `None`.
 fn get_entries(bytes: &mut Bytes, count: Option<u16>) -> Option<Vec<TypeEntry>> {
     let mut entries = Vec::new();
     while count.map_or(!bytes.is_empty(), |count| entries.len() < usize::from(count)) {

@@ -1,4 +1,5 @@
-//! Reads what a node finds on its disk, once: the last state, the turns to repeat after it, and the events that others may need.
+//! Recovery: reads the journal in a single pass to find the last state, the events to replay on top of it,
+//! and the events that peers may still need.
 
 use super::record::{Record, Run, StoredState, TypeTables, next};
 use super::{DataError, Found};
@@ -7,22 +8,23 @@ use devts_proto::{Life, NodeId};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// See the module.
+/// The result of reading the journal.
 #[derive(Debug, Default)]
 pub(crate) struct Recovered {
     /// The last state.
     pub(crate) state: Option<StoredState>,
-    /// The events that it lacks, but not those that this node has emitted in the turns of others: repeated, these turns make their changes again.
+    /// The events to replay on top of `state`. Reactions are excluded, because replaying their causes already
+    /// repeats their effect.
     pub(crate) turns: Vec<Run>,
-    /// What the node's state contains after these turns.
+    /// The events that the state contains after the replay.
     pub(crate) contents: Contents,
-    /// All events, also those that the state contains.
+    /// All recorded events, including those that `state` already contains.
     pub(crate) events: Vec<Run>,
-    /// For how long lives have been over.
+    /// The time since each departed incarnation ended.
     pub(crate) ages: BTreeMap<Life, Duration>,
-    /// The event types of all origins, also of forgotten ones.
+    /// The event types of all origins, including forgotten ones.
     pub(crate) types: TypeTables,
-    /// The length of the records.
+    /// The total size of the records, in bytes.
     pub(crate) len: usize,
 }
 
@@ -45,20 +47,21 @@ impl Recovered {
         Ok(reader.end())
     }
 
-    /// The greatest boot number of this node's earlier processes.
+    /// Returns the highest boot number of this node's previous processes.
     pub(crate) fn last_boot(&self, node: NodeId) -> u64 {
         self.types.keys().filter(|life| life.node == node).map(|life| life.boot).max().unwrap_or(0)
     }
 
-    /// The event types of the origins that members still list.
+    /// Returns the event types of the origins that have not been forgotten.
     pub(crate) fn listed_types(&self) -> TypeTables {
         let listed = self.types.iter().filter(|(origin, _)| self.contents.listed.contains_key(origin));
         listed.map(|(origin, types)| (*origin, types.clone())).collect()
     }
 
-    /// Those of the events that the state lacks have their turns again.
+    /// Schedules for replay the events of `run` that the state does not contain.
     fn repeat(&mut self, run: &Run) {
-        // Some events of the process that stored the state still waited for their turn then. Only this process has its types there.
+        // Events that the storing process had emitted to itself, but not handled yet, appear as gaps in the
+        // state. That process is recognized by its types, which are stored with the state.
         let types = self.state.as_ref().and_then(|state| state.types.get(&run.origin));
         while types.is_some_and(|types| !types.is_empty())
             && let Some((first, last)) = self.contents.gaps.take(run.origin, run.first, run.last())
@@ -72,14 +75,14 @@ impl Recovered {
     }
 }
 
-/// The log up to some record.
+/// The recovery state after a prefix of the records.
 #[derive(Default)]
 struct Reader {
     found: Recovered,
-    /// What this node has emitted in the turns of events, and in those of the next ones.
+    /// The reactions whose cause has been read. `next_reactions` are those whose cause is the next record.
     reactions: Gaps,
     next_reactions: Vec<Gap>,
-    /// Of each life that lacks events, the first one after these.
+    /// For each origin with a hole in its records, the first sequence number after the hole.
     after_missing: BTreeMap<Life, u64>,
 }
 
@@ -87,8 +90,9 @@ impl Reader {
     fn add(&mut self, record: Record) {
         let found = &mut self.found;
         match record {
-            // While the disk was full, the events before these were not stored. Others send all of them again, and this node reacts again. So its earlier
-            // reactions are events like others.
+            // The preceding events were not recorded because the disk was full. Skip this record too: peers
+            // resend everything from the hole on, and the node reacts again. The earlier reactions lose their
+            // cause, so they are replayed as ordinary events.
             Record::Events(Run { origin, first, .. }) | Record::Gap { origin, first, .. }
                 if first > found.contents.last(origin) + 1 =>
             {
@@ -115,22 +119,23 @@ impl Reader {
             }
             Record::Types { origin, first, entries } => {
                 let known = found.types.entry(origin).or_default();
-                known.truncate(usize::from(first)); // types that came while the state was taken are in both
+                known.truncate(usize::from(first)); // the state and a later record may repeat entries
                 known.extend(entries);
             }
             Record::Ended { origin, age } => _ = found.ages.insert(origin, age),
-            Record::Forgotten { origin, last } => found.contents.forget(origin, last), // it may return in a later record
+            Record::Forgotten { origin, last } => found.contents.forget(origin, last),
             Record::State(state) => self.state(state),
         }
     }
 
-    /// A state replaces the turns before it, except those of events that it lacks: they waited, or came while it was taken.
+    /// Applies a state record. It supersedes the events scheduled for replay, except those that it does not
+    /// contain because they were still queued when the snapshot was taken.
     fn state(&mut self, mut state: StoredState) {
         let found = &mut self.found;
         for (origin, types) in &state.types {
             let known = found.types.entry(*origin).or_default();
             if !types.is_empty() {
-                known.clone_from(types); // those of other lives are before it
+                known.clone_from(types); // the types of peers come from earlier records
             }
         }
         found.contents.follow(std::mem::take(&mut state.contents));
@@ -151,6 +156,7 @@ impl Reader {
             );
         }
         let mut found = self.found;
+        // Remove the reactions from the events to replay.
         for mut run in std::mem::take(&mut found.turns) {
             while run.count > 0
                 && let Some((first, last)) = self.reactions.take(run.origin, run.first, run.last())

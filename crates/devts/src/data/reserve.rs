@@ -1,4 +1,4 @@
-//! A file that keeps room on the disk, for commits that find it full.
+//! A placeholder file that reserves disk space. It is deleted when a commit finds the disk full.
 
 use super::directory::no_room;
 use devts_proto::rng::Rng;
@@ -12,7 +12,8 @@ pub(super) const RESERVE: &str = "reserve";
 #[derive(Debug)]
 pub(super) struct Reserve {
     disk: Arc<dyn Disk>,
-    /// Its content follows from this number. It is random, since some file systems compress files, and store equal ones once.
+    /// The random seed for the file's content. Random content defeats compression and deduplication by the
+    /// file system.
     seed: u64,
     len: u64,
     /// Whether the file is missing.
@@ -46,7 +47,7 @@ impl Reserve {
         Ok(())
     }
 
-    /// Removes the file. Returns whether that has made room.
+    /// Deletes the file. Returns whether that freed any space.
     pub(super) fn give_up(&mut self) -> bool {
         let had_room = !self.is_low && self.len > 0 && self.disk.remove(RESERVE).is_ok();
         self.is_low |= had_room;

@@ -1,4 +1,4 @@
-//! The progress of the snapshot that this node waits for, and of its own disk, for statistics and timeouts.
+//! Tracks the progress of an incoming snapshot or a journal replay, for statistics and timeouts.
 
 use crate::sync::lock;
 use devts_proto::NodeId;
@@ -8,15 +8,15 @@ use std::fmt;
 use std::sync::Mutex;
 use std::time::Duration;
 
-/// A snapshot on its way to this node: [`crate::Stats::snapshot`].
+/// The progress of a snapshot that this node is receiving. See [`crate::Stats::snapshot`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Arriving {
-    /// The donor.
+    /// The node that is sending the snapshot.
     pub from: NodeId,
-    /// The bytes that have arrived.
+    /// The number of bytes received so far.
     pub received: usize,
-    /// All its bytes; 0 until the first have arrived.
+    /// The total size in bytes, or 0 until the first part has arrived.
     pub len: usize,
 }
 
@@ -31,24 +31,24 @@ impl fmt::Display for Arriving {
     }
 }
 
-/// The kind of value whose shape is why a node could not give its state last. Empty if it could.
+/// The announcement key for why a node's last snapshot failed. The value is empty after a success.
 pub(crate) const NO_STATE: &str = "no state";
-/// The kind of value whose shape is the rank of the gaps in a node's state.
+/// The announcement key for a node's gap rank.
 pub(crate) const GAPS: &str = "state gaps";
 
-/// The limit of members whose reasons are kept. An error with more would be too long to read.
+/// The maximum number of members whose failure reasons are kept. More would make the error unreadable.
 const MAX_TOLD: usize = 16;
 
 /// The progress of a snapshot. Times are on the runtime's clock.
 #[derive(Debug, Default)]
 pub(crate) struct Awaited(Mutex<State>, Mutex<Refusals>);
 
-/// Why members gave no state.
+/// Why members have not supplied a snapshot.
 #[derive(Debug, Default)]
 struct Refusals {
-    /// The reasons that they told, also to others.
+    /// The snapshot failures that members have announced, possibly for another requester.
     told: BTreeMap<NodeId, String>,
-    /// Those that refused this node, since it last got a state.
+    /// The members that have refused this node since it last received a snapshot.
     refused: BTreeMap<NodeId, StateRefusal>,
 }
 
@@ -57,7 +57,7 @@ struct State {
     arriving: Option<Arriving>,
     /// When the request was sent, or the last part arrived.
     since: Duration,
-    /// When the last part of any snapshot arrived, or events on the disk were repeated.
+    /// The time of the last progress of any snapshot, or of the replay.
     moved: Option<Duration>,
 }
 
@@ -73,17 +73,17 @@ impl Awaited {
         *lock(&self.0) = State { arriving: Some(arriving), since: now, moved: Some(now) };
     }
 
-    /// Records that this node repeats the events on its disk.
+    /// Records progress of the journal replay.
     pub(crate) fn moves(&self, now: Duration) {
         lock(&self.0).moved = Some(now);
     }
 
-    /// Records that this node waits for no snapshot.
+    /// Records that this node is no longer waiting for a snapshot.
     pub(crate) fn end(&self) {
         lock(&self.0).arriving = None;
     }
 
-    /// A member tells why it could not give its state.
+    /// Records why a member could not take a snapshot. An empty reason clears the entry.
     pub(crate) fn told(&self, by: NodeId, why: String) {
         let told = &mut lock(&self.1).told;
         told.remove(&by);
@@ -92,17 +92,17 @@ impl Awaited {
         }
     }
 
-    /// A member has refused this node's request.
+    /// Records that a member has refused this node's request.
     pub(crate) fn refused(&self, by: NodeId, why: StateRefusal) {
         lock(&self.1).refused.insert(by, why);
     }
 
-    /// A member has given its state.
+    /// Records that a snapshot has been received.
     pub(crate) fn given(&self) {
         lock(&self.1).refused.clear();
     }
 
-    /// Why members gave no state, if nothing of one arrives now.
+    /// Describes why each member has refused. Returns nothing while a snapshot is arriving.
     pub(crate) fn refusals(&self) -> Vec<String> {
         if self.get().is_some_and(|arriving| arriving.received > 0) {
             return Vec::new();
@@ -116,24 +116,24 @@ impl Awaited {
                 },
                 StateRefusal::NotCovering => "it lacks events, and waits for a state itself",
                 StateRefusal::NoState => "its program has no `snapshot`",
-                _ => return None, // it is gone
+                _ => return None, // the member is gone
             };
             Some(format!("node {by}: {why}"))
         };
         refusals.refused.iter().filter_map(why).collect()
     }
 
-    /// The snapshot that this node waits for.
+    /// Returns the progress of the pending snapshot.
     pub(crate) fn get(&self) -> Option<Arriving> {
         lock(&self.0).arriving
     }
 
-    /// When the request was sent, or the last part arrived.
+    /// Returns when the request was sent, or when the last part arrived.
     pub(crate) fn since(&self) -> Duration {
         lock(&self.0).since
     }
 
-    /// When the last part of any snapshot arrived, or events on the disk were repeated.
+    /// Returns the time of the last progress of any snapshot, or of the replay.
     pub(crate) fn moved(&self) -> Option<Duration> {
         lock(&self.0).moved
     }

@@ -1,6 +1,5 @@
-//! What a node reports about itself and its peers: statistics, explanations of membership decisions, and the
-//! queries with which other members fetch both. The driver collects the data; this module defines and formats
-//! it.
+//! Diagnostics: statistics, explanations of membership decisions, and the queries with which other members
+//! fetch both. The driver collects the data, and this module defines and formats it.
 
 pub(crate) mod awaited;
 pub(crate) mod monitor;

@@ -1,4 +1,4 @@
-//! Reports facts about a node to an observer, which only the simulator has.
+//! Instrumentation hooks through which the simulator observes a node.
 
 use crate::Undeliverable;
 use crate::members::member::PeerEvent;
@@ -6,33 +6,34 @@ use devts_proto::claim::Vector;
 use devts_proto::{Life, NodeId};
 use std::fmt::Debug;
 
-/// Receives facts about a node when they happen, without a lock held. It must neither wait nor panic.
+/// Callbacks for what happens inside a node. They are called without a lock held, and must neither block nor
+/// panic.
 pub(crate) trait Observer: Debug + Send + Sync {
-    /// The node has joined as `life`. Events of others up to `baseline` will not be delivered.
+    /// The node has joined as `life`. Events of peers up to `baseline` will not be delivered.
     fn joined(&self, _life: Life, _baseline: &Vector) {}
-    /// An event was accepted, with the number `seq`.
+    /// The node has emitted the event with sequence number `seq`.
     fn emitted(&self, _seq: u64) {}
     /// These events of a peer were handled. Events that were already in the state are not reported.
     fn handled(&self, _origin: Life, _first: u64, _last: u64) {}
     /// These events are lost. The `gap` hook is called next.
     fn gap(&self, _origin: Life, _first: u64, _last: u64) {}
-    /// These events are missing in the state with which the node began. The `gap` hook is called next.
+    /// These events are missing from a restored or merged state. The `gap` hook is called next.
     fn state_gap(&self, _origin: Life, _first: u64, _last: u64) {}
-    /// A snapshot was restored: the state now contains the events up to this vector, and no others.
+    /// A snapshot was restored. The state's version vector is now exactly `vector`.
     fn restored(&self, _vector: &Vector) {}
-    /// A member changed.
+    /// The membership has changed.
     fn member(&self, _event: &PeerEvent) {}
     /// An accepted send cannot be delivered.
     fn undeliverable(&self, _to: NodeId, _name: &str, _why: Undeliverable) {}
-    /// The node has stopped. Not reported if the runtime ended before.
+    /// The node has stopped. Not reported if the runtime shut down first.
     fn stopped(&self) {}
 }
 
-/// Observes nothing.
+/// The observer that is used outside of the simulator. It does nothing.
 #[derive(Debug)]
 pub(crate) struct Nobody;
 
 impl Observer for Nobody {}
 
-/// Sees the node after each turn, if somebody observes it.
+/// An optional callback that inspects the node after each turn.
 pub(crate) type Turns<N> = Option<Box<dyn FnMut(&N) + Send>>;

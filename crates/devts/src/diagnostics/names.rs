@@ -1,26 +1,26 @@
-//! Short node ids for people: as few digits as are needed to tell nodes apart.
+//! Abbreviates node ids to the shortest unique prefix, for logs and tables.
 
 use devts_proto::NodeId;
 use std::collections::BTreeSet;
 use std::fmt;
 
-/// Smaller ids were probably set by hand, so they are shown as numbers.
+/// Ids below this were probably assigned manually, so they are shown as decimal numbers.
 const MIN_RANDOM: u64 = 1 << 16;
-/// The shortest form. With fewer digits the names would change whenever a node joins.
+/// The minimum prefix length. With fewer digits, names would change too often as nodes join.
 const MIN_DIGITS: usize = 4;
-/// The length of a whole id.
+/// The number of hexadecimal digits in a full id.
 const ID_DIGITS: usize = 16;
-/// How many nodes of a list are named. A member has at most as many observers.
+/// The maximum number of nodes named in a list. It equals the maximum number of observers of a member.
 const MAX_NAMED: usize = 8;
 
-/// How ids are written: small ones as `n4`, others by their first hexadecimal digits.
+/// Formats abbreviated node ids: small ids as `n4`, and all others by their leading hexadecimal digits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Names {
     digits: usize,
 }
 
 impl Names {
-    /// Short names that are unique among these nodes.
+    /// Chooses a prefix length at which all of `nodes` are distinguishable.
     pub fn among(nodes: impl IntoIterator<Item = NodeId>) -> Names {
         let ids: BTreeSet<u64> = nodes.into_iter().map(NodeId::get).filter(|id| *id >= MIN_RANDOM).collect();
         let neighbours = ids.iter().zip(ids.iter().skip(1));
@@ -29,12 +29,12 @@ impl Names {
         Names { digits }
     }
 
-    /// The short name of one of these nodes.
+    /// Returns the abbreviated name of a node.
     pub fn of(self, node: NodeId) -> Name {
         Name { node, digits: self.digits }
     }
 
-    /// The names of these nodes. Of a long list, the first ones and the number of the others.
+    /// Formats a comma-separated list of nodes. A long list is truncated and ends with "and N more".
     pub fn list(self, nodes: &[NodeId]) -> String {
         let names: Vec<String> =
             nodes.iter().take(MAX_NAMED).map(|node| self.of(*node).to_string()).collect();
@@ -45,7 +45,7 @@ impl Names {
     }
 }
 
-/// The short name of a node.
+/// The abbreviated name of a node. Format it with `Display`.
 #[derive(Clone, Copy, Debug)]
 pub struct Name {
     node: NodeId,

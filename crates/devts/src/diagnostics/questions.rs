@@ -1,4 +1,4 @@
-//! Questions to a member about the cluster and itself, and their wire names.
+//! The built-in diagnostic queries that every member responds to, and their wire names.
 
 use crate::diagnostics::remote::{HandledEvent, KnownNode, StatsFrom, WhyFrom, id};
 use crate::{Bytes, Codec, Event};
@@ -6,7 +6,7 @@ use devts_proto::NodeId;
 use serde::{Deserialize, Serialize};
 use std::any::TypeId;
 
-/// What a member answers about itself.
+/// The subject of a diagnostic query.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Topic {
     Nodes,
@@ -67,7 +67,7 @@ impl Event for AskEcho {
 }
 
 impl Topic {
-    /// The topic of a wire name.
+    /// Returns the topic of the query with this wire name.
     pub(crate) fn of(name: &str) -> Option<Topic> {
         match name {
             AskNodes::NAME => Some(Topic::Nodes),
@@ -80,7 +80,7 @@ impl Topic {
     }
 }
 
-/// Whether a type is a question of devts, which may have a reserved name.
+/// Returns whether a type is a built-in query, which may use a reserved name.
 pub(crate) fn is_question(ty: TypeId) -> bool {
     let questions = [
         TypeId::of::<AskNodes>(),

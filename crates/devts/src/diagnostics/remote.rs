@@ -1,7 +1,9 @@
-//! What another member knows: the nodes of the cluster, why one of them is down, and what is waiting in its queues.
+//! Diagnostics from another member: the nodes that it knows, why it considers one of them down, and the state
+//! of its queues.
 //!
-//! [`crate::Cluster::nodes_of`], [`crate::Cluster::why_from`] and [`crate::Cluster::stats_of`] ask a member. The answer waits for no handler
-//! there. Later versions add fields, and programs skip those that they do not know.
+//! Query a member with [`crate::Cluster::nodes_of`], [`crate::Cluster::why_from`] or
+//! [`crate::Cluster::stats_of`]. It responds even while its handlers are busy. Later versions may add fields,
+//! which older binaries ignore.
 
 pub use crate::diagnostics::names::{Name, Names};
 
@@ -17,7 +19,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// A node, as the asked member knows it.
+/// A node, as known to the queried member.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct KnownNode {
@@ -30,11 +32,12 @@ pub struct KnownNode {
     pub kind: String,
     /// Its last known address.
     pub address: SocketAddr,
-    /// Whether it has its state and can give it to joiners of its kind.
+    /// Whether the node has its state and can serve snapshots to joining nodes of its kind.
     pub ready: bool,
-    /// Its state.
+    /// The node's membership state.
     pub state: NodeState,
-    /// For how many seconds it has been down, or when it left. `None` if that was before the asked member joined.
+    /// The seconds since the node failed or left. `None` for a current member, or if that happened before the
+    /// queried member joined.
     #[serde(default)]
     pub gone_for: Option<f64>,
 }
@@ -45,9 +48,9 @@ pub struct KnownNode {
 pub struct HandledEvent {
     /// The wire name.
     pub name: String,
-    /// The version of the definition. `None` if the node takes all, as bytes.
+    /// The event version. `None` if the node accepts every version as raw bytes.
     pub version: Option<u16>,
-    /// Whether it is in CBOR.
+    /// Whether the node accepts the event in CBOR.
     pub cbor: bool,
 }
 
@@ -57,71 +60,74 @@ impl HandledEvent {
         HandledEvent { name: name.into(), version: definition.map(|definition| definition.version), cbor }
     }
 
-    /// Whether the node takes an event of this name and version in CBOR.
+    /// Returns whether this handler accepts a CBOR-encoded event with the given name and version.
     pub fn takes_cbor(&self, name: &str, version: u16) -> bool {
         self.cbor && self.name == name && self.version.is_none_or(|known| known == version)
     }
 }
 
-/// The state of a node, as the asked member sees it.
+/// The membership state of a node, as seen by the queried member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 #[non_exhaustive]
 pub enum NodeState {
-    /// It is in the view.
+    /// The node is in the view.
     Member,
-    /// It is in the view, but so many observers have lost it that it will be removed unless another member hears it or it refutes.
+    /// The node is in the view, but suspected of having failed. It will be removed unless it refutes the
+    /// suspicion or another member can still reach it.
     Suspected,
-    /// It failed, and is dialled in case it returns.
+    /// The node has failed. It is still dialled in case it recovers.
     Down,
-    /// It left the cluster.
+    /// The node has left the cluster.
     Left,
-    /// The asked member does not know it, or has forgotten it.
+    /// The queried member has never known the node, or has forgotten it.
     #[serde(other)]
     Unknown,
 }
 
-/// Why a node is in the view of the asked member or not: [`Why`] as text.
+/// Explains why a node is or is not in the view of the queried member. This is the serializable form of
+/// [`Why`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct WhyFrom {
-    /// The member that answers.
+    /// The member that was queried.
     #[serde(with = "id")]
     pub by: NodeId,
-    /// The node in question.
+    /// The node that the explanation is about.
     #[serde(with = "id")]
     pub node: NodeId,
-    /// Its state.
+    /// The node's membership state.
     pub state: NodeState,
-    /// For how many seconds it has been down, or when it left. `None` if that was before the asked member joined.
+    /// The seconds since the node failed or left. `None` for a current member, or if that happened before the
+    /// queried member joined.
     #[serde(default)]
     pub gone_for: Option<f64>,
-    /// Why the member does not hear a node that is down: `true` if the node closed the connection or refuses new ones, `false` if it is
-    /// silent. `None` if the two had no connection.
+    /// How contact with a failed node was lost: `true` if it closed the connection or refuses new ones,
+    /// `false` if it stopped responding. `None` if the two nodes had no connection.
     #[serde(default)]
     pub closed: Option<bool>,
     /// The recorded facts, oldest first.
     #[serde(default)]
     pub facts: Vec<FactText>,
-    /// All of this in words, a line for each fact.
+    /// The whole explanation as text, with one line per fact.
     pub text: String,
 }
 
-/// Something that happened to a node.
+/// An entry in a node's membership history.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct FactText {
-    /// How many seconds before the answer.
+    /// The age of the entry in seconds, at the time of the response.
     pub ago: f64,
     /// What happened.
     pub text: String,
 }
 
-/// The queues, peers and counters of the asked member.
+/// The queues, peers and counters of the queried member.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct StatsFrom {
-    /// The member that answers.
+    /// The member that was queried.
     #[serde(with = "id")]
     pub by: NodeId,
     /// Its queues, by kind.
@@ -130,31 +136,31 @@ pub struct StatsFrom {
     /// The nodes with which it has exchanged messages.
     #[serde(default)]
     pub peers: Vec<PeerFigures>,
-    /// The [counters](crate::Counted) since its start, by name.
+    /// Its cumulative [counters](crate::Counted), by name.
     #[serde(default)]
     pub counters: BTreeMap<String, u64>,
-    /// What the member itself has set with [`crate::Cluster::set_gauge`], by name.
+    /// The gauges that it has set with [`crate::Cluster::set_gauge`], by name.
     #[serde(default)]
     pub gauges: BTreeMap<String, u64>,
-    /// The tables of [`Stats`].
+    /// The statistics formatted as tables, as [`Stats`] displays them.
     pub text: String,
 }
 
-/// All queues of one kind: see [`Queue`].
+/// Statistics for all queues of one kind. See [`Queue`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct QueueFigures {
-    /// Its name, which is the same in all versions.
+    /// The name of the queue, which is stable across versions.
     pub name: String,
-    /// Whether `held`, `fullest` and `bound` are bytes.
+    /// Whether `held`, `fullest` and `bound` count bytes rather than items.
     pub in_bytes: bool,
     /// The number of queues of this kind.
     pub count: u64,
-    /// The content of all of them.
+    /// The total length of all these queues.
     pub held: u64,
-    /// The content of the fullest one.
+    /// The length of the fullest queue.
     pub fullest: u64,
-    /// The limit of each.
+    /// The capacity of each queue, if it is bounded.
     #[serde(default)]
     pub bound: Option<u64>,
     /// How often a caller got an error because a queue was full.
@@ -165,36 +171,37 @@ pub struct QueueFigures {
     pub dropped: u64,
 }
 
-/// The traffic between the asked member and another node: see [`PeerStats`].
+/// Statistics for the traffic between the queried member and one of its peers. See [`PeerStats`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct PeerFigures {
-    /// The other node.
+    /// The peer's node id.
     #[serde(with = "id")]
     pub node: NodeId,
-    /// Whether it is in the view.
+    /// Whether the peer is in the view.
     pub member: bool,
-    /// The member's events that it has not acknowledged, if it acknowledges them to this member.
+    /// The number of the member's events that the peer has not acknowledged. `None` if the peer does not
+    /// acknowledge directly to this member.
     #[serde(default)]
     pub lacks: Option<u64>,
-    /// Whether emitters no longer wait for it.
+    /// Whether the peer is excluded from flow control for being too slow.
     #[serde(default)]
     pub excluded: bool,
-    /// Seconds since its last frame.
+    /// The seconds since the last frame from the peer.
     #[serde(default)]
     pub silent: Option<f64>,
-    /// Whether there is a link to it, relayed or not.
+    /// Whether there is a link to the peer, direct or relayed.
     #[serde(default)]
     pub linked: bool,
     /// The nodes that relay the link.
     #[serde(default, with = "ids")]
     pub through: Vec<NodeId>,
-    /// Bytes of its events and calls that no turn has handled.
+    /// The bytes of the peer's events and calls that have not been handled yet.
     #[serde(default)]
     pub unhandled: u64,
 }
 
-// ---- answers -------------------------------------------------------------------------------------------------
+// ---- Building responses ----
 
 impl NodeState {
     fn of(standing: Standing, seen: bool) -> (NodeState, Option<f64>) {
@@ -224,7 +231,7 @@ impl KnownNode {
     }
 }
 
-/// A member of this node's own view.
+/// Converts a member of the local view.
 impl From<&Member> for KnownNode {
     fn from(member: &Member) -> KnownNode {
         KnownNode {
@@ -294,7 +301,7 @@ impl PeerFigures {
     }
 }
 
-/// Node ids as their sixteen digits, since JSON numbers are not exact.
+/// Serializes a node id as 16 hexadecimal digits, because JSON numbers cannot represent every `u64`.
 pub(crate) mod id {
     use devts_proto::NodeId;
     use serde::{Deserialize, Deserializer, Serializer, de::Error};
@@ -310,7 +317,7 @@ pub(crate) mod id {
     }
 }
 
-/// A list of node ids.
+/// Serializes a list of node ids.
 mod ids {
     use devts_proto::NodeId;
     use serde::{Deserialize, Deserializer, Serialize, Serializer};

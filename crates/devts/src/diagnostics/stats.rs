@@ -1,7 +1,6 @@
-//! A node's queues, the lag of its peers, and its counters.
+//! Statistics about a node: its queue lengths, the lag of its peers, and its counters.
 //!
-//! [`crate::Cluster::stats`] returns them. `docs/reference/limits.md` says what each queue holds and what happens at
-//! its bound.
+//! Get them from [`crate::Cluster::stats`].
 
 pub use crate::diagnostics::awaited::Arriving;
 pub use devts_proto::engine::{Feed, Lag, PeerStats, Queue, Tree, Unit, Way};
@@ -15,25 +14,27 @@ use std::fmt;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-/// The queues, peers and counters of a node at one moment. `Display` prints them as tables, the slowest peers first.
+/// A point-in-time view of a node's queues, peers and counters. `Display` prints them as tables, with the
+/// slowest peers first.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Stats {
-    /// The node that answers.
+    /// The node that the statistics describe.
     pub node: NodeId,
     /// All queues, by kind, in the order in which messages pass through them.
     pub queues: Vec<Queue>,
-    /// All nodes with which this one has exchanged messages. In a large cluster these are few of the members.
+    /// The nodes that this node has exchanged messages with. In a large cluster, this is a small subset of
+    /// the members.
     pub peers: Vec<PeerStats>,
-    /// From which neighbour the events of each member come.
+    /// For each member, the neighbour through which its events arrive.
     pub feeds: Vec<Feed>,
     /// How this node's own events reach the other members.
     pub tree: Tree,
-    /// The snapshot that this node waits for. Its handlers wait until it has arrived.
+    /// The snapshot that this node is waiting for, if any. Handlers are paused until it has arrived.
     pub snapshot: Option<Arriving>,
     /// The counters since the start of the node.
     pub counted: Counted,
-    /// What the node itself has set with [`crate::Cluster::set_gauge`], by name.
+    /// The gauges that the node has set with [`crate::Cluster::set_gauge`], sorted by name.
     pub gauges: Vec<Gauge>,
     /// The known guests. `Display` marks them.
     pub(crate) guests: Vec<NodeId>,
@@ -57,12 +58,12 @@ impl Stats {
         Stats { node, queues, peers, feeds, tree, snapshot, counted, gauges, guests, names }
     }
 
-    /// The queue of this name, such as `history` or `session`.
+    /// Returns the queue with this name, such as `history` or `session`.
     pub fn queue(&self, name: &str) -> Option<&Queue> {
         self.queues.iter().find(|queue| queue.name == name)
     }
 
-    /// The figures of one peer.
+    /// Returns the statistics of one peer.
     pub fn peer(&self, node: NodeId) -> Option<&PeerStats> {
         self.peers.iter().find(|peer| peer.node == node)
     }
@@ -72,15 +73,15 @@ impl Stats {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Gauge {
-    /// Its name.
+    /// The metric name.
     pub name: &'static str,
-    /// What it shows.
+    /// The description of the metric.
     pub text: &'static str,
-    /// The last value.
+    /// The most recent value.
     pub value: u64,
 }
 
-/// Why a node returned no figures.
+/// An error returned by [`crate::Cluster::stats`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum StatsError {
@@ -98,7 +99,7 @@ impl fmt::Display for StatsError {
 
 impl std::error::Error for StatsError {}
 
-/// The counters of a node since its start: see [`crate::Cluster::counted`]. They never decrease.
+/// The cumulative counters of a node since it started. See [`crate::Cluster::counted`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Counted {
@@ -108,25 +109,26 @@ pub struct Counted {
     pub undecodable: u64,
     /// Events without a handler.
     pub unknown: u64,
-    /// Events that the hook `gap` was told of.
+    /// Lost events that were reported to the `gap` hook.
     pub missed: u64,
     /// Turns whose handler returned an error.
     pub failed: u64,
     /// Turns that panicked.
     pub panicked: u64,
-    /// Requests that were not run, because their timeout had passed in the mailbox.
+    /// Requests that were not handled because they timed out while queued.
     pub expired: u64,
-    /// Connections that were closed at once because of a limit.
+    /// Connections that were closed immediately because of a limit.
     pub connections_refused: u64,
     /// How often a turn got [`crate::ChannelError::Full`].
     pub channels_full: u64,
     /// Completed dials of seed addresses and members. A name with several addresses counts once.
     pub dials: u64,
-    /// Dials that ended without a connection.
+    /// Dials that failed to connect.
     pub dials_failed: u64,
-    /// Connections to or from nodes with another cluster key, no valid certificate, or no security.
+    /// Connections that were rejected because the peer had a different cluster key, no valid certificate, or
+    /// mismatched security settings.
     pub untrusted: u64,
-    /// Warnings of slow turns in the log.
+    /// Turns that were logged as slow.
     pub slow_turns: u64,
 }
 
@@ -138,7 +140,7 @@ impl Counted {
             u64::from(matches!(result, Err(DialFailure::Refused | DialFailure::Unreachable)));
     }
 
-    /// All counters with their names.
+    /// Returns all counters with their names.
     pub(crate) fn named(&self) -> Vec<(&'static str, u64)> {
         macro_rules! named {
             ($($of:expr => $($name:ident)*;)*) => { vec![$($((stringify!($name), $of.$name)),*),*] };
@@ -155,7 +157,7 @@ impl Counted {
     }
 }
 
-/// The progress of dispatch, for the watchdog. Turns are counted, not timed.
+/// Exposes the progress of dispatch to the watchdog. Turns are counted instead of timed.
 #[derive(Debug, Default)]
 pub(crate) struct Pulse {
     turns: AtomicU64,
@@ -166,7 +168,7 @@ pub(crate) struct Pulse {
 }
 
 impl Pulse {
-    /// Counts a turn. Only dispatch writes.
+    /// Counts a turn. Only dispatch writes the counter, so no atomic increment is needed.
     #[inline]
     pub(crate) fn beat(&self) {
         self.turns.store(self.turns.load(Relaxed).wrapping_add(1), Relaxed);
@@ -176,17 +178,17 @@ impl Pulse {
         *lock(&self.name) = name;
     }
 
-    /// The watchdog warns of the running turn.
+    /// Records that the watchdog has warned about the running turn.
     pub(crate) fn warn(&self) {
         self.warned.fetch_add(1, Relaxed);
     }
 
-    /// How often it has.
+    /// Returns how many warnings the watchdog has logged.
     pub(crate) fn warnings(&self) -> u64 {
         self.warned.load(Relaxed)
     }
 
-    /// The number and name of the running turn. `None` between turns.
+    /// Returns the number and name of the running turn, or `None` between turns.
     pub(crate) fn read(&self) -> Option<(u64, Cow<'static, str>)> {
         let name = lock(&self.name).clone()?;
         Some((self.turns.load(Relaxed), name))

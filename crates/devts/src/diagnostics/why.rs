@@ -1,6 +1,6 @@
-//! Why a node is in this node's view or not: the recorded facts, as data and as text.
+//! Explains why a node is or is not in this node's view, from the recorded membership history.
 //!
-//! [`crate::Cluster::why`] returns them. `docs/internals/membership.md` has the rules.
+//! Get an explanation from [`crate::Cluster::why`].
 
 use crate::diagnostics::names::Names;
 use devts_proto::claim;
@@ -12,11 +12,12 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// The membership of a node, as another node recorded it. `Display` prints one line for each fact.
+/// The membership state and history of a node, as recorded by the local node. `Display` prints one line per
+/// fact.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Why {
-    /// The node in question.
+    /// The node that the explanation is about.
     pub node: NodeId,
     /// Its newest known process.
     pub life: Option<Life>,
@@ -24,39 +25,41 @@ pub struct Why {
     pub address: Option<SocketAddr>,
     /// Its current state.
     pub state: Standing,
-    /// Whether it was in this node's view once. A node that was gone when this one joined has been so for longer than `state` says.
+    /// Whether the node has ever been in the local view. If not, it was gone before the local node joined,
+    /// and has been gone for longer than `state` says.
     pub seen: bool,
-    /// Why the node that answers does not hear it now, if it is down. `None` if the two had no connection.
+    /// How contact with the node was lost, if it is down. `None` if the two nodes had no connection.
     pub cause: Option<Cause>,
-    /// The last 32 facts, oldest first, also about earlier processes of the node. A node itself knows its warnings of the last hour.
+    /// The last 32 facts, oldest first, including those about earlier processes of the node. For the local
+    /// node itself, they include its warnings of the last hour.
     pub facts: Vec<Fact>,
     names: Names,
 }
 
-/// The state of a node, as this node sees it.
+/// The membership state of a node, as seen by the local node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Standing {
-    /// It is in the view.
+    /// The node is in the view.
     Member,
-    /// It is in the view, but so many observers have lost it that it will be removed unless another member hears it
-    /// or it refutes.
+    /// The node is in the view, but suspected of having failed. It will be removed unless it refutes the
+    /// suspicion or another member can still reach it.
     Suspected,
-    /// It failed, this long ago. This node still dials it, and readmits the same process if it answers.
+    /// The node failed this long ago. It is still dialled, and is readmitted if the same process responds.
     Down(Duration),
-    /// It left the cluster, this long ago.
+    /// The node left the cluster this long ago.
     Left(Duration),
-    /// It is unknown, or was forgotten after `Config::engine.forget_after`.
+    /// The node is unknown, or was forgotten after `Config::engine.forget_after`.
     Unknown,
 }
 
-/// Something that happened to a node.
+/// An entry in a node's membership history.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Fact {
-    /// How long before the question.
+    /// The age of the entry at the time of the query.
     pub ago: Duration,
-    /// The event.
+    /// What happened.
     pub what: What,
 }
 
@@ -67,50 +70,53 @@ pub enum What {
     /// An observer's report changed.
     #[non_exhaustive]
     Saw {
-        /// The observer. It can be the node that answers.
+        /// The observer, which may be the local node.
         observer: NodeId,
-        /// Its report.
+        /// The observer's new report.
         sight: Sight,
-        /// The node's incarnation that the observer knew. A higher one refutes this report.
+        /// The node's incarnation number as known to the observer. A higher number refutes this report.
         incarnation: u32,
-        /// Why the observer lost it. Known if the observer is the node that answers.
+        /// How the observer lost contact. Known only if the observer is the local node.
         cause: Option<Cause>,
     },
-    /// Enough observers have lost it to suspect it. It gets all reports, and can refute.
+    /// Enough observers lost contact for the node to become suspected. It is notified, and can refute the
+    /// suspicion.
     Suspected(Votes),
-    /// It refuted. It now has this incarnation, and earlier reports no longer count.
+    /// The node refuted the suspicion with this incarnation number, which invalidates earlier reports.
     Answered(u32),
-    /// It was removed from the view.
+    /// The node was removed from the view.
     Down(Rule, Votes),
-    /// It can be reached again after repeated failures. It is readmitted if it stays reachable for this time.
+    /// The node is reachable again after repeated failures. It is readmitted if it stays reachable for this
+    /// long.
     Waits(Duration),
-    /// It was added to the view, for the first time or again.
+    /// The node was added to the view, or readmitted.
     In,
-    /// It left the cluster.
+    /// The node left the cluster.
     Left,
-    /// A newer process replaced it.
+    /// The node was replaced by a newer process with the same id.
     Replaced,
-    /// It has logged this warning, or would have if it had not done so shortly before.
+    /// The node raised this warning. Rate limiting may have kept it out of the log.
     Warned(String),
 }
 
-/// Why nothing arrives from a node that was connected.
+/// How contact with a connected node was lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Cause {
-    /// Its end closed the connection, or refuses new ones. Usually the process has ended.
+    /// The node closed the connection or refuses new ones. Usually its process has exited.
     Closed,
-    /// Nothing has arrived for this time, and nobody closed the connection. Usually the process is frozen, overloaded or cut off.
+    /// Nothing was received for this long, but the connection was not closed. Usually the process is frozen,
+    /// overloaded or partitioned.
     Silent(Duration),
 }
 
-/// An observer's report about a node, from its own connection.
+/// An observer's report about a node, based on its own connection to that node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Sight {
-    /// The observer receives frames.
+    /// The observer is receiving frames from the node.
     Hears,
-    /// The connection is silent or closed.
+    /// The connection has timed out or was closed.
     Lost,
     /// The observer never had a connection to this process.
     NeverReached,
@@ -122,9 +128,9 @@ pub enum Sight {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Rule {
-    /// Most of its observers had lost it.
+    /// Most of its observers had lost contact with it.
     MostLost,
-    /// No member heard it any more.
+    /// No member could reach it any more.
     NobodyHears,
 }
 
@@ -134,15 +140,15 @@ pub enum Rule {
 pub struct Votes {
     /// The number of observers.
     pub observers: usize,
-    /// Observers that had lost the node, or had removed it from their view.
+    /// The observers that had lost contact with the node or removed it from their view.
     pub lost: Vec<NodeId>,
-    /// Observers that never reached it.
+    /// The observers that had never connected to the node.
     pub never_reached: Vec<NodeId>,
-    /// Members that heard it, observers or not.
+    /// The members that could still reach the node, whether or not they are observers.
     pub heard: Vec<NodeId>,
 }
 
-/// Why there is no answer.
+/// An error returned by [`crate::Cluster::why`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum WhyError {
@@ -150,7 +156,7 @@ pub enum WhyError {
     Stopped,
 }
 
-// ---- from the engine -----------------------------------------------------------------------------------------
+// ---- Conversion from the engine's types ----
 
 impl Why {
     pub(crate) fn new(engine: &Engine, now: Instant, node: NodeId) -> Why {
@@ -173,19 +179,19 @@ impl Why {
         why
     }
 
-    /// Adds what the node knows of itself.
+    /// Merges additional facts into the history, keeping the newest ones.
     pub(crate) fn add(&mut self, facts: impl Iterator<Item = Fact>) {
         self.facts.extend(facts);
         self.facts.sort_by_key(|fact| std::cmp::Reverse(fact.ago));
         self.facts.drain(..self.facts.len().saturating_sub(FACTS));
     }
 
-    /// A fact in words.
+    /// Formats a fact.
     pub(crate) fn words(&self, fact: &Fact) -> String {
         Words(&fact.what, self.names).to_string()
     }
 
-    /// What the cause usually means, and what to look at next.
+    /// Returns the likely explanation of the failure, and what to check next.
     fn advice(&self) -> Option<&'static str> {
         let is_back = matches!(self.facts.last(), Some(Fact { what: What::Waits(_), .. }));
         match self.cause {
@@ -201,14 +207,14 @@ impl Why {
         }
     }
 
-    /// All nodes that the text names.
+    /// Returns all nodes that the formatted text mentions.
     fn nodes(&self) -> Vec<NodeId> {
         let told = self.facts.iter().flat_map(|fact| fact.what.nodes());
         std::iter::once(self.node).chain(told).collect()
     }
 }
 
-/// The state of a node, as this one sees it.
+/// Returns the membership state of `node`.
 pub(crate) fn standing(engine: &Engine, now: Instant, node: NodeId) -> Standing {
     match engine.known_of(node).map(|known| known.state) {
         Some(State::Down(since)) => Standing::Down(now.since(since)),
@@ -293,7 +299,7 @@ impl From<&Tally> for Votes {
     }
 }
 
-// ---- in words ------------------------------------------------------------------------------------------------
+// ---- Formatting ----
 
 impl fmt::Display for Why {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -326,7 +332,7 @@ impl fmt::Display for Why {
     }
 }
 
-/// A fact, and how its nodes are named.
+/// Formats a fact with abbreviated node names.
 struct Words<'a>(&'a What, Names);
 
 impl fmt::Display for Words<'_> {
@@ -369,7 +375,7 @@ impl Votes {
         [&self.lost, &self.never_reached, &self.heard].into_iter().flatten().copied()
     }
 
-    /// `lost by n1, n2 (2 of 3 observers), heard by n3`.
+    /// Formats the votes, as in `lost by n1, n2 (2 of 3 observers), heard by n3`.
     pub(crate) fn words(&self, names: Names) -> String {
         let s = if self.observers == 1 { "" } else { "s" };
         let of = |count: usize| format!(" ({count} of {} observer{s})", self.observers);
@@ -389,7 +395,7 @@ impl Votes {
     }
 }
 
-/// A time span in readable units.
+/// Formats a duration in seconds, minutes or hours.
 struct Span(Duration);
 
 impl fmt::Display for Span {

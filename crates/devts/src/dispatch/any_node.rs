@@ -1,4 +1,4 @@
-//! The user's node behind an interface without its type, so that devts is compiled once and not for each type of node.
+//! Erases the type of the user's node, so that dispatch is compiled once instead of once per node type.
 
 use crate::Result;
 use crate::api::context::{Context, Turn};
@@ -16,28 +16,29 @@ use devts_proto::Life;
 use std::any::Any;
 use std::sync::Arc;
 
-/// The hooks and handlers of a node. Each future is a turn.
+/// The type-erased hooks and handlers of a node. Each returned future is one turn.
 pub(crate) trait AnyNode: Send {
     fn joined(&mut self) -> BoxTurn<'_, Result>;
     fn peer(&mut self, event: PeerEvent) -> BoxTurn<'_>;
     fn gap(&mut self, gap: Gap) -> BoxTurn<'_>;
     fn rejected(&mut self, rejected: Rejected) -> BoxTurn<'_>;
     fn stopping(&mut self) -> BoxTurn<'_>;
-    /// The handler with this index, for the next events of the turn's reader.
+    /// Runs the handler at this index on the next events in the turn's reader.
     fn handle(&mut self, handler: usize) -> BoxTurn<'_>;
-    /// A closure of `with` or `call`, from its [`Item::Job`](crate::queues::mailbox::Item::Job).
+    /// Runs a closure that `with` or `call` has queued as an
+    /// [`Item::Job`](crate::queues::mailbox::Item::Job).
     fn job(&mut self, job: Box<dyn Any + Send>) -> BoxTurn<'_>;
 
-    /// Returns the encoded state and its shape.
+    /// Returns the encoded state and its schema.
     fn snapshot(&mut self) -> Result<(Vec<u8>, String)>;
     fn restore(&mut self, state: &[u8]) -> Result;
     fn merge(&mut self, state: &[u8]) -> Result;
 
-    /// The state of the running turn.
+    /// Returns the context of the current turn.
     fn turn(&mut self) -> &mut Turn;
     /// See [`Context::must_yield`].
     fn must_yield(&self) -> bool;
-    /// Shows the node to its observer, between two turns.
+    /// Passes the node to its monitors. Called between turns.
     fn after_turn(&mut self);
 }
 
@@ -45,9 +46,9 @@ pub(crate) trait AnyNode: Send {
 pub(crate) struct NewNode {
     pub(crate) entries: Vec<Entry>,
     pub(crate) state_hooks: StateHooks,
-    /// Why it cannot join with these events.
+    /// The problem with the node's event table that prevents it from joining, if any.
     pub(crate) fault: Option<TableError>,
-    /// Adds what turns need. The number is a random seed.
+    /// Builds the running node from the shared core and a random seed.
     pub(crate) host: Box<dyn FnOnce(Arc<Core>, u64) -> Box<dyn AnyNode> + Send>,
 }
 
@@ -66,7 +67,7 @@ impl NewNode {
     }
 }
 
-/// A node with all that depends on its type.
+/// A node together with everything that is generic over its type.
 struct Hosted<N> {
     node: N,
     cx: Context<N>,

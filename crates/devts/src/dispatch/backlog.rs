@@ -1,23 +1,24 @@
-//! The items that wait at dispatch, and which of them is next.
+//! The queue of items that dispatch has taken from the mailbox but not handled yet.
 //!
-//! They come in the order in which they arrived. But a node that is too slow for the events of others has hundreds of thousands of them in line,
-//! and must still answer. So each time they have taken a slice of time, what the node sent to itself has one, and then the calls of peers.
+//! Items are normally handled in arrival order. But a node that falls behind can have hundreds of thousands
+//! of peer events queued, and must stay responsive. Items are therefore sorted into three lanes, and time
+//! slices rotate between the oldest items, the node's own messages, and calls from peers.
 
 use crate::queues::mailbox::Item;
 use devts_proto::NodeId;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-/// How long one lane comes first. What waits for less keeps its order.
+/// The length of a time slice. Items that wait less than this are never reordered.
 const SLICE: Duration = Duration::from_millis(10);
 
-/// Items that never overtake each other.
+/// A FIFO lane. Items in the same lane are never reordered.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Lane {
-    /// Events of other nodes, and what must not come before them.
+    /// Events of peers, and items that must not overtake them.
     #[default]
     Events = 0,
-    /// Closures, and what this node sent to itself.
+    /// Closures, and messages from this node to itself.
     Own = 1,
     /// Calls of peers, and everything else.
     Calls = 2,
@@ -27,22 +28,23 @@ impl Lane {
     const ALL: [Lane; 3] = [Lane::Events, Lane::Own, Lane::Calls];
 }
 
-/// See the module.
+/// The queue of pending items. See the module documentation.
 #[derive(Debug, Default)]
 pub(super) struct Backlog {
-    /// By [`Lane`], with the number of each item.
+    /// One queue per [`Lane`]. Each item is stored with its arrival number.
     lanes: [VecDeque<(u64, Item)>; 3],
-    /// The number of the last item.
+    /// The arrival number of the newest item.
     last: u64,
-    /// The bytes of the events and calls.
+    /// The total size of the queued events and calls.
     bytes: usize,
-    /// The number of items in the lane of events that concern a node and are no events. Further ones must not overtake them.
+    /// For each node, the number of its non-event items in [`Lane::Events`]. While there are any, its later
+    /// items go to that lane too, so that they cannot overtake.
     behind_events: BTreeMap<NodeId, usize>,
     /// The lane of the item that was taken last.
     taken: Lane,
-    /// The lane that comes first. `None`: that of the oldest item.
+    /// The lane that has the current time slice. `None` means arrival order.
     preferred: Option<Lane>,
-    /// The end of this slice.
+    /// When the current time slice ends.
     until: Duration,
 }
 
@@ -51,7 +53,7 @@ impl Backlog {
         self.lanes.iter().all(VecDeque::is_empty)
     }
 
-    /// All items. Those of one lane have their order.
+    /// Iterates over all items, lane by lane.
     pub(super) fn iter(&self) -> impl Iterator<Item = &Item> {
         self.lanes.iter().flatten().map(|(_, item)| item)
     }
@@ -60,7 +62,7 @@ impl Backlog {
         self.bytes
     }
 
-    /// Appends items that have arrived, and empties `items`.
+    /// Moves newly arrived items from `items` to the back of the backlog.
     pub(super) fn append(&mut self, items: &mut VecDeque<Item>, now: Duration) {
         if self.is_empty() {
             (self.preferred, self.until) = (None, now + SLICE);
@@ -74,7 +76,7 @@ impl Backlog {
         self.add_to(lane, &item).push_back((number, item));
     }
 
-    /// Counts an item that is added to this lane, and returns the lane.
+    /// Updates the counters for an item that is about to enter `lane`, and returns that lane's queue.
     fn add_to(&mut self, lane: Lane, item: &Item) -> &mut VecDeque<(u64, Item)> {
         if lane == Lane::Events
             && let Some(node) = concerns(item)
@@ -95,14 +97,15 @@ impl Backlog {
         }
     }
 
-    /// Adds what is left of the item that was taken last, or follows from it, before all others. In another lane, what came after that item could
-    /// overtake it.
+    /// Queues the remainder of the last popped item, or an item that results from it. It goes to the front of
+    /// the same lane, because in another lane later items could overtake it.
     pub(super) fn push_front(&mut self, item: Item) {
         self.add_to(self.taken, &item).push_front((0, item));
     }
 
-    /// Adds items that were taken earlier before all others, and empties `items`.
+    /// Moves previously popped items from `items` back to the front of the backlog.
     pub(super) fn put_back(&mut self, items: &mut VecDeque<Item>) {
+        // The lane of an item depends on the items before it, so all lanes are rebuilt.
         let mut later: Vec<(u64, Item)> = self.lanes.iter_mut().flat_map(std::mem::take).collect();
         later.sort_by_key(|(number, _)| *number);
         (self.bytes, self.behind_events) = (0, BTreeMap::new());
@@ -136,7 +139,8 @@ impl Backlog {
         self.lanes[lane as usize].front().map(|(number, _)| *number)
     }
 
-    /// The preferred lane, or the next one with an item if that had its slice.
+    /// Returns the lane to pop from. Starts the next time slice if the current one has expired or its lane is
+    /// empty.
     fn lane_in_turn(&mut self, now: Duration) -> Lane {
         let oldest = Lane::ALL.into_iter().filter(|lane| self.first(*lane).is_some());
         let oldest = oldest.min_by_key(|lane| self.first(*lane)).expect("two lanes have items");
@@ -155,7 +159,7 @@ impl Backlog {
     }
 }
 
-/// The node that an item concerns, unless it has events of that node.
+/// Returns the node that an item relates to. Returns `None` for events and gaps.
 fn concerns(item: &Item) -> Option<NodeId> {
     item.life().map(|life| life.node).filter(|_| !matches!(item, Item::Events { .. } | Item::Gap { .. }))
 }
@@ -190,7 +194,7 @@ mod tests {
         Job(Box::new(()))
     }
 
-    /// The next items, one each time that `step` has passed.
+    /// Drains the backlog, advancing the clock by `step` before each item.
     fn order(backlog: &mut Backlog, step: Duration) -> Vec<String> {
         let mut now = Duration::ZERO;
         let next = || {

@@ -1,4 +1,4 @@
-//! Learns the event types of this node and of others, and reports those that are defined differently.
+//! Registers the event types of this node and its peers, and reports schema conflicts.
 
 use super::Dispatch;
 use crate::members::member::{Incompatible, PeerEvent};
@@ -8,7 +8,7 @@ use devts_proto::claim::TypeEntry;
 use log::Level;
 
 impl Dispatch {
-    /// Learns event types of another life. One that returns is no longer forgotten.
+    /// Registers event types of a peer. This also revives the origin if it had been forgotten.
     pub(super) fn learn_types(&mut self, origin: Life, first: u16, entries: Vec<TypeEntry>) {
         self.contents.position(origin);
         self.core.log.iter().for_each(|log| log.types(origin, first, &entries));
@@ -23,7 +23,8 @@ impl Dispatch {
         }
     }
 
-    /// Learns event types of this node. Processes that have ended are not compared.
+    /// Registers event types of this node. Conflicts with processes that are no longer members are not
+    /// reported.
     pub(super) fn learn_own_types(&mut self, entries: Vec<TypeEntry>) {
         let mut conflicts = self.targets.learn_own(entries);
         let view = self.core.views.view();

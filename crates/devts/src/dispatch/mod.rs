@@ -1,5 +1,7 @@
-//! The task that owns the user's node and runs its turns, one at a time. It waits only for the mailbox, for
-//! handlers and for a log that is too long, never for the driver, for credit or for a peer.
+//! The dispatch task, which owns the user's node and runs its turns one at a time.
+//!
+//! It waits only for the mailbox, for handlers, and for the journal's write buffer to drain. It never waits
+//! for the driver, for credit or for a peer, so it cannot deadlock with them.
 
 pub(crate) mod any_node;
 mod backlog;
@@ -41,58 +43,63 @@ use traces::TraceContexts;
 use transfer::{JoinPoint, StateRequest, StateTransfer};
 use unreadable::Unreadable;
 
-/// How long turns may keep other tasks waiting, such as the driver with its heartbeats: they may share the thread.
+/// Dispatch yields after this long. It may share a thread with the driver, which has to send heartbeats.
 const PAUSE_AFTER: Duration = Duration::from_millis(1);
-/// Other tasks run after so many items and calls in any case. The replies to them leave in one write, and the callers work on them during the next turns.
+/// Dispatch also yields after this many items and calls. Their responses go out in one write, and the callers
+/// process them while the next turns run.
 const PAUSE_EVERY: usize = 16;
-/// Credit is returned in portions of this many bytes. A quarter of the smallest receive window would do.
+/// Credit is returned in batches of this many bytes. Anything up to a quarter of the smallest receive window
+/// would work.
 const CREDIT_PORTION: usize = 64 * 1024;
-/// Credit is returned at once after turns that take this long, so that the engine sees their progress.
+/// After a turn that takes this long, credit is returned immediately, so that the engine sees that the node
+/// is making progress.
 const SLOW_TURN: Duration = Duration::from_millis(100);
 
-/// The dispatch task, see the module.
+/// The state of the dispatch task.
 pub(crate) struct Dispatch {
     node: Box<dyn AnyNode>,
     hooks: StateHooks,
     core: Arc<Core>,
     targets: Targets,
-    /// This node's life, once it is a member.
+    /// This node's incarnation. `None` until it is a member.
     life: Option<Life>,
-    /// The `joined` hook has run.
+    /// Whether the `joined` hook has completed.
     joined: bool,
-    /// The events that the state contains. Of this node's own events it counts only those from a restored snapshot. The outbox counts all.
+    /// The events that the state contains. This node's own events appear here only if they came in a restored
+    /// snapshot. The outbox tracks the rest.
     contents: Contents,
     backlog: Backlog,
-    /// The time after the last turn or look into the mailbox, on the runtime's clock.
+    /// The runtime's clock, cached after the last turn or mailbox poll.
     now: Duration,
-    /// When other tasks could run last, on the same clock.
+    /// When dispatch last yielded.
     others_ran: Duration,
-    /// The items and calls that were handled since then. Turns that always send to this node itself never find the mailbox empty.
+    /// The number of items and calls handled since the last yield. A node that keeps messaging itself never
+    /// finds its mailbox empty, so it has to yield explicitly.
     handled: usize,
     /// The items that were just taken from the mailbox.
     arrived: VecDeque<Item>,
-    /// The items that wait for a snapshot.
+    /// Items that are held back until the state is complete.
     held: VecDeque<Item>,
     transfer: StateTransfer,
-    /// Handled bytes whose credit is not returned yet.
+    /// The bytes that have been handled, but whose credit has not been returned yet.
     consumed: Consumed,
-    /// Set when dispatch must end.
+    /// Set when dispatch must exit.
     ended: Option<Cause>,
     /// Whether the first `Item::Stop` has arrived.
     stopping: bool,
     own_messages: LastMessages,
-    /// Whether the hook `stopping` has run.
+    /// Whether the `stopping` hook has run.
     has_run_last_hook: bool,
-    /// What an earlier process has stored, until this one has repeated it.
+    /// The data recovered from the journal. Taken when it is replayed.
     stored: Option<Recovered>,
     unreadable: Unreadable,
     trace_contexts: TraceContexts,
     on_disk: OnDisk,
-    /// Must be the last field, so that it reports the end after all others are dropped.
+    /// Must be the last field, so that the exit is reported only after all other fields are dropped.
     _end: ReportEnd,
 }
 
-/// Reports the end of dispatch, also after a panic or an abort.
+/// Reports that dispatch has exited, even after a panic or an abort.
 struct ReportEnd(Arc<Core>);
 
 impl Drop for ReportEnd {
@@ -158,7 +165,7 @@ impl Dispatch {
             self.take(item).await;
             self.end_item().await;
             if self.joined {
-                self.node.after_turn(); // before that the node has no state
+                self.node.after_turn(); // the state is not valid before the join
             }
             if self.backlog.is_empty() && self.consumed.sum > 0 {
                 self.return_credit();
@@ -177,7 +184,7 @@ impl Dispatch {
         }
     }
 
-    /// Lets other tasks run.
+    /// Yields to other tasks.
     async fn pause(&mut self) {
         pause(&self.core, self.now >= self.others_ran + PAUSE_AFTER).await;
         self.now = self.core.runtime.now();
@@ -246,13 +253,17 @@ impl Dispatch {
         }
     }
 
-    /// Whether an item may have its turns. They wait while the state is missing or incomplete, except those of the events that complete it.
+    /// Returns whether an item may run now.
+    ///
+    /// Turns are held back while the state is missing or incomplete. The exception is events that complete
+    /// the state.
     fn may_run(&self, item: &Item) -> bool {
-        // Of two nodes that merge each other's state, each waits until the other has handled its own events. A merge replaces no change.
+        // Two nodes that merge each other's state each wait for the other to handle its own events, so
+        // holding these back would deadlock. Running them is safe, because a merge never overwrites a change.
         if item.is_own() && self.transfer.is_merging() {
             return self.joined;
         }
-        // A snapshot would replace what an event changes.
+        // Restoring a snapshot would overwrite whatever a turn changes now.
         let awaits_snapshot = self.transfer.awaits_snapshot() || !self.has_events_before_join();
         let completes_state = matches!(item, Item::Types { .. }) || item.is_of_events();
         !awaits_snapshot && (self.joined || (self.transfer.is_exchanging() && completes_state))
@@ -260,11 +271,11 @@ impl Dispatch {
 
     async fn hold(&mut self, mut item: Item) {
         let is_peer_event = matches!(item, Item::Peer(_));
-        // Emitters do not wait for the snapshot.
+        // Return the credit early, so that emitters are not blocked while we wait for a snapshot.
         if let Some((via, len)) = self.core.mailbox.prepay(&mut item, self.core.config.held()) {
             self.consumed(via, len, 0);
         }
-        // The first view contains all earlier changes.
+        // Membership changes before the join are dropped, because the first view already reflects them.
         if self.life.is_some() || !is_peer_event {
             self.held.push_back(item);
         }
@@ -273,7 +284,7 @@ impl Dispatch {
         }
     }
 
-    /// Lets the held closures and messages of this node to itself have their turns, before all others.
+    /// Moves the held closures and self-addressed messages to the front of the backlog.
     fn release_own_items(&mut self) {
         let held = std::mem::take(&mut self.held).into_iter();
         let (mut own, others) = held.partition(Item::is_own);
@@ -281,7 +292,7 @@ impl Dispatch {
         self.backlog.put_back(&mut own);
     }
 
-    /// Lets the held items have their turns, before all others.
+    /// Moves all held items to the front of the backlog.
     fn release(&mut self) {
         self.backlog.put_back(&mut self.held);
     }
@@ -295,7 +306,7 @@ impl Dispatch {
         });
     }
 
-    // ---- credit ----------------------------------------------------------------------------------------------
+    // ---- Credit ----
 
     fn consumed(&mut self, via: NodeId, events: usize, calls: usize) {
         self.consumed.add(via, events, calls);
@@ -316,9 +327,10 @@ impl Dispatch {
         woken.wake();
     }
 
-    // ---- hooks and jobs --------------------------------------------------------------------------------------
+    // ---- Hooks and closures ----
 
-    /// Runs a hook or job. It is about `from`, or about this node. Returns `None` if it panicked.
+    /// Runs a hook or closure as a turn, attributed to `from` or else to this node. Returns `None` if it
+    /// panicked.
     async fn turn<T>(
         &mut self,
         from: Option<Life>,
@@ -335,7 +347,7 @@ impl Dispatch {
         self.finish_turn(result)
     }
 
-    /// Ends a hook or job. Returns `None` if it panicked.
+    /// Completes the turn of a hook or closure. Returns `None` if it panicked.
     fn finish_turn<T>(&mut self, result: Result<T, String>) -> Option<T> {
         self.core.pulse.set(None);
         match result {
@@ -359,7 +371,8 @@ impl Dispatch {
         self.turn(None, "hook `peer`", |node| node.peer(event)).await;
     }
 
-    /// `as_usual`: this is no reason for a warning.
+    /// Runs the `rejected` hook. `as_usual` marks an expected rejection that should not be logged as a
+    /// warning.
     async fn rejected(&mut self, rejected: crate::Rejected, as_usual: bool) {
         self.core.log_line(Level::Debug, "devts::node", &rejected);
         self.turn(None, "hook `rejected`", |node| {
@@ -395,10 +408,10 @@ impl Dispatch {
     }
 }
 
-/// Whether an item waits for a complete state. Items that run turns do.
+/// Returns whether an item has to wait for a complete state. This applies to all items that run turns.
 fn waits_for_state(item: &Item) -> bool {
     match item {
-        Item::Types { .. } // they may follow the end of the same life
+        Item::Types { .. } // must not overtake a `Forgotten` for the same origin
         | Item::Events { .. }
         | Item::OwnEvents { .. }
         | Item::Gap { .. }

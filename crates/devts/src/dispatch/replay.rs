@@ -1,4 +1,4 @@
-//! Repeats the turns that an earlier process of this node has stored.
+//! Rebuilds the state at startup by restoring the last stored state and replaying the journal.
 
 use super::unreadable::Unreadable;
 use super::{Dispatch, PAUSE_EVERY};
@@ -10,7 +10,7 @@ use crate::shape::{self, KEEP_TYPE};
 use crate::{Error, JoinError};
 
 impl Dispatch {
-    /// Goes on with what was stored. Returns whether that was possible.
+    /// Replays the recovered data, and fails the join on an error. Returns whether dispatch can continue.
     pub(super) async fn begin_with(&mut self, stored: Recovered) -> bool {
         if let Err(error) = self.repeat(stored).await {
             self.core.joined(Err(JoinError::Restore(error)));
@@ -34,7 +34,7 @@ impl Dispatch {
         Ok(())
     }
 
-    /// Handles stored events. If it takes long, other tasks run in between.
+    /// Replays one batch of events, yielding periodically.
     async fn repeat_run(&mut self, Run { origin, events, .. }: Run) -> Result<(), Error> {
         let mut at = 0;
         loop {
@@ -56,7 +56,7 @@ impl Dispatch {
         }
     }
 
-    /// Lets other tasks run, and gives the join more time.
+    /// Yields to other tasks, and reports progress so that the join does not time out.
     async fn pause_replay(&mut self) {
         self.core.awaited.moves(self.core.runtime.now());
         self.pause().await;
@@ -77,7 +77,7 @@ impl Dispatch {
         result.unwrap_or_else(|text| Err(Error::msg(format!("it panicked: {text}"))))
     }
 
-    /// Learns the types of stored events.
+    /// Registers the types of the stored events.
     fn learn_stored(&mut self, types: TypeTables) {
         self.unreadable = Unreadable::among(&types, self.core.node, &self.targets.handlers);
         for (origin, types) in types {

@@ -1,4 +1,5 @@
-//! Runs the handlers of events and calls. Consecutive events of one type share a turn, and so one boxed future.
+//! Runs the handlers of events and calls. Consecutive events of one type share a turn, which saves a boxed
+//! future per event.
 
 use super::{Dispatch, PAUSE_AFTER};
 use crate::api::context::Turn;
@@ -25,7 +26,8 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 impl Dispatch {
-    /// Handles the next events of a peer. Those that are left once other tasks must run are the next item.
+    /// Handles a batch of peer events. If dispatch has to yield midway, the remainder is requeued at the
+    /// front.
     pub(super) async fn peer_events(
         &mut self,
         (origin, first, count): (Life, u64, u32),
@@ -45,8 +47,8 @@ impl Dispatch {
         }
     }
 
-    /// Handles `count` events of an origin, from number `first`. Skips those that the state contains. Returns the events that are left once
-    /// other tasks must run, with their first number.
+    /// Handles `count` events of `origin` starting at `first`, skipping those that the state already
+    /// contains. If dispatch has to yield midway, returns the next sequence number and the remaining events.
     async fn events(
         &mut self,
         (origin, first, count): (Life, u64, u32),
@@ -60,6 +62,8 @@ impl Dispatch {
         let new = first.max(known + 1);
         let start = skip(&events, new - first);
         let (end, handled) = self.run_turns(Some(origin), events.clone(), start).await;
+        // A handler panicked and the node is stopping. The batch is not recorded, so the next start does not
+        // replay it.
         if self.ended.is_some() {
             return None;
         }
@@ -70,7 +74,7 @@ impl Dispatch {
         (next <= last).then(|| (next, events.slice(end..)))
     }
 
-    /// The state contains the events of an origin up to `last`. Returns up to which one it did before.
+    /// Advances the position of `origin` to `last` without running handlers. Returns the previous position.
     pub(super) fn advance_to(&mut self, origin: Life, last: u64) -> u64 {
         let known = self.contents.advance(origin, last);
         if Some(origin) != self.life {
@@ -79,14 +83,16 @@ impl Dispatch {
         known
     }
 
-    /// The state is about to contain these events, so they have no turns.
+    /// Notifies subscribers of how many events they miss because a snapshot covers them. Must be called
+    /// before the positions advance.
     pub(super) fn skip_contained(&self, given: &Contents) {
         let others = given.listed.iter().filter(|(origin, _)| Some(**origin) != self.life);
         let new = others.map(|(origin, last)| last.saturating_sub(self.contents.last(*origin)));
         self.core.followers.skip(new.sum());
     }
 
-    /// Handles events that this node emitted to itself too. Skips those that a restored snapshot contained.
+    /// Handles events that this node emitted to itself, skipping those that a restored snapshot already
+    /// contained.
     pub(super) async fn own_events(&mut self, (first, last): (u64, u64), events: Vec<u8>) {
         let known = self.life.map_or(0, |life| self.contents.last(life));
         let contained = (known + 1).saturating_sub(first);
@@ -101,7 +107,8 @@ impl Dispatch {
         }
     }
 
-    /// Runs a turn for each sequence of events of one type, from offset `at`. Returns the offset and number of the events that had their turn.
+    /// Runs one turn per sequence of same-typed events, starting at byte offset `at`, until dispatch has to
+    /// yield. Returns the offset reached and the number of events handled.
     pub(super) async fn run_turns(
         &mut self,
         origin: Option<Life>,
@@ -126,7 +133,8 @@ impl Dispatch {
         origin.or(self.life).unwrap_or(Life { node: self.core.node, boot: 0 })
     }
 
-    /// Handles consecutive calls of a peer in one turn. Those that are left once other tasks must run are the next item.
+    /// Handles consecutive calls from a peer in one turn. If dispatch has to yield midway, the remainder is
+    /// requeued at the front.
     pub(super) async fn calls(&mut self, (from, ty): (Life, u16), first: PeerCall, more: VecDeque<PeerCall>) {
         let cost = |calls: &VecDeque<PeerCall>| calls.iter().map(|call| call.cost).sum::<usize>();
         let (count, sum, until) = (more.len(), first.cost + cost(&more), self.others_ran + PAUSE_AFTER);
@@ -171,7 +179,7 @@ impl Dispatch {
         self.release_own(Own::Call(len));
     }
 
-    /// The codec of an origin's events of this type, and of replies to them.
+    /// Returns the codec that `origin` uses for this event type and its replies.
     fn codec(&mut self, origin: Option<Life>, ty: u16) -> Codec {
         self.targets.get(origin, ty).map_or(Codec::Postcard, |target| target.codec)
     }
@@ -196,7 +204,7 @@ impl Dispatch {
             && let Some(target) = self.targets.get(origin, ty)
         {
             self.core.could_not_decode(&target.ty.name, target.ty.version);
-            // One that this node has sent by its name alone was never read here.
+            // An event that this node sent by name was never decoded here, so it must not fail the replay.
             let is_own = self.node.turn().from.node == self.core.node && target.ty.shape == 0;
             if self.core.is_replay() && !is_own {
                 self.unreadable.undecodable(&target.ty, why);
@@ -211,7 +219,7 @@ impl Dispatch {
         }
     }
 
-    /// Passes the events of this turn on to their subscribers.
+    /// Forwards the events of this turn to their subscribers.
     fn pass_on(&mut self, origin: Option<Life>, ty: u16) -> Delivery {
         let followers = &self.core.followers;
         let events = self.node.turn().reader.handled();
@@ -287,14 +295,15 @@ impl Dispatch {
         self.reject_in_run(Rejected::Unknown { from, name, version }, as_usual).await;
     }
 
-    /// Whether this node neither handles nor follows an event of the same area, such as `chat` in `chat.said`.
+    /// Returns whether this node neither handles nor subscribes to any event in the same namespace, such as
+    /// `chat` in `chat.said`.
     fn is_of_other_area(&self, name: &str) -> bool {
         let is_same_area = |other: &str| area(other) == area(name);
         !self.targets.handlers.iter().any(|handler| is_same_area(&handler.name))
             && !self.core.followers.follows(is_same_area)
     }
 
-    /// Calls the `rejected` hook in the middle of a run, which continues afterwards.
+    /// Runs the `rejected` hook in the middle of a batch, and restores the batch's turn context afterwards.
     async fn reject_in_run(&mut self, rejected: Rejected, as_usual: bool) {
         let from = self.node.turn().from;
         let turn = std::mem::replace(self.node.turn(), Turn::new(from));
@@ -303,7 +312,7 @@ impl Dispatch {
     }
 }
 
-/// The part of an event's name before the first dot.
+/// Returns the part of an event name before the first dot.
 fn area(name: &str) -> &str {
     name.split_once('.').map_or("", |(area, _)| area)
 }

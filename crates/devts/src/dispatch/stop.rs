@@ -1,16 +1,17 @@
-//! The end of a node in order: its last turns, its last hook and its last state.
+//! Graceful shutdown of dispatch: drains the queued turns, runs the `stopping` hook and takes a final
+//! checkpoint.
 
 use super::Dispatch;
 use crate::node_core::Cause;
 use crate::queues::mailbox::Item;
 use std::time::Duration;
 
-/// Handlers may always send something to their own node. So that the node ends, it refuses such messages after this many rounds, each with those
-/// of the last one, and after this part of `stop_timeout`.
+/// A handler can keep sending messages to its own node forever. During shutdown, such messages are drained in
+/// rounds, and are refused after `ROUNDS` rounds or `stop_timeout / PART`, whichever comes first.
 const ROUNDS: u32 = 64;
 const PART: u32 = 8;
 
-/// What handlers still send to their own node after the first `Item::Stop`.
+/// Limits the draining of self-addressed messages after the first `Item::Stop`.
 #[derive(Debug, Default)]
 pub(super) struct LastMessages {
     rounds: u32,
@@ -18,7 +19,7 @@ pub(super) struct LastMessages {
 }
 
 impl LastMessages {
-    /// Begins a round. Returns whether it is the last one, or `None` after that.
+    /// Starts a round. Returns whether it is the last one, or `None` if no rounds are left.
     fn next(&mut self, now: Duration, stop_timeout: Duration) -> Option<bool> {
         let until = *self.until.get_or_insert(now + stop_timeout / PART);
         if self.rounds >= ROUNDS {
@@ -30,7 +31,8 @@ impl LastMessages {
 }
 
 impl Dispatch {
-    /// Ends what would delay a stop: requests of this node to itself, and the wait for a snapshot.
+    /// Cancels anything that would delay the shutdown: requests from this node to itself, and the wait for a
+    /// snapshot.
     pub(super) async fn prepare_stop(&mut self) {
         self.core.outbox().refuse_own_requests();
         if self.joined {
@@ -41,8 +43,10 @@ impl Dispatch {
         }
     }
 
-    /// Runs the `stopping` hook, and stores the state. While messages of this node to itself are still queued, or the hook has emitted events to
-    /// itself too, another `Item::Stop` follows them.
+    /// Runs the `stopping` hook and takes a final checkpoint.
+    ///
+    /// While self-addressed messages are queued, including those that the hook emits, this requeues
+    /// `Item::Stop` behind them instead.
     pub(super) async fn stop(&mut self) {
         self.stopping = true;
         let last = self.own_messages.next(self.core.runtime.now(), self.core.config.stop_timeout);
@@ -51,7 +55,7 @@ impl Dispatch {
             return;
         }
         if self.joined && self.give_up_transfer().await {
-            self.core.mailbox.push(Item::Stop); // after the turns that waited for the state
+            self.core.mailbox.push(Item::Stop); // behind the turns that were held back
             return;
         }
         if self.joined {

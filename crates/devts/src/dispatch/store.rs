@@ -1,10 +1,12 @@
-//! Stores the state in time: soon after a change without an event, and in place of a long log.
+//! Decides when to persist the state: shortly after a change that replay cannot reproduce, and as a
+//! checkpoint when the log grows long.
 //!
-//! A start repeats the turns of events. Most others only read, so the state is compared before and after them, and stored only for those that have
-//! changed it.
+//! Replay reproduces the turns of events. Other turns (calls, closures, hooks) usually only read the state,
+//! so its checksum is compared before and after them, and the state is persisted only if it changed.
 //!
-//! A stored state and its positions describe the same moment. Of the events that this node emits to itself too, some may still wait then: these are
-//! known gaps of the stored state. The log has them, and the next process handles them when it repeats the log.
+//! A stored state and its version vector must describe the same instant. Events that this node has emitted to
+//! itself may still be queued at that point. They are stored as gaps in the state and kept in the log, so
+//! that the next process handles them during replay.
 
 use super::Dispatch;
 use crate::contents::{Contents, Gap};
@@ -15,50 +17,52 @@ use crate::queues::mailbox::Item;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-/// How long a change without an event may wait until it is stored, if the state is small.
+/// The delay before a small state is persisted after a change without an event.
 const STORE_AFTER: Duration = Duration::from_secs(1);
-/// Longer states are not stored for such changes.
+/// A larger state is persisted only by checkpoints.
 const SMALL_STATE: usize = 1 << 20;
-/// After a longer state, how long it takes until the next one is encoded, only to see whether it has become small.
+/// How long to wait before encoding a large state again to see whether it has shrunk.
 const MEASURE_AFTER: Duration = Duration::from_secs(60);
-/// Storing such changes takes at most this part of the time, and so does comparing states.
+/// Persisting and comparing states may each use at most `1 / SHARE` of the time.
 const SHARE: u32 = 50;
-/// So many bytes of the state are written a second, if events may explain its changes.
+/// The write rate, in bytes per second, for a state whose changes may be reproducible from events.
 const RATE: u64 = 4 << 10;
 
-/// What dispatch remembers of the data on the disk.
+/// Tracks how the state differs from what has been persisted.
 #[derive(Debug, Default)]
 pub(super) struct OnDisk {
-    /// A checksum of the last stored state and its vector, and when it was stored.
+    /// The checksum of the last persisted state and its version vector. `stored` is when it was persisted.
     checksum: u32,
     stored: Option<Duration>,
-    /// The length of the last encoded state, how long it took to encode it, and when it may be compared again.
+    /// The size of the last encoded state. `took` is the encoding time, and `next` the earliest time for
+    /// another comparison.
     len: usize,
     took: Duration,
     next: Duration,
-    /// The checksum of the last encoded state, unless events may have changed it since.
+    /// The checksum of the last encoded state, or `None` if events may have changed the state since.
     compared: Option<u32>,
-    /// A turn may have changed the state without an event since then.
+    /// Whether a turn without an event has run since the last comparison.
     pub(super) may_change: bool,
     lacks: Lacks,
-    /// The state is to be stored soon if it has changed.
+    /// Whether an `Item::Store` is scheduled.
     planned: bool,
-    /// When it is to be stored if events may explain its changes.
+    /// When the rate-limited write for [`Unpersisted::Unknown`] is scheduled.
     deferred: Duration,
 }
 
-/// Whether the disk lacks changes of the state, which no event there repeats.
+/// Whether the state has changes that replaying the journal would not reproduce.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 enum Lacks {
     #[default]
     Nothing,
-    /// Events and turns without them have changed the state together, such as a call that emits.
+    /// Both events and other turns have run, as in a call that emits, so a change cannot be attributed to
+    /// either.
     Unknown,
     Changes,
 }
 
 impl OnDisk {
-    /// Compares the state with the last one.
+    /// Updates the tracking with a newly encoded state.
     fn compare(&mut self, state: &[u8]) {
         let now = Some(crc32c::crc32c(state));
         let before = std::mem::replace(&mut self.compared, now);
@@ -67,7 +71,7 @@ impl OnDisk {
         }
     }
 
-    /// When to store the state.
+    /// Returns the earliest time at which the state may be persisted.
     fn due(&self) -> Duration {
         match self.stored {
             Some(at) if self.lacks == Lacks::Unknown => {
@@ -79,7 +83,8 @@ impl OnDisk {
 }
 
 impl Dispatch {
-    /// What an item emits is written together with the events that it handles.
+    /// Prepares for an item's turns. Holds back the log, so that reactions are committed together with their
+    /// cause.
     pub(super) fn begin_item(&mut self, item: &Item) {
         let handles = match item {
             Item::Events { .. } => Handles::Others,
@@ -89,16 +94,18 @@ impl Dispatch {
         let is_call = matches!(item, Item::Calls { .. } | Item::Open { .. } | Item::OwnCall { .. });
         let is_other = is_call || matches!(item, Item::Job(_) | Item::Peer(_));
         let on_disk = &self.on_disk;
+        // Compare the state between event turns and other turns, so that a change can be attributed to one of
+        // them.
         if (on_disk.may_change && (is_other || handles != Handles::NoEvents))
             || (on_disk.compared.is_none() && is_other)
         {
             self.compare();
         }
         self.core.log.iter().for_each(|log| log.hold(handles));
-        self.on_disk.may_change |= is_call; // hooks and closures say so themselves
+        self.on_disk.may_change |= is_call; // hooks and closures set this in `turn`
     }
 
-    /// Compares the state with the last one, if that takes little time.
+    /// Encodes the state to detect a change, if it is small and the time budget allows.
     fn compare(&mut self) {
         let is_small = (1..=SMALL_STATE).contains(&self.on_disk.len);
         let is_stored = self.joined && self.core.log.is_some() && !self.core.event_sourced.load(Relaxed);
@@ -107,7 +114,8 @@ impl Dispatch {
         }
     }
 
-    /// The turns of an item have ended. If they may have changed the state without an event, or the log needs a state, it is stored.
+    /// Completes an item: releases the log, persists the state if necessary, and waits while the write buffer
+    /// is full.
     pub(super) async fn end_item(&mut self) {
         let Some(log) = self.core.log.clone() else { return };
         log.release();
@@ -124,7 +132,7 @@ impl Dispatch {
         self.now = self.core.runtime.now();
     }
 
-    /// A turn may have changed the state without an event, so the state is stored soon.
+    /// Schedules a check for changes that replay cannot reproduce.
     fn plan_store(&mut self) {
         if !self.core.event_sourced.load(Relaxed) {
             let after = if self.on_disk.len > SMALL_STATE { MEASURE_AFTER } else { STORE_AFTER };
@@ -134,12 +142,13 @@ impl Dispatch {
         }
     }
 
-    /// Adds the state to the log, if it has changed since it was last stored. A large one is stored only in place of the log.
+    /// Appends the state to the log if it has changed since it was last persisted. Large states are left to
+    /// checkpoints.
     pub(super) fn store_changes(&mut self) {
         self.on_disk.planned = false;
         let Some(log) = self.core.log.clone() else { return };
         if log.mode() == Mode::Full || log.needs_state() {
-            return; // a state replaces the log at the end of this item, or once there is room
+            return; // a checkpoint follows at the end of this item, or once the disk has space
         }
         let on_disk = &self.on_disk;
         if !on_disk.may_change && (on_disk.lacks == Lacks::Nothing || self.now < on_disk.due()) {
@@ -161,7 +170,8 @@ impl Dispatch {
         }
     }
 
-    /// Stores the state in place of the log until now. While an earlier one is still being stored, this waits: on a slow disk states would pile up.
+    /// Takes a checkpoint. If one is still in progress, it is deferred, because checkpoints would pile up on
+    /// a slow disk.
     pub(super) fn replace_log(&mut self) {
         if let Some(log) = &self.core.log
             && (self.stopping || !log.defers_state())
@@ -178,8 +188,10 @@ impl Dispatch {
         log.store(state, replaces_log);
     }
 
-    /// Takes the state as it is now. If it is to replace the log, the log is cut here. After a panic that ends the node there is none, since the
-    /// state may have half of a change.
+    /// Takes a snapshot of the state. With `replaces_log`, also cuts the log at this point.
+    ///
+    /// Returns `None` if the snapshot fails, or after a fatal panic, which may have left the state half
+    /// updated.
     fn take_state(&mut self, replaces_log: bool) -> Option<StoredState> {
         if self.ended.is_some() {
             return None;
@@ -207,12 +219,14 @@ impl Dispatch {
         None
     }
 
-    /// The events that the state contains.
+    /// Returns the events that the state contains. With `cuts_log`, also cuts the log.
     fn contained(&self, cuts_log: bool) -> Contents {
         let (mut listed, mut gaps) = (self.contents.listed.clone(), self.contents.gaps.clone());
-        let outbox = self.core.outbox(); // nothing is emitted meanwhile
+        // Hold the lock until after the cut. Otherwise an event emitted by another task in between would be
+        // missing from the version vector, and its record would be deleted by the checkpoint.
+        let outbox = self.core.outbox();
         if let Some(life) = self.life {
-            // A snapshot that this node restored may contain events that wait here.
+            // A restored snapshot may already contain some of the queued events. Those are not gaps.
             let last = listed.entry(life).or_default();
             let known = *last;
             let gap = |(first, last): (u64, u64)| Gap::between(life, known.max(first - 1), last);
@@ -225,8 +239,8 @@ impl Dispatch {
         Contents { listed, gaps, ..Contents::default() }
     }
 
-    /// The records that a state does not replace: forgotten lives, and the events that this node has emitted to itself too, and not handled yet.
-    /// The caller holds the outbox.
+    /// Returns the records that must survive a checkpoint: the forgotten origins, and self-addressed events
+    /// that are still queued. The caller must hold the outbox lock.
     fn needed_records(&self) -> Records {
         let mut records = Records::default();
         self.contents.forgotten.in_order().for_each(|(origin, last)| records.forgotten(origin, last));
@@ -242,7 +256,8 @@ impl Dispatch {
     }
 }
 
-/// The same state after other events differs too: they would change it when they are repeated.
+/// Computes a checksum of a state and its event set. Equal bytes at different positions count as a different
+/// state, because replaying the events in between would change it.
 fn checksum(state: &StoredState) -> u32 {
     let lives = state.contents.listed.iter().map(|(origin, last)| (*origin, 0, *last));
     let gaps = state.contents.gaps.iter().map(|gap| (gap.origin, gap.first, gap.last));

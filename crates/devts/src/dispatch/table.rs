@@ -1,4 +1,4 @@
-//! Maps the event types of each origin to this node's handlers. Each origin numbers its types itself.
+//! Maps the event types of each origin to this node's handlers. Every origin assigns its own type indexes.
 
 use crate::Codec;
 use crate::members::member::Incompatible;
@@ -9,14 +9,14 @@ use devts_proto::claim::TypeEntry;
 use devts_proto::table::Table;
 use std::borrow::Cow;
 
-/// The events that a handler takes.
+/// Describes which events a handler accepts.
 pub(crate) struct Handler {
     pub(crate) name: Cow<'static, str>,
     /// `None` accepts any event of this name, as bytes.
     pub(crate) typed: Option<Definition>,
 }
 
-/// One type of one origin.
+/// An event type of one origin, resolved against this node's handlers.
 #[derive(Debug)]
 pub(crate) struct Target {
     pub(crate) ty: TypeEntry,
@@ -27,21 +27,22 @@ pub(crate) struct Target {
     pub(crate) handler: Option<usize>,
     /// Whether the `rejected` hook was called for this type.
     pub(crate) reported: bool,
-    /// None of so many types that tasks follow is this one.
+    /// The number of subscribed types when this type was last found to have no subscriber. The lookup is
+    /// skipped until that number changes.
     pub(crate) unfollowed: usize,
 }
 
-/// The tables of all origins, this node's own included.
+/// The type tables of all origins, including this node.
 pub(crate) struct Targets {
     pub(crate) handlers: Vec<Handler>,
     own: Known,
     origins: Table<Life, Known>,
 }
 
-/// What an origin has sent of its types.
+/// The type table of one origin.
 #[derive(Default)]
 struct Known {
-    /// `None` for an entry that is no type.
+    /// Indexed by type. `None` for an auxiliary entry, such as one that carries a fingerprint.
     targets: Vec<Option<Target>>,
     reader: TableReader,
 }
@@ -51,7 +52,7 @@ impl Targets {
         Targets { handlers, own: Known::default(), origins: Table::default() }
     }
 
-    /// Adds types of this node, after the earlier ones. Returns those that others define differently.
+    /// Appends types of this node. Returns the conflicts with the schemas of peers.
     pub(crate) fn learn_own(&mut self, types: Vec<TypeEntry>) -> Vec<Incompatible> {
         let mut conflicts = Vec::new();
         for ty in types {
@@ -64,14 +65,15 @@ impl Targets {
         conflicts
     }
 
-    /// Adds types of an origin, from index `first`. Returns those that this node defines differently.
+    /// Adds types of a peer, starting at index `first`. Returns the conflicts with this node's schemas.
     ///
-    /// They stay until the engine forgets the origin: it passes each type on only once, and the origin may return.
+    /// The types are kept until the engine forgets the origin, because the engine delivers each type only
+    /// once and the origin may reconnect.
     pub(crate) fn learn(&mut self, (origin, first): (Life, u16), types: Vec<TypeEntry>) -> Vec<Incompatible> {
         let known = self.origins.get_or_insert_with(origin, Known::default);
         let Some(repeated) = known.targets.len().checked_sub(usize::from(first)) else {
             debug_assert!(false, "the engine passes on the types of {origin:?} in their order");
-            return Vec::new(); // at another index they would lead events to wrong handlers
+            return Vec::new(); // types at the wrong index would route events to the wrong handlers
         };
         let mut conflicts = Vec::new();
         for ty in types.into_iter().skip(repeated) {
@@ -85,12 +87,12 @@ impl Targets {
         conflicts
     }
 
-    /// Removes an origin that sends no more events.
+    /// Removes the types of a forgotten origin.
     pub(crate) fn forget(&mut self, origin: Life) {
         self.origins.remove(&origin);
     }
 
-    /// The type with index `ty` of an origin, or of this node if `origin` is `None`.
+    /// Looks up the type with index `ty` of `origin`, or of this node if `origin` is `None`.
     pub(crate) fn get(&mut self, origin: Option<Life>, ty: u16) -> Option<&mut Target> {
         let targets = match origin {
             Some(origin) => &mut self.origins.get_mut(&origin)?.targets,
@@ -101,7 +103,8 @@ impl Targets {
 }
 
 impl Known {
-    /// Adds an entry. Returns its type, and this node's definition if it handles another one. `None` if the entry is no type.
+    /// Adds an entry. Returns its target, plus this node's fingerprint if the schemas conflict. Returns
+    /// `None` for an auxiliary entry.
     fn add(&mut self, handlers: &[Handler], ty: TypeEntry) -> Option<(&Target, Option<Fingerprint>)> {
         let theirs = definitions::next_type(&mut self.reader, &ty);
         let (target, conflict) = theirs.map(|theirs| resolve(handlers, ty, theirs)).unzip();
@@ -114,15 +117,16 @@ impl Known {
     }
 }
 
-/// Whether this node emits a type and does not handle it. Else the definition of its handler is compared, or it takes any.
+/// Returns whether this node emits a type without handling it. If there is a handler, its schema is compared
+/// instead.
 fn is_only_emitted(handlers: &[Handler], own: &Target) -> bool {
     let handles = |handler: &Handler| {
         handler.name == own.ty.name && handler.typed.is_none_or(|typed| typed.version == own.ty.version)
     };
-    own.ty.shape != 0 && !handlers.iter().any(handles) // without a shape only its name and version are known
+    own.ty.shape != 0 && !handlers.iter().any(handles) // 0: sent by name, without a schema
 }
 
-/// What to report if others define a type differently that this node emits.
+/// Returns the conflict if a peer has a different schema for a type that this node emits.
 fn emits_otherwise(own: &Target, origin: Life, theirs: &Target) -> Option<Incompatible> {
     let is_one = (&own.ty.name, own.ty.version) == (&theirs.ty.name, theirs.ty.version);
     let differs = is_one && theirs.ty.shape != 0 && !own.fingerprint.reads(&theirs.fingerprint);
@@ -134,7 +138,7 @@ fn incompatible(ours: &Fingerprint, origin: Life, theirs: &Target) -> Incompatib
     Incompatible { origin, name, version, ours: ours.hash, theirs: theirs.fingerprint.hash }
 }
 
-/// Finds the handler of a type. If only a handler with another definition exists, also returns that definition.
+/// Finds the handler for a type. If the typed handler has a conflicting schema, also returns its fingerprint.
 fn resolve(handlers: &[Handler], ty: TypeEntry, fingerprint: Fingerprint) -> (Target, Option<Fingerprint>) {
     let same = |handler: &Handler| {
         handler.name == ty.name && handler.typed.is_some_and(|ours| ours.version == ty.version)
@@ -144,7 +148,8 @@ fn resolve(handlers: &[Handler], ty: TypeEntry, fingerprint: Fingerprint) -> (Ta
     let conflict = ours.map(|ours| ours.fingerprint).filter(|ours| !ours.reads(&fingerprint));
     let named = || handlers.iter().position(|other| other.typed.is_none() && other.name == ty.name);
     let handler = typed.filter(|_| conflict.is_none()).or_else(named);
-    // Only raw handlers take types with a codec that this build lacks, and they send no replies.
+    // If this build does not support the codec, only raw handlers can accept the type. They never reply, so
+    // the fallback is unused.
     let codec = Codec::of(ty.codec).unwrap_or(Codec::Postcard);
     (Target { ty, fingerprint, codec, handler, reported: conflict.is_some(), unfollowed: 0 }, conflict)
 }
@@ -202,7 +207,8 @@ mod tests {
         assert!(targets.get(Some(life(1)), 0).is_none());
     }
 
-    /// A long table comes in several frames. The hash in the type itself is a former one, and may be the same for both definitions.
+    /// A long table spans several frames. The type entry itself carries a legacy hash, which may be equal for
+    /// two different schemas.
     #[test]
     fn the_hash_of_a_type_may_come_in_the_frame_before_it() {
         let origin = Life { node: NodeId::new(1).unwrap(), boot: 1 };
@@ -214,7 +220,7 @@ mod tests {
         assert_eq!([1, 2].map(|ty| targets.get(Some(origin), ty).unwrap().handler), [None, Some(0)]);
     }
 
-    /// As on a node that only emits events. Both sides can be the first to tell a type.
+    /// This applies to nodes that only emit. Either side may announce the type first.
     #[test]
     fn a_type_that_this_node_only_emits_is_compared_with_those_of_others() {
         let origin = Life { node: NodeId::new(1).unwrap(), boot: 1 };

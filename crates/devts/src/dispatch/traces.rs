@@ -20,7 +20,7 @@ impl Dispatch {
         }
     }
 
-    /// The span for the handler of the current turn.
+    /// Returns the tracing span for the handler of the current turn.
     #[inline]
     pub(super) fn turn_scope(&mut self, origin: Option<Life>, event: &str) -> Scope {
         let turn = self.node.turn();

@@ -1,5 +1,7 @@
-//! Stored events that this program cannot handle, although the last process of this node could: their changes may exist nowhere else, so a start
-//! fails instead of skipping them. Events that no handler took have changed nothing, and are skipped.
+//! Detects stored events that the previous process could handle but this binary cannot.
+//!
+//! Their changes may exist nowhere else, so the start fails instead of skipping them. Events that the
+//! previous process did not handle either had no effect, and are skipped.
 
 use super::table::{Handler, Target};
 use crate::Error;
@@ -9,14 +11,14 @@ use crate::shape::Fingerprint;
 use devts_proto::NodeId;
 use devts_proto::claim::TypeEntry;
 
-/// See the module.
+/// Tracks unreadable events during replay.
 #[derive(Debug, Default)]
 pub(super) struct Unreadable {
-    /// The events that the last process could handle.
+    /// The event types that the previous process could handle.
     handled: Vec<Handled>,
-    /// The name and version of one that had its turn here, and why it could not be decoded, if that is the reason.
+    /// The name and version of the first unreadable event, and the decoding error if there was one.
     found: Option<(String, u16, Option<String>)>,
-    /// The last one whose handler panicked.
+    /// The name of the last event whose handler panicked.
     pub(super) panicked: Option<String>,
 }
 
@@ -24,17 +26,19 @@ pub(super) struct Unreadable {
 struct Handled {
     ty: TypeEntry,
     fingerprint: Fingerprint,
-    /// Whether it could decode all of them, or may have: its program defined them otherwise.
+    /// Whether a decoding error is fatal: the previous process decoded all such events, or it had a different
+    /// schema and so may have.
     decodes: bool,
 }
 
 impl Unreadable {
-    /// Compares what this program handles with what the last process of this node has stored of its own types.
+    /// Determines which event types this node's previous process could handle, from the type table that it
+    /// stored.
     pub(super) fn among(stored: &TypeTables, node: NodeId, handlers: &[Handler]) -> Unreadable {
         let mut own = stored.iter().filter(|(life, types)| life.node == node && !types.is_empty());
         let last = own.next_back().map_or(&[][..], |(_, types)| types.as_slice());
         let known = definitions::handled(last);
-        // Earlier journals also list the types that the process only emitted.
+        // In journals of older versions, the table also lists types that the process only emitted.
         let is_handled = |(ty, _): &(&TypeEntry, _)| {
             known.is_some() || handlers.iter().any(|handler| handler.name == ty.name)
         };
@@ -51,7 +55,7 @@ impl Unreadable {
         Unreadable { handled: handled.collect(), ..Unreadable::default() }
     }
 
-    /// Notes a repeated event that has no handler. Returns whether the last process had one.
+    /// Notes a replayed event without a handler. Returns whether the previous process had a handler for it.
     pub(super) fn no_handler(&mut self, target: &Target) -> bool {
         let is_known = self.known_as(&target.ty).any(|known| known.fingerprint.reads(&target.fingerprint));
         if is_known {
@@ -60,19 +64,20 @@ impl Unreadable {
         is_known
     }
 
-    /// Notes a repeated event that cannot be decoded, unless the last process could not decode such events either.
+    /// Notes a replayed event that cannot be decoded, unless the previous process could not decode such
+    /// events either.
     pub(super) fn undecodable(&mut self, ty: &TypeEntry, why: String) {
         if self.known_as(ty).any(|known| known.decodes) {
             self.found.get_or_insert((ty.name.clone(), ty.version, Some(why)));
         }
     }
 
-    /// What the last process handled under the name and version of this type.
+    /// Returns the previous process's handled types with the same name and version as `ty`.
     fn known_as(&self, ty: &TypeEntry) -> impl Iterator<Item = &Handled> {
         self.handled.iter().filter(move |known| (&known.ty.name, known.ty.version) == (&ty.name, ty.version))
     }
 
-    /// Why the start fails, if there was such an event.
+    /// Returns the error that fails the start, if an unreadable event was found.
     pub(super) fn error(&mut self, handlers: &[Handler]) -> Option<Error> {
         let (name, version, why) = self.found.take()?;
         let same = handlers.iter().filter(|handler| handler.name == name);
@@ -119,7 +124,7 @@ mod tests {
         type Reply = ();
     }
 
-    /// The table of an earlier program lacks today's hash.
+    /// A table written by an older release has no entry for the current fingerprint.
     #[test]
     fn what_the_last_process_knew_is_found_in_tables_of_both_releases() {
         let life = |node| Life { node: NodeId::new(node).unwrap(), boot: 1 };

@@ -1,4 +1,4 @@
-//! Accepts connections, and limits those whose peer has not completed the handshake. A flood of them must not lock out members.
+//! Accepts connections and limits pending handshakes, so that a connection flood cannot lock out members.
 
 use super::{Driver, descriptors};
 use crate::address::canonical;
@@ -12,10 +12,10 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The pause after a failed accept. The usual reason is that no file descriptor is left.
+/// The delay after a failed accept, which usually means that the process is out of file descriptors.
 const BACK_OFF: Duration = Duration::from_millis(50);
 
-/// The limit of TLS handshakes per second with addresses of no member. Each costs up to 0.2 ms.
+/// The maximum number of TLS handshakes per second with non-member addresses. Each costs up to 0.2 ms.
 const RATE: u32 = 500;
 
 /// Accepts connections until the node stops.
@@ -40,10 +40,10 @@ pub(crate) async fn accept(core: Arc<Core>, listener: Box<dyn Listener>) {
     }
 }
 
-/// The budget for handshakes with addresses of no member.
+/// The rate limiter for handshakes with non-member addresses.
 pub(super) type HandshakeBudget = Budget<RATE>;
 
-/// A token bucket: so many at once, and then so many each second.
+/// A token bucket that allows a burst of `RATE` and refills at `RATE` per second.
 #[derive(Debug, Default)]
 pub(super) struct Budget<const RATE: u32> {
     spent: Duration,
@@ -51,7 +51,7 @@ pub(super) struct Budget<const RATE: u32> {
 }
 
 impl<const RATE: u32> Budget<RATE> {
-    /// Takes one from the budget. Returns `false` if none is left.
+    /// Takes a token. Returns `false` if the bucket is empty.
     pub(super) fn take(&mut self, now: Instant) -> bool {
         self.spent = self.spent.saturating_sub(now.since(self.updated_at));
         self.updated_at = now;
@@ -64,16 +64,18 @@ impl<const RATE: u32> Budget<RATE> {
 }
 
 impl Driver {
-    /// Counts a connection that is closed because of a limit, and names the limit in the log.
+    /// Counts a connection that was closed because of a limit, and logs which limit it was.
     fn over_limit(&self, limit: &str) {
         self.core.counted().connections_refused += 1;
         let text = format!("closed a connection, since there are {limit}");
         self.core.log_problem(Level::Warn, "devts::transport", limit, text);
     }
 
-    /// Whether to accept a connection. An address with too many pending handshakes loses its oldest one. If there are
-    /// too many connections in all, the oldest pending one of a non-member is closed. For a member it may be any
-    /// pending one, since members complete their handshakes quickly.
+    /// Returns whether to accept a connection, and evicts a pending handshake if necessary.
+    ///
+    /// If the source address has too many pending handshakes, its oldest one is closed. At the total
+    /// connection limit, the oldest pending handshake of a non-member is closed. A connection from a member's
+    /// address may evict any pending handshake, since members complete theirs quickly.
     pub(super) fn may_accept(&mut self, now: Instant, source: IpAddr) -> bool {
         let leaving = self.stopping.as_ref().is_some_and(|stopping| stopping.left);
         let is_member = self.engine.view().any(|claim| claim.address.ip() == source);

@@ -73,7 +73,7 @@ impl NameWatcher {
     }
 }
 
-/// The address to advertise instead of `current`, if any.
+/// Returns the address to advertise instead of `current`, if any.
 fn replacement(current: SocketAddr, bound: SocketAddr, resolved: &[SocketAddr]) -> Option<SocketAddr> {
     // A node that is bound to exactly the address that it advertises does not listen on any other. Its name
     // has been given to another host.

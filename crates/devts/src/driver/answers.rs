@@ -1,4 +1,5 @@
-//! Answers the questions of members about this node and what it knows. The driver does this itself, so a long turn delays no answer.
+//! Responds to diagnostic queries from members. The driver does this itself, so that a long turn cannot delay
+//! a response.
 
 use super::Driver;
 use super::accept::Budget;
@@ -13,19 +14,20 @@ use devts_proto::{Instant, Life, NodeId};
 use serde::Serialize;
 use std::collections::BTreeMap;
 
-/// So many answers at once, and then so many each second. In a cluster of 2 000 nodes each takes milliseconds.
+/// The maximum number of responses per second, and the burst size. In a cluster of 2 000 nodes, each response
+/// takes milliseconds to build.
 const RATE: u32 = 50;
 
-/// The questions of members, and the rate of the answers.
+/// The state for serving diagnostic queries.
 #[derive(Debug, Default)]
 pub(super) struct Answers {
-    /// The short ids that members have given to the questions.
+    /// The type index that each member has assigned to each query.
     asked: BTreeMap<Life, Vec<(Topic, u16)>>,
     budget: Budget<RATE>,
 }
 
 impl Answers {
-    /// The engine has forgotten this life. If it returns, it sends its types again.
+    /// Drops the type indexes of a forgotten incarnation. It resends its types if it reconnects.
     pub(super) fn forget(&mut self, life: Life) {
         self.asked.remove(&life);
     }
@@ -36,7 +38,7 @@ impl Answers {
 }
 
 impl Driver {
-    /// Remembers which short ids of a member are questions.
+    /// Records which of a member's event types are diagnostic queries.
     pub(super) fn learn_questions(&mut self, from: Life, first: u16, entries: &[TypeEntry]) {
         for (entry, id) in entries.iter().zip(first..=u16::MAX) {
             let Some(topic) = Topic::of(&entry.name) else { continue };
@@ -46,7 +48,7 @@ impl Driver {
         }
     }
 
-    /// Answers a call if it is a question. Returns `false` if it is a call for a handler.
+    /// Responds to a call if it is a diagnostic query. Returns `false` if the call is for a handler.
     pub(super) fn answer_question(&mut self, now: Instant, from: Life, call: &Call, cost: usize) -> bool {
         let Call::Request { request, ty, body, .. } = call else { return false };
         let Some(topic) = self.answers.topic(from, *ty) else { return false };
@@ -61,7 +63,7 @@ impl Driver {
         true
     }
 
-    /// The encoded answer, or why there is none.
+    /// Returns the encoded response to a query, or an error message.
     pub(super) fn answer(&self, now: Instant, topic: Topic, body: &[u8]) -> Result<Vec<u8>, String> {
         match topic {
             Topic::Nodes => encoded(&self.known_nodes(now)),

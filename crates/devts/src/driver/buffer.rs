@@ -1,19 +1,25 @@
-//! The buffer that all links are read into. Small reads are copied. After a large read the buffer itself is passed on,
-//! and returns to a pool when it is no longer in use.
+//! The read buffer that all links share.
+//!
+//! Small reads are copied out. After a large read, the buffer itself is handed over, and returns to a pool
+//! once its last reference is dropped.
 
 use crate::sync::lock;
 use bytes::Bytes;
 use std::sync::{Arc, Mutex};
 
-/// The limit of one read.
+/// The maximum size of one read.
 pub(super) const MAX_READ: usize = 256 * 1024;
-/// The limit of the pool. With fewer buffers a stream of long events would allocate a new one every few reads.
+/// The maximum number of pooled buffers. With fewer, a stream of large events would allocate a new buffer
+/// every few reads.
 const MAX_FREE: usize = 32;
-/// After this many small reads in a row, one free buffer is returned to the allocator.
+/// After this many consecutive small reads, one pooled buffer is freed.
 const SHRINK_AFTER: u32 = 16;
 
-/// Space for one read. It begins at a page boundary, as received data often does. Large allocations begin 16 bytes after one, and some AMD processors
-/// copy twenty times slower if the target is up to 31 bytes ahead of the source within a page.
+/// Page-aligned space for one read.
+///
+/// Received data is often page aligned, while large allocations start 16 bytes into a page. Some AMD
+/// processors copy twenty times slower if the destination is up to 31 bytes ahead of the source within a
+/// page.
 #[derive(Debug, Default)]
 struct Memory {
     bytes: Box<[u8]>,
@@ -34,14 +40,14 @@ impl Memory {
     }
 }
 
-/// The read buffer, see the module.
+/// The shared read buffer and its pool.
 #[derive(Debug)]
 pub(super) struct Buffer {
     memory: Memory,
-    /// Received bytes of encrypted links. Empty until there is such a link.
+    /// The buffer for ciphertext. Allocated when the first TLS link is read.
     encrypted: Memory,
     free: Arc<Mutex<Vec<Memory>>>,
-    /// The number of small reads in a row.
+    /// The number of consecutive small reads.
     small_reads: u32,
 }
 
@@ -76,12 +82,12 @@ impl Buffer {
         }
     }
 
-    /// The space for a read of up to `len` bytes.
+    /// Returns the space for a read of up to `len` bytes.
     pub(super) fn room(&mut self, len: usize) -> &mut [u8] {
         &mut self.memory.space()[..len]
     }
 
-    /// The space for received bytes of an encrypted link, and for the decrypted ones.
+    /// Returns the buffers for the ciphertext and the plaintext of a TLS link.
     pub(super) fn encrypted(&mut self) -> (&mut [u8], &mut [u8]) {
         if self.encrypted.bytes.is_empty() {
             self.encrypted = Memory::zeroed();
@@ -89,7 +95,7 @@ impl Buffer {
         (self.encrypted.space(), self.memory.space())
     }
 
-    /// Returns the first `len` bytes. They keep less than twice their length in memory.
+    /// Returns the first `len` bytes. The result pins less than twice its length in memory.
     pub(super) fn take(&mut self, len: usize) -> Bytes {
         if len <= MAX_READ / 2 {
             self.small_reads = self.small_reads.wrapping_add(1);

@@ -1,5 +1,5 @@
-//! Calls between the outbox and the engine: those that wait for room, callers that wait for a reply or an
-//! acknowledgement, and open channels.
+//! Tracks calls between the outbox and the engine: calls that are parked by backpressure, callers that wait
+//! for a reply or an acknowledgement, and open channels.
 
 use crate::queues::command::{CallKind, Receipt, Replied, Request};
 use crate::queues::endpoint::{Endpoint, Opening};
@@ -11,57 +11,57 @@ use devts_proto::{ChannelId, Instant, NodeId, RequestId};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-/// The memory for so many requests stays with each peer.
+/// The capacity that an empty request queue keeps.
 const KEPT_REQUESTS: usize = 64;
 
-/// The pending calls of a node, see the module.
+/// The pending calls of a node.
 #[derive(Debug, Default)]
 pub(super) struct Calls {
-    /// Calls to each peer that wait for room in its session, in order.
+    /// For each peer, the calls that are waiting for capacity in its session, in order.
     parked: BTreeMap<NodeId, VecDeque<Parked>>,
-    /// The next deadline of a parked request, or an earlier time.
+    /// A lower bound on the deadlines of the parked requests.
     next_end: Instant,
-    /// Peers for which the engine has room again.
+    /// The peers whose sessions have free capacity again.
     pub(super) has_room: Vec<NodeId>,
-    /// The bytes that the engine has accepted, to make room in the outbox.
+    /// The bytes that the engine has accepted and that have yet to be released in the outbox.
     pub(super) accepted: Vec<(NodeId, usize)>,
-    /// Requests to each peer that wait for a reply, in their order.
+    /// For each peer, the requests in flight, in the order in which they were sent.
     requests: BTreeMap<NodeId, VecDeque<Awaited>>,
     /// Sends that wait for an acknowledgement.
     receipts: BTreeMap<u64, Sender<Receipt>>,
     next_receipt: u64,
     channels: BTreeMap<(NodeId, ChannelId), Channel>,
-    /// Sends and opened channels that cannot be delivered: receiver, type and reason.
+    /// Sends and channel openings that could not be delivered, as `(receiver, type, reason)`.
     pub(super) failed: Vec<(NodeId, u16, Undeliverable)>,
 }
 
-/// A request that waits for its reply.
+/// A request in flight.
 #[derive(Debug)]
 struct Awaited {
     id: RequestId,
-    /// The number of its call.
+    /// The call id, used for cancellation.
     call: u64,
     tx: Sender<Replied>,
 }
 
-/// A call that waits for room.
+/// A call that is waiting for capacity in its peer's session.
 #[derive(Debug)]
 struct Parked {
     ty: u16,
     body: Bytes,
     kind: CallKind,
-    /// The deadline of a request.
+    /// The deadline of a request. `Instant::NEVER` for other calls.
     deadline: Instant,
 }
 
 #[derive(Debug)]
 struct Channel {
     endpoint: Arc<Endpoint>,
-    /// Messages that wait for room.
+    /// The messages that are waiting for credit.
     parked: VecDeque<Bytes>,
-    /// Whether to close this side once they are sent.
+    /// Whether to close the sending side once the parked messages are sent.
     closing: bool,
-    /// Whether the user dropped the channel. It ends once they are sent.
+    /// Whether the user has dropped the channel. It is closed once the parked messages are sent.
     dropped: bool,
 }
 
@@ -75,9 +75,10 @@ struct Args<'a> {
 }
 
 impl Calls {
-    // ---- send, request, open ---------------------------------------------------------------------------------
+    // ---- Sends, requests and channel openings ----
 
-    /// Passes a call to the engine, or parks it if earlier ones wait.
+    /// Passes a call to the engine. Parks it if the session is full, or behind earlier parked calls to keep
+    /// their order.
     pub(super) fn call(
         &mut self,
         engine: &mut Engine,
@@ -87,7 +88,7 @@ impl Calls {
         kind: CallKind,
     ) {
         let deadline = match &kind {
-            // From here on the engine ends it at its deadline.
+            // From here on, the driver and the engine enforce the deadline.
             CallKind::Request(request) if request.tx.begin() => request.deadline,
             CallKind::Request(_) => return self.free(to, body.len()),
             _ => Instant::NEVER,
@@ -104,10 +105,10 @@ impl Calls {
         }
     }
 
-    /// Passes parked calls to the engine where it has room again. Returns whether there is such a peer.
+    /// Retries the parked calls of peers that have capacity again. Returns whether there were any such peers.
     ///
-    /// This comes after all other outputs: if the peer has restarted, its new process numbers calls from the beginning, and errors of earlier
-    /// calls would end the new ones.
+    /// This must run after all other engine outputs. A restarted peer gets a new session whose request ids
+    /// start over, so a pending error for an old request could otherwise fail a new one with the same id.
     pub(super) fn retry(&mut self, engine: &mut Engine, now: Instant) -> bool {
         let peers = std::mem::take(&mut self.has_room);
         peers.iter().for_each(|to| self.retry_to(engine, now, *to));
@@ -126,7 +127,7 @@ impl Calls {
         }
     }
 
-    /// Passes a call to the engine. Returns its kind if there is no room.
+    /// Offers a call to the engine. Hands `kind` back if the session is full.
     fn offer(
         &mut self,
         engine: &mut Engine,
@@ -158,7 +159,7 @@ impl Calls {
             }
             CallKind::Open(opening) => match engine.open(to, ty, body) {
                 Err(CallError::Full) => return Some(CallKind::Open(opening)),
-                Err(_) => Some(None), // dropping `opening` ends the channel
+                Err(_) => Some(None), // dropping `opening` closes the channel
                 Ok(id) => {
                     self.opened(engine, opening, id);
                     None
@@ -175,7 +176,8 @@ impl Calls {
         None
     }
 
-    /// The engine has taken a call, or nobody waits for it any more: its bytes in the outbox are free.
+    /// Releases a call's bytes in the outbox, because the engine has accepted the call or the caller has
+    /// given up.
     fn free(&mut self, to: NodeId, len: usize) {
         match self.accepted.last_mut() {
             Some((last, sum)) if *last == to => *sum += len + OVERHEAD,
@@ -211,7 +213,7 @@ impl Calls {
         None
     }
 
-    /// Adds an open channel, and sends what this end has sent meanwhile.
+    /// Registers an opened channel and flushes the messages that were sent before it opened.
     fn opened(&mut self, engine: &mut Engine, opening: Opening, id: ChannelId) {
         let (endpoint, early) = opening.opened(id);
         self.add_channel(endpoint.clone(), id, early.messages);
@@ -219,7 +221,7 @@ impl Calls {
         early.ends.into_iter().for_each(|why| self.channel_close(engine, &endpoint, why));
     }
 
-    /// Cancels a request whose caller no longer waits.
+    /// Cancels a request whose caller has stopped waiting.
     pub(super) fn cancel(&mut self, engine: &mut Engine, to: NodeId, call: u64) {
         match self.take_request(to, |request| request.call == call) {
             Some(request) => engine.cancel(to, request.id),
@@ -235,7 +237,8 @@ impl Calls {
         }
     }
 
-    /// Removes the request for which `is_it` holds: mostly the first, since most replies come in the order of their requests.
+    /// Removes the first matching request. It is usually at the front, since most replies arrive in request
+    /// order.
     fn take_request(&mut self, to: NodeId, is_it: impl Fn(&Awaited) -> bool) -> Option<Awaited> {
         let requests = self.requests.get_mut(&to)?;
         let at = requests.iter().position(is_it)?;
@@ -246,7 +249,7 @@ impl Calls {
         taken
     }
 
-    /// The members have changed. Drops what is kept for peers without calls.
+    /// Frees the empty request queues. Called when the membership changes.
     pub(super) fn forget_idle(&mut self) {
         self.requests.retain(|_, requests| !requests.is_empty());
     }
@@ -257,7 +260,7 @@ impl Calls {
         }
     }
 
-    /// Ends parked requests at their deadline.
+    /// Fails the parked requests whose deadline has passed.
     pub(super) fn expire(&mut self, now: Instant) {
         if now >= self.next_end {
             self.end_parked(|parked| parked.deadline <= now);
@@ -266,7 +269,7 @@ impl Calls {
         }
     }
 
-    /// Ends the parked requests for which `ends` holds.
+    /// Removes the matching parked calls, and fails them if they are requests.
     fn end_parked(&mut self, ends: impl Fn(&Parked) -> bool) {
         let accepted = &mut self.accepted;
         self.parked.retain(|to, parked| {
@@ -283,24 +286,24 @@ impl Calls {
         });
     }
 
-    /// When [`Calls::expire`] is due.
+    /// Returns when [`Calls::expire`] should be called next.
     pub(super) fn deadline(&self) -> Instant {
         self.next_end
     }
 
-    /// Whether nothing is parked.
+    /// Returns whether no call or channel message is parked.
     pub(super) fn is_empty(&self) -> bool {
         self.parked.is_empty() && self.channels.values().all(|channel| channel.parked.is_empty())
     }
 
-    // ---- channels --------------------------------------------------------------------------------------------
+    // ---- Channels ----
 
-    /// For each channel, the bytes that the engine has not accepted.
+    /// Returns, for each channel, the bytes that the engine has not accepted yet.
     pub(super) fn channels_queued(&self) -> impl Iterator<Item = usize> {
         self.channels.values().map(|channel| channel.endpoint.waiting())
     }
 
-    /// Adds an open channel with messages that wait for room.
+    /// Registers an open channel along with its parked messages.
     pub(super) fn add_channel(&mut self, endpoint: Arc<Endpoint>, id: ChannelId, parked: VecDeque<Bytes>) {
         self.channels
             .insert((endpoint.peer, id), Channel { endpoint, parked, closing: false, dropped: false });
@@ -321,7 +324,7 @@ impl Calls {
         let Some(channel) = self.channels.get_mut(&(peer, id)) else { return };
         while let Some(body) = channel.parked.front() {
             if engine.channel_send(peer, id, body).is_err() {
-                return; // there is no room, or the end of the channel follows the last messages of the peer
+                return; // out of credit, or closed: that is reported after the peer's last messages
             }
             channel.endpoint.accepted(body.len() + OVERHEAD);
             channel.parked.pop_front();
@@ -337,7 +340,8 @@ impl Calls {
         }
     }
 
-    /// The channel with this id, if it still belongs to `endpoint`. Each life of a peer reuses the ids.
+    /// Returns the channel with this id if it still belongs to `endpoint`. A restarted peer reuses channel
+    /// ids.
     fn channel(&mut self, endpoint: &Arc<Endpoint>, id: ChannelId) -> Option<&mut Channel> {
         self.channels.get_mut(&(endpoint.peer, id)).filter(|channel| Arc::ptr_eq(&channel.endpoint, endpoint))
     }
@@ -354,7 +358,8 @@ impl Calls {
             }
             ChannelEnd::Closed => channel.closing = true,
             _ => {
-                // Returns the credit of unread messages. Otherwise a peer that waits for room would read no messages.
+                // Return the credit for unread messages. Otherwise a peer that is blocked on sending might
+                // never get to read our last messages.
                 channel.dropped = true;
                 for len in channel.endpoint.take_unread() {
                     engine.channel_consumed(endpoint.peer, id, len);
@@ -383,9 +388,9 @@ impl Calls {
         let Some(channel) = self.channels.get_mut(&(peer, id)) else { return };
         channel.endpoint.end(why);
         if why != ChannelEnd::Closed {
-            channel.parked.clear(); // the peer accepts no more
+            channel.parked.clear(); // the peer no longer accepts messages
         }
-        // Otherwise the user may still send or close.
+        // After a half-close by the peer, the user may still send or close.
         let done = why != ChannelEnd::Closed || channel.closing || channel.dropped;
         if done && channel.parked.is_empty() {
             self.channels.remove(&(peer, id));
@@ -393,7 +398,8 @@ impl Calls {
     }
 }
 
-/// Ends all channels. Callers that wait for a reply or receipt get an error when its sender is dropped.
+/// Closes all channels. Callers that wait for a reply or an acknowledgement get an error when their oneshot
+/// sender is dropped.
 impl Drop for Calls {
     fn drop(&mut self) {
         self.channels.values().for_each(|channel| channel.endpoint.end(ChannelEnd::PeerGone));
@@ -411,7 +417,8 @@ mod tests {
     use futures_util::FutureExt;
     use std::sync::Arc;
 
-    /// The caller may have stopped waiting for the receipt, or may not use the channel any more.
+    /// The node must be notified too, because the caller may have stopped waiting for the acknowledgement or
+    /// dropped the channel.
     #[test]
     fn calls_to_a_lost_peer_are_reported_to_the_node() {
         let [node, peer] = [1, 2].map(|number| NodeId::new(number).unwrap());

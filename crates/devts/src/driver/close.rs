@@ -11,14 +11,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-/// The limit for closing one stream.
+/// The timeout for closing a stream.
 const LINGER: Duration = Duration::from_secs(1);
 
 /// The number of streams that are being closed.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Closing(Arc<AtomicUsize>);
 
-/// A stream that is being closed, in the count.
+/// Counts a stream in [`Closing`] until it is dropped.
 struct ClosingStream {
     closing: Closing,
     core: Arc<Core>,
@@ -36,7 +36,7 @@ impl Closing {
         self.0.load(Ordering::Acquire)
     }
 
-    /// Writes the rest and closes the stream, in a task of its own.
+    /// Spawns a task that writes the remaining bytes and closes the stream.
     pub(super) fn close(&self, core: &Arc<Core>, stream: Box<dyn Stream>, rest: Vec<u8>) {
         self.0.fetch_add(1, Ordering::AcqRel);
         let closing = ClosingStream { closing: self.clone(), core: core.clone() };
@@ -47,7 +47,8 @@ impl Closing {
     }
 }
 
-/// Also reads until the peer closes: unread bytes would reset the connection and discard what was just written.
+/// Writes `rest`, shuts down the write side and reads until the peer closes. Closing with unread data would
+/// reset the connection and discard what was just written.
 async fn write_and_close(mut stream: Box<dyn Stream>, rest: Vec<u8>) -> io::Result<()> {
     let mut rest = rest.as_slice();
     while !rest.is_empty() {

@@ -10,7 +10,7 @@ use devts_proto::Instant;
 use std::time::Duration;
 
 impl Driver {
-    /// Takes the outbox and passes it on: types first, then events, then commands.
+    /// Drains the outbox into the engine: first new types, then events, then commands.
     pub(super) fn take_commands(&mut self, now: Instant) {
         if self.unsynced.is_some_and(|last| self.has_synced(last)) {
             self.unsynced = None;
@@ -25,14 +25,18 @@ impl Driver {
         }
         self.calls.expire(now);
         if self.state_requests.expire(&mut self.engine, now) {
-            // A turn may wait for a caller that this gate blocks. Dispatch closes it again if other requests need it.
+            // A turn may be waiting for a caller that this gate blocks. Dispatch closes the gate again if
+            // other requests need it.
             self.core.set_gate(Gate::Donating, false);
         }
         self.release();
     }
 
-    /// Takes the outbox, unless an earlier one still waits for the disk: whoever hears of a turn hears of it after its events are there. Returns the
-    /// commands that do not wait for that.
+    /// Takes the contents of the outbox, unless the previous batch is still waiting for its fsync. Returns
+    /// the urgent commands, which never wait.
+    ///
+    /// Commands are held back along with the events. A reply or call reveals that a turn has run, so it must
+    /// not leave the node before that turn's events are durable.
     fn take_outbox(&mut self) -> Vec<Command> {
         let may_emit = self.joined && self.engine.may_emit();
         let mut outbox = self.core.outbox();
@@ -47,7 +51,7 @@ impl Driver {
         urgent
     }
 
-    /// Whether all that this node has emitted up to there is on its disk.
+    /// Returns whether this node's events up to `last` are durable. Always true without a journal.
     fn has_synced(&self, last: u64) -> bool {
         self.core.log.as_ref().is_none_or(|log| log.has(last))
     }
@@ -106,7 +110,7 @@ impl Driver {
             Command::AskState { donor, ask, vector, merge } => engine.ask_state(donor, ask, vector, merge),
             Command::TakeState { to, ask } => self.state_requests.answered(to, ask),
             Command::GiveState { to, ask, vector, state, shape } => {
-                engine.set_shape("state", &shape); // the receiver needs it first
+                engine.set_shape("state", &shape); // the schema must arrive before the snapshot
                 engine.set_shape(NO_STATE, "");
                 engine.give_state(to, ask, vector, state);
             }
@@ -121,7 +125,8 @@ impl Driver {
             Command::Why { node, tx } => tx.send(self.why(now, node)),
             Command::Stop => {
                 self.stopping.get_or_insert(Stopping::new(now, self.core.config.stop_timeout));
-                // Nodes such as a `Store` answer an accepted request only after further sends of others. So these are refused later.
+                // Only requests are refused for now. A node such as `Store` needs further sends from its
+                // peers to complete the requests that it has accepted.
                 engine.refuse_requests();
                 self.end_all();
                 self.items.push_back(Item::Stopping);
@@ -137,7 +142,7 @@ impl Driver {
         }
     }
 
-    /// Makes room in the outbox for calls that the engine has accepted, and wakes waiting callers.
+    /// Releases the outbox capacity of the calls that the engine has accepted, and wakes blocked callers.
     pub(super) fn release(&mut self) {
         if self.calls.accepted.is_empty() {
             return;

@@ -1,4 +1,5 @@
-//! Warnings about the process's limit of file descriptors, each once for a process. Every connection needs a descriptor.
+//! Warns about the file descriptor limit, since every connection needs a descriptor. Each warning is logged
+//! once per process.
 
 use crate::Config;
 use crate::node_core::Core;
@@ -9,7 +10,7 @@ use std::sync::Once;
 /// `EMFILE` on Unix systems.
 const TOO_MANY_OPEN_FILES: i32 = 24;
 
-/// Warns if connections to the other members may need more descriptors than there are.
+/// Warns if the connections to other members may exceed the descriptor limit.
 pub(crate) fn check(config: &Config) {
     static WARNED: Once = Once::new();
     let needed = needed(config);
@@ -23,12 +24,13 @@ pub(crate) fn check(config: &Config) {
     }
 }
 
-/// A link to each member to which a node keeps one, and a second connection while the first one is silent.
+/// Estimates the descriptors needed: one per link in a full mesh, plus one for a replacement while that link
+/// is unresponsive.
 fn needed(config: &Config) -> usize {
     config.connections.min(config.engine.full_mesh.saturating_mul(2))
 }
 
-/// Warns if a connection failed because the process has no descriptor left.
+/// Warns if a connection failed because the process is out of descriptors.
 pub(crate) fn failed(core: &Core, error: &io::Error) {
     static WARNED: Once = Once::new();
     if error.raw_os_error() == Some(TOO_MANY_OPEN_FILES) {
@@ -42,7 +44,7 @@ pub(crate) fn failed(core: &Core, error: &io::Error) {
     }
 }
 
-/// The soft limit, where the system has it as text.
+/// Returns the soft limit on systems that have `/proc`.
 fn limit() -> Option<usize> {
     parse(&std::fs::read_to_string("/proc/self/limits").ok()?)
 }

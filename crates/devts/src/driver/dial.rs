@@ -1,4 +1,4 @@
-//! Dials, and reports the connections to the driver. Each dial is a task of its own.
+//! Opens outgoing connections and reports them to the driver. Each dial runs in its own task.
 
 use crate::driver::descriptors;
 use crate::node_core::Core;
@@ -16,11 +16,11 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The limit of addresses that one dial of a name tries.
+/// The maximum number of addresses that one dial of a host name tries.
 const MAX_ADDRESSES: usize = 32;
-/// The timeout for one address.
+/// The connect timeout for one address.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// Without an answer the next address is dialled in parallel after this time, as RFC 8305 recommends.
+/// The delay before the next address is dialled in parallel, as recommended by RFC 8305 (Happy Eyeballs).
 const STAGGER: Duration = Duration::from_millis(250);
 
 /// What to dial.
@@ -30,19 +30,19 @@ pub(crate) enum Goal {
         name: String,
         /// The number of earlier dials to this seed.
         before: usize,
-        /// Whether this node has joined. It then skips the addresses of members.
+        /// Whether this node has joined. If so, the addresses of members are skipped.
         joined: bool,
     },
     Address(SocketAddr),
 }
 
-/// Dials in a task of its own and reports.
+/// Spawns a task that dials `goal` and reports the result to the driver.
 pub(crate) fn dial(core: &Arc<Core>, link: LinkId, goal: Goal) {
     let task_core = core.clone();
     core.tasks.spawn(async move {
         let result = connect(&task_core, goal).await;
         task_core.counted().dialled(&result);
-        // With too many connections the report is refused, and the dial counts as failed.
+        // The report is refused if too many connections are pending. The dial then counts as failed.
         if !task_core.report(Report::Dialled(link, result)) {
             task_core.report_always(Report::Dialled(link, Err(DialFailure::Unreachable)));
         }
@@ -70,9 +70,10 @@ async fn connect(core: &Core, goal: Goal) -> Result<Dialled, DialFailure> {
     }
 }
 
-/// The index at which a dial begins, given the number of dials before it. It continues after the addresses of the
-/// previous dial. Once all were tried it begins one address later, because the first one may accept connections and
-/// never greet.
+/// Returns the index of the first address to try, given the number of earlier dials.
+///
+/// Each dial continues where the previous one stopped. After a full pass the start shifts by one, because the
+/// first address may accept connections but never complete a handshake.
 fn first(before: usize, addresses: usize) -> usize {
     let dials = addresses.div_ceil(MAX_ADDRESSES).max(1);
     ((before % dials) * MAX_ADDRESSES + before / dials) % addresses.max(1)
@@ -111,8 +112,8 @@ async fn dial_one(core: &Core, address: SocketAddr) -> Result<Dialled, DialFailu
     Err(if refused { DialFailure::Refused } else { DialFailure::Unreachable })
 }
 
-/// The addresses of a seed's name that are worth dialling. The name may include this node itself, and after the join
-/// also members.
+/// Filters the addresses of a seed name down to those worth dialling. Removes this node's own address and,
+/// after the join, those of members.
 fn others(core: &Core, addresses: &[SocketAddr], joined: bool) -> Vec<SocketAddr> {
     let view = core.views.view();
     let known = |address: &SocketAddr| joined && view.iter().any(|member| member.address == *address);

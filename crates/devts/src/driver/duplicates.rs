@@ -14,7 +14,7 @@ use std::net::SocketAddr;
 const TARGET: &str = "devts::membership";
 
 impl Driver {
-    /// A newer process has this node's id, so this one stops.
+    /// Stops this node because a newer process has the same node id.
     pub(super) fn superseded(&self, address: SocketAddr) {
         if address == *lock(&self.core.address) {
             self.core.log_line(Level::Warn, TARGET, StopError::ClockSetBack);
@@ -27,7 +27,7 @@ impl Driver {
         self.core.stop(Cause::DuplicateId(address));
     }
 
-    /// Another process with this node's id is running, and this one waits for it to stop.
+    /// Logs that the join is waiting for another process with the same node id to stop.
     pub(super) fn id_in_use(&self, address: SocketAddr) {
         if lock(&self.core.duplicate).replace(address) != Some(address) {
             let hint = self.copy_hint();
@@ -37,8 +37,8 @@ impl Driver {
         }
     }
 
-    /// An older process with this node's id stops. Boot number 0 instead identifies a new process that waits
-    /// for this one to stop.
+    /// Reports that an older process with the same node id is being stopped. Boot number 0 instead identifies
+    /// a new process that is waiting for this one to stop.
     pub(super) fn supersedes(&mut self, older: Life, address: SocketAddr) {
         let hint = self.copy_hint();
         if older.boot == 0 {
@@ -59,7 +59,7 @@ impl Driver {
         }
     }
 
-    /// The likely cause of a duplicate id for a node with a data directory, as a suffix for messages.
+    /// Returns the likely cause of a duplicate id on a node with a data directory, as a suffix for messages.
     fn copy_hint(&self) -> &'static str {
         match self.core.log {
             Some(_) => {

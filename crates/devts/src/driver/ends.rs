@@ -1,18 +1,23 @@
-//! The news of a member's end follows the member's last events, and the events of a later process of the same node follow both.
+//! Orders the items around a member's departure.
+//!
+//! Dispatch must see the member's last events first, then the `Left` or `Failed` notification, and only then
+//! the events of that node's next incarnation.
 
 use super::Driver;
 use crate::queues::mailbox::Item;
 use devts_proto::Life;
 use std::collections::{BTreeMap, VecDeque};
 
-/// The ended members whose last events may still arrive, and the items that wait for them.
+/// The departed incarnations whose last events may still arrive, and the items that are queued behind those
+/// events.
 #[derive(Debug, Default)]
 pub(super) struct EndedLives(BTreeMap<Life, Waiting>);
 
 #[derive(Debug, Default)]
 struct Waiting {
     items: VecDeque<Item>,
-    /// Whether there are items other than events: the news of an end, and whatever followed it.
+    /// Whether the queue holds anything but events, such as the departure notification. All later items must
+    /// then queue up behind it.
     has_news: bool,
 }
 
@@ -30,7 +35,10 @@ impl Waiting {
 }
 
 impl Driver {
-    /// Passes an item to dispatch. Events come after the last ones of earlier processes of the same node, and all items after the news of their ends.
+    /// Passes an item to dispatch, unless it has to wait for an earlier incarnation of the same node.
+    ///
+    /// Events wait for that incarnation's last events. Other items wait only if its departure notification is
+    /// queued.
     pub(super) fn pass(&mut self, mut item: Item) {
         if self.ended_lives.is_empty() {
             return self.items.push_back(item);
@@ -41,7 +49,8 @@ impl Driver {
         });
         match earlier {
             Some((_, waiting)) if waiting.has_news || item.is_of_events() || item.is_end() => {
-                // The awaited events may come over the same link.
+                // Return the credit now. The awaited events may need the same link, and would be blocked
+                // without it.
                 if let Some((via, len)) = self.core.mailbox.prepay(&mut item, self.core.config.held()) {
                     self.engine.consumed(via, len, 0);
                 }
@@ -51,23 +60,23 @@ impl Driver {
         }
     }
 
-    /// Events of a member that has ended are on their way. Those of later processes wait for them.
+    /// Holds back the events of later incarnations until the last events of `life` have arrived.
     pub(super) fn await_last_events(&mut self, life: Life) {
         self.ended_lives.0.entry(life).or_default();
     }
 
-    /// A member has ended. `news` follows its last events.
+    /// Queues the departure notification of `life` behind its last events.
     pub(super) fn end_after_events(&mut self, life: Life, news: Item) {
         self.ended_lives.0.entry(life).or_default().push(news);
     }
 
-    /// All events of a member that has ended were passed on.
+    /// Releases the items that were waiting for the last events of `life`.
     pub(super) fn last_events_arrived(&mut self, life: Life) {
         let waiting = self.ended_lives.0.remove(&life).unwrap_or_default();
         waiting.items.into_iter().for_each(|item| self.pass(item));
     }
 
-    /// This node stops, and waits for nobody's events.
+    /// Releases all waiting items, because this node is stopping.
     pub(super) fn end_all(&mut self) {
         for waiting in std::mem::take(&mut self.ended_lives).0.into_values() {
             self.items.extend(waiting.items);

@@ -1,4 +1,5 @@
-//! Nodes that wait for others, or have lost them. Both log it, and a node without a majority may stop.
+//! Detects that a node is still waiting to join, or has lost its peers. Logs both cases, and stops a node in
+//! a minority if it is configured to.
 
 use super::Driver;
 use crate::StopError;
@@ -10,20 +11,20 @@ use devts_proto::Instant;
 use log::Level;
 use std::time::Duration;
 
-/// The least time between two log lines of a node that is alone.
+/// The minimum interval between warnings that a node is alone.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
-/// A founder has no majority until the others have joined.
+/// The lower bound for `minority_timeout`. A founder has no majority until the other nodes have joined.
 const LEAST_MINORITY_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How long a joiner waits in silence, and the time between two log lines about it.
+/// The delay before a joiner first logs what it is waiting for, and the interval between such lines.
 const WAITS_SILENTLY: Duration = Duration::from_secs(1);
 const WAITS_BETWEEN: Duration = Duration::from_secs(5);
 
 /// How long this node has been isolated.
 #[derive(Debug, Default)]
 pub(super) struct Isolation {
-    /// When a joiner logs next what it waits for.
+    /// When a joiner next logs what it is waiting for.
     waits_until: Option<Instant>,
     alone_since: Option<Instant>,
     reported_at: Instant,
@@ -31,7 +32,7 @@ pub(super) struct Isolation {
 }
 
 impl Driver {
-    /// Checks for isolation, about once a second.
+    /// Checks for isolation. Called about once per second.
     pub(super) fn watch_isolation(&mut self, now: Instant) {
         if !self.joined {
             *lock(&self.core.joiners) = self.engine.joiners().collect();
@@ -44,7 +45,7 @@ impl Driver {
 
     fn report_waiting(&mut self, now: Instant) {
         let until = *self.isolation.waits_until.get_or_insert(now + WAITS_SILENTLY);
-        // If another process has this node's id, the log says already that this one waits for its end.
+        // The wait for a process with the same node id has already been logged.
         if now < until || lock(&self.core.duplicate).is_some() {
             return;
         }
@@ -90,7 +91,9 @@ impl Driver {
         }
         let since = *self.isolation.minority_since.get_or_insert(now);
         let timeout = core.config.minority_timeout.max(LEAST_MINORITY_TIMEOUT);
-        // A node that joins in the first half is in its own second half when this one has restarted, and refuses it.
+        // Admit joiners only in the first half of the timeout. By the time this node has stopped and
+        // restarted, such a joiner is in its own second half and refuses it, so a minority cannot keep itself
+        // alive.
         self.engine.admit_joiners(now.since(since) < timeout / 2);
         if now.since(since) >= timeout {
             let error = StopError::Minority { members, expected };
@@ -100,7 +103,7 @@ impl Driver {
     }
 }
 
-/// What a joiner waits for that has met so many nodes, itself included.
+/// Describes what a joiner is waiting for. `here` is the number of nodes that it has found, including itself.
 fn awaited(expected: usize, here: usize) -> String {
     let majority = expected / 2 + 1;
     match expected {

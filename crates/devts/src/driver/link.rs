@@ -1,4 +1,4 @@
-//! The byte stream of one link, with its write buffer and its waker. Encrypts the link if the cluster has a key.
+//! The byte stream of a link, with its write buffer, its waker and its optional TLS session.
 
 use super::buffer::{Buffer, MAX_READ};
 use crate::secure::{self, Fault, Secure, Tls};
@@ -20,20 +20,20 @@ use std::time::Duration;
 /// The capacity that an empty write buffer keeps.
 const KEPT_CAPACITY: usize = 4 * 1024;
 
-/// The limit of slices in one vectored write. The engine seldom fills a buffer with more.
+/// The maximum number of slices in a vectored write. The engine rarely produces more.
 const MAX_SLICES: usize = 16;
 
-/// How much is encrypted at once. This fits a processor's cache.
+/// The number of bytes to encrypt at a time, chosen to fit in the CPU cache.
 const ENCRYPT_AT_ONCE: usize = 64 * 1024;
 
-/// The largest write. On slow links writes are smaller, so that heartbeats do not wait behind much data.
+/// The maximum write size. Slow links use smaller writes, so that heartbeats are not stuck behind bulk data.
 pub(super) const MAX_WRITE: usize = 256 * 1024;
 const FIRST_WRITE: usize = 16 * 1024;
 const MIN_WRITE: usize = 4 * 1024;
-/// The time that a stream should need for one write.
+/// The target duration of one write.
 const WRITE_TIME: Duration = Duration::from_millis(50);
 
-/// The links whose streams can be polled again. Wakes the driver.
+/// The list of links whose streams are ready to be polled, and the driver's waker.
 #[derive(Debug, Default)]
 pub(super) struct Ready {
     links: Mutex<Vec<LinkId>>,
@@ -45,13 +45,13 @@ impl Ready {
         self.driver.register(driver);
     }
 
-    /// Moves the ready links to the end of the list.
+    /// Moves the ready links to the end of `links`.
     pub(super) fn take(&self, links: &mut Vec<LinkId>) {
         links.append(&mut lock(&self.links));
     }
 }
 
-/// One link's waker. Lists the link as ready, once until its next read.
+/// The waker of one link. It adds the link to the ready list, at most once between reads.
 #[derive(Debug)]
 struct LinkWaker {
     id: LinkId,
@@ -72,32 +72,33 @@ impl Wake for LinkWaker {
     }
 }
 
-/// The stream of one link, see the module.
+/// The byte stream of one link.
 #[derive(Debug)]
 pub(super) struct LinkStream {
     stream: Box<dyn Stream>,
     waker: Waker,
     link_waker: Arc<LinkWaker>,
-    /// Frames of the engine.
+    /// The frames that the engine has produced.
     out: Outgoing,
-    /// The bytes of `out` that are written.
+    /// How many bytes of `out` have been written.
     written: usize,
-    /// Whether the engine has more for this link.
+    /// Whether the engine has more frames for this link.
     pub(super) has_output: bool,
     /// The size of the next write.
     write_size: usize,
     filled_at: Option<Instant>,
-    /// Set when a write has failed. Reads go on until the stream ends, since the peer may have sent its last frames.
+    /// Set when a write has failed. Reading continues until the stream ends, because the peer may have sent
+    /// final frames.
     broken: bool,
     /// The peer's address.
     pub(super) peer: SocketAddr,
-    /// Whether the peer dialled.
+    /// Whether this is an incoming connection.
     pub(super) accepted: bool,
-    /// Whether nothing was received yet.
+    /// Whether nothing has been received yet.
     unread: bool,
-    /// Whether the engine knows the names in the peer's certificate.
+    /// Whether the names in the peer's certificate have been passed to the engine.
     is_named: bool,
-    /// Encrypts the link, unless it is plaintext.
+    /// The TLS session. `None` on a plaintext link.
     pub(super) tls: Option<Tls>,
 }
 
@@ -107,7 +108,7 @@ pub(super) enum Read {
     Nothing,
     /// The stream has ended.
     End,
-    /// The peer does not have this cluster's key.
+    /// The peer failed authentication.
     Untrusted(Fault),
 }
 
@@ -139,12 +140,12 @@ impl LinkStream {
         }
     }
 
-    /// Lets the next wake-up list the link again.
+    /// Re-arms the waker. Must be called before reading, so that a wakeup during the read is not lost.
     pub(super) fn reset_waker(&self) {
         self.link_waker.listed.store(false, Ordering::Release);
     }
 
-    /// Reads once, up to `room` bytes. The waker is registered only after `Read::Nothing`.
+    /// Reads once, up to `limit` bytes. The waker is registered only if the result is `Read::Nothing`.
     pub(super) fn read(&mut self, buffer: &mut Buffer, room: usize) -> Read {
         if self.tls.is_some() {
             return self.read_encrypted(buffer, room);
@@ -185,18 +186,20 @@ impl LinkStream {
         }
     }
 
-    /// The names in the peer's certificate, once, with the first plaintext.
+    /// Returns the names in the peer's certificate on the first call. Called when the first plaintext
+    /// arrives.
     pub(super) fn take_names(&mut self) -> Option<Vec<String>> {
         let first = !std::mem::replace(&mut self.is_named, true);
         self.tls.as_ref().filter(|_| first).map(Tls::names)
     }
 
-    /// Whether changed keys or authorities refuse what the peer has proved.
+    /// Returns whether the peer's credentials are no longer trusted, after a change of keys or certificate
+    /// authorities.
     pub(super) fn is_outdated(&self, secure: &Secure) -> bool {
         self.tls.as_ref().is_some_and(|tls| !secure.still_trusts(tls))
     }
 
-    /// Reads at least one byte. The error says why there is none.
+    /// Reads at least one byte, or returns the reason why there is none.
     fn poll_read(&mut self, into: &mut [u8]) -> Result<usize, Read> {
         let mut cx = Context::from_waker(&self.waker);
         match Pin::new(&mut self.stream).poll_read(&mut cx, into) {
@@ -206,17 +209,17 @@ impl LinkStream {
         }
     }
 
-    /// Whether all frames are written.
+    /// Returns whether all frames have been written.
     pub(super) fn is_idle(&self) -> bool {
         self.unwritten() == 0
     }
 
-    /// The bytes that the stream has not accepted yet.
+    /// Returns the number of bytes that the stream has not accepted yet.
     pub(super) fn unwritten(&self) -> usize {
         self.out.len() - self.written + self.tls.as_ref().map_or(0, |tls| tls.unwritten().len())
     }
 
-    /// Whether data that can be written waits here or in the engine.
+    /// Returns whether there is more to write, here or in the engine.
     pub(super) fn has_more(&self) -> bool {
         !self.broken && (self.has_output || !self.is_idle())
     }
@@ -225,16 +228,16 @@ impl LinkStream {
         self.broken
     }
 
-    /// The empty buffer for the engine, and how far to fill it.
+    /// Returns the empty write buffer and the number of bytes that the engine should put into it.
     pub(super) fn buffer(&mut self, now: Instant) -> (&mut Outgoing, usize) {
         debug_assert!(self.is_idle(), "the engine fills an empty buffer");
         self.filled_at = Some(now);
         (&mut self.out, self.write_size)
     }
 
-    /// Adapts the size of writes to the speed of the stream, after a complete write.
+    /// Adapts the write size to the stream's throughput. Called after each completed write.
     fn adapt_write_size(&mut self, now: Instant) {
-        // An empty buffer says nothing about the stream.
+        // An empty write says nothing about the throughput.
         let filled = self.filled_at.take().filter(|_| !self.out.is_empty());
         let Some(took) = filled.map(|at| now.since(at)) else { return };
         if took > WRITE_TIME {
@@ -245,7 +248,8 @@ impl LinkStream {
         }
     }
 
-    /// Writes the rest of the buffer. Returns `false` if the stream accepts no more. Its waker is registered then.
+    /// Flushes the write buffer. Returns `false` if the stream would block, in which case the waker is
+    /// registered.
     pub(super) fn write(&mut self, now: Instant) -> bool {
         while !self.is_idle() && !self.broken {
             let taken = if self.tls.is_some() { self.write_encrypted() } else { self.write_plain() };
@@ -281,7 +285,8 @@ impl LinkStream {
         taken
     }
 
-    /// Writes encrypted bytes, and encrypts more if there are none. During the handshake it writes only the handshake.
+    /// Writes pending ciphertext, or encrypts the next chunk if there is none. Frames are held back until the
+    /// TLS handshake is complete.
     fn write_encrypted(&mut self) -> Poll<io::Result<usize>> {
         let Some(tls) = &mut self.tls else { return Poll::Pending };
         if tls.unwritten().is_empty() {
@@ -305,8 +310,8 @@ impl LinkStream {
         taken
     }
 
-    /// The stream, and its unwritten data followed by `last`. Before the end of a TLS handshake there are no frames in
-    /// it.
+    /// Returns the stream and its unwritten data, followed by `last`. If the TLS handshake is incomplete, the
+    /// data contains no frames.
     pub(super) fn into_rest(self, last: &[u8]) -> (Box<dyn Stream>, Vec<u8>) {
         let parts = self.out.rest(self.written).chain([last]);
         let rest = match self.tls {
@@ -328,7 +333,8 @@ impl LinkStream {
 mod tests {
     use super::*;
 
-    /// A stream with these reads, the last one first. It records the written bytes, up to `most` at once, or refuses all.
+    /// A mock stream. `reads` is played in reverse order. Each write accepts up to `most` bytes, or fails if
+    /// `most` is `None`.
     #[derive(Debug, Default)]
     struct Scripted {
         reads: Vec<Poll<usize>>,
@@ -369,7 +375,7 @@ mod tests {
         )
     }
 
-    /// Runtimes let a task yield although the stream has more.
+    /// A runtime may return `Pending` to make a task yield, even though the stream has more data.
     #[test]
     fn a_link_whose_write_failed_is_read_to_its_end() {
         let reads = vec![Poll::Ready(2), Poll::Pending, Poll::Ready(1), Poll::Pending];
@@ -407,7 +413,7 @@ mod tests {
     fn the_write_size_follows_the_speed_of_the_stream() {
         let mut link = link(Scripted { most: Some(usize::MAX), ..Scripted::default() });
         let mut now = Instant::from_origin(Duration::from_secs(1));
-        // Fills one `part`th of the buffer. Returns the next write size.
+        // Fills `1 / part` of the buffer and writes it in `took` ms. Returns the next write size.
         let mut write = |took: u64, part: usize| {
             let (out, room) = link.buffer(now);
             out.buffer().resize(room / part, 0);

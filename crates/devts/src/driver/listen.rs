@@ -1,4 +1,5 @@
-//! Binds the cluster port and finds the advertised address. Retries names that do not resolve until the join timeout.
+//! Binds the cluster port and determines the advertised address. Names that do not resolve are retried until
+//! the join timeout.
 
 use crate::JoinError;
 use crate::address::{can_be_dialled, parse};
@@ -11,14 +12,15 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
-/// The pause between two lookups of a name that does not resolve.
+/// The retry delay for a name that does not resolve.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 /// The configured addresses, as `host:port`.
 pub(crate) struct ListenAddresses {
     bind: String,
     advertise: Option<String>,
-    /// Whether links are encrypted, or the user has accepted plaintext.
+    /// Whether a non-loopback address may be bound: links are encrypted, or the user has opted into
+    /// plaintext.
     may_be_public: bool,
 }
 
@@ -45,7 +47,8 @@ pub(crate) struct Resolver<'a> {
     pub(crate) until: Duration,
 }
 
-/// Binds first and resolves the advertised name after that: some name services publish a name only once its port is open.
+/// Binds the listener and then resolves the advertised name. The order matters, because some name services
+/// publish a name only once its port is open.
 pub(crate) async fn listen(
     addresses: ListenAddresses,
     resolver: Resolver<'_>,
@@ -61,8 +64,10 @@ pub(crate) async fn listen(
     Ok((listener, address))
 }
 
-/// The address that other nodes most likely reach: no link-local one, of the bound family, the bound address itself if it is among them, and no loopback
-/// address unless that is bound.
+/// Picks the address that other nodes are most likely to reach.
+///
+/// In order of priority, it prefers an address that is not link-local, has the bound address family, equals
+/// the bound address, and is a loopback address only if the bound address is one.
 pub(super) fn best(all: &[SocketAddr], bound: SocketAddr) -> Option<SocketAddr> {
     let differs = |address: &&SocketAddr| {
         let (ip, own) = (address.ip(), bound.ip());
@@ -71,12 +76,14 @@ pub(super) fn best(all: &[SocketAddr], bound: SocketAddr) -> Option<SocketAddr> 
     all.iter().filter(|address| can_be_dialled(**address)).min_by_key(differs).copied()
 }
 
-/// Whether the address needs an interface, which other nodes cannot know.
+/// Returns whether the address is link-local. Such an address needs an interface id, which other nodes cannot
+/// know.
 pub(super) fn is_link_local(ip: IpAddr) -> bool {
     matches!(ip, IpAddr::V6(ip) if ip.is_unicast_link_local())
 }
 
-/// `localhost` often names `::1` first, but a port alone as a seed address means 127.0.0.1.
+/// Moves 127.0.0.1 ahead of other loopback addresses. `localhost` often resolves to `::1` first, but a seed
+/// address that is only a port means 127.0.0.1.
 fn put_first_what_ports_mean(all: &mut [SocketAddr]) {
     let of_this_machine = |address: &SocketAddr| address.ip() == Ipv4Addr::LOCALHOST;
     if let Some(place) = all.iter().position(of_this_machine).filter(|_| all[0].ip().is_loopback()) {
@@ -101,7 +108,7 @@ impl Resolver<'_> {
         for address in all.into_iter().filter(may_be_bound) {
             match self.transport.listen(address).await {
                 Ok(listener) => return Ok(listener),
-                // Another process may have been started with the same name.
+                // Do not try the next address: another process may have been started with the same name.
                 Err(source) if source.kind() == io::ErrorKind::AddrInUse => {
                     return Err(JoinError::Bind { address, source });
                 }
@@ -111,7 +118,7 @@ impl Resolver<'_> {
         Err(failure.expect("the first address was tried"))
     }
 
-    /// The addresses of `host:port`, at least one.
+    /// Resolves `host:port` to at least one address.
     async fn resolve(&self, what: &'static str, name: &str) -> Result<Vec<SocketAddr>, JoinError> {
         let mut failure: Option<io::Error> = None;
         loop {

@@ -1,6 +1,7 @@
-//! Publishes a node's counters and gauges through the crate `metrics`. The application's recorder decides where they go.
+//! Publishes a node's counters and gauges through the `metrics` facade. The application's recorder exports
+//! them.
 //!
-//! `docs/reference/metrics.md` has the same tables.
+//! The metrics reference in the manual lists the same metrics, and must be kept in sync.
 
 use super::Driver;
 use crate::diagnostics::stats::{Counted, Gauge, PeerStats, Queue, Stats, Unit, Way};
@@ -12,10 +13,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-/// How often a node publishes. The driver also wakes up once a second.
+/// The publishing interval. It needs no timer, because the driver wakes at least once per second.
 const INTERVAL: Duration = Duration::from_secs(5);
 
-/// Metrics, each with its name, its description and its value.
+/// A list of metrics, each as name, description and accessor.
 type Table<T, V> = &'static [(&'static str, &'static str, fn(&T) -> V)];
 
 const COUNTERS: Table<Counted, u64> = &[
@@ -101,7 +102,7 @@ const GAUGES: Table<(Stats, View), u64> = &[
     }),
 ];
 
-/// These have the label `queue` too.
+/// Counters with an additional `queue` label.
 const QUEUE_COUNTERS: Table<Queue, u64> = &[
     ("devts_queue_refused_total", "callers that got an error because the queue was full", |queue| {
         queue.refused
@@ -109,7 +110,7 @@ const QUEUE_COUNTERS: Table<Queue, u64> = &[
     ("devts_queue_dropped_total", "messages that the full queue dropped", |queue| queue.dropped),
 ];
 
-/// `None` for queues that are measured otherwise.
+/// Gauges with an additional `queue` label. An accessor returns `None` for a queue with a different unit.
 const QUEUE_GAUGES: Table<Queue, Option<f64>> = &[
     ("devts_queue_bytes", "content of a queue that is measured in bytes", |queue| held(queue, Unit::Bytes)),
     ("devts_queue_items", "content of a queue that is measured in items", |queue| held(queue, Unit::Items)),
@@ -125,26 +126,28 @@ fn held(queue: &Queue, unit: Unit) -> Option<f64> {
     (queue.unit == unit).then_some(queue.held as f64)
 }
 
-/// The number of members of which this is true.
+/// Counts the members that match a predicate.
 fn members(stats: &Stats, is_true: fn(&PeerStats) -> bool) -> u64 {
     stats.peers.iter().filter(|peer| peer.is_member && is_true(peer)).count() as u64
 }
 
-/// A metric, and the queue if it has one.
+/// A metric name and its optional `queue` label.
 type Series = (&'static str, Option<&'static str>);
 
-/// What this node has published. Its gauges become 0 when it ends.
+/// The metrics that this node has published. Its gauges are reset to 0 when it stops.
 #[derive(Default)]
 pub(super) struct Metrics {
     node: Option<NodeId>,
     next: Instant,
-    /// The last values. Only increments are published, so that a node that starts again in this process continues its counters.
+    /// The last published values. Only increments are published, so that the counters stay monotonic when a
+    /// node restarts within the same process.
     counters: BTreeMap<Series, u64>,
     gauges: BTreeSet<Series>,
 }
 
 impl Driver {
-    /// Publishes all metrics if it is time, and before the node ends. A failed join publishes none: recorders keep each series for good.
+    /// Publishes all metrics periodically, and once more at shutdown. Nothing is published for a failed join,
+    /// because recorders never drop a series.
     pub(super) fn publish_metrics(&mut self, now: Instant) {
         if self.core.has_joined.load(Relaxed) && (now >= self.metrics.next || self.is_done()) {
             self.metrics.next = now + INTERVAL;

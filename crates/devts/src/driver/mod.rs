@@ -1,7 +1,7 @@
-//! The driver task. It owns the engine and the streams of all links, and performs the engine's outputs.
+//! The driver task. It owns the engine and the streams of all links, and executes the engine's outputs.
 //!
-//! It is a hand-written future that never waits for a single peer or handler. Each link has its own waker, so a wake-up
-//! costs only the ready links.
+//! The driver is a hand-written future that never blocks on a peer or a handler. Each link has its own waker,
+//! so a wakeup only polls the links that are ready.
 
 pub(crate) mod accept;
 mod advertised;
@@ -60,15 +60,15 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 use untrusted::Untrusted;
 
-/// After how many rounds other tasks of the runtime may run.
+/// The number of rounds after which the driver yields to other tasks.
 const ROUNDS: usize = 16;
-/// How often the driver looks for slow turns and for isolation at least. It never sleeps longer.
+/// The interval of the checks for slow turns and isolation. The driver never sleeps longer than this.
 const WATCHDOG_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How often the disk gets to know for how long lives have been over.
+/// How often the ages of departed incarnations are passed to the journal.
 const ENDED_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The driver task, see the module.
+/// The state of the driver task.
 pub(crate) struct Driver {
     core: Arc<Core>,
     engine: Engine,
@@ -76,7 +76,7 @@ pub(crate) struct Driver {
     seeds: Vec<Seed>,
     dispatch: AbortHandle,
     links: Table<LinkId, LinkStream>,
-    /// Encrypts the links, unless they are plaintext.
+    /// The TLS configuration. `None` if links are plaintext.
     secure: Option<Secure>,
     untrusted: Untrusted,
     handshakes: HandshakeBudget,
@@ -89,10 +89,11 @@ pub(crate) struct Driver {
     /// Links with data to write.
     to_write: Vec<LinkId>,
     buffer: Buffer,
-    /// Buffers that are exchanged with the outbox.
+    /// Buffers that are swapped with those of the outbox.
     queue: Commands,
     taken: Vec<batch::Buffer>,
-    /// The last event before what was taken from the outbox, while that waits for the disk.
+    /// Set while the events taken from the outbox are waiting for their fsync. Holds the last sequence number
+    /// that has to be durable.
     unsynced: Option<u64>,
     reports: Vec<Report>,
     /// Items for dispatch, passed on at the end of a round.
@@ -105,41 +106,42 @@ pub(crate) struct Driver {
     /// When the engine must be called again.
     engine_deadline: Instant,
     joined: bool,
-    /// Whether the current outputs follow `Output::Joined`.
+    /// Whether `Output::Joined` was part of the outputs that are being processed.
     just_joined: bool,
     /// Whether `join` still waits for the result of the dial-back.
     awaits_dial_back: bool,
-    /// The members before this node joined. They are logged, but are no changes of the view.
+    /// The members that were present when this node joined. They are logged, but not reported as membership
+    /// changes.
     initial_members: BTreeSet<Life>,
     /// A report of an older process with this node's id, kept until this node has joined.
     duplicate_id: Option<PeerEvent>,
-    /// Unpublished changes of the view, each with the version that contains it.
+    /// Membership changes that have not been published yet, each with the view version that includes it.
     changes: Vec<(PeerEvent, u64)>,
-    /// Until when dispatch waits for what the disks of the other members hold.
+    /// The deadline for the exchange of stored events with the other members, while dispatch waits for it.
     exchanges_until: Option<Instant>,
     stopping: Option<Stopping>,
     watchdog: Watchdog,
     isolation: Isolation,
     name_watcher: NameWatcher,
-    /// When the periodic checks are overdue.
+    /// When the periodic checks are next due.
     checks_at: Instant,
     ended_noted: Instant,
     #[cfg(feature = "metrics")]
     metrics: metrics::Metrics,
 }
 
-/// The progress of a stop.
+/// The progress of a graceful shutdown.
 struct Stopping {
     deadline: Instant,
-    /// Until then accepted requests are answered. The `stopping` hook has the rest of the time.
+    /// The deadline for responding to accepted requests. The remaining time is left for the `stopping` hook.
     answers_until: Instant,
-    /// Dispatch has got its last item.
+    /// Whether `Item::Stop` has been sent to dispatch.
     is_last_sent: bool,
-    /// Dispatch has ended.
+    /// Whether dispatch has exited.
     drained: bool,
-    /// The disk gets the events that no other member has.
+    /// Whether the events that no other member has were passed to the journal.
     keeps_events: bool,
-    /// The engine has left the cluster.
+    /// Whether the engine has left the cluster.
     left: bool,
 }
 
@@ -156,7 +158,7 @@ impl Stopping {
         }
     }
 
-    /// The next time at which something changes.
+    /// Returns the next deadline of the shutdown.
     fn next(&self) -> Instant {
         match self {
             Stopping { left: true, .. } => Instant::NEVER,
@@ -166,10 +168,10 @@ impl Stopping {
     }
 }
 
-/// Warns of slow turns.
+/// Detects slow turns.
 #[derive(Default)]
 struct Watchdog {
-    /// The turn that ran at the last look.
+    /// The turn that was running at the last check.
     turn: Option<u64>,
     since: Instant,
     warned: bool,
@@ -185,7 +187,7 @@ impl Driver {
         dispatch: AbortHandle,
     ) -> Driver {
         let now = Instant::from_origin(core.runtime.now());
-        // Types first, since each handshake sends them.
+        // The types must be added first, because every handshake sends them.
         engine.add_types(core.outbox().types.take_fresh());
         engine.join(now, seeds.len(), must_join);
         Driver {
@@ -232,7 +234,7 @@ impl Driver {
         }
     }
 
-    /// Runs one round. Returns whether there is more to do at once.
+    /// Runs one iteration of the event loop. Returns whether more work is ready.
     fn round(&mut self, now: Instant) -> bool {
         self.take_keys(now);
         self.take_reports(now);
@@ -244,8 +246,8 @@ impl Driver {
         }
         self.perform_outputs(now);
         self.end_exchange(now);
-        // Queued before the acknowledgements are written, so that a call runs before anything that follows from its
-        // acknowledgement.
+        // Queue the items before the acknowledgements are written. A call then runs before anything that its
+        // sender does in response to the acknowledgement.
         if !self.items.is_empty() {
             self.core.mailbox.append(&mut self.items);
         }
@@ -256,7 +258,8 @@ impl Driver {
         more || !self.to_read.is_empty() || self.engine.has_output()
     }
 
-    /// Lets dispatch go on once this node has what more than half of the expected nodes have, or after `donor_timeout`.
+    /// Resumes dispatch once this node has the stored events of a majority of the expected nodes, or after
+    /// `donor_timeout`.
     fn end_exchange(&mut self, now: Instant) {
         let others = self.core.config.engine.expect / 2;
         if self.exchanges_until.is_some_and(|until| now >= until || self.engine.has_exchanged(others)) {
@@ -265,9 +268,10 @@ impl Driver {
         }
     }
 
-    // ---- time ------------------------------------------------------------------------------------------------
+    // ---- Timers ----
 
-    /// Polls the timer for the next deadline. Replaces it only if it is too late. Returns whether it has fired.
+    /// Polls the timer and returns whether it has fired. The timer is re-armed only if the next deadline has
+    /// moved earlier.
     fn poll_timer(&mut self, now: Instant, cx: &mut Context<'_>) -> bool {
         let until = self.deadline(now).min(now + WATCHDOG_INTERVAL);
         if self.timer.as_ref().is_none_or(|(armed, _)| until < *armed) {
@@ -299,7 +303,7 @@ impl Driver {
         self.core.log_repeated();
     }
 
-    /// Warns once of each turn that takes long.
+    /// Logs one warning for each slow turn.
     fn watch_turn(&mut self, now: Instant) {
         let Some((turn, name)) = self.core.pulse.read() else {
             self.watchdog.turn = None;
@@ -317,7 +321,8 @@ impl Driver {
         }
     }
 
-    /// Lets the disk know for how long lives have been over, since a later process goes on from there.
+    /// Passes the ages of departed incarnations to the journal, so that their retention period continues
+    /// across a restart.
     fn note_ended(&mut self, now: Instant) {
         if let Some(log) = self.core.log.as_ref().filter(|_| now >= self.ended_noted + ENDED_INTERVAL) {
             log.set_ended(self.engine.ended().collect());
@@ -325,9 +330,9 @@ impl Driver {
         }
     }
 
-    // ---- the end ---------------------------------------------------------------------------------------------
+    // ---- Shutdown ----
 
-    /// Ends dispatch once all accepted requests are answered.
+    /// Tells dispatch to stop once all accepted requests have been answered, or at their deadline.
     fn end_turns(&mut self, now: Instant) {
         let is_waiting = |stopping: &&mut Stopping| !stopping.is_last_sent && !stopping.drained;
         let Some(stopping) = self.stopping.as_mut().filter(is_waiting) else { return };
@@ -349,7 +354,8 @@ impl Driver {
     /// Leaves the cluster once all messages are acknowledged, or at the deadline.
     fn leave_if_done(&mut self, now: Instant) {
         if self.core.log.as_ref().is_some_and(|log| log.is_closed()) {
-            // The disk has failed. Nobody may hear of what waits for it, so the node ends at once.
+            // The disk has failed. The pending messages can never become durable and must not be sent, so the
+            // node leaves immediately.
             let stopping = Stopping { drained: true, ..Stopping::new(now, Duration::ZERO) };
             self.stopping.get_or_insert(stopping).deadline = now;
         }
@@ -365,6 +371,8 @@ impl Driver {
             return self.engine.hasten();
         }
         let log = self.core.log.as_ref();
+        // The final checkpoint has replaced the event records. Write back those that no other member has, so
+        // that the next process can still send them.
         if all_acknowledged
             && !std::mem::replace(&mut stopping.keeps_events, true)
             && let Some(log) = log
@@ -431,7 +439,7 @@ impl Future for Driver {
             if this.is_done() {
                 return Poll::Ready(());
             }
-            // A busy driver does not get to its timer, and a runtime may hold that back.
+            // Check the clock directly: a busy driver never polls its timer, and the runtime may delay it.
             if now < this.checks_at {
                 if busy {
                     continue;

@@ -1,4 +1,4 @@
-//! Performs the engine's outputs, in their order.
+//! Executes the engine's outputs in order.
 
 use super::{Driver, seeds};
 use crate::diagnostics::awaited::{GAPS, NO_STATE};
@@ -26,13 +26,14 @@ use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-/// The most calls in one item. Their replies leave together, and other tasks run before the next ones.
+/// The maximum number of calls in one item. Their replies are sent together, and dispatch yields before the
+/// next item.
 const MAX_CALLS: usize = 16;
-/// Longer calls have an item of their own, since credit is returned after a whole item.
+/// Larger calls get an item of their own, because credit is returned only after a whole item.
 const MAX_SHARED: usize = 1024;
 
 impl Driver {
-    /// Performs all outputs that the engine has now.
+    /// Executes all pending outputs of the engine.
     pub(super) fn perform_outputs(&mut self, now: Instant) {
         loop {
             match self.engine.poll_output(now) {
@@ -40,7 +41,7 @@ impl Driver {
                 Output::Wait(until) => {
                     self.engine_deadline = until;
                     self.just_joined = false;
-                    self.initial_members.clear(); // they are reported if they join again
+                    self.initial_members.clear(); // from now on, their joins are reported
                     break;
                 }
                 Output::Dial { link, to } => self.dial(link, to),
@@ -71,7 +72,7 @@ impl Driver {
             self.publish_view();
         }
         if !self.joined && self.engine.id_in_use().is_none() {
-            *lock(&self.core.duplicate) = None; // that process has ended, or this node has just joined
+            *lock(&self.core.duplicate) = None; // the other process has stopped, or we have joined
         }
         if self.awaits_dial_back && !self.engine.awaits_dial_back() {
             self.awaits_dial_back = false;
@@ -119,7 +120,7 @@ impl Driver {
                 receipts.into_iter().for_each(|receipt| self.calls.acknowledged(receipt, Err(why)));
             }
             Output::Delivered { receipt, .. } => self.calls.acknowledged(receipt, Ok(())),
-            // The next round takes the batch.
+            // The next round takes the batch from the outbox.
             Output::Room(Room::Events) => self.core.driver.wake(),
             Output::Room(Room::Calls(peer)) => self.calls.has_room.push(peer),
             Output::Room(Room::Channel(peer, channel)) => {
@@ -151,7 +152,8 @@ impl Driver {
         }
     }
 
-    /// A peer describes its state, or the messages of a kind of channel.
+    /// Handles a key-value announcement of a peer: its state schema, gap rank, availability, snapshot
+    /// failure, or the schema of a channel's messages.
     fn learn_shape(&mut self, by: Life, of: String, shape: String) {
         match of.as_str() {
             "state" => self.pass(Item::Shape { of: by, shape }),
@@ -202,9 +204,9 @@ impl Driver {
         }
     }
 
-    // ---- membership ------------------------------------------------------------------------------------------
+    // ---- Membership ----
 
-    /// This node has joined. Events up to the baseline will not be delivered.
+    /// Handles this node's admission to the cluster. Events up to the baseline will not be delivered.
     fn joined(&mut self, donors: Vec<NodeId>) {
         (self.joined, self.just_joined) = (true, true);
         self.engine.seed_node().map(|node| self.core.joined_through.set(node));
@@ -224,8 +226,10 @@ impl Driver {
         self.core.driver.wake();
     }
 
-    /// Whether another node of this kind had a state, as far as the members remember. Events of a forgotten node are a sign of one, too: a node
-    /// that keeps data must not replace what other disks hold.
+    /// Returns whether, as far as the members know, another node of this kind has had a state.
+    ///
+    /// On a persistent node, events from a forgotten node count as evidence too, because its empty state must
+    /// never overwrite what other disks hold.
     fn state_existed(&self, baseline: &Vector) -> bool {
         let kind = &self.engine.me().kind;
         let is_forgotten =
@@ -247,12 +251,13 @@ impl Driver {
         self.core.log_line(Level::Info, "devts::membership", &how);
     }
 
-    /// The short name of a node in log lines.
+    /// Returns the short name of a node for log lines.
     fn name(&self, node: NodeId) -> Name {
         Names::among(self.engine.view().map(|claim| claim.life.node).chain([node])).of(node)
     }
 
-    /// Lowers the baseline for events that the engine received with the welcome and delivers right after it.
+    /// Lowers the baseline for events that arrived with the welcome message. The engine delivers these right
+    /// after the join, so they are not missing.
     fn lower_baseline(&mut self, origin: Life, first: u64) {
         if !self.just_joined {
             return;
@@ -278,7 +283,7 @@ impl Driver {
         }
     }
 
-    /// This node refuses the one at a seed address.
+    /// Handles a seed node that this node has refused.
     fn seed_refused(&mut self, refusal: Refusal, text: &str) {
         let error = JoinError::SeedRefused { refusal, text: one_line(text) };
         self.core.log_problem(Level::Warn, "devts::membership", &error.to_string(), &error);
@@ -288,7 +293,8 @@ impl Driver {
         }
     }
 
-    /// Another member has dialled this node at its advertised address.
+    /// Handles the result of the dial-back, in which a member checks that this node's advertised address is
+    /// reachable.
     fn dialled_back(&self, address: SocketAddr, result: DialBack) {
         let why = match result {
             DialBack::Reached => return,
@@ -310,10 +316,11 @@ impl Driver {
             _ => None,
         };
         let is_initial = change.kind == ChangeKind::Joined && self.initial_members.remove(&member.life());
-        // One line names the members that were there first. Each call of the command `devts` is a guest, which concerns no operator.
+        // The initial members are already summarized in one line. Guests join on every invocation of the
+        // `devts` command, and are of no interest to operators.
         let is_detail = !self.joined || is_initial || change.member.is_guest();
         let level = if is_detail { log::Level::Debug } else { log::Level::Info };
-        // Names depend on all members, so they are made only for lines that somebody reads.
+        // Short names depend on all members, so compute them only if the line will be logged.
         if log::log_enabled!(target: "devts::membership", level) {
             let line = match (word, change.kind) {
                 (Some(word), _) => {
@@ -339,7 +346,7 @@ impl Driver {
         }
     }
 
-    /// This node's emitters no longer wait for a member, or do so again.
+    /// Logs that a slow member has been excluded from flow control, or included again.
     fn slow(&self, node: NodeId, excluded: bool) {
         let name = self.name(node);
         if excluded {
@@ -352,7 +359,7 @@ impl Driver {
         }
     }
 
-    /// One line on why a member failed: its observers by id, and its address.
+    /// Formats the reason for a member's failure, with its observers and its address.
     fn describe_failure(&self, change: &MemberChange) -> String {
         let (node, address) = (change.member.life.node, change.member.address);
         let votes = change.verdict.as_ref().map(|(_, tally)| Votes::from(tally));
@@ -366,7 +373,7 @@ impl Driver {
         format!("member {} failed: {why}; {address}", names.of(node))
     }
 
-    /// This node's own info, address or readiness has changed.
+    /// Records a change of this node's own info, address or readiness.
     pub(super) fn own_info_changed(&mut self) {
         let event = PeerEvent::Updated(Member::new(self.engine.me(), &self.core.infos));
         self.changes.push((event, self.engine.view_version()));
@@ -388,7 +395,7 @@ impl Driver {
         self.calls.forget_idle();
     }
 
-    // ---- calls -----------------------------------------------------------------------------------------------
+    // ---- Calls ----
 
     fn call(&mut self, from: Life, call: Call, cost: usize) {
         let (ty, request, body) = match call {
@@ -418,11 +425,12 @@ impl Driver {
     fn undeliverable(&mut self, to: NodeId, ty: u16, why: Undeliverable) {
         let name = self.core.outbox().types.name(ty).to_string();
         if name == TRACEPARENT {
-            return; // the message that it belongs to is reported
+            return; // the message that follows the trace context is reported instead
         }
         self.core.monitor.undeliverable(to, &name, why);
         let rejected = Rejected::Undeliverable { to, name, why };
-        // The last messages to a member that leaves can always be late. It refuses them before it is gone.
+        // Messages can always race with a member's shutdown, because it refuses calls before it leaves. That
+        // is not worth a warning.
         let has_left = self.engine.known_of(to).is_some_and(Known::has_left);
         let is_leaving = has_left || self.engine.is_stopping(to);
         let level = if is_leaving { Level::Info } else { Level::Warn };

@@ -1,4 +1,5 @@
-//! The seed addresses: what each dial leads to, and why the last one led to no member. The log and failed joins name the reasons.
+//! Tracks the dials of each seed address and why the last one failed. Log lines and join errors report these
+//! reasons.
 
 use super::Driver;
 use super::dial::Goal;
@@ -11,7 +12,7 @@ use devts_proto::engine::{CloseReason, DialFailure, Refusal};
 /// A seed address.
 pub(super) struct Seed {
     pub(super) name: String,
-    /// How often it was dialled.
+    /// The number of dials so far.
     dials: usize,
     /// The link of the last dial.
     link: Option<LinkId>,
@@ -24,14 +25,14 @@ impl Seed {
 }
 
 impl Driver {
-    /// What to dial for the seed address with this number.
+    /// Starts a dial of the seed address at `index`, and returns its target.
     pub(super) fn seed_goal(&mut self, link: LinkId, index: usize) -> Goal {
         let seed = &mut self.seeds[index];
         (seed.dials, seed.link) = (seed.dials + 1, Some(link));
         Goal::Seed { name: seed.name.clone(), before: seed.dials - 1, joined: self.joined }
     }
 
-    /// Records why a link led to no member, if a seed address was dialled with it.
+    /// Records why a link failed, if it was the last dial of a seed address.
     pub(super) fn note_seed(&self, link: LinkId, why: SeedFault) {
         if let Some(seed) = self.seeds.iter().find(|seed| seed.link == Some(link)) {
             lock(&self.core.seed_faults).insert(seed.name.clone(), why);
@@ -39,7 +40,7 @@ impl Driver {
     }
 }
 
-/// Why a dial had no connection.
+/// Maps a failed dial to a seed fault.
 pub(super) fn failure(why: DialFailure) -> SeedFault {
     match why {
         DialFailure::Refused => SeedFault::Refused,
@@ -48,7 +49,8 @@ pub(super) fn failure(why: DialFailure) -> SeedFault {
     }
 }
 
-/// Why a connection led to no member; `None` if it may have.
+/// Maps the reason for closing a connection to a seed fault. Returns `None` if the connection may have
+/// reached a member.
 pub(super) fn ending(reason: &CloseReason) -> Option<SeedFault> {
     let why = match reason {
         CloseReason::Refused(Refusal::SelfConnect) => return Some(SeedFault::Itself),

@@ -8,7 +8,8 @@ use crate::sync::lock;
 use devts_proto::Instant;
 
 impl Driver {
-    /// This node's queues, in the order in which messages pass them, and its peers.
+    /// Returns statistics for this node's peers and queues. The queues are listed in the order in which
+    /// messages pass through them.
     pub(super) fn stats(&self, now: Instant) -> Stats {
         let (core, engine) = (&self.core, &self.engine);
         let counted = Counted { engine: engine.counters(), ..*core.counted() };

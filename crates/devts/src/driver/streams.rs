@@ -1,4 +1,4 @@
-//! Adds new streams, and reads and writes those of all links.
+//! Registers new streams, and performs the reads and writes of all links.
 
 use super::Driver;
 use super::buffer::MAX_READ;
@@ -14,7 +14,7 @@ use devts_proto::{Instant, LinkId};
 use devts_rt::Stream;
 use std::net::SocketAddr;
 
-/// The limit of writes to one link in a round.
+/// The maximum number of writes to one link per round.
 const WRITES: usize = 4;
 
 impl Driver {
@@ -56,7 +56,7 @@ impl Driver {
         self.engine.handle_link_down(now, id);
     }
 
-    /// Reads all ready links, and continues writes that were blocked.
+    /// Reads all ready links, and resumes their blocked writes.
     pub(super) fn read(&mut self, now: Instant) {
         std::mem::swap(&mut self.to_read, &mut self.reading);
         for index in 0..self.reading.len() {
@@ -72,8 +72,8 @@ impl Driver {
         self.reading.clear();
     }
 
-    /// Reads a link until it has no more data, or until the limit of one read. The rest follows after the other links.
-    /// Returns `false` if the link has ended.
+    /// Reads a link until it would block or [`MAX_READ`] bytes have been read. For fairness, the rest is left
+    /// for the next round. Returns `false` if the stream has ended.
     fn read_link(&mut self, now: Instant, id: LinkId) -> bool {
         let Some(link) = self.links.get_mut(&id) else { return true };
         link.reset_waker();
@@ -82,14 +82,15 @@ impl Driver {
             match link.read(&mut self.buffer, room) {
                 Read::Bytes(bytes) => {
                     if let Some(names) = link.take_names() {
-                        // The authorities may have changed between the peer's certificate and its signature.
+                        // The trusted authorities may have changed since the certificate was verified,
+                        // earlier in the handshake.
                         if self.secure.as_ref().is_some_and(|secure| link.is_outdated(secure)) {
                             self.refuse_untrusted(now, id, &Fault::Stranger);
                             return true;
                         }
                         self.engine.handle_certificate(id, names);
                     }
-                    room = room.saturating_sub(bytes.len()); // an encrypted link may return more
+                    room = room.saturating_sub(bytes.len()); // a TLS link may exceed the limit
                     self.engine.handle_received(now, id, bytes);
                 }
                 Read::Nothing => return true,
@@ -106,7 +107,7 @@ impl Driver {
         }
     }
 
-    /// Writes to all links with data. Returns whether some have more.
+    /// Writes to all links with pending data. Returns whether any of them has more.
     pub(super) fn write_all(&mut self, now: Instant) -> bool {
         let mut links = std::mem::take(&mut self.to_write);
         links.retain(|id| self.write(now, *id));
@@ -127,14 +128,14 @@ impl Driver {
             link.has_output = fill(&mut self.engine, now, id, out, len);
         }
         if link.is_broken() && !was_broken {
-            // The next reads return what the peer has sent, and then the end.
+            // Read what the peer has still sent. The link is dropped when the stream ends.
             self.to_read.push(id);
         }
         accepts && link.has_more()
     }
 }
 
-/// Fills the buffer of one write with the engine's frames, up to `len`. Returns whether there may be more.
+/// Fills a write buffer with up to `len` bytes of frames. Returns whether the engine may have more.
 fn fill(engine: &mut Engine, now: Instant, id: LinkId, out: &mut Outgoing, len: usize) -> bool {
     while out.len() < len {
         // Only slow links get shorter frames. The last frame of a buffer may exceed `len`.

@@ -1,4 +1,5 @@
-//! Connections whose peer does not have this cluster's key or a valid certificate, and changes of both.
+//! Rejects peers that do not have the cluster key or a valid certificate, and applies key and certificate
+//! rotation.
 
 use super::{Driver, LinkStream};
 use crate::JoinError;
@@ -8,21 +9,21 @@ use devts_proto::{Instant, LinkId};
 use log::Level;
 use std::time::Duration;
 
-/// How often a node checks whether its own certificate expires, and after a warning.
+/// How often to check this node's certificate for expiry. After a warning, the longer interval applies.
 const EXPIRY_CHECK: Duration = Duration::from_secs(60);
 const EXPIRY_WARN_INTERVAL: Duration = Duration::from_secs(86_400);
 
-/// The state of these checks.
+/// The state of the certificate and seed checks.
 #[derive(Debug, Default)]
 pub(super) struct Untrusted {
-    /// When the end of this node's certificate is checked next. `None`: now.
+    /// When to check this node's certificate for expiry next. `None` means immediately.
     expiry_check: Option<Instant>,
-    /// Why this node cannot join through a seed address.
+    /// The join error, if a seed node turned out to be untrusted.
     seed: Option<JoinError>,
 }
 
 impl Driver {
-    /// Refuses an untrusted peer. Sends it the reason, logs it, and reports it to the engine if this node dialled.
+    /// Rejects an untrusted peer: sends it the reason, logs a warning and notifies the engine.
     pub(super) fn refuse_untrusted(&mut self, now: Instant, id: LinkId, fault: &Fault) {
         let Some(link) = self.links.remove(&id) else { return };
         self.core.counted().untrusted += 1;
@@ -50,18 +51,18 @@ impl Driver {
         }
     }
 
-    /// Logs a problem that a remote program has caused.
+    /// Logs a problem caused by a peer.
     pub(super) fn warn_of_peer(&self, kind: &str, text: &str) {
         self.core.log_problem(Level::Warn, "devts::transport", kind, text);
     }
 
-    /// The error for `join` if a seed is not trusted.
+    /// Takes the error for `join` if a seed node was untrusted.
     pub(super) fn untrusted_seed(&mut self) -> Option<JoinError> {
         self.untrusted.seed.take()
     }
 
-    /// Loads changed keys or certificates, and closes the links that used a removed key or authority. The engine dials them
-    /// again.
+    /// Reloads changed keys or certificates, and closes the links that relied on a removed key or authority.
+    /// The engine redials them.
     pub(super) fn take_keys(&mut self, now: Instant) {
         let Some(secure) = &mut self.secure else { return };
         let has_changed = secure.refresh().unwrap_or_else(|why| {
@@ -88,7 +89,8 @@ impl Driver {
         self.warn_of_expiry(now);
     }
 
-    /// Warns if this node's certificate has expired or will soon: at the start, after a change, and once a day.
+    /// Warns if this node's certificate has expired or is about to. The warning is logged at startup, after a
+    /// rotation, and then daily.
     fn warn_of_expiry(&mut self, now: Instant) {
         let Some(secure) = &self.secure else { return };
         if self.untrusted.expiry_check.is_some_and(|at| now < at) {

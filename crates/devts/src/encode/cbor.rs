@@ -1,4 +1,4 @@
-//! The CBOR codec, with `cbor4ii`.
+//! The CBOR codec, built on `cbor4ii`.
 
 mod reader;
 
@@ -26,7 +26,7 @@ impl Write for InPlace<'_> {
     }
 }
 
-/// Appends a value. Returns the number of bytes above the limit.
+/// Appends a value. Returns the number of bytes by which it exceeds the size limit.
 pub(super) fn write<T: Serialize>(value: &T, out: InPlace<'_>) -> Result<usize, CodecError> {
     let (depth, lost) = (out.depth, Cell::new(None));
     let mut serializer = Serializer::new(out);
@@ -42,7 +42,7 @@ pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, usize), Co
     decode_seed(bytes, PhantomData)
 }
 
-/// Like [`decode`], with a seed.
+/// Like [`decode`], but with a [`DeserializeSeed`].
 pub(crate) fn decode_seed<'de, S: DeserializeSeed<'de>>(
     bytes: &'de [u8],
     seed: S,
@@ -116,7 +116,8 @@ mod tests {
         (0..levels).fold(leaf, |tree, _| Tree::Not(tree.into()))
     }
 
-    /// Other languages see a map from names, in the order of the definition.
+    /// A struct is encoded as a map keyed by field name, in declaration order, so other languages can read
+    /// it.
     #[test]
     fn fields_go_by_their_names() {
         let old = encoded(&Old { a: 1, b: "x".into() });
@@ -137,7 +138,7 @@ mod tests {
         assert_eq!((large, out), (Err(EncodeError::TooLarge { len: 32, max: 10 }), vec![9]));
     }
 
-    /// The bytes are those of other writers, which choose the shortest form or have only one kind of number.
+    /// Other CBOR encoders choose the shortest encoding, or have only one number type.
     #[test]
     fn numbers_of_any_form_are_accepted() {
         for (bytes, value) in [
@@ -167,7 +168,7 @@ mod tests {
         );
     }
 
-    /// JSON has no other keys.
+    /// Map keys that were converted from JSON are always strings.
     #[test]
     fn text_may_stand_for_the_numbers_of_keys() {
         let numbers = BTreeMap::from([(-7, 1.5), (12, 0.5)]);
@@ -206,7 +207,7 @@ mod tests {
         assert_eq!(decode(&encoded(&Is::Stop { after: 3 })), Ok(Was::Stop));
         assert_eq!(decode(&encoded(&Was::Stop)), Ok(Is::Stop { after: 0 }));
         assert!(decode::<Was>(b"\x62Go").is_err() && decode::<Unit>(b"\x01").is_err());
-        // Fields have names, so their order says nothing.
+        // Fields are matched by name, so a positional encoding is rejected.
         assert!(decode::<Old>(b"\x82\x01\x61x").is_err());
         assert!(decode::<(u8, u8)>(b"\x83\x01\x02\x03").is_err());
     }
@@ -231,7 +232,7 @@ mod tests {
         ip: IpAddr,
     }
 
-    /// Earlier nodes expect the form for people there, and nowhere else.
+    /// Older nodes expect the human-readable encoding inside tagged enums, and nowhere else.
     #[test]
     fn only_tagged_enums_are_written_for_people() {
         let ip = IpAddr::from([10, 0, 0, 7]);
@@ -245,7 +246,8 @@ mod tests {
         }
     }
 
-    /// A message can contain a million levels, which would overflow the stack, also in skipped fields.
+    /// A message can contain a million nesting levels, even in skipped fields, which would overflow the
+    /// stack.
     #[test]
     fn depth_is_bounded() {
         let deep = |level: &[u8]| level.repeat(1 << 20);
@@ -255,11 +257,11 @@ mod tests {
         for level in [&b"\x81"[..], b"\x9f", b"\xa1\x00", b"\xc1"] {
             assert_eq!(decode::<Old>(&unknown(level)), Err(too_deep.clone()), "{level:02x?}");
         }
-        let deepest = nested(MAX_DEPTH - 3); // a leaf has three of its own
+        let deepest = nested(MAX_DEPTH - 3); // the leaf itself takes three levels
         assert_eq!(decode(&encoded(&deepest)), Ok(deepest));
     }
 
-    /// No machine has memory for these lengths.
+    /// The declared lengths are far too large to allocate.
     #[test]
     fn lengths_that_lie_allocate_nothing() {
         let announced = |kind: u8| [&[kind][..], &[0x7f; 8], &[0; 3]].concat();

@@ -1,6 +1,8 @@
-//! Limits the nesting of values. postcard has no limit of its own, so received bytes of a recursive type could overflow the stack.
+//! Limits the nesting depth of values. postcard has no such limit, so a message of a recursive type could
+//! otherwise overflow the stack.
 //!
-//! A state may be nested deeper than a message. It is then written or read on a thread with more stack.
+//! A state may be nested more deeply than a message. It is then encoded or decoded on a thread with a larger
+//! stack.
 
 use serde::de::{
     DeserializeSeed, Deserializer, EnumAccess, Error, MapAccess, SeqAccess, VariantAccess, Visitor,
@@ -10,31 +12,32 @@ use std::fmt;
 use std::panic::resume_unwind;
 use std::thread;
 
-/// The limit of nested values. With 400 bytes of fields each they take 600 KiB of stack in a build without
-/// optimisation. A thread has 2 MiB.
+/// The maximum nesting depth of a message. At 400 bytes of fields per level, this takes 600 KiB of a thread's
+/// 2 MiB stack in a debug build.
 pub(super) const MAX_DEPTH: u32 = 128;
-/// The same for a state, and the stack for it.
+/// The maximum nesting depth of a state, and the stack size to support it.
 const MAX_STATE_DEPTH: u32 = 1024;
 const STACK: usize = 64 << 20;
 
 thread_local! {
     static LIMIT: Cell<u32> = const { Cell::new(MAX_DEPTH) };
-    /// Whether a value was refused since a state was begun.
+    /// Whether the depth limit has been hit during the current [`with_state`] call.
     static REFUSED: Cell<bool> = const { Cell::new(false) };
 }
 
-/// How many values may be nested on this thread.
+/// Returns the depth limit of the current thread.
 pub(super) fn limit() -> u32 {
     LIMIT.get()
 }
 
-/// Notes that a value is nested too deep.
+/// Records that a value has exceeded the depth limit.
 #[cold]
 pub(super) fn refuse() {
     REFUSED.set(true);
 }
 
-/// Writes or reads a state. If it is nested deeper than a message may be, this calls `state` again, on a thread with more stack.
+/// Runs a closure that encodes or decodes a state. If it hits the depth limit for messages, it is run again
+/// on a thread with a larger stack and a higher limit.
 pub(crate) fn with_state<T: Send>(state: &mut (dyn FnMut() -> T + Send)) -> T {
     REFUSED.set(false);
     let result = state();
@@ -55,12 +58,12 @@ pub(crate) fn with_state<T: Send>(state: &mut (dyn FnMut() -> T + Send)) -> T {
 pub(super) struct Bounded<'a, T> {
     inner: T,
     left: u32,
-    /// Set at the limit, since the codec's own error may not show the reason.
+    /// Set when the limit is hit, because the codec's error type may not preserve the reason.
     too_deep: &'a Cell<bool>,
 }
 
 impl<'a, T> Bounded<'a, T> {
-    /// Wraps the outermost deserializer, in which so many values may be nested.
+    /// Wraps the outermost deserializer, allowing `depth` levels of nesting.
     pub(super) fn new(inner: T, depth: u32, too_deep: &'a Cell<bool>) -> Bounded<'a, T> {
         Bounded { inner, left: depth, too_deep }
     }
@@ -84,7 +87,7 @@ impl<'a, T> Bounded<'a, T> {
     }
 }
 
-/// Methods for values without parts: delegated.
+/// Forwards the methods for primitive values.
 macro_rules! leaves {
     ($($method:ident)*) => {$(
         #[inline]
@@ -94,7 +97,7 @@ macro_rules! leaves {
     )*};
 }
 
-/// Methods for compound values: their visitor is wrapped.
+/// Implements the methods for compound values by wrapping their visitor.
 macro_rules! compounds {
     ($($method:ident($($name:ident: $type:ty),*))*) => {$(
         #[inline]
@@ -140,7 +143,7 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for Bounded<'_, D> {
     }
 }
 
-/// Only for the visitors of compound values. Others are not wrapped.
+/// Only the visitors of compound values are wrapped, so the primitive `visit_*` methods are not needed.
 impl<'de, V: Visitor<'de>> Visitor<'de> for Bounded<'_, V> {
     type Value = V::Value;
 
@@ -295,7 +298,7 @@ mod tests {
         out
     }
 
-    /// A message can contain a million levels, which would overflow the stack.
+    /// A message can contain a million nesting levels, which would overflow the stack.
     #[test]
     fn a_value_that_is_nested_without_end_is_rejected() {
         for level in [&[1][..], &[2], &[3, 1], &[4, 1]] {
@@ -310,7 +313,7 @@ mod tests {
     #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
     struct Rose(Vec<Rose>);
 
-    /// The deepest value that is encoded is the deepest that is decoded.
+    /// Checks that encoding and decoding have the same depth limit.
     fn reaches_the_limit<T>(codec: Codec, smallest: T, within: fn(T) -> T)
     where
         T: Clone + Debug + PartialEq + Serialize + DeserializeOwned,

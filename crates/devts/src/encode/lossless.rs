@@ -1,5 +1,5 @@
-//! Wraps the `Serializer` of CBOR, and fails if no node could decode the value: if it is nested too deep, or has a `Some(None)`, which CBOR
-//! writes as `None`.
+//! Wraps the CBOR serializer to reject values that would not survive a round trip: those that are nested too
+//! deeply, and `Some(None)`, which CBOR encodes as `None`.
 
 use super::CodecError;
 use super::readable::{is_for_people, note_left_out, note_special};
@@ -11,12 +11,12 @@ use std::any::type_name;
 use std::cell::Cell;
 use std::fmt::Display;
 
-/// Why no node could decode the value.
+/// Why a value would not survive a round trip.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Lost {
-    /// Too many values are nested.
+    /// The value is nested too deeply.
     Depth,
-    /// A struct left out one of its fields.
+    /// A struct skipped one of its fields.
     Field { of: &'static str, name: &'static str },
     /// A `Some` that contains `None`, or another value that CBOR writes as `null`.
     Some,
@@ -38,19 +38,19 @@ impl From<Lost> for CodecError {
     }
 }
 
-/// Where a value stands in the whole one.
+/// The context in which a part of a value is serialized.
 #[derive(Clone, Copy, Debug)]
 struct Context<'a> {
-    /// Why the whole value is refused, because the error types of the codecs have no room for it.
+    /// Receives the reason for a rejection, which the codec's error type cannot carry.
     lost: &'a Cell<Option<Lost>>,
-    /// How many values may still be nested here.
+    /// The remaining nesting depth.
     depth: u32,
-    /// Whether serde reads this part before it knows its type.
+    /// Whether this part is inside a tagged enum, which serde buffers before it knows the type.
     is_tagged: bool,
 }
 
 impl<'a> Context<'a> {
-    /// The context of the parts of a value, which are this many levels deeper.
+    /// Returns the context for values that are nested `levels` deeper.
     #[inline]
     fn within<E: Error>(self, levels: u32) -> Result<Context<'a>, E> {
         match self.depth.checked_sub(levels) {
@@ -59,7 +59,8 @@ impl<'a> Context<'a> {
         }
     }
 
-    /// Whether to write a value for people. Such values can be read everywhere, but earlier nodes expect them in tagged enums only.
+    /// Returns whether to use the human-readable encoding. It can be decoded anywhere, but older nodes expect
+    /// it only inside tagged enums.
     fn is_for_people(self) -> bool {
         self.is_tagged || is_for_people()
     }
@@ -80,7 +81,8 @@ pub(super) struct Lossless<'a, T: ?Sized> {
 }
 
 impl<'a, T> Lossless<'a, T> {
-    /// The whole value, in which so many may be nested. The reason of a failure goes to `lost`.
+    /// Wraps a top-level value, allowing `depth` levels of nesting. The reason for a rejection is stored in
+    /// `lost`.
     pub(super) fn new(value: &'a T, depth: u32, lost: &'a Cell<Option<Lost>>) -> Lossless<'a, T> {
         Lossless { value, context: Context { lost, depth, is_tagged: false }, in_some: false }
     }
@@ -100,7 +102,7 @@ pub(super) struct Checked<'a, S> {
     inner: S,
     context: Context<'a>,
     in_some: bool,
-    /// The type of the value, `()` for those without content.
+    /// The name of the value's type, or `()` if it is zero-sized.
     of: &'static str,
 }
 
@@ -118,7 +120,8 @@ impl<'a, S> Checked<'a, S> {
         Lossless { value, context: self.context, in_some: false }
     }
 
-    /// A field of a struct, or a value of a map. Only the tag of an enum is a literal, and the other fields follow it.
+    /// Wraps a struct field or a map value. A bare `str` is taken to be an enum's tag, so the fields after it
+    /// count as tagged.
     #[inline]
     fn field<'b, T: ?Sized>(&mut self, value: &'b T) -> Lossless<'b, T>
     where
@@ -129,7 +132,7 @@ impl<'a, S> Checked<'a, S> {
     }
 }
 
-/// Methods for values without parts: delegated.
+/// Forwards the methods for primitive values.
 macro_rules! leaves {
     ($($method:ident($type:ty))*) => {$(
         #[inline]
@@ -139,7 +142,8 @@ macro_rules! leaves {
     )*};
 }
 
-/// Methods for compound values: their parts are wrapped too. The number is that of levels.
+/// Implements the methods for compound values by wrapping their parts. The literal is the number of nesting
+/// levels that the value adds.
 macro_rules! compounds {
     ($($method:ident($($arg:ident: $type:ty),*) -> $compound:ident $levels:literal;)*) => {$(
         #[inline]
@@ -198,8 +202,8 @@ impl<'a, S: Serializer> Serializer for Checked<'a, S> {
 
     #[inline]
     fn serialize_unit(self) -> Result<S::Ok, S::Error> {
-        // `()` and pointers to it stay a unit, which is an empty list in CBOR. Other types write a unit for one of several values, such as
-        // `serde_json::Value::Null`.
+        // `()` and pointers to it remain a unit, which is an empty array in CBOR. Other types use a unit as
+        // one of several values, such as `serde_json::Value::Null`, and get `null`.
         if !self.of.contains("()") || self.context.is_for_people() {
             return self.serialize_none();
         }
@@ -263,7 +267,7 @@ impl<'a, S: Serializer> Serializer for Checked<'a, S> {
     }
 }
 
-/// Compound serializers. The field names are those of structs.
+/// Implements the compound serializer traits. Only those for structs take field names.
 macro_rules! parts {
     ($($trait:ident { $($method:ident($($key:ident)?) $part:ident),* $(; $skipped:ident)? })*) => {$(
         impl<S: $trait> $trait for Checked<'_, S> {

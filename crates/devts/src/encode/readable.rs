@@ -1,7 +1,9 @@
-//! Values that are decoded before they are sent, since their type may read them otherwise than it writes them.
+//! Verifies values by decoding them before they are sent, for types whose `Serialize` and `Deserialize` may
+//! disagree.
 //!
-//! serde reads what is in a `tag`, `untagged` or `flatten` before it knows the type of it. In CBOR it can then read types such as `IpAddr` only
-//! as they are written for people, and fails for their short form. A field that is left out may have no default, or another one.
+//! serde buffers the content of `tag`, `untagged` and `flatten` types before it knows the target type. From
+//! that buffer, types such as `IpAddr` can be decoded only in their human-readable encoding, not in their
+//! compact one. A skipped field is the other risk: it may have no default, or a different one.
 
 use super::CodecError;
 #[cfg(feature = "cbor")]
@@ -11,24 +13,25 @@ use serde::{Serialize, de::DeserializeOwned};
 use std::cell::Cell;
 
 thread_local! {
-    /// Whether CBOR is written for people on this thread.
+    /// Whether this thread currently writes CBOR in the human-readable encoding.
     static FOR_PEOPLE: Cell<bool> = const { Cell::new(false) };
-    /// What was written and read in CBOR. It may be inside of another message, whose codec has no room for these notes.
+    /// What the CBOR codec has encountered. A thread-local, because CBOR may be nested inside a message whose
+    /// codec cannot carry this.
     static NOTES: Cell<Notes> = const { Cell::new(Notes { is_special: false, left_out: 0, has_inner: false }) };
-    /// Why a [`crate::Cbor`] inside of another message was refused. The errors of postcard have no room for it.
+    /// Why a nested [`crate::Cbor`] was rejected. postcard's error type cannot carry the reason.
     static REFUSED: Cell<Option<CodecError>> = const { Cell::new(None) };
     /// Whether `REFUSED` belongs to the message that is being encoded or decoded.
     static IS_REFUSED: Cell<bool> = const { Cell::new(false) };
 }
 
-/// What is known of the parts of a value that are in CBOR.
+/// What the CBOR codec has encountered in a value.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Notes {
-    /// Something was written that not all types can read there.
+    /// Whether something was written that may not decode correctly in every context.
     pub(crate) is_special: bool,
-    /// The number of fields that were left out.
+    /// The number of skipped fields.
     pub(crate) left_out: usize,
-    /// A [`crate::Cbor`] was read inside of another message.
+    /// Whether a [`crate::Cbor`] was decoded inside another message.
     pub(crate) has_inner: bool,
 }
 
@@ -54,37 +57,37 @@ fn refuse(why: &CodecError) {
     REFUSED.set(Some(why.clone()));
 }
 
-/// Forgets why inner values of earlier messages were refused.
+/// Clears the rejection reason left over from a previous message.
 #[inline]
 pub(super) fn begin_message() {
     IS_REFUSED.with(|is_refused| is_refused.set(false)); // `LocalKey::set` is not always inlined
 }
 
-/// Why an inner value of this message was refused.
+/// Takes the reason why a nested value of the current message was rejected.
 pub(super) fn take_refused() -> Option<CodecError> {
     REFUSED.take().filter(|_| IS_REFUSED.take())
 }
 
-/// Whether to write for people. Called for each part of a value in CBOR that not all types can read.
+/// Returns whether to use the human-readable encoding, and records that the value depends on this choice.
 pub(super) fn is_for_people() -> bool {
     note_special();
     FOR_PEOPLE.get()
 }
 
-/// Notes that something was written in CBOR that not all types can read there.
+/// Records that something was written that may not decode correctly in every context.
 #[inline]
 pub(super) fn note_special() {
     NOTES.set(Notes { is_special: true, ..NOTES.get() });
 }
 
-/// Notes that a field was left out in CBOR.
+/// Records that a field was skipped in CBOR.
 #[inline]
 pub(super) fn note_left_out() {
     let notes = NOTES.get();
     NOTES.set(Notes { is_special: true, left_out: notes.left_out + 1, ..notes });
 }
 
-/// Restores the form when dropped, also if the user's `Serialize` panics.
+/// Enables the human-readable encoding until it is dropped, even if the user's `Serialize` panics.
 struct ForPeople;
 
 impl ForPeople {
@@ -100,14 +103,15 @@ impl Drop for ForPeople {
     }
 }
 
-/// Calls the user's `Serialize` or `Deserialize`, which may itself send another value.
+/// Calls the user's `Serialize` or `Deserialize` and collects its notes. The outer notes are saved, because
+/// the call may itself send a message.
 pub(crate) fn noted<R>(call: impl FnOnce() -> R) -> (R, Notes) {
     let outer = NOTES.take();
     let result = call();
     (result, NOTES.replace(outer))
 }
 
-/// Encodes a value in a form that `read` accepts.
+/// Encodes a value so that `read` accepts it, falling back to the human-readable encoding if necessary.
 pub(crate) fn readable<E>(
     encode: impl Fn() -> Result<Vec<u8>, E>,
     read: impl Fn(&[u8], Notes) -> Result<(), E>,

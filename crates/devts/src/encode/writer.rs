@@ -1,5 +1,8 @@
-//! Writes values in the format of [postcard](https://postcard.jamesmunns.com/wire-format), straight into the message. Fails if no node could
-//! decode the value: if it is nested too deep, or if a field is left out, which postcard cannot mark.
+//! Serializes values in the [postcard](https://postcard.jamesmunns.com/wire-format) format, directly into the
+//! message buffer.
+//!
+//! It rejects values that could not be decoded: those that are nested too deeply, and those that skip a
+//! field, which postcard cannot represent.
 
 use super::lossless::Lost;
 use super::{CodecError, InPlace, readable};
@@ -13,7 +16,7 @@ use std::fmt::{Display, Write};
 
 type Result<T = (), E = Error> = std::result::Result<T, E>;
 
-/// Appends a value. Returns the number of bytes above the limit.
+/// Appends a value. Returns the number of bytes by which it exceeds the size limit.
 #[inline]
 pub(super) fn write<T: Serialize + ?Sized>(value: &T, out: InPlace<'_>) -> Result<usize, CodecError> {
     readable::begin_message();
@@ -24,10 +27,10 @@ pub(super) fn write<T: Serialize + ?Sized>(value: &T, out: InPlace<'_>) -> Resul
     }
 }
 
-/// The message to which all parts of a value are written.
+/// The output that all nested serializers share.
 struct Message<'a> {
     out: InPlace<'a>,
-    /// Why the value is refused, because the errors of postcard have no room for it.
+    /// The reason for a rejection, which postcard's error type cannot carry.
     lost: Option<Lost>,
 }
 
@@ -38,7 +41,7 @@ impl Message<'_> {
         Err(Error::SerdeSerCustom)
     }
 
-    /// Appends a number in groups of 7 bits, the lowest first. The highest bit of a byte marks that more follow.
+    /// Appends a LEB128 varint.
     #[inline]
     fn number(&mut self, value: u64) {
         if value >> 56 != 0 {
@@ -50,7 +53,7 @@ impl Message<'_> {
         self.out.extend_short((groups | more).to_le_bytes(), before_last as usize / 8 + 1);
     }
 
-    /// The same for a number that may be longer.
+    /// Appends a varint that may have more than 56 bits.
     fn long_number(&mut self, mut value: u128) {
         while value >> 56 != 0 {
             self.out.extend(&(spread(value as u64) | MORE).to_le_bytes());
@@ -60,10 +63,11 @@ impl Message<'_> {
     }
 }
 
-/// The highest bit of each byte.
+/// The continuation bit of each varint byte.
 const MORE: u64 = 0x8080_8080_8080_8080;
 
-/// Moves each 7 of the lowest 56 bits into a byte of their own, all at once: halves first, then quarters, then eighths.
+/// Spreads the low 56 bits over eight bytes, 7 bits each. It avoids a loop by splitting into halves, then
+/// quarters, then eighths.
 #[inline]
 fn spread(bits: u64) -> u64 {
     let halves = (bits & 0x0fff_ffff) | ((bits & 0x00ff_ffff_f000_0000) << 4);
@@ -74,12 +78,12 @@ fn spread(bits: u64) -> u64 {
 /// Writes one value.
 struct Writer<'a, 'b> {
     message: &'a mut Message<'b>,
-    /// How many values may still be nested here. For types without recursion the compiler knows it.
+    /// The remaining nesting depth. For non-recursive types, the compiler can constant-fold it.
     depth: u32,
 }
 
 impl<'a, 'b> Writer<'a, 'b> {
-    /// Writes the parts of a value, which are one level deeper.
+    /// Starts a compound value, one nesting level deeper.
     #[inline]
     fn parts(self, name: &'static str) -> Result<Parts<'a, 'b>> {
         match self.depth.checked_sub(1) {
@@ -88,14 +92,14 @@ impl<'a, 'b> Writer<'a, 'b> {
         }
     }
 
-    /// The same for a variant of an enum.
+    /// Starts an enum variant.
     #[inline]
     fn variant(self, index: u32, name: &'static str) -> Result<Parts<'a, 'b>> {
         self.message.number(index.into());
         self.parts(name)
     }
 
-    /// The same for a list, whose length must be known.
+    /// Starts a sequence or map. Its length must be known.
     #[inline]
     fn list(self, len: Option<usize>) -> Result<Parts<'a, 'b>> {
         self.message.number(len.ok_or(Error::SerializeSeqLengthUnknown)? as u64);
@@ -103,11 +107,11 @@ impl<'a, 'b> Writer<'a, 'b> {
     }
 }
 
-/// Writes the parts of a value, one after the other.
+/// Serializes the parts of a compound value in order.
 struct Parts<'a, 'b> {
     message: &'a mut Message<'b>,
     depth: u32,
-    /// The name of the struct, for the error.
+    /// The name of the struct, for error messages.
     name: &'static str,
 }
 
@@ -118,7 +122,7 @@ impl<'b> Parts<'_, 'b> {
     }
 }
 
-/// Methods for numbers: signed ones begin with those near zero.
+/// Implements the varint methods. Signed integers are zigzag encoded.
 macro_rules! numbers {
     ($($unsigned:ident($u:ty) $signed:ident($i:ty) $write:ident)*) => {$(
         #[inline]
@@ -133,7 +137,7 @@ macro_rules! numbers {
     )*};
 }
 
-/// Methods for values that are written as these bytes.
+/// Implements the methods for fixed-size values.
 macro_rules! bytes {
     ($($method:ident($value:ident: $type:ty) $bytes:expr;)*) => {$(
         #[inline]
@@ -289,7 +293,7 @@ impl<'a, 'b> Serializer for Writer<'a, 'b> {
     }
 }
 
-/// Parts without field names.
+/// Implements the compound serializer traits that have no field names.
 macro_rules! parts {
     ($($trait:ident { $($method:ident),* })*) => {$(
         impl $trait for Parts<'_, '_> {
@@ -317,7 +321,7 @@ parts! {
     SerializeMap { serialize_key, serialize_value }
 }
 
-/// Fields of structs, of which none may be left out.
+/// Implements the struct serializer traits, which reject skipped fields.
 macro_rules! fields {
     ($($trait:ident)*) => {$(
         impl $trait for Parts<'_, '_> {

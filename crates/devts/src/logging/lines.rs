@@ -11,29 +11,29 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-/// The limit of lines that wait for the logger. Further ones are left out, and counted.
+/// The maximum number of queued lines. Further lines are dropped and counted.
 const WAITING: usize = 1024;
-/// How long a node that has stopped waits for the logger.
+/// How long a stopped node waits for the queue to be flushed.
 const LAST: Duration = Duration::from_secs(1);
 
-/// The lines of a node that the logger does not have yet.
+/// A node's queue of log lines.
 #[derive(Debug, Default)]
 pub(crate) struct Lines(Arc<Mutex<Waiting>>);
 
 #[derive(Debug, Default)]
 struct Waiting {
     entries: VecDeque<Entry>,
-    /// How many lines were left out since the last entry, and in all.
+    /// The number of lines dropped since the last entry. `dropped` is the total.
     missing: u64,
     dropped: u64,
-    /// A [`Writer`] takes the entries.
+    /// Whether a [`Writer`] is draining the queue.
     has_writer: bool,
 }
 
 #[derive(Debug)]
 enum Entry {
     Line(Level, &'static str, String),
-    /// A node has stopped, and waits until the logger has the lines before this.
+    /// A flush marker. The sender is notified once all earlier lines have been logged.
     End(Sender<()>),
 }
 
@@ -47,7 +47,7 @@ impl Waiting {
         }
     }
 
-    /// A line in place of those that were left out.
+    /// Queues a line that says how many lines were dropped.
     fn note_missing(&mut self) {
         if self.missing > 0 {
             let text = format!("{} lines are missing here, because the logger took no more", self.missing);
@@ -66,16 +66,17 @@ impl Waiting {
     }
 }
 
-/// Passes the lines on when it is dropped: by its thread, or by a runtime that ends before that.
+/// Drains the queue when it is dropped. The lines are therefore logged even if the runtime shuts down before
+/// it runs the closure.
 struct Writer(Arc<Mutex<Waiting>>);
 
 impl Drop for Writer {
     fn drop(&mut self) {
-        let next = || lock(&self.0).next(); // the lock is free while the logger works
+        let next = || lock(&self.0).next(); // the lock is not held while the logger runs
         while let Some(entry) = next() {
             match entry {
                 Entry::Line(level, target, text) => {
-                    // A logger that panics loses this line alone.
+                    // If the logger panics, only this line is lost.
                     let _ = catch_unwind(AssertUnwindSafe(|| log::log!(target: target, level, "{text}")));
                 }
                 Entry::End(node) => node.send(()),
@@ -102,7 +103,7 @@ impl Lines {
         }
     }
 
-    /// Waits until the logger has all lines, since the process may end next.
+    /// Waits until all queued lines have been logged, because the process may be about to exit.
     pub(crate) async fn flush(&self, runtime: &dyn Runtime) {
         if lock(&self.0).has_writer {
             let (end, ended) = oneshot();

@@ -7,26 +7,27 @@ use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::time::Duration;
 
-/// The time between two lines about one kind of problem.
+/// The minimum interval between two log lines for the same kind of problem.
 pub(crate) const INTERVAL: Duration = Duration::from_secs(3600);
-/// The most kinds with a line of their own. Remote programs can cause any number, so all further ones count as one kind.
+/// The maximum number of distinct kinds. Peers can cause arbitrarily many, so further ones are grouped
+/// together.
 const MAX_KINDS: usize = 256;
 
-/// The level and target of its lines, and what tells it from others.
+/// Identifies a kind of problem by log level, log target and key.
 type Kind = (Level, &'static str, String);
 
 /// The problems of the last hour.
 #[derive(Debug, Default)]
 pub(crate) struct Problems(Mutex<BTreeMap<Kind, Repeated>>);
 
-/// One kind of problem, since the last line about it.
+/// The occurrences of one kind of problem since it was last logged.
 #[derive(Debug)]
 struct Repeated {
-    /// When that line was logged, on the runtime's clock.
+    /// When the problem was last logged, on the runtime's clock.
     logged: Duration,
-    /// How many followed.
+    /// The number of occurrences since then.
     count: u64,
-    /// When the last one came, and its text.
+    /// The time and text of the last occurrence.
     last: (Duration, String),
 }
 
@@ -46,7 +47,8 @@ impl Problems {
         false
     }
 
-    /// The lines that are due after `interval`. Forgets the kinds that have not repeated.
+    /// Returns a summary line for each kind that was last logged at least `interval` ago. Kinds that have not
+    /// recurred are removed.
     pub(crate) fn take_due(&self, now: Duration, interval: Duration) -> Vec<(Level, &'static str, String)> {
         let mut due = Vec::new();
         lock(&self.0).retain(|(level, target, _), repeated| {
@@ -65,7 +67,7 @@ impl Problems {
         due
     }
 
-    /// When the last problem of each kind came, and its text.
+    /// Returns the time and text of the last occurrence of each kind.
     pub(crate) fn last(&self) -> Vec<(Duration, String)> {
         lock(&self.0).values().map(|repeated| repeated.last.clone()).collect()
     }

@@ -1,5 +1,8 @@
-//! Wakes the driver. While dispatch or a task of the user is polled, this waits until the poll ends. tokio runs a woken task next on the same thread,
-//! and no other thread can take it over: a handler that blocks its thread would hold up the driver too.
+//! Wakes the driver, deferring the wakeup while dispatch or a user task is being polled.
+//!
+//! tokio puts a woken task into the current worker's LIFO slot, from which other threads cannot steal. If the
+//! driver were woken in the middle of a poll, a handler that then blocks its thread would block the driver
+//! too.
 
 use futures_util::task::AtomicWaker;
 use std::cell::Cell;
@@ -12,20 +15,20 @@ use std::sync::atomic::{
 use std::task::Waker;
 
 thread_local! {
-    /// The address of the waker that waits until the poll on this thread ends, or 0.
+    /// The address of the `DriverWaker` whose wakeups are deferred on this thread, or 0.
     static HELD: Cell<usize> = const { Cell::new(0) };
 }
 
-/// See the module.
+/// The driver's waker. See the module documentation.
 #[derive(Debug, Default)]
 pub(crate) struct DriverWaker {
     waker: AtomicWaker,
-    /// Whether to wake the driver when a poll ends.
+    /// Whether a deferred wakeup is pending.
     waits: AtomicBool,
 }
 
 impl DriverWaker {
-    /// The driver will be woken by this from now on.
+    /// Registers the waker of the driver task.
     pub(crate) fn register(&self, waker: &Waker) {
         self.waker.register(waker);
     }
@@ -39,8 +42,10 @@ impl DriverWaker {
         }
     }
 
-    /// Something was queued for the driver. If it is not the `first` thing, the driver has been woken, unless the caller before is still polled: then that
-    /// caller's wake-up waits, and one on another thread wakes the driver itself.
+    /// Wakes the driver after a push to one of its queues. `first` says whether the queue was empty.
+    ///
+    /// A later push normally needs no wakeup. But the first wakeup may still be deferred by a blocked thread,
+    /// so a caller on another thread has to wake the driver itself.
     #[inline]
     pub(crate) fn queued(&self, first: bool) {
         if first || self.waits.load(Relaxed) {
@@ -48,7 +53,7 @@ impl DriverWaker {
         }
     }
 
-    /// Runs a task which wakes the driver at the end of each poll only.
+    /// Runs a task, and defers its wakeups of the driver to the end of each poll.
     pub(crate) async fn hold<T>(&self, task: impl Future<Output = T>) -> T {
         let mut task = pin!(task);
         poll_fn(|cx| {
@@ -58,7 +63,7 @@ impl DriverWaker {
         .await
     }
 
-    /// Wakes the driver now: the poll ends, or waits for the driver.
+    /// Delivers a deferred wakeup now, because the poll is ending or is about to block on the driver.
     pub(crate) fn release(&self) {
         if self.waits.load(Relaxed) && self.waits.swap(false, AcqRel) {
             self.waker.wake();
@@ -72,7 +77,7 @@ impl DriverWaker {
 
 struct Held<'a> {
     waker: &'a DriverWaker,
-    /// A node can be polled inside another one's task.
+    /// The previous value of `HELD`. A node can be polled inside another node's task.
     before: usize,
 }
 

@@ -41,7 +41,7 @@ impl Grace {
         self.guards.remove(&id).is_some()
     }
 
-    /// The ids of the guards that this task created.
+    /// Returns the ids of the guards that `task` created.
     pub(super) fn of_task(&self, task: u64) -> Vec<u64> {
         self.guards.iter().filter(|(_, guard)| guard.task == Some(task)).map(|(id, _)| *id).collect()
     }

@@ -1,4 +1,4 @@
-//! The life of a node: it joins, runs, stops for a cause, and has stopped.
+//! The lifecycle of a node: joining, running, stopping and stopped.
 
 use super::grace::Grace;
 use super::{Core, turn};
@@ -27,9 +27,9 @@ pub(crate) enum Cause {
     DuplicateId(SocketAddr),
     /// The other members know an earlier process of this node whose clock was ahead.
     ClockSetBack,
-    /// This life cannot refute suspicions any more.
+    /// This incarnation can no longer refute suspicions.
     Exhausted,
-    /// Turns did not end in time and were dropped.
+    /// Turns did not complete within the stop timeout and were cancelled.
     Overdue,
     /// A bug in devts.
     Internal(String),
@@ -58,29 +58,31 @@ pub(super) struct Lifecycle {
 }
 
 impl Core {
-    /// Passes the result to the caller of `join`, once.
+    /// Completes `join` with `result`. Later calls have no effect.
     pub(crate) fn joined(&self, result: Result<(), JoinError>) {
-        let caller = lock(&self.join).take(); // woken without the lock
+        let caller = lock(&self.join).take(); // release the lock before waking the caller
         if let Some(caller) = caller {
             caller.send(result);
         }
     }
 
-    /// Passes the result of the dial-back to `join`, once.
+    /// Passes the result of the dial-back to `join`. Later calls have no effect.
     pub(crate) fn dialled_back(&self, result: Result<(), JoinError>) {
-        let caller = lock(&self.dialled_back).take(); // woken without the lock
+        let caller = lock(&self.dialled_back).take(); // release the lock before waking the caller
         if let Some(caller) = caller {
             caller.send(result);
         }
     }
 
-    /// Whether the node is stopping or has stopped.
+    /// Returns whether the node is stopping or has stopped.
     pub(crate) fn is_stopping(&self) -> bool {
         lock(&self.lifecycle).stage != Stage::Running
     }
 
-    /// Stops the node once its stop guards are gone. A replayed turn has already stopped the process that first
-    /// ran it, and is ignored.
+    /// Stops the node once its stop guards are dropped.
+    ///
+    /// A request from a replayed turn is ignored, because it was meant for the process that originally ran
+    /// the turn.
     pub(crate) fn request_stop(self: &Arc<Core>) {
         if self.is_replay() && self.in_turn() {
             return;
@@ -123,12 +125,12 @@ impl Core {
         self.change_grace(|grace| grace.remove(id))
     }
 
-    /// The task of this node that runs on this thread, if any.
+    /// Returns the id of this node's task that is running on the current thread, if any.
     fn current_task(&self) -> Option<u64> {
         turn::on_thread(self)?.task
     }
 
-    /// Changes the grace period, and stops the node if that was all that a requested stop waited for.
+    /// Updates the grace period, and stops the node if a requested stop has nothing left to wait for.
     fn change_grace<T>(&self, change: impl FnOnce(&mut Grace) -> T) -> T {
         let mut lifecycle = lock(&self.lifecycle);
         let result = change(&mut lifecycle.grace);
@@ -145,13 +147,13 @@ impl Core {
         result
     }
 
-    /// Whether nothing of the node is running any more.
+    /// Returns whether all of the node's tasks have exited.
     #[cfg(feature = "sim")]
     pub(crate) fn has_stopped(&self) -> bool {
         matches!(lock(&self.lifecycle).stage, Stage::Stopped(_))
     }
 
-    /// Begins to stop, unless the node is stopping already. Queued turns run first.
+    /// Starts a graceful shutdown, unless one is in progress. Queued turns still run.
     pub(crate) fn stop(&self, cause: Cause) {
         if !self.stopping(cause) {
             return;
@@ -159,7 +161,7 @@ impl Core {
         let woken = self.outbox().shut(Shut::Outside);
         woken.wake();
         self.command(Command::Stop);
-        self.driver.wake(); // a turn that blocks its thread may hold back the wake-up for what it has queued before
+        self.driver.wake(); // a turn that blocks its thread may be deferring an earlier wakeup
     }
 
     fn stopping(&self, cause: Cause) -> bool {
@@ -174,7 +176,7 @@ impl Core {
         running
     }
 
-    /// Replaces the cause of a requested stop by a worse one.
+    /// Replaces the cause of a requested stop with an error that occurred during the shutdown.
     pub(crate) fn blame(&self, cause: Cause) {
         let mut lifecycle = lock(&self.lifecycle);
         if let Stage::Stopping(known @ Cause::Requested) = &mut lifecycle.stage {
@@ -182,13 +184,13 @@ impl Core {
         }
     }
 
-    /// Records that the runtime drops the node's tasks, so that it cannot stop in order.
+    /// Records that the runtime is dropping the node's tasks, so a graceful shutdown is impossible.
     pub(crate) fn abandoned(&self) {
         self.stopping(Cause::HostGone);
         self.blame(Cause::HostGone);
     }
 
-    /// Records that dispatch has ended: no more messages are accepted.
+    /// Records that dispatch has exited. No further messages are accepted.
     pub(crate) fn drained(&self) {
         self.mailbox.close();
         self.followers.close();
@@ -197,11 +199,11 @@ impl Core {
         self.command(Command::Drained);
     }
 
-    /// Records that the driver and all tasks have ended. All remaining callers get an error.
+    /// Records that the driver and all tasks have exited. All remaining callers get an error.
     pub(crate) fn stopped(&self) {
         self.mailbox.close();
         self.views.close();
-        // Wakes their callers and closes the streams, each without a lock.
+        // Dropping these wakes callers and closes streams, so it happens outside of the locks.
         let joining = lock(&self.join).take();
         let dialled_back = lock(&self.dialled_back).take();
         let reports = std::mem::take(&mut *lock(&self.reports));
@@ -213,7 +215,7 @@ impl Core {
         let urgent = outbox.take_urgent();
         drop(outbox);
         [woken, more].into_iter().for_each(Woken::wake);
-        // Drops the promises in them without a lock.
+        // The commands hold oneshot senders, which must also be dropped outside of the lock.
         drop((queue, urgent));
         let mut lifecycle = lock(&self.lifecycle);
         let cause = match &lifecycle.stage {
@@ -259,7 +261,7 @@ impl Core {
     }
 }
 
-/// Removes the waker of a caller that has stopped waiting.
+/// Deregisters a waker when its future is dropped.
 struct Waiting<'a> {
     core: &'a Core,
     key: Option<u64>,

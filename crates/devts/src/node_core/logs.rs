@@ -20,26 +20,27 @@ impl Core {
         self.lines.flush(&*self.runtime).await;
     }
 
-    /// Logs a problem, unless one of its kind was logged within the last hour: then a later line has the number.
+    /// Logs a problem at most once per hour for each `kind`. Repeats are logged at debug level, and counted
+    /// in a later summary.
     pub(crate) fn log_problem(&self, level: Level, target: &'static str, kind: &str, text: impl Display) {
         let text = text.to_string();
         let is_first = self.problems.add(self.runtime.now(), (level, target, kind.to_owned()), &text);
         self.log_line(if is_first { level } else { Level::Debug }, target, &text);
     }
 
-    /// The problems of the last hour.
+    /// Returns the problems of the last hour.
     pub(crate) fn problems(&self) -> impl Iterator<Item = Fact> {
         let now = self.runtime.now();
         let fact = move |(at, text)| Fact { ago: now.saturating_sub(at), what: What::Warned(text) };
         self.problems.last().into_iter().map(fact)
     }
 
-    /// Logs how often problems have repeated, once an hour for each kind.
+    /// Logs the hourly summary of each repeated problem.
     pub(crate) fn log_repeated(&self) {
         self.log_due(INTERVAL);
     }
 
-    /// Logs all that is left, when the node has stopped.
+    /// Logs all outstanding summaries. Called when the node has stopped.
     pub(crate) fn log_last_repeated(&self) {
         self.log_due(Duration::ZERO);
     }

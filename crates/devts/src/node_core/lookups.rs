@@ -1,5 +1,5 @@
-//! Resolves the names of seed addresses. A lookup continues after the dial that began it, so a slow name service delays a node but does not
-//! keep it out.
+//! Resolves the host names of seed addresses. A lookup outlives the dial that started it, so slow DNS delays
+//! a join but does not prevent it.
 
 use crate::error;
 use crate::node_core::Core;
@@ -14,33 +14,34 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-/// How long a node waits for a name without known addresses. Resolvers ask their second server after 5 s, and the names of machines that start
-/// are unknown for some seconds.
+/// The timeout for a name without cached addresses. Resolvers fall back to their second server after 5 s, and
+/// the name of a machine that is booting may not resolve for several seconds.
 const FIRST_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a dial waits before it uses the known addresses.
+/// How long a dial waits for a fresh lookup before it uses the cached addresses.
 const REPEATED_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// How many addresses of a name are remembered for the order of dials. A lookup can return some of them, and others the next time.
+/// The maximum number of previously dialled addresses to remember per name. Successive lookups may return
+/// different subsets.
 const MAX_REMEMBERED: usize = 1024;
 
 type Answer = Result<Vec<SocketAddr>, Arc<io::Error>>;
 type Lookup = Shared<BoxFuture<Answer>>;
 
-/// The state of one name.
+/// The lookup state of one host name.
 #[derive(Default)]
 struct Name {
     /// When it was first looked up, on the runtime's clock.
     since: Duration,
-    /// The addresses of the last successful lookup, which are dialled while the name service fails.
+    /// The addresses from the last successful lookup. They are used while DNS is failing.
     known: Vec<SocketAddr>,
-    /// The addresses to which dials have led, the last one at the end.
+    /// The addresses that earlier dials connected to, most recent last.
     led_to: Vec<SocketAddr>,
     pending: Option<Lookup>,
-    /// Why the name does not resolve.
+    /// The error of the last lookup.
     failure: Option<String>,
 }
 
-/// All names of this node's seed addresses.
+/// The lookup state of all seed names.
 #[derive(Default)]
 pub(crate) struct Lookups(Mutex<BTreeMap<String, Name>>);
 
@@ -51,12 +52,12 @@ impl std::fmt::Debug for Lookups {
 }
 
 impl Lookups {
-    /// Why this name does not resolve, if so.
+    /// Returns the lookup error for `name`, if any.
     pub(crate) fn failure(&self, name: &str) -> Option<String> {
         lock(&self.0).get(name).and_then(|name| name.failure.clone())
     }
 
-    /// The pending lookup or a new one, and how long to wait for it.
+    /// Returns the pending lookup, starting one if necessary, and the timeout for it.
     fn begin(&self, core: &Core, name: &str) -> (Lookup, Duration) {
         let mut names = lock(&self.0);
         let state = names
@@ -70,7 +71,7 @@ impl Lookups {
         (lookup.clone(), timeout)
     }
 
-    /// A dial of this name has led to this address.
+    /// Records that a dial of `name` connected to `address`.
     pub(crate) fn note_dialled(&self, name: &str, address: SocketAddr) {
         if let Some(name) = lock(&self.0).get_mut(name) {
             name.led_to.retain(|known| *known != address);
@@ -80,14 +81,15 @@ impl Lookups {
         }
     }
 
-    /// Sorts the addresses of a name, so that a dial leads to those again last to which earlier ones have led. The nodes there may not admit this one.
+    /// Sorts the addresses so that the most recently connected ones come last. The nodes at those addresses
+    /// may be unable to admit this node.
     pub(crate) fn put_last(&self, name: &str, addresses: &mut [SocketAddr]) {
         if let Some(name) = lock(&self.0).get(name) {
             addresses.sort_by_key(|address| name.led_to.iter().position(|known| known == address));
         }
     }
 
-    /// Whether a name without known addresses may still resolve soon.
+    /// Returns whether an unresolved name is still within its initial timeout.
     pub(crate) fn is_awaited(&self, core: &Core, name: &str) -> bool {
         let age = |name: &Name| core.runtime.now().saturating_sub(name.since);
         lock(&self.0).get(name).is_some_and(|name| age(name) < first_timeout(core))
@@ -125,7 +127,7 @@ fn first_timeout(core: &Core) -> Duration {
     FIRST_TIMEOUT.min(core.config.join_timeout / 2)
 }
 
-/// The addresses of a seed. Empty if its name does not resolve in time.
+/// Resolves a seed address. Returns an empty list if its name does not resolve in time.
 pub(crate) async fn resolve(core: &Core, name: &str) -> Vec<SocketAddr> {
     if let Ok(address) = name.parse() {
         return vec![address];
@@ -135,7 +137,7 @@ pub(crate) async fn resolve(core: &Core, name: &str) -> Vec<SocketAddr> {
     core.lookups.end(core, name, answer)
 }
 
-/// The error of a lookup that does not end.
+/// Returns the error for a lookup that timed out.
 pub(crate) fn no_answer() -> io::Error {
     io::Error::new(io::ErrorKind::TimedOut, "the name service does not answer")
 }

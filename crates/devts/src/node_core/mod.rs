@@ -1,5 +1,5 @@
-//! `Core`: the state that the tasks and callers of one node share. [`lifecycle`] tracks the node from join to
-//! stop, and [`outgoing`] is the path of its events and calls into the outbox.
+//! [`Core`], the state shared by the tasks and callers of a node. [`lifecycle`] tracks the node from join to
+//! stop, and [`outgoing`] puts its events and calls into the outbox.
 
 mod driver_waker;
 mod grace;
@@ -47,18 +47,18 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 
 pub(crate) use lifecycle::Cause;
 
-/// How much more a turn may queue than other callers before it gets `Full`.
+/// The extra outbox capacity for turns, which get `Full` instead of waiting.
 const TURN_EXTRA: usize = 1 << 20;
 
 /// The shared state of one node.
 #[derive(Debug)]
 pub(crate) struct Core {
     pub(crate) node: NodeId,
-    /// The address at which others dial this node.
+    /// The address that this node advertises.
     pub(crate) address: Mutex<SocketAddr>,
-    /// The advertised name and the address on which this node listens, until the user sets another address.
+    /// The advertised host name and the bound address. Cleared when the user sets an address explicitly.
     pub(crate) advertised_name: Mutex<Option<(String, SocketAddr)>>,
-    /// Another process with this node's id, while this one waits for its end.
+    /// The address of another process with the same node id, while this node waits for it to stop.
     pub(crate) duplicate: Mutex<Option<SocketAddr>>,
     pub(crate) kind: String,
     pub(crate) config: Config,
@@ -67,11 +67,11 @@ pub(crate) struct Core {
     pub(crate) runtime: Arc<dyn Runtime>,
     pub(crate) transport: Arc<dyn Transport>,
     pub(crate) lookups: Lookups,
-    /// Why the last dial of a seed address led to no member.
+    /// For each seed address, why its last dial failed.
     pub(crate) seed_faults: Mutex<BTreeMap<String, SeedFault>>,
-    /// The member to which the seed addresses led.
+    /// The member through which this node joined.
     pub(crate) joined_through: OnceLock<NodeId>,
-    /// The other nodes that wait to found a cluster with this one.
+    /// The other nodes that are waiting to found a cluster with this node.
     pub(crate) joiners: Mutex<Vec<SocketAddr>>,
     pub(crate) mailbox: Mailbox,
     /// The waker of the driver.
@@ -89,26 +89,26 @@ pub(crate) struct Core {
     pub(crate) awaited: Awaited,
     pub(crate) monitor: Arc<dyn Observer>,
     counted: Mutex<Counted>,
-    /// What the user's node has set, by name.
+    /// The gauges that the user's node has set, by name.
     pub(crate) gauges: Mutex<BTreeMap<&'static str, Gauge>>,
     outbox: Mutex<Outbox>,
     reports: Mutex<Vec<Report>>,
     lifecycle: Mutex<Lifecycle>,
     join: Mutex<Option<Sender<Result<(), JoinError>>>>,
     dialled_back: Mutex<Option<Sender<Result<(), JoinError>>>>,
-    /// `join` has succeeded.
+    /// Whether `join` has succeeded.
     pub(crate) has_joined: AtomicBool,
-    /// Every change of the state follows from an event.
+    /// Whether all state changes come from events, so that replay fully rebuilds the state.
     pub(crate) event_sourced: AtomicBool,
     calls: AtomicU64,
     pub(crate) picks: Picks,
-    /// Requests of this node to itself that wait for their reply.
+    /// The number of pending requests from this node to itself.
     own_requests: AtomicUsize,
-    /// What the node still has to write to its disk, if it keeps data.
+    /// The journal's write buffer, if the node has a data directory.
     pub(crate) log: Option<Arc<Log>>,
 }
 
-/// A request of this node to itself that waits for its reply.
+/// Counts a pending request from this node to itself until it is dropped.
 #[derive(Debug)]
 pub(crate) struct OwnRequest(Arc<Core>);
 
@@ -127,7 +127,7 @@ impl Drop for OwnRequest {
     }
 }
 
-/// The parts from which a core is made.
+/// The arguments of [`Core::new`].
 pub(crate) struct Parts {
     pub(crate) node: NodeId,
     pub(crate) address: SocketAddr,
@@ -145,7 +145,7 @@ pub(crate) struct Parts {
     pub(crate) handled: Vec<HandledEvent>,
 }
 
-/// Names the node in log lines, since a process can run several.
+/// Formats the node's name for log lines, since a process can run several nodes.
 impl fmt::Display for Core {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "node {}", Names::among([]).of(self.node))
@@ -200,13 +200,13 @@ impl Core {
         }
     }
 
-    /// Why a seed address led to no member.
+    /// Returns why a seed address did not lead to a member.
     pub(crate) fn seed_fault(&self, seed: &str) -> Option<SeedFault> {
         let unresolved = self.lookups.failure(seed).map(SeedFault::Unresolved);
         unresolved.or_else(|| lock(&self.seed_faults).get(seed).cloned())
     }
 
-    /// The seed addresses, each with the reason why it led to no member if `shows` accepts it.
+    /// Formats the seed addresses, each with its last fault if `shows` accepts that fault.
     pub(crate) fn seeds_with_faults<'a>(
         &self,
         seeds: impl Iterator<Item = &'a str>,
@@ -216,7 +216,7 @@ impl Core {
         seeds.map(|seed| shown(seed).map_or(seed.into(), |why| format!("{seed} ({why})"))).collect()
     }
 
-    /// The counters since the start of the node.
+    /// Locks the node's cumulative counters.
     pub(crate) fn counted(&self) -> MutexGuard<'_, Counted> {
         lock(&self.counted)
     }
@@ -225,17 +225,18 @@ impl Core {
         lock(&self.outbox)
     }
 
-    /// Whether the node repeats turns of an earlier process, which have had their effects on others.
+    /// Returns whether the node is replaying its journal. Side effects are suppressed, because the previous
+    /// process has already caused them.
     pub(crate) fn is_replay(&self) -> bool {
         self.log.as_ref().is_some_and(|log| log.mode() == Mode::Replay)
     }
 
-    /// Runs a future for a turn. A repeated turn starts none.
+    /// Spawns a task on behalf of a turn. Does nothing during replay.
     pub(crate) fn spawn(self: &Arc<Core>, future: impl Future<Output = ()> + Send + 'static) -> AbortHandle {
         self.spawn_with(|_| future)
     }
 
-    /// The same for a future that knows the handle with which it is cancelled.
+    /// Like [`Core::spawn`], but passes the task its own abort handle.
     pub(crate) fn spawn_with<F>(self: &Arc<Core>, future: impl FnOnce(AbortHandle) -> F) -> AbortHandle
     where
         F: Future<Output = ()> + Send + 'static,
@@ -253,7 +254,8 @@ impl Core {
         self.tasks.spawn_with(|task, handle| turn::as_task(self.clone(), task, future(handle)))
     }
 
-    /// Waits until everything that this node has emitted is on its disk, if it keeps data. `false` if the disk has failed.
+    /// Waits until every event emitted so far is durable. Returns `true` immediately without a journal, and
+    /// `false` if the disk has failed.
     pub(crate) async fn synced(&self) -> bool {
         match &self.log {
             Some(log) => log.synced().await,
@@ -267,15 +269,17 @@ impl Core {
         self.driver.queued(is_first);
     }
 
-    /// Queues a command whose answer the caller awaits. It may block its thread until then.
+    /// Queues a command and wakes the driver immediately, because the caller may block its thread until the
+    /// response arrives.
     pub(crate) fn ask(&self, command: Command) {
         self.command(command);
         self.driver.release();
     }
 
-    /// Changes the address at which others dial this node, and stops following the advertised name.
+    /// Sets the advertised address, and stops tracking the advertised host name.
     pub(crate) fn set_address(&self, address: SocketAddr) {
-        let mut outbox = self.outbox(); // held meanwhile, so that the last address is the same in both
+        // Hold the lock throughout, so that concurrent calls leave the same address here and in the engine.
+        let mut outbox = self.outbox();
         *lock(&self.address) = address;
         *lock(&self.advertised_name) = None;
         let is_first = outbox.push(Command::SetAddress(address));
@@ -302,23 +306,23 @@ impl Core {
         woken.wake();
     }
 
-    /// The number of the next request.
+    /// Allocates the id of a request.
     pub(crate) fn next_call(&self) -> u64 {
         self.calls.fetch_add(1, Relaxed)
     }
 
-    /// Whether a caller waits for a reply of its own node.
+    /// Returns whether a request from this node to itself is pending.
     pub(crate) fn has_own_requests(&self) -> bool {
         self.own_requests.load(Relaxed) > 0
     }
 
-    /// Whether a turn of this node runs on this thread. Such a caller must not wait.
+    /// Returns whether the caller is inside a turn of this node. Such a caller must never wait for capacity.
     #[inline]
     pub(crate) fn in_turn(&self) -> bool {
         turn::current(self).is_some()
     }
 
-    /// Reports to the driver. Returns `false`, and drops the report, if too many wait.
+    /// Sends a report to the driver. Drops it and returns `false` if too many are queued.
     pub(crate) fn report(&self, report: Report) -> bool {
         let mut reports = lock(&self.reports);
         if reports.len() >= self.config.connections {
@@ -330,7 +334,7 @@ impl Core {
         true
     }
 
-    /// Reports to the driver even if many reports wait. For small reports that must not be lost.
+    /// Sends a report to the driver regardless of the limit. For small reports that must not be lost.
     pub(crate) fn report_always(&self, report: Report) {
         lock(&self.reports).push(report);
         self.driver.wake();

@@ -1,4 +1,4 @@
-//! The path of events and calls into the outbox: their type is checked, and their value encoded.
+//! Validates and encodes outgoing events and calls, and puts them into the outbox.
 
 use super::Core;
 use crate::data::log::Mode;
@@ -17,14 +17,14 @@ use devts_proto::claim::TypeEntry;
 use std::any::TypeId;
 use std::sync::MutexGuard;
 
-/// The trace context to send ahead of a message of this type. The driver answers questions without a turn, so
-/// they carry none.
+/// Returns the trace context to send ahead of a message of this type. Diagnostic queries carry none, because
+/// the driver responds to them without a turn.
 #[inline]
 fn trace_context(ty: TypeId) -> Option<Box<TraceContext>> {
     traces::outgoing().filter(|_| !is_question(ty))
 }
 
-/// An event without its type, so that the path of calls is compiled once.
+/// A type-erased event, so that the code for calls is compiled only once.
 pub(crate) struct AnyEvent<'a> {
     ty: EventType,
     /// See [`Event::named`].
@@ -38,11 +38,11 @@ impl<'a> AnyEvent<'a> {
     }
 }
 
-/// The outbox, the short id of an event's type in it, and what to encode.
+/// The locked outbox, the index of the event's type, and the value to encode.
 type Accepted<'a, 'b> = (MutexGuard<'a, Outbox>, u16, ToSend<'b, dyn AnyValue + 'b>);
 
 impl Core {
-    /// Locks the outbox for an event.
+    /// Locks the outbox for an event, registering and checking its type if necessary.
     fn outbox_for<'a>(&self, event: &AnyEvent<'a>) -> Result<Accepted<'_, 'a>, Refused> {
         let mut outbox = self.outbox();
         if let Some((ty, Some(Check::Passed))) = outbox.types.checked(event.ty.id) {
@@ -53,8 +53,8 @@ impl Core {
         Ok((outbox, ty, ToSend::Encoded(bytes)))
     }
 
-    /// The same for an event whose type is new here, or whose values may be misread. They are checked without the lock, because this calls the
-    /// user's `Deserialize`.
+    /// The slow path of [`Self::outbox_for`], for a new type or one whose values must be checked
+    /// individually. The check runs outside of the lock, because it calls the user's `Deserialize`.
     #[cold]
     fn check(&self, event: &AnyEvent<'_>) -> Result<(MutexGuard<'_, Outbox>, u16, Vec<u8>), Refused> {
         let AnyEvent { ty: of, named, value } = event;
@@ -72,7 +72,7 @@ impl Core {
         Ok((outbox, ty, bytes))
     }
 
-    /// Adds a type at its first use, unless other nodes would misread it.
+    /// Registers a type on first use. Fails if other nodes would decode it incorrectly.
     fn check_type(&self, ty: &EventType) -> Result<Check, Refused> {
         let known = self.outbox().types.checked(ty.id);
         if let Some((_, Some(check))) = known {
@@ -94,7 +94,7 @@ impl Core {
         Ok(check)
     }
 
-    /// Publishes the definition of an event that tasks follow, so that nodes report different ones.
+    /// Announces the schema of a subscribed event type, so that conflicts with other nodes are detected.
     pub(crate) fn declare<E: Event>(&self) {
         if let Err(Refused::Name(name)) = self.check_type(&EventType::of::<E>()) {
             let text = format!("nothing will follow: {name:?} is not a valid event name");
@@ -102,13 +102,15 @@ impl Core {
         }
     }
 
-    /// Dispatch and the log get this node's types in the order of the outbox, which the caller holds.
+    /// Passes new types to dispatch and to the journal. The caller must hold the outbox lock, so that both
+    /// see them in index order.
     pub(crate) fn add_own_types(&self, entries: Vec<TypeEntry>) {
         self.log.iter().for_each(|log| log.own_types(&entries));
         self.mailbox.push(Item::OwnTypes(entries));
     }
 
-    /// Lets the log know that this process could not decode an event of this type. A later one that cannot either loses nothing by it.
+    /// Records in the journal that this process failed to decode an event of this type. The next process may
+    /// then skip such events during replay without losing data.
     pub(crate) fn could_not_decode(&self, name: &str, version: u16) {
         if self.log.is_some() {
             let mut outbox = self.outbox();
@@ -117,8 +119,11 @@ impl Core {
         }
     }
 
-    /// Queues an event, and again if it is refused in CBOR: maybe only because it lacks a field. The second try tells whether others can read it: from now
-    /// on events of its type are encoded and read back before the outbox is locked.
+    /// Queues an event, and retries once if encoding it in CBOR fails.
+    ///
+    /// The fast path rejects a value that omits a field, although it may be valid. The retry, like every
+    /// later event of this type, is encoded and decoded again outside of the lock to verify that peers can
+    /// read it.
     #[inline]
     fn queue(
         &self,
@@ -138,7 +143,7 @@ impl Core {
         }
     }
 
-    /// Emits an event, or returns why not.
+    /// Emits an event, or returns why it was refused.
     #[inline]
     pub(crate) fn emit<E: Event>(&self, event: &E, to_self: bool, caller: Caller<'_>) -> Result<(), Refused> {
         self.queue((TypeId::of::<E>(), E::CODEC), caller, |caller| self.try_emit(event, to_self, caller))
@@ -163,7 +168,8 @@ impl Core {
         Ok(())
     }
 
-    /// Emits an event that needs a check, or continues a trace. This is compiled once, so the code for each type has neither.
+    /// The slow path of `emit`, for an event that needs a check or carries a trace context. It is not
+    /// generic, which keeps the per-type code small.
     #[cold]
     fn emit_any(
         &self,
@@ -180,18 +186,20 @@ impl Core {
         });
         let last = preceded.and_then(|()| self.append((&mut outbox, ty), &event, to_self, caller));
         drop(outbox);
-        appended.into_iter().for_each(|context| self.emitted(context)); // also if the event is refused
+        appended.into_iter().for_each(|context| self.emitted(context)); // even if the event is refused
         last.map(|last| self.emitted(last))
     }
 
-    /// Reports an appended event, after the lock is released.
+    /// Notifies the monitor and the driver of an appended event. Must be called after the outbox lock is
+    /// released.
     #[inline]
     fn emitted(&self, (is_first, number): (bool, u64)) {
         self.monitor.emitted(number);
         self.driver.queued(is_first);
     }
 
-    /// Appends an event to those that wait. Returns whether it is the first of them, and its number.
+    /// Appends an event to the batch and to the journal's write buffer. Returns whether the batch was empty,
+    /// and the event's sequence number.
     #[inline]
     fn append<E: Encode>(
         &self,
@@ -203,14 +211,14 @@ impl Core {
         let (is_first, number, encoded) = outbox.emit(ty, event, to_self, caller)?;
         self.log.iter().for_each(|log| log.emitted(number, encoded, self.in_turn().then_some(!to_self)));
         if to_self {
-            // Queued under the lock, so that this node handles its own events in the order of their numbers.
+            // Queued under the outbox lock, so that this node handles its own events in sequence order.
             self.mailbox.push_own_event(number, encoded);
         }
         Ok((is_first, number))
     }
 
-    /// Calls `queue` for each event that carries the trace context of the next message. The context is left out
-    /// if the table of types is full.
+    /// Calls `queue` for each event that carries the trace context of the next message. The context is
+    /// omitted if the type table is full.
     #[inline]
     fn queue_context(
         &self,
@@ -224,7 +232,7 @@ impl Core {
         context.encode(self.config.engine.max_message).try_for_each(|body| queue(outbox, ty, &body))
     }
 
-    /// Queues a call, or returns why not. Takes the kind only on success.
+    /// Queues a call, or returns why it was refused. `kind` is consumed only on success.
     pub(crate) fn call(
         &self,
         to: NodeId,
@@ -265,7 +273,7 @@ impl Core {
         let queued = preceded.and_then(|()| outbox.call((to, ty), &event, kind, caller));
         drop(outbox);
         if context_is_first {
-            self.driver.wake(); // also if the call is refused
+            self.driver.wake(); // even if the call is refused
         }
         self.driver.queued(queued?);
         Ok(())
@@ -289,7 +297,7 @@ impl Core {
         let (reply, receipt) = match kind.take() {
             Some(CallKind::Request(request)) => (Some(request.tx), None),
             Some(CallKind::Send(receipt)) => (None, receipt),
-            // `Open` refuses this node itself before.
+            // Opening a channel to this node itself is rejected before it gets here.
             Some(CallKind::Open(_)) | None => (None, None),
         };
         if self.mailbox.push(Item::OwnCall { ty, body, reply }) {

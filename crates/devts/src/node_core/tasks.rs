@@ -1,4 +1,4 @@
-//! The tasks of a node besides its driver. They can be aborted, and the node knows when all have ended.
+//! Tracks all tasks of a node except the driver, so that they can be aborted and awaited at shutdown.
 
 use crate::sync::lock;
 use devts_rt::Runtime;
@@ -23,7 +23,7 @@ pub(crate) struct Tasks {
     live: Arc<Mutex<Live>>,
 }
 
-/// Removes a task from the list however it ends: completed, aborted, panicked or dropped by its runtime.
+/// Deregisters a task when it completes, is aborted, panics or is dropped by the runtime.
 struct Listed {
     live: Arc<Mutex<Live>>,
     id: u64,
@@ -47,12 +47,12 @@ impl Tasks {
         Tasks { runtime, live: Arc::default() }
     }
 
-    /// Runs a future until it ends or the node stops. Does nothing if the node has stopped.
+    /// Spawns a task that is aborted when the node stops. Does nothing if the node has already stopped.
     pub(crate) fn spawn(&self, future: impl Future<Output = ()> + Send + 'static) -> AbortHandle {
         self.spawn_with(|_, _| future)
     }
 
-    /// The same for a future that knows its number, and the handle with which it is cancelled.
+    /// Like [`Tasks::spawn`], but passes the task its own id and abort handle.
     pub(crate) fn spawn_with<F>(&self, future: impl FnOnce(u64, AbortHandle) -> F) -> AbortHandle
     where
         F: Future<Output = ()> + Send + 'static,
@@ -77,12 +77,12 @@ impl Tasks {
         handle
     }
 
-    /// Lets a task outlive the node.
+    /// Detaches a task, so that it can outlive the node.
     pub(crate) fn release(&self, task: u64) {
         lock(&self.live).handles.remove(&task);
     }
 
-    /// Aborts all tasks and starts no more.
+    /// Aborts all tasks and prevents new ones from being spawned.
     pub(crate) fn abort(&self) {
         let handles: Vec<AbortHandle> = {
             let mut live = lock(&self.live);

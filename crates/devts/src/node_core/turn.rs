@@ -12,14 +12,14 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-/// The turn that runs on this thread.
+/// Identifies the turn or task that is running on the current thread.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Mark {
     /// The address of the node's core, which is unique while the node exists.
     core: usize,
     /// Whether other turns run at the same time.
     pub(crate) concurrent: bool,
-    /// The number of the task, if it is no turn, but a task that one has started.
+    /// The task id, if this is a task that a turn has spawned rather than a turn.
     pub(crate) task: Option<u64>,
 }
 
@@ -32,25 +32,26 @@ impl Mark {
         Mark { core: std::ptr::from_ref(core).addr(), concurrent: false, task: None }
     }
 
-    /// For concurrent turns. Such a turn must not wait for room, but its requests to this node are answered.
+    /// Returns the mark for a concurrent turn. Such a turn must not wait for capacity, but may send requests
+    /// to its own node.
     pub(crate) fn concurrent(core: &Core) -> Mark {
         Mark { concurrent: true, ..Mark::new(core) }
     }
 }
 
-/// The turn of this node that runs on this thread.
+/// Returns the turn of this node that is running on the current thread.
 #[inline]
 pub(crate) fn current(core: &Core) -> Option<Mark> {
     on_thread(core).filter(|mark| mark.task.is_none())
 }
 
-/// The turn of this node, or the task that one has started, that runs on this thread.
+/// Returns the turn or spawned task of this node that is running on the current thread.
 #[inline]
 pub(crate) fn on_thread(core: &Core) -> Option<Mark> {
     TURN.get().filter(|mark| mark.core == std::ptr::from_ref(core).addr())
 }
 
-/// A future that runs as the node's task with this number, in the current span.
+/// Wraps a future so that it runs as the node's task `task`, in the current tracing span.
 pub(crate) fn as_task(
     core: Arc<Core>,
     task: u64,
@@ -59,7 +60,7 @@ pub(crate) fn as_task(
     let mark = Mark { task: Some(task), ..Mark::new(&core) };
     let mut future = Scope::current().instrument(future);
     async move {
-        // No other node gets the address of `core` while the task runs.
+        // The task keeps `core` alive, so no other node can reuse the address in `mark`.
         let marked = poll_fn(|cx| {
             let _before = Enter(TURN.replace(Some(mark)));
             future.as_mut().poll(cx)
@@ -68,7 +69,7 @@ pub(crate) fn as_task(
     }
 }
 
-/// Restores the earlier mark, also after a panic: a turn can be polled inside another node's.
+/// Restores the previous mark on drop, even after a panic. A turn can be polled inside another node's turn.
 struct Enter(Option<Mark>);
 
 impl Drop for Enter {
@@ -77,7 +78,7 @@ impl Drop for Enter {
     }
 }
 
-/// Runs a part of a turn with its mark. Returns a panic as text.
+/// Runs a closure with the thread marked. Catches a panic and returns its message.
 pub(crate) fn guard<T>(mark: Mark, part: impl FnOnce() -> T) -> Result<T, String> {
     let _before = Enter(TURN.replace(Some(mark)));
     catch_unwind(AssertUnwindSafe(part)).map_err(|panic| text(&*panic))
@@ -89,14 +90,15 @@ pub(crate) fn text(panic: &(dyn Any + Send)) -> String {
         .unwrap_or_else(|| "a panic without a text".into())
 }
 
-/// Lets other tasks run once, and if turns have taken `long`, also timers and sockets. Otherwise consecutive turns would block a runtime with one thread.
+/// Yields once to other tasks. With `long`, also lets the runtime poll timers and sockets. Without this,
+/// consecutive turns would starve a single-threaded runtime.
 pub(crate) async fn pause(core: &Core, long: bool) {
     let mut paused = false;
     poll_fn(|cx| {
         if std::mem::replace(&mut paused, true) {
             return Poll::Ready(());
         }
-        core.driver.release(); // it runs first
+        core.driver.release(); // so that the driver runs before us
         if long {
             core.runtime.wake_later(cx.waker())
         } else {
@@ -110,8 +112,10 @@ pub(crate) async fn pause(core: &Core, long: bool) {
 /// A turn that blocks its thread for this long is logged. Other members suspect a silent node after 2 s.
 const BLOCKED: Duration = Duration::from_secs(1);
 
-/// Runs a part of the turn `name`, and logs a warning if it blocked the thread and the driver has not warned of that. The driver may share the thread, and
-/// then cannot notice. `now` is the time before, and then the time after it.
+/// Runs one poll of the turn `name` and warns if it blocked the thread. `now` must hold the start time, and
+/// is updated to the end time.
+///
+/// The driver's watchdog normally logs this warning, but cannot if it shares the blocked thread.
 #[inline]
 pub(crate) fn timed<T>(core: &Core, now: &mut Duration, name: &str, part: impl FnOnce() -> T) -> T {
     let warnings = core.pulse.warnings();
@@ -128,15 +132,15 @@ pub(crate) fn timed<T>(core: &Core, now: &mut Duration, name: &str, part: impl F
     result
 }
 
-/// The future of a turn, marked and guarded at each poll.
+/// Wraps the future of a turn. Each poll marks the thread, catches panics and is timed.
 pub(crate) struct Guarded<'a, T> {
     core: &'a Core,
-    /// The time before and after each poll.
+    /// The cached clock, updated around each poll.
     now: &'a mut Duration,
     name: &'a str,
     mark: Mark,
     future: Pin<Box<dyn Future<Output = T> + Send + 'a>>,
-    /// Whether it has waited, so that `now` is out of date.
+    /// Whether the future has been suspended, which makes `now` stale.
     has_waited: bool,
 }
 
@@ -164,6 +168,7 @@ impl<T> Future for Guarded<'_, T> {
             Ok(Poll::Ready(value)) => Poll::Ready(Ok(value)),
             Ok(Poll::Pending) => {
                 *has_waited = true;
+                // The turn may be waiting for a peer, which sees its events only once they are durable.
                 core.log.iter().for_each(|log| log.release());
                 Poll::Pending
             }

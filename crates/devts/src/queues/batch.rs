@@ -1,40 +1,42 @@
-//! Emitted events that the driver has not taken yet, in wire format: buffers, each with the starts of its runs.
+//! Emitted events that the driver has not taken yet, encoded in wire format and divided into runs.
 
 use crate::encode::{self, Encode, EncodeError};
 use devts_proto::claim::{EVENT_HEADER, RunMark};
 use devts_proto::config::MAX_RUN;
 
-/// The capacity of a buffer. The history keeps the memory of a full one and copies the events of others.
+/// The capacity of a buffer. The event history takes ownership of a full buffer, and copies the events out of
+/// a partly filled one.
 const CAPACITY: usize = 256 << 10;
-/// Larger buffers, grown by a single large event, are returned to the allocator.
+/// A buffer that has grown beyond this, because of one large event, is shrunk after use.
 const KEPT_CAPACITY: usize = 2 * CAPACITY;
-/// The most empty buffers that are kept.
+/// The maximum number of pooled buffers.
 const MAX_FREE: usize = 8;
 
-/// Consecutive events in one piece of memory.
+/// Consecutive events in one allocation.
 #[derive(Debug, Default)]
 pub(crate) struct Buffer {
     pub(crate) bytes: Vec<u8>,
     pub(crate) marks: Vec<RunMark>,
 }
 
-/// Encoded events, in the order of their numbers.
+/// Encoded events, in sequence order.
 #[derive(Debug, Default)]
 pub(crate) struct Batch {
-    /// The buffer of the next event.
+    /// The buffer that new events are appended to.
     last: Buffer,
-    /// Full buffers before it.
+    /// The full buffers that precede `last`.
     full: Vec<Buffer>,
-    /// The bytes in these.
+    /// The total size of `full`.
     full_len: usize,
     /// Empty buffers for reuse.
     free: Vec<Buffer>,
-    /// The number of events that this life has emitted, which is the number of the last one.
+    /// The number of events that this incarnation has emitted, which is also the last sequence number.
     count: u64,
 }
 
 impl Buffer {
-    /// Empties the buffer for reuse. If the history has kept its memory, reserves as much again.
+    /// Clears the buffer for reuse. If the event history has taken its allocation, allocates `capacity` bytes
+    /// again.
     pub(crate) fn reset(&mut self, capacity: usize) {
         self.marks.clear();
         self.bytes.clear();
@@ -44,7 +46,7 @@ impl Buffer {
         }
     }
 
-    /// Adds the event at `start` to the last run, or begins a new one.
+    /// Adds the event at offset `start` to the last run, or starts a new run if that one is full.
     #[inline]
     fn mark(&mut self, start: usize) {
         let end = self.bytes.len();
@@ -56,7 +58,7 @@ impl Buffer {
 }
 
 impl Batch {
-    /// The number of waiting bytes.
+    /// Returns the number of queued bytes.
     pub(crate) fn len(&self) -> usize {
         self.full_len + self.last.bytes.len()
     }
@@ -65,12 +67,12 @@ impl Batch {
         self.len() == 0
     }
 
-    /// The number of events that this life has emitted.
+    /// Returns the number of events that this incarnation has emitted.
     pub(crate) fn count(&self) -> u64 {
         self.count
     }
 
-    /// Appends an event with the next number. Returns its encoding with header.
+    /// Appends an event with the next sequence number. Returns its encoding, including the header.
     #[inline]
     pub(crate) fn push<E: Encode>(&mut self, ty: u16, event: &E, max: usize) -> Result<&[u8], EncodeError> {
         if self.last.bytes.len() + MAX_RUN > CAPACITY {
@@ -87,7 +89,7 @@ impl Batch {
         Ok(&self.last.bytes[start..])
     }
 
-    /// Continues in another buffer.
+    /// Switches to a fresh buffer.
     #[cold]
     fn begin_buffer(&mut self) {
         let mut next = self.free.pop().unwrap_or_default();
@@ -97,7 +99,7 @@ impl Batch {
         self.full.push(full);
     }
 
-    /// Exchanges the buffers with events for empty ones.
+    /// Swaps the filled buffers with the empty ones in `taken`.
     pub(crate) fn swap(&mut self, taken: &mut Vec<Buffer>) {
         debug_assert!(taken.iter().all(|buffer| buffer.bytes.is_empty()), "the driver resets what it gives");
         self.free.append(taken);
@@ -114,7 +116,8 @@ mod tests {
     use devts_proto::claim::{EVENT_HEADER, event_at};
     use devts_proto::config::MAX_RUN;
 
-    /// As a peer reads it: runs of (type, length of body), from the marks alone.
+    /// Parses a buffer as a peer would, using only the marks. Returns each run as a list of
+    /// `(type, body length)`.
     fn runs(Buffer { bytes, marks }: &Buffer) -> Vec<Vec<(u16, usize)>> {
         let ends = marks.iter().skip(1).map(|mark| mark.start).chain([bytes.len()]);
         marks

@@ -1,4 +1,5 @@
-//! The commands of callers and dispatch to the driver, in one queue. Their bodies share one buffer.
+//! The command queue from callers and dispatch to the driver. The message bodies of all commands share one
+//! buffer.
 
 use crate::diagnostics::questions::Topic;
 use crate::diagnostics::stats::Stats;
@@ -14,10 +15,10 @@ use std::net::SocketAddr;
 use std::ops::Range;
 use std::sync::Arc;
 
-/// Larger buffers of bodies, grown by a single large message, are returned to the allocator.
+/// A body buffer that has grown beyond this, because of one large message, is shrunk after use.
 const KEPT_CAPACITY: usize = 4 << 20;
 
-/// The place of a body in [`Commands::bodies`].
+/// The location of a body in [`Commands::bodies`].
 pub(crate) type Body = Range<usize>;
 
 /// The result of a request.
@@ -29,18 +30,18 @@ pub(crate) type Receipt = Result<(), Undeliverable>;
 /// The kind of a call.
 #[derive(Debug)]
 pub(crate) enum CallKind {
-    /// An event for one node, with a promise if the caller waits for its acknowledgement.
+    /// A one-way message to one node, with a oneshot sender if the caller waits for the acknowledgement.
     Send(Option<Sender<Receipt>>),
-    /// An event that needs a reply.
+    /// A message that expects a reply.
     Request(Request),
     /// The event that opens a channel.
     Open(Opening),
 }
 
-/// The data of a request besides its event.
+/// The metadata of a request.
 #[derive(Debug)]
 pub(crate) struct Request {
-    /// Its number among all of this node's calls, for [`Command::Cancel`].
+    /// The call id, unique within this node. Used by [`Command::Cancel`].
     pub(crate) call: u64,
     pub(crate) deadline: Instant,
     /// Whether a turn waits for the reply.
@@ -67,7 +68,7 @@ pub(crate) enum Command {
         outcome: Outcome,
         body: Body,
     },
-    /// The reply to a request of this node to itself.
+    /// The reply to a request from this node to itself.
     ReplyOwn {
         tx: Sender<Replied>,
         reply: Replied,
@@ -80,7 +81,8 @@ pub(crate) enum Command {
         endpoint: Arc<Endpoint>,
         body: Body,
     },
-    /// Sends the shape of a kind of channel messages to the peers, before the first message.
+    /// Announces a key-value pair to all peers, such as the schema of a channel's messages before the first
+    /// message.
     Shape {
         kind: String,
         shape: String,
@@ -102,7 +104,7 @@ pub(crate) enum Command {
         vector: Vector,
         merge: bool,
     },
-    /// Dispatch begins to take the requested snapshot, which has no time limit.
+    /// Dispatch has started taking the requested snapshot, so the request's deadline no longer applies.
     TakeState {
         to: Life,
         ask: u64,
@@ -112,7 +114,7 @@ pub(crate) enum Command {
         ask: u64,
         vector: Vector,
         state: Bytes,
-        /// The shape of the state.
+        /// The schema of the state.
         shape: String,
     },
     RefuseState {
@@ -121,9 +123,10 @@ pub(crate) enum Command {
         why: StateRefusal,
     },
     Restored(Vector),
-    /// Dispatch waits for what the disks of the other members hold. [`Exchanged`](super::mailbox::Item::Exchanged) ends that.
+    /// Starts the exchange of stored events with the other members. The driver responds with
+    /// [`Exchanged`](super::mailbox::Item::Exchanged).
     Exchange,
-    /// A question of this node to itself.
+    /// A diagnostic query from this node to itself.
     Ask {
         topic: Topic,
         body: Vec<u8>,
@@ -134,14 +137,15 @@ pub(crate) enum Command {
         node: NodeId,
         tx: Sender<Why>,
     },
-    /// Leave the cluster when dispatch has ended, or at the deadline.
+    /// Starts the shutdown. The node leaves the cluster once dispatch has exited, or at the deadline.
     Stop,
-    /// Dispatch has ended.
+    /// Dispatch has exited.
     Drained,
 }
 
 impl Command {
-    /// Whether it tells nobody what turns have done. So the driver performs it even while their events are not on the disk.
+    /// Returns whether the command may overtake events that are waiting for their fsync. This is safe if it
+    /// reveals nothing about what turns have done.
     pub(crate) fn is_urgent(&self) -> bool {
         use Command::{Ask, Drained, Stats, Stop, Why};
         matches!(self, Ask { .. } | Stats(_) | Why { .. } | Stop | Drained)
@@ -153,13 +157,13 @@ impl Command {
 pub(crate) struct Commands {
     pub(crate) list: Vec<Command>,
     pub(crate) bodies: Vec<u8>,
-    /// New event types, for the engine to learn first.
+    /// New event types. They must reach the engine before the commands.
     pub(crate) types: Vec<TypeEntry>,
-    /// The received bytes that turns have handled.
+    /// The credit to return to peers.
     pub(crate) consumed: Consumed,
 }
 
-/// The bytes of events and calls that turns have handled, for each peer, and their sum.
+/// The credit to return: the handled bytes of events and of calls for each peer, and their total.
 #[derive(Debug, Default)]
 pub(crate) struct Consumed {
     peers: Vec<(NodeId, usize, usize)>,
@@ -191,7 +195,8 @@ impl Commands {
     }
 }
 
-/// The bytes of calls that the engine has not accepted yet, for each peer that has some, ascending.
+/// The bytes of calls that the engine has not accepted yet, per peer. Sorted by node id, without zero
+/// entries.
 #[derive(Debug, Default)]
 pub(crate) struct Queued(Vec<(NodeId, usize)>);
 

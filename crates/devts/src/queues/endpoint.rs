@@ -1,5 +1,5 @@
-//! One end of a channel, shared by the user's handle and the driver: received messages that were not read, and sent
-//! messages that the engine has not accepted.
+//! The local end of a channel, shared between the user's handle and the driver. It buffers unread incoming
+//! messages, and counts the outgoing bytes that the engine has not accepted yet.
 
 use crate::queues::command::Command;
 use crate::queues::messages::Messages;
@@ -14,19 +14,19 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::task::{Context, Poll, Waker};
 
-/// One end of a channel: see the module.
+/// The local end of a channel.
 #[derive(Debug)]
 pub(crate) struct Endpoint {
     pub(crate) peer: NodeId,
-    /// The peer's life when the channel was opened.
+    /// The peer's incarnation when the channel was opened.
     life: Life,
     /// Whether this node opened the channel.
     is_opener: bool,
-    /// The event that opened the channel.
+    /// The name of the event that opened the channel.
     event: OnceLock<String>,
-    /// Set once the shape of a message was sent.
+    /// Set once the schema of the outgoing messages has been sent.
     shape_sent: AtomicBool,
-    /// Set once the peer's shape was compared.
+    /// Set once the peer's schema has been verified.
     compared: AtomicBool,
     state: Mutex<State>,
 }
@@ -40,21 +40,21 @@ struct State {
     /// Set when no more messages can be sent, because this end closed or the channel has ended.
     shut: Option<ChannelEnd>,
     reader: Option<Waker>,
-    /// The bytes that were sent and not accepted by the engine.
+    /// The outgoing bytes that the engine has not accepted yet.
     queued: usize,
     early: Early,
     writers: Waiters,
 }
 
-/// The actions of this end before the channel was open.
+/// What the user did with the channel before it was open.
 #[derive(Debug, Default)]
 pub(crate) struct Early {
     pub(crate) messages: VecDeque<Bytes>,
-    /// How this end closed its side or was dropped, in order.
+    /// The close and drop operations, in order.
     pub(crate) ends: Vec<ChannelEnd>,
 }
 
-/// A channel that is being opened. If it is dropped before, the channel ends.
+/// A channel that is being opened. Dropping it before [`Opening::opened`] closes the channel.
 #[derive(Debug)]
 pub(crate) struct Opening(Option<Arc<Endpoint>>);
 
@@ -63,7 +63,7 @@ impl Opening {
         Opening(Some(endpoint))
     }
 
-    /// Marks the channel as open. Returns the earlier actions of this end.
+    /// Marks the channel as open. Returns the operations that were buffered until now.
     pub(crate) fn opened(mut self, id: ChannelId) -> (Arc<Endpoint>, Early) {
         let endpoint = self.0.take().expect("it is opened once");
         let mut state = lock(&endpoint.state);
@@ -83,7 +83,8 @@ impl Drop for Opening {
 }
 
 impl Endpoint {
-    /// A channel that the peer has opened, or without an id one that this node opens.
+    /// Creates an endpoint. `id` is set for a channel that the peer has opened, and `None` for one that this
+    /// node is opening.
     pub(crate) fn new(life: Life, id: Option<ChannelId>) -> Endpoint {
         Endpoint {
             peer: life.node,
@@ -101,7 +102,8 @@ impl Endpoint {
         self.event.get_or_init(|| event.to_owned());
     }
 
-    /// The command that sends the shape of this end's messages, if the peer does not know it yet.
+    /// Returns the command that announces the schema of this end's messages, unless the peers already know
+    /// it.
     pub(crate) fn shape_of<T: Serialize>(&self, messages: &Messages, message: &T) -> Option<Command> {
         if self.shape_sent.swap(true, Relaxed) {
             return None;
@@ -110,7 +112,8 @@ impl Endpoint {
         messages.write(&kind, message).map(|shape| Command::Shape { kind, shape })
     }
 
-    /// Describes what this end would misread if it decoded the messages as `T`. They are compared again until the peer's shape is known.
+    /// Returns the schema mismatch, if decoding the peer's messages as `T` would give wrong results. The
+    /// check is repeated until it has succeeded against a known schema.
     pub(crate) fn misread<T: DeserializeOwned>(&self, messages: &Messages) -> Option<String> {
         if self.compared.load(Relaxed) {
             return None;
@@ -120,7 +123,7 @@ impl Endpoint {
         compared.err()
     }
 
-    /// The kind of the messages that one end sends.
+    /// Returns the key under which the schema of one direction is announced.
     fn kind(&self, from_opener: bool) -> Option<String> {
         Some(format!("{} {}", self.event.get()?, if from_opener { "up" } else { "down" }))
     }
@@ -129,9 +132,9 @@ impl Endpoint {
         lock(&self.state).id
     }
 
-    // ---- the driver's side -----------------------------------------------------------------------------------
+    // ---- Called by the driver ----
 
-    /// Records an action until the channel is open.
+    /// Buffers an operation until the channel is open.
     pub(crate) fn before_open(&self, act: impl FnOnce(&mut Early)) {
         act(&mut lock(&self.state).early);
     }
@@ -149,7 +152,7 @@ impl Endpoint {
         lock(&self.state).arrived.drain(..).map(|body| body.len()).collect()
     }
 
-    /// Makes room after the engine has accepted this many bytes.
+    /// Releases capacity after the engine has accepted `bytes`, and wakes blocked writers.
     pub(crate) fn accepted(&self, bytes: usize) {
         let mut state = lock(&self.state);
         state.queued = state.queued.saturating_sub(bytes);
@@ -158,7 +161,8 @@ impl Endpoint {
         woken.wake();
     }
 
-    /// Records that the other end sends no more. Unless it only closed its side, the channel has ended.
+    /// Records that the peer will send no more messages. Unless this is a half-close, sending fails from now
+    /// on too.
     pub(crate) fn end(&self, why: ChannelEnd) {
         let mut state = lock(&self.state);
         state.ended.get_or_insert(why);
@@ -173,7 +177,7 @@ impl Endpoint {
         woken.wake();
     }
 
-    // ---- the user's side -------------------------------------------------------------------------------------
+    // ---- Called by the user's handle ----
 
     /// Closes the sending side. Returns whether it was open.
     pub(crate) fn shut(&self) -> bool {
@@ -183,13 +187,14 @@ impl Endpoint {
         first
     }
 
-    /// Whether both directions have ended.
+    /// Returns whether both directions are closed.
     pub(crate) fn is_over(&self) -> bool {
         let state = lock(&self.state);
         state.ended.is_some() && state.shut.is_some()
     }
 
-    /// Checks for room. `Err(None)`: there is none yet, and the caller is registered.
+    /// Checks for send capacity. Returns `Err(None)` and registers the waker if there is none, or
+    /// `Err(Some(_))` if the channel is closed.
     pub(crate) fn poll_room(
         &self,
         bound: usize,
@@ -206,7 +211,7 @@ impl Endpoint {
         }
     }
 
-    /// Counts a queued message. Another task may have closed this end since there was room.
+    /// Accounts for a queued message. Fails if another task has closed this end since the capacity check.
     pub(crate) fn queued(&self, bytes: usize) -> Result<(), ChannelEnd> {
         let mut state = lock(&self.state);
         if let Some(end) = state.shut {
@@ -216,7 +221,7 @@ impl Endpoint {
         Ok(())
     }
 
-    /// The bytes that the engine has not accepted yet.
+    /// Returns the outgoing bytes that the engine has not accepted yet.
     pub(crate) fn waiting(&self) -> usize {
         lock(&self.state).queued
     }
@@ -225,7 +230,7 @@ impl Endpoint {
         lock(&self.state).writers.remove(key);
     }
 
-    /// The next message, or why there is none.
+    /// Polls for the next message. After the last one, returns why the channel was closed.
     pub(crate) fn poll_next(&self, cx: &mut Context<'_>) -> Poll<Result<Bytes, ChannelEnd>> {
         let mut state = lock(&self.state);
         match (state.arrived.pop_front(), state.ended) {
@@ -269,7 +274,7 @@ mod tests {
         assert!(endpoint.is_over());
     }
 
-    /// Nodes of earlier releases may send the first message before its shape.
+    /// Older releases may send the first message before its schema.
     #[test]
     fn messages_are_compared_once_their_shape_is_known() {
         let life = Life { node: NodeId::new(1).unwrap(), boot: 1 };

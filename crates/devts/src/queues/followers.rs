@@ -1,4 +1,4 @@
-//! The tasks that follow events. Dispatch passes each event on to them at the end of its turn.
+//! The subscribers created by `follow`. Dispatch forwards each event to them at the end of its turn.
 
 use crate::diagnostics::stats::{Queue, Unit};
 use crate::event::{Event, Older};
@@ -13,10 +13,10 @@ use std::any::TypeId;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, Weak};
 
-/// How many bytes of events wait for each follower.
+/// The queue limit of each subscriber, in bytes.
 const BOUND: usize = 4 << 20;
 
-/// An event that waits for its follower.
+/// An encoded event in a subscriber's queue.
 #[derive(Debug)]
 pub(crate) struct Encoded {
     pub(crate) version: u16,
@@ -25,42 +25,42 @@ pub(crate) struct Encoded {
 
 pub(crate) type EventQueue = FeedQueue<Encoded>;
 
-/// What [`Followers::push`] has found for one type of events.
+/// The outcome of [`Subscribers::push`] for one event type.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Delivery {
-    /// A type with this name is or was followed.
+    /// A type with this name has been subscribed to at some point.
     pub(crate) is_followed: bool,
-    /// One such type can read the events.
+    /// At least one subscribed type can decode the events.
     pub(crate) is_readable: bool,
-    /// One such type has the same version, but a different schema.
+    /// At least one subscribed type has the same version, but a different schema.
     pub(crate) has_other_schema: bool,
     /// A subscriber got `Lagged` instead of the events.
     pub(crate) is_missed: bool,
 }
 
-/// The followers of all events.
+/// The subscribers of all event types.
 #[derive(Debug, Default)]
 pub(crate) struct Followers {
     followed: Mutex<Followed>,
-    /// How many types are or were followed.
+    /// The number of types that have ever been subscribed to.
     types: AtomicUsize,
 }
 
 #[derive(Debug, Default)]
 struct Followed {
     types: Vec<Type>,
-    /// Events that slow followers have lost.
+    /// The number of events that were dropped because a subscriber lagged.
     dropped: u64,
-    /// The node has no more turns.
+    /// Whether dispatch has exited.
     closed: bool,
 }
 
-/// A type of events with its followers.
+/// An event type and its subscribers.
 #[derive(Debug)]
 struct Type {
     id: TypeId,
     name: &'static str,
-    /// All versions that can be read as this type.
+    /// All versions that can be decoded as this type.
     versions: Vec<Definition>,
     followers: Vec<Weak<EventQueue>>,
 }
@@ -72,7 +72,7 @@ impl Type {
     }
 }
 
-/// Collects the versions that can be read as one type.
+/// Collects the versions that can be decoded as one type.
 struct Versions(Vec<Definition>);
 
 impl<E: Event> Older<E> for Versions {
@@ -85,12 +85,12 @@ impl<E: Event> Older<E> for Versions {
 }
 
 impl Followers {
-    /// Adds a follower of `E`. Returns its queue, and whether the type is new here.
+    /// Adds a subscriber of `E`. Returns its queue, and whether this is the first subscription to the type.
     pub(crate) fn add<E: Event>(&self) -> (Arc<EventQueue>, bool) {
         let (id, queue) = (TypeId::of::<E>(), Arc::new(FeedQueue::new(BOUND)));
         let is_known = |followed: &Followed| followed.types.iter().any(|of| of.id == id);
         let known = is_known(&lock(&self.followed));
-        // Without the lock, because this calls the user's `Deserialize`.
+        // This runs outside of the lock, because it calls the user's `Deserialize`.
         let mut versions = Versions(Vec::new());
         if !known {
             Older::<E>::version::<E>(&mut versions);
@@ -111,13 +111,14 @@ impl Followers {
         (queue, is_new)
     }
 
-    /// How many types are or were followed.
+    /// Returns the number of types that have ever been subscribed to.
     #[inline]
     pub(crate) fn types(&self) -> usize {
         self.types.load(Relaxed)
     }
 
-    /// Passes events of one type on. Subscribers of that name which cannot read them get `Lagged` instead.
+    /// Forwards events of one type. Subscribers of the same name that cannot decode them get `Lagged`
+    /// instead.
     pub(crate) fn push(
         &self,
         ty: &TypeEntry,
@@ -154,19 +155,20 @@ impl Followers {
         delivery
     }
 
-    /// Whether the name of a type that is or was followed matches the predicate.
+    /// Returns whether the name of any type that has ever been subscribed to matches the predicate.
     pub(crate) fn follows(&self, matches: impl Fn(&str) -> bool) -> bool {
         lock(&self.followed).types.iter().any(|followed| matches(followed.name))
     }
 
-    /// This node will not handle some events, whose types are unknown: its state contains them, or they are lost.
+    /// Reports `count` skipped events as `Lagged` to all subscribers, since their types are unknown. The
+    /// events were either lost or covered by a snapshot.
     pub(crate) fn skip(&self, count: u64) {
         if count > 0 && self.types() > 0 {
             self.each().iter().for_each(|follower| follower.skip(count));
         }
     }
 
-    /// Ends all feeds once they are read, because the node has no more turns.
+    /// Closes all subscriptions because dispatch has exited. Queued events can still be read.
     pub(crate) fn close(&self) {
         lock(&self.followed).closed = true;
         self.each().iter().for_each(|follower| follower.close());
@@ -176,7 +178,7 @@ impl Followers {
         lock(&self.followed).types.iter().flat_map(|of| &of.followers).filter_map(Weak::upgrade).collect()
     }
 
-    /// The queue lengths for the statistics.
+    /// Returns the queue statistics.
     pub(crate) fn queue(&self) -> Queue {
         let dropped = lock(&self.followed).dropped;
         Queue::new("followed", Unit::Bytes, Some(BOUND), self.each().iter().map(|of| of.bytes()))

@@ -1,6 +1,6 @@
 //! The queue from the driver and callers to dispatch. Dispatch takes all items at once.
 //!
-//! Its length is bounded by credit for peers, and by the outbox for this node and its callers.
+//! The mailbox has no limit of its own. Peers are limited by their credit, and local callers by the outbox.
 
 use crate::members::member::PeerEvent;
 use crate::message::rejected::Rejected;
@@ -20,79 +20,81 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::task::Poll;
 
-/// The longest item with events of this node to itself. Other turns wait for a whole item.
+/// The maximum size of an item of self-addressed events. Other turns have to wait for a whole item.
 const MAX_OWN: usize = 4 << 10;
 
-/// A send or request of a peer.
+/// A send or request from a peer.
 #[derive(Debug)]
 pub(crate) struct PeerCall {
-    /// The number and deadline of a request.
+    /// The id and deadline, if this is a request.
     pub(crate) request: Option<(RequestId, Instant)>,
     pub(crate) body: Bytes,
-    /// The bytes whose credit the peer gets when its turn is over.
+    /// The credit to return to the peer after the turn, in bytes.
     pub(crate) cost: usize,
 }
 
 /// An item for dispatch.
 #[derive(Debug)]
 pub(crate) enum Item {
-    /// This node has joined as `life`. Events up to `baseline` will not be delivered. If `state_existed`, another node of its kind had a state. If it
-    /// `was_away`, members may have forgotten later events than it has.
+    /// This node has joined as `life`. Events up to `baseline` will not be delivered. See `JoinPoint` in
+    /// `dispatch::transfer` for the flags.
     Joined { life: Life, donors: Vec<NodeId>, baseline: Vector, state_existed: bool, was_away: bool },
-    /// Event types of an origin, from index `first`.
+    /// Event types of an origin, starting at index `first`.
     Types { origin: Life, first: u16, entries: Vec<TypeEntry> },
-    /// Event types of this node, after the earlier ones.
+    /// New event types of this node.
     OwnTypes(Vec<TypeEntry>),
-    /// The shape of a peer's state.
+    /// The schema of a peer's state.
     Shape { of: Life, shape: String },
     /// The rank of the gaps in a peer's state: see `dispatch::transfer::gaps`.
     Rank { of: NodeId, rank: u64 },
-    /// The next events of a peer. `via` gets the credit for them. `None`: it has got that already, see [`Mailbox::prepay`].
+    /// The next events of an origin. `via` is the peer to return the credit to, or `None` if
+    /// [`Mailbox::prepay`] has already returned it.
     Events { origin: Life, first: u64, count: u32, events: Bytes, via: Option<NodeId> },
-    /// The events `first..=last` that this node emitted to itself too, in the same encoding.
+    /// The events `first..=last` that this node emitted to all members including itself, in wire format.
     OwnEvents { first: u64, last: u64, events: Vec<u8> },
     /// Events that no reachable member has any more.
     Gap { origin: Life, first: u64, last: u64 },
-    /// No member knows this life any more.
+    /// The cluster has forgotten this origin.
     Forgotten { origin: Life },
-    /// Consecutive sends and requests of a peer, all with events of one type. There is always a first one.
+    /// One or more consecutive sends and requests from a peer, all of the same event type.
     Calls { from: Life, ty: u16, first: PeerCall, more: VecDeque<PeerCall> },
-    /// A call of a peer that opens a channel.
+    /// A call from a peer that opens a channel.
     Open { from: Life, ty: u16, body: Bytes, endpoint: Arc<Endpoint>, cost: usize },
-    /// A send or request of this node to itself.
+    /// A send or request from this node to itself.
     OwnCall { ty: u16, body: Bytes, reply: Option<Sender<Replied>> },
     /// An event for the `peer` hook.
     Peer(PeerEvent),
     /// An event for the `rejected` hook.
     Rejected(Rejected),
-    /// A closure that is to run as a turn: `Job<N>` of `api::handle`, without the type of the node.
+    /// A closure to run as a turn: a type-erased `Job<N>` from `api::handle`.
     Job(Box<dyn Any + Send>),
     /// A peer requests a snapshot. The driver refuses the request at `deadline`.
     StateAsked { from: Life, ask: u64, vector: Vector, merge: bool, deadline: Instant },
     /// More of a donor's snapshot has arrived.
     StateArriving { from: NodeId, ask: u64, received: usize, len: usize },
-    /// A donor may have been silent for `donor_timeout`.
+    /// The timer of a snapshot request has fired.
     StateLate { ask: u64 },
-    /// A donor's snapshot. Members no longer list the `forgotten` lives of its vector.
+    /// A donor's snapshot. `forgotten` lists the origins in its version vector that the cluster has
+    /// forgotten.
     StateGiven { from: NodeId, ask: u64, vector: Vector, forgotten: Vec<Life>, state: Bytes },
-    /// A donor's refusal.
+    /// A donor has refused a snapshot request.
     StateRefused { from: NodeId, ask: u64, why: StateRefusal },
-    /// The pause after all donors have refused is over.
+    /// The retry delay after all donors refused has elapsed.
     RetryDonors,
-    /// A snapshot request may have expired. Dispatch checks them after each item.
+    /// Wakes dispatch at the deadline of a snapshot request. Dispatch checks the requests after every item.
     CheckStateRequests,
-    /// This node has what the disks of the others hold, or has waited long enough for it.
+    /// The exchange of stored events has completed or timed out.
     Exchanged,
-    /// The state should be stored.
+    /// The state may need to be persisted.
     Store,
-    /// The node stops once it has answered the requests that it has accepted.
+    /// The shutdown has started. [`Item::Stop`] follows once the accepted requests are answered.
     Stopping,
-    /// The last item.
+    /// Dispatch should run the `stopping` hook and exit.
     Stop,
 }
 
 impl Item {
-    /// The other process that it comes from or is about.
+    /// Returns the remote incarnation that the item comes from or refers to.
     pub(crate) fn life(&self) -> Option<Life> {
         match self {
             Item::Types { origin: life, .. }
@@ -107,17 +109,17 @@ impl Item {
         }
     }
 
-    /// Whether it has a place among the events of its origin.
+    /// Returns whether the item is part of an origin's ordered event stream.
     pub(crate) fn is_of_events(&self) -> bool {
         matches!(self, Item::Events { .. } | Item::Gap { .. } | Item::Forgotten { .. })
     }
 
-    /// Whether it is the news of a member's end, which all that the member has emitted precedes.
+    /// Returns whether the item reports a member's departure. It must follow all events of that member.
     pub(crate) fn is_end(&self) -> bool {
         matches!(self, Item::Peer(PeerEvent::Left(_) | PeerEvent::Failed(_)))
     }
 
-    /// Whether it is a closure or something that this node sent to itself. These have one order.
+    /// Returns whether the item is a closure or a self-addressed message. These keep their relative order.
     pub(crate) fn is_own(&self) -> bool {
         matches!(self, Item::OwnEvents { .. } | Item::OwnCall { .. } | Item::OwnTypes(_) | Item::Job(_))
     }
@@ -137,7 +139,7 @@ impl Item {
 #[derive(Debug, Default)]
 struct Waiting {
     items: VecDeque<Item>,
-    /// The bytes of the items that dispatch had when it last took some.
+    /// The bytes that dispatch held after its last swap.
     taken: usize,
     closed: bool,
 }
@@ -147,14 +149,14 @@ struct Waiting {
 pub(crate) struct Mailbox {
     waiting: Mutex<Waiting>,
     dispatch: AtomicWaker,
-    /// Whether there are items other than events of peers.
+    /// Whether the mailbox holds items other than peer events.
     others: AtomicBool,
     /// The bytes of events whose credit was returned before their turn.
     held: AtomicUsize,
 }
 
 impl Mailbox {
-    /// Appends an item. Returns `false`, and drops it, if dispatch has ended.
+    /// Appends an item. Drops it and returns `false` if dispatch has exited.
     pub(crate) fn push(&self, item: Item) -> bool {
         self.extend(true, |items| items.push_back(item))
     }
@@ -166,7 +168,7 @@ impl Mailbox {
         items.clear();
     }
 
-    /// Appends an event that this node emitted to itself too. Consecutive ones share an item.
+    /// Appends an event that this node has emitted to itself. Consecutive events share an item.
     pub(crate) fn push_own_event(&self, number: u64, encoded: &[u8]) {
         self.extend(true, |items| match items.back_mut() {
             Some(Item::OwnEvents { last, events, .. }) if *last + 1 == number && events.len() < MAX_OWN => {
@@ -182,6 +184,7 @@ impl Mailbox {
         if waiting.closed {
             return false;
         }
+        // Dispatch sleeps only on an empty mailbox, so only the first item needs to wake it.
         let asleep = waiting.items.is_empty();
         add(&mut waiting.items);
         if others {
@@ -194,13 +197,15 @@ impl Mailbox {
         true
     }
 
-    /// Whether there are items other than events of peers. They may overtake those that dispatch has.
+    /// Returns whether the mailbox holds items other than peer events. Dispatch then takes them early, since
+    /// they may overtake its backlog.
     #[inline]
     pub(crate) fn has_others(&self) -> bool {
         self.others.load(Relaxed)
     }
 
-    /// Waits for items and takes all. Returns whether it had to wait. Dispatch still has `left` bytes.
+    /// Waits for items and moves all of them into `taken`. Returns whether it had to wait. `left` is the size
+    /// of dispatch's backlog, for the statistics.
     pub(crate) async fn swap(&self, taken: &mut VecDeque<Item>, left: usize) -> bool {
         debug_assert!(taken.is_empty(), "dispatch has sorted what it took before");
         let mut waited = false;
@@ -219,12 +224,12 @@ impl Mailbox {
         .await
     }
 
-    /// Shows all items that wait here.
+    /// Calls a closure for each queued item.
     pub(crate) fn each(&self, show: impl FnMut(&Item)) {
         lock(&self.waiting).items.iter().for_each(show);
     }
 
-    /// Drops all items, also later ones, because dispatch has ended.
+    /// Drops all queued and future items, because dispatch has exited.
     pub(crate) fn close(&self) {
         let items = {
             let mut waiting = lock(&self.waiting);
@@ -234,8 +239,10 @@ impl Mailbox {
         drop(items);
     }
 
-    /// Takes the credit of events that wait for something else than a turn, unless `bound` bytes have done so. It goes back at once, so that their
-    /// emitter does not wait too. Returns the peer that gets it, and the number of bytes.
+    /// Returns the credit for held-back events early, so that their emitter is not blocked as well. At most
+    /// `bound` bytes can be prepaid at a time.
+    ///
+    /// Returns the peer and the number of bytes that the caller must credit.
     pub(crate) fn prepay(&self, item: &mut Item, bound: usize) -> Option<(NodeId, usize)> {
         let Item::Events { events, via, .. } = item else { return None };
         let (peer, len) = ((*via)?, events.len());
@@ -245,17 +252,17 @@ impl Mailbox {
         Some((peer, len))
     }
 
-    /// Events whose credit was returned before have had their turn.
+    /// Records that prepaid events have been handled.
     pub(crate) fn prepaid_handled(&self, len: usize) {
         self.held.fetch_sub(len, Relaxed);
     }
 
-    /// The bytes of events whose credit was returned before their turn.
+    /// Returns the bytes of prepaid events that have not been handled yet.
     pub(crate) fn held(&self) -> usize {
         self.held.load(Relaxed)
     }
 
-    /// The bytes of events and calls that wait here and in dispatch.
+    /// Returns the bytes of the events and calls that are queued here or in dispatch.
     pub(crate) fn bytes(&self) -> usize {
         let waiting = lock(&self.waiting);
         waiting.taken + waiting.items.iter().map(Item::bytes).sum::<usize>()

@@ -1,5 +1,8 @@
-//! Shapes of channel messages. The event that opens a channel does not define their types, so two programs may use different ones.
-//! Each end sends the shape of its messages, and the other end compares it with the type that it reads.
+//! Checks the schemas of channel messages.
+//!
+//! The event that opens a channel does not define its message types, so two binaries may disagree about them.
+//! Each end announces the schema of the messages that it sends, and the other end compares it with the type
+//! that it decodes.
 
 use crate::members::info::make_room;
 use crate::shape::{self, Form};
@@ -10,27 +13,29 @@ use std::any::type_name;
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 
-/// The limit of message kinds per peer.
+/// The maximum number of message kinds per peer.
 const MAX_ENTRIES: usize = 4096;
-/// The limit of types per kind. Above it the messages of this kind are not compared.
+/// The maximum number of types per message kind. Beyond it, that kind is no longer checked.
 const MAX_TYPES: usize = 8;
 
 /// The types of each kind of message.
 type Kinds = BTreeMap<String, Vec<Form>>;
 
-/// The known shapes, see the module. A kind of message is the event that opened the channel, and the direction.
+/// The known message schemas. A *message kind* is the event that opened the channel, plus a direction.
 #[derive(Debug, Default)]
 pub(crate) struct Messages {
-    /// The types that this node writes, derived from its messages. One event may open channels of several types.
+    /// The types that this node sends, inferred from its messages. One event may open channels of several
+    /// types.
     written: Mutex<Kinds>,
-    /// The types that this node reads, by kind and Rust type.
+    /// The types that this node decodes, by message kind and Rust type.
     read: Mutex<BTreeMap<(String, &'static str), Form>>,
-    /// The types that each peer writes, with its boot number.
+    /// The types that each peer sends, with the peer's boot number.
     peers: Mutex<BTreeMap<NodeId, (u64, Kinds)>>,
 }
 
 impl Messages {
-    /// Records the type of a message. Returns the shapes of this kind, one per line, if they have changed.
+    /// Records the type of an outgoing message. If the schemas of its kind have changed, returns them, one
+    /// per line.
     pub(crate) fn write<T: Serialize>(&self, kind: &str, message: &T) -> Option<String> {
         let form = shape::written(message);
         let mut written = lock(&self.written);
@@ -49,7 +54,8 @@ impl Messages {
         (before != now).then_some(now)
     }
 
-    /// Records the shapes that a peer has sent. `is_known`: whether a node is a member, or may return.
+    /// Records the schemas that a peer has announced. `is_known` selects the nodes whose entries must not be
+    /// evicted.
     pub(crate) fn learn(&self, peer: Life, kind: String, shape: &str, is_known: impl Fn(&NodeId) -> bool) {
         let mut peers = lock(&self.peers);
         make_room(&mut peers, &peer.node, is_known);
@@ -60,7 +66,8 @@ impl Messages {
         shapes.insert(kind, shape.lines().map(Form::of).collect());
     }
 
-    /// Fails with what this node would misread if it decoded a peer's messages as `T`. `None` if their shape is not known.
+    /// Checks whether a peer's messages can be decoded as `T`. Returns `None` if the peer's schema is not
+    /// known yet.
     pub(crate) fn compare<T: DeserializeOwned>(&self, peer: Life, kind: &str) -> Option<Result<(), String>> {
         let peers = lock(&self.peers);
         let (_, shapes) = peers.get(&peer.node).filter(|(boot, _)| *boot == peer.boot)?;

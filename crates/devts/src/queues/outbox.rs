@@ -1,5 +1,8 @@
-//! Everything that callers and turns have submitted and the driver has not taken yet: the batch of events, the queue
-//! of commands, and this node's event types. Decides whether a caller waits or gets `Full`.
+//! Holds everything that callers and turns have submitted and the driver has not taken yet: the event batch,
+//! the command queue and this node's event types.
+//!
+//! The outbox applies backpressure. Callers outside of turns wait for capacity. A turn gets `Full` instead,
+//! because it blocks dispatch: two nodes whose turns wait for each other's credit would deadlock.
 
 use crate::diagnostics::stats::{self, Unit};
 use crate::encode::{self, CodecError, Encode, EncodeError};
@@ -11,30 +14,30 @@ use devts_proto::NodeId;
 use std::collections::VecDeque;
 use std::task::Waker;
 
-/// Wakes the driver once this many bytes were consumed. Smaller amounts would wake it for each single event.
+/// The driver is woken once this much credit is pending. A lower threshold would wake it for every event.
 const CREDIT: usize = 8 * 1024;
 
-/// Added to the length of each message, since an empty one takes memory too.
+/// The accounted overhead per message, so that empty messages count against the limits too.
 pub(crate) const OVERHEAD: usize = 64;
 
-/// Why a message was not accepted. Nothing has changed then.
+/// Why a message was not accepted. The outbox is unchanged.
 #[derive(Debug)]
 pub(crate) enum Refused {
-    /// There is no room. The caller is registered and will be woken.
+    /// The queue is full. The caller's waker has been registered.
     Wait,
-    /// A turn found no room.
+    /// The queue is full, and the caller is a turn, which cannot wait.
     Full,
     /// The node is stopping or has stopped.
     Stopped,
-    /// The node keeps data, and its disk is full.
+    /// The disk that holds the node's journal is full.
     StorageFull,
     /// No member has this id.
     NotMember,
-    /// The event is longer than the limit.
+    /// The encoded event exceeds the size limit.
     TooLarge { len: usize, max: usize },
     /// The event's `Serialize` failed.
     Encode(CodecError),
-    /// The event's name is not a valid wire name, or the node knows 65 535 types already.
+    /// The event's name is invalid, or the node has already registered 65 535 types.
     Name(&'static str),
 }
 
@@ -50,32 +53,33 @@ impl From<EncodeError> for Refused {
 /// The limits of the outbox.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Bounds {
-    /// Callers outside of turns wait above this, in each queue.
+    /// The per-queue limit above which callers outside of turns wait.
     pub(crate) soft: usize,
-    /// Turns get `Full` above this.
+    /// The per-queue limit above which turns get `Full`.
     pub(crate) hard: usize,
-    /// The longest accepted message.
+    /// The maximum message size.
     pub(crate) message: usize,
 }
 
-/// Which callers may still submit messages.
+/// The shutdown stage, which determines who may still submit messages. Each stage includes the restrictions
+/// of the earlier ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Shut {
     No,
-    /// The node is stopping: only its turns and the tasks that they have started may.
+    /// The node is stopping. Only its turns and the tasks that they have spawned may submit messages.
     Outside,
-    /// These may not send requests to this node itself, since the end would wait for their answers.
+    /// Requests to this node itself are refused, because the shutdown would have to wait for their replies.
     OwnRequests,
-    /// These may only send to other nodes, since the messages to this node must still be handled. An event for all and this node too is
-    /// accepted for the others.
+    /// All messages to this node itself are refused, so that its queue can drain. Events that are addressed
+    /// to peers too are still accepted.
     Itself,
-    /// Dispatch has ended.
+    /// Dispatch has exited.
     All,
-    /// The driver has ended and takes no more commands.
+    /// The driver has exited and accepts no more commands.
     Dead,
 }
 
-/// A queue with a limit of its own.
+/// A queue with its own limit.
 #[derive(Clone, Copy, Debug)]
 enum QueueKind {
     Events,
@@ -84,19 +88,20 @@ enum QueueKind {
     Own,
 }
 
-/// Why callers outside of turns wait although there is room.
+/// A reason to block emitters outside of turns even though there is capacity.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Gate {
-    /// This node restores a snapshot, which must contain the events that it has emitted.
+    /// This node is waiting for a snapshot to restore, which must contain all events that it has emitted.
     Restoring,
-    /// A joiner asks for this node's state, which must first contain the messages that the node sent to itself.
+    /// A peer has requested a snapshot, which can be taken only after the self-addressed events have been
+    /// handled.
     Donating,
 }
 
-/// Messages of this node to itself, in bytes.
+/// The size of self-addressed messages that dispatch has handled.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Own {
-    /// Events that went to all others too, up to this number.
+    /// Emitted events, up to sequence number `last`.
     Events { bytes: usize, last: u64 },
     /// A send or a request, without its [`OVERHEAD`].
     Call(usize),
@@ -107,7 +112,7 @@ pub(crate) enum Own {
 pub(crate) enum Caller<'a> {
     /// A turn of this node. It never waits.
     Turn,
-    /// A task that a turn has started, perhaps to answer a request.
+    /// A task that a turn has spawned, for example to reply to a request.
     Task { key: &'a mut Option<u64>, waker: &'a Waker },
     /// Any other caller.
     Outside { key: &'a mut Option<u64>, waker: &'a Waker },
@@ -124,28 +129,28 @@ impl Caller<'_> {
     }
 }
 
-/// The state under the lock.
+/// The outbox. It is protected by a mutex in `Core`.
 #[derive(Debug)]
 pub(crate) struct Outbox {
     batch: Batch,
     queue: Commands,
-    /// The commands that do not wait for the disk.
+    /// The commands that need not wait for an fsync.
     urgent: Vec<Command>,
     pub(crate) types: Types,
     bounds: Bounds,
     shut: Shut,
-    /// Why callers outside of turns wait, by [`Gate`].
+    /// Which gates are closed, indexed by [`Gate`].
     gates: [bool; 2],
     /// The bytes for each peer that the engine has not accepted yet.
     queued: Queued,
-    /// The bytes that this node has sent to itself and not handled yet.
+    /// The bytes of self-addressed messages that have not been handled yet.
     own: usize,
-    /// The numbers of the events among them that went to all others too, as sorted ranges.
+    /// The sequence numbers of the self-addressed events that have not been handled yet, as sorted ranges.
     own_events: VecDeque<(u64, u64)>,
-    /// The number of the last event that went to the others alone.
+    /// The sequence number of the last event that was emitted to peers only.
     last_plain: u64,
     waiters: Waiters,
-    /// How often turns got `Full`, by queue.
+    /// How often a turn got `Full`, indexed by [`QueueKind`].
     refused: [u64; 3],
 }
 
@@ -168,8 +173,8 @@ impl Outbox {
         }
     }
 
-    /// Encodes an event at the end of the batch. Returns whether to wake the driver, the event's number and its
-    /// encoding.
+    /// Encodes an event at the end of the batch. Returns whether to wake the driver, the event's sequence
+    /// number and its encoding.
     #[inline]
     pub(crate) fn emit<E: Encode>(
         &mut self,
@@ -228,7 +233,8 @@ impl Outbox {
         Ok(body)
     }
 
-    /// Takes a place for a closure among the messages of this node to itself, of the length [`OVERHEAD`].
+    /// Reserves a slot for a closure in the queue of self-addressed messages. It counts as [`OVERHEAD`]
+    /// bytes.
     pub(crate) fn call_turn(&mut self, caller: Caller<'_>) -> Result<(), Refused> {
         self.admit(QueueKind::Own, self.own, caller)?;
         self.own += OVERHEAD;
@@ -273,8 +279,8 @@ impl Outbox {
         list.len() == 1
     }
 
-    /// Adds the bytes that turns have handled. Returns whether to wake the driver; small amounts wait for its next
-    /// run.
+    /// Queues credit to return to peers. Returns whether to wake the driver. Small amounts wait for its next
+    /// round.
     pub(crate) fn return_credit(&mut self, consumed: &mut Consumed) -> bool {
         let before = self.queue.consumed.sum;
         consumed.drain().for_each(|(via, events, calls)| self.queue.consumed.add(via, events, calls));
@@ -298,8 +304,7 @@ impl Outbox {
         Ok(start..start + len)
     }
 
-    /// Passes everything to the driver, the batch only if the driver can take it. New types are included, since the
-    /// events need them.
+    /// Hands the commands and new types to the driver, and also the event batch if `events` is given.
     pub(crate) fn swap(&mut self, queue: &mut Commands, events: Option<&mut Vec<Buffer>>) -> Woken {
         std::mem::swap(&mut self.queue, queue);
         queue.types = self.types.take_fresh();
@@ -308,18 +313,18 @@ impl Outbox {
         self.waiters.take()
     }
 
-    /// Takes the commands that do not wait for the disk.
+    /// Takes the commands that need not wait for an fsync.
     pub(crate) fn take_urgent(&mut self) -> Vec<Command> {
         std::mem::take(&mut self.urgent)
     }
 
-    /// Makes room after the engine has accepted calls.
+    /// Releases the capacity of calls that the engine has accepted.
     pub(crate) fn release(&mut self, accepted: impl Iterator<Item = (NodeId, usize)>) -> Woken {
         accepted.for_each(|(to, bytes)| self.queued.release(to, bytes));
         self.waiters.take()
     }
 
-    /// Makes room after dispatch has handled messages from this node to itself.
+    /// Releases the capacity of self-addressed messages that dispatch has handled.
     pub(crate) fn release_own(&mut self, own: Own) -> Woken {
         match own {
             Own::Call(body) => self.own -= body + OVERHEAD,
@@ -351,12 +356,13 @@ impl Outbox {
         self.waiters.take()
     }
 
-    /// Stops requests of this node to itself.
+    /// Refuses further requests from this node to itself.
     pub(crate) fn refuse_own_requests(&mut self) {
         self.shut = self.shut.max(Shut::OwnRequests);
     }
 
-    /// Stops messages of this node to itself, at once or as soon as none waits. Returns whether some still wait to be handled.
+    /// Refuses further self-addressed messages if none is queued, or unconditionally with `at_once`. Returns
+    /// whether any are still queued.
     pub(crate) fn refuse_own(&mut self, at_once: bool) -> bool {
         if at_once || self.own == 0 {
             self.shut = self.shut.max(Shut::Itself);
@@ -364,38 +370,42 @@ impl Outbox {
         self.own > 0
     }
 
-    /// Removes the waker of a dropped future.
+    /// Deregisters the waker of a dropped future.
     pub(crate) fn forget(&mut self, key: u64) {
         self.waiters.remove(key);
     }
 
-    /// The number of the last own event that this node's state contains. `None` if it lacks an earlier one, which still waits for its turn.
+    /// Returns `n` if the state contains exactly this node's first `n` events.
+    ///
+    /// An event for peers only is applied when it is emitted, and a self-addressed event when it is handled.
+    /// Returns `None` if the former has overtaken the latter, so that no single position describes the state.
     pub(crate) fn exact_position(&self) -> Option<u64> {
         let least = self.least_position();
         (self.own_events.is_empty() || self.last_plain <= least).then_some(least)
     }
 
-    /// The number up to which this node's state lacks no own event. It may contain later ones, too.
+    /// Returns the sequence number up to which the state contains all of this node's events. It may contain
+    /// later ones too.
     pub(crate) fn least_position(&self) -> u64 {
         self.own_events.front().map_or(self.batch.count(), |(first, _)| first - 1)
     }
 
-    /// The first and last numbers of the own events that still wait for their turn, and that the state lacks.
+    /// Returns the sequence number ranges of the self-addressed events that have not been handled yet.
     pub(crate) fn waiting_events(&self) -> impl Iterator<Item = (u64, u64)> {
         self.own_events.iter().copied()
     }
 
-    /// The number of events that this life has emitted.
+    /// Returns the number of events that this incarnation has emitted.
     pub(crate) fn count(&self) -> u64 {
         self.batch.count()
     }
 
-    /// Whether the driver has nothing to take.
+    /// Returns whether there are no events or commands for the driver.
     pub(crate) fn is_empty(&self) -> bool {
         self.batch.is_empty() && self.queue.list.is_empty()
     }
 
-    /// The queue lengths for the statistics: events, calls to each peer, and messages to this node itself.
+    /// Returns the statistics of the three queues: events, calls to peers, and self-addressed messages.
     pub(crate) fn queues(&self) -> [stats::Queue; 3] {
         let [events, calls, own] = self.refused;
         let bound = Some(self.bounds.soft);

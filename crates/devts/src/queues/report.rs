@@ -1,4 +1,4 @@
-//! What dials and the listener report to the driver.
+//! The connections and dial failures that dial tasks and the acceptor report to the driver.
 
 use devts_proto::LinkId;
 use devts_proto::engine::DialFailure;

@@ -1,5 +1,5 @@
-//! Checks whether a value is decoded as it was encoded. serde's `Serialize` and `Deserialize` can disagree: a skipped variant, for
-//! example, changes the numbers of the variants after it.
+//! Checks that values survive a round trip. `Serialize` and `Deserialize` can disagree: a skipped variant,
+//! for example, shifts the indexes of the variants after it.
 
 use super::fault_in;
 use super::form::Form;
@@ -8,21 +8,21 @@ use super::value::{AnyValue, Sample};
 use crate::encode::{self, Codec, CodecError, DecodeError, Encode, InPlace, Notes};
 use serde::{Serialize, de::DeserializeOwned};
 
-/// Which values of a type have to be read back before they are sent.
+/// Which values of a type need a round-trip check before they are sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Check {
-    /// All, because some may be misread.
+    /// Every value, because some may be decoded incorrectly.
     EachValue,
-    /// Those of which a field is left out in CBOR: it may have no default, or another one.
+    /// Values that skip a field in CBOR, since the field may have no default or a different one.
     Incomplete,
-    /// None so far.
+    /// No value, as far as is known.
     Passed,
 }
 
-/// Decodes a value, and returns whether it is this one.
+/// Decodes bytes and returns whether the result equals the original value.
 pub(crate) type ReadBack = fn(Codec, &[u8], &dyn AnyValue) -> Result<bool, DecodeError>;
 
-/// See [`ReadBack`].
+/// The [`ReadBack`] function for `T`.
 pub(crate) fn read<T: Serialize + DeserializeOwned>(
     codec: Codec,
     bytes: &[u8],
@@ -31,27 +31,30 @@ pub(crate) fn read<T: Serialize + DeserializeOwned>(
     Ok(is_same(&codec.decode::<T>(bytes)?, (codec, bytes), written))
 }
 
-/// Whether a value is what was written as these bytes. Its form counts only if it is encoded otherwise now: the order of a `HashMap` changes, and a type
-/// may tidy up texts.
+/// Returns whether a decoded value matches the original. If re-encoding gives different bytes, their layouts
+/// are compared instead, because a `HashMap` changes its order and a type may normalize strings.
 fn is_same(value: &dyn AnyValue, (codec, bytes): (Codec, &[u8]), written: &dyn AnyValue) -> bool {
     value.to_vec(codec).is_ok_and(|again| again == bytes) || value.whole_form() == written.whole_form()
 }
 
-/// Checks a sample in postcard. `expected` is the form that `Deserialize` expects. A panic in the user's `Serialize` counts as no finding.
+/// Checks a sample's round trip in postcard, and describes the mismatch if there is one. `expected` is the
+/// layout that `Deserialize` expects. A panic in the user's `Serialize` is ignored.
 pub(super) fn sample(sample: &dyn Sample, expected: &Form) -> Option<String> {
     unless_panic(|| {
-        // An encoding error may concern this sample only. The sender of a real value gets its own error.
+        // An encoding error may be specific to this sample. A real value would report its own error when it
+        // is sent.
         let bytes = sample.to_vec(Codec::Postcard).ok()?;
         let misread = sample.form().misread_as(expected).map(|misread| misread.what);
         match sample.decode(Codec::Postcard, &bytes) {
-            // Hand-written implementations may use different forms with the same bytes.
+            // Manual implementations may use different layouts that produce the same bytes.
             Ok(back) => misread.filter(|_| back.to_vec(Codec::Postcard) != Ok(bytes)),
             Err(error) => Some(misread.unwrap_or_else(|| format!("it cannot be read back: {error}"))),
         }
     })?
 }
 
-/// Whether a sample is read back in a codec with field names, or cannot be encoded, which its sender notices.
+/// Returns whether a sample survives a round trip in a codec with field names. An encoding error counts as
+/// success, because the sender would notice it.
 pub(super) fn is_readable(sample: &dyn Sample, codec: Codec) -> bool {
     let check = || match sample.to_vec(codec) {
         Ok(bytes) => {
@@ -66,13 +69,14 @@ pub(super) fn is_readable(sample: &dyn Sample, codec: Codec) -> bool {
 /// A value to send. `write` can be called under a lock, because it never calls the user's `Deserialize`.
 #[derive(Debug)]
 pub(crate) enum ToSend<'a, T: ?Sized> {
-    /// A value whose type has passed the check. It is encoded straight into the message. `write` fails if it lacks a field in CBOR.
+    /// A value whose type has passed the check. It is encoded directly into the message, and `write` fails if
+    /// it skips a field in CBOR.
     InPlace(Codec, &'a T),
-    /// It was read back if necessary.
+    /// A value that has already been encoded and, if necessary, verified.
     Encoded(Vec<u8>),
 }
 
-/// Encodes a value, and reads it back if necessary.
+/// Encodes a value, and verifies the round trip if necessary.
 pub(crate) fn encoded(
     value: &dyn AnyValue,
     codec: Codec,
@@ -96,7 +100,7 @@ impl<T: AnyValue + ?Sized> Encode for ToSend<'_, T> {
     }
 }
 
-/// Fails unless these bytes are read back as the value.
+/// Checks that `bytes` decode to `value`.
 #[cold]
 pub(crate) fn read_back(
     value: &dyn AnyValue,

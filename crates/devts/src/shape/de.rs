@@ -1,5 +1,5 @@
-//! The `Deserializer` of tracing. It returns a small sample for every value and records its type in the tree. Types use
-//! the same methods as with `postcard`, so the recorded shape is that of the wire format.
+//! The tracing `Deserializer`. It supplies a small sample for every value and records the requested type in
+//! the tree. Types call the same methods as with postcard, so the recorded schema matches the wire format.
 
 use super::named;
 use super::pass::{Refused, Tracer, at_place, enter};
@@ -11,8 +11,10 @@ use serde::de::{
 };
 use std::any::type_name;
 
-/// The samples that a type gets in turn until it accepts one. Some types accept only certain texts, or bytes of one length: times, UUIDs,
-/// hashes, addresses. They never change, since [hashes depend on them](super).
+/// The string samples, offered in order until the type accepts one. Timestamps, UUIDs, hashes and addresses
+/// accept only certain formats or lengths.
+///
+/// This list must never change, because [fingerprints depend on it](super).
 const TEXTS: [&str; MAX_FULL_ATTEMPTS] = [
     "a",
     "",
@@ -26,7 +28,7 @@ const TEXTS: [&str; MAX_FULL_ATTEMPTS] = [
     "1.0.0",
     "a@b.cc",
     "0123456789abcdef0123456789abcdef",
-    // In full tracing only.
+    // The remaining samples are used only in full tracing.
     "UTC",
     "USD",
     "US",
@@ -50,12 +52,12 @@ const TEXTS: [&str; MAX_FULL_ATTEMPTS] = [
 ];
 const NUMBERS: [u8; 4] = [1, 0, 2, 100];
 
-/// The name of the inner type: `Email` for `core::option::Option<Email>`.
+/// Extracts the inner type name, such as `Email` from `core::option::Option<Email>`.
 fn name_in_option(name: &'static str) -> &'static str {
     name.split_once('<').and_then(|(_, inner)| inner.strip_suffix('>')).unwrap_or(name)
 }
 
-/// The deserializer for one place.
+/// The deserializer for one node of the tree.
 pub(super) struct Tracing<'a, 't> {
     pub(super) tracer: &'a mut Tracer<'t>,
     pub(super) place: Option<Id>,
@@ -78,7 +80,7 @@ impl<'t> Tracing<'_, 't> {
     fn text(&self) -> &'static str {
         match self.tracer.tree.is_detailed() {
             true => TEXTS[self.tracer.tree.sample(self.sample) % self.tracer.tree.max_attempts()],
-            false => TEXTS[(self.sample % 4).min(2)], // as earlier programs, see `former`
+            false => TEXTS[(self.sample % 4).min(2)], // as in older releases, see `legacy`
         }
     }
 
@@ -97,7 +99,8 @@ impl<'t> Tracing<'_, 't> {
         result
     }
 
-    /// Records a compound value and visits its parts. For variants, whose enum is already entered.
+    /// Records a compound value and visits its parts. Called directly for variants, whose enum has already
+    /// been entered.
     fn content<'de, V: Visitor<'de>>(
         self,
         (kind, names): (Kind, &'static [&'static str]),
@@ -115,7 +118,7 @@ impl<'t> Tracing<'_, 't> {
         result
     }
 
-    /// Whether to put a value into an option, sequence or map.
+    /// Returns whether to put an element into an option, sequence or map.
     fn fill(&mut self) -> bool {
         self.place.map_or(self.sample % 2 == 1, |place| self.tracer.tree.fill(place, self.sample))
     }
@@ -265,7 +268,7 @@ impl<'de> Deserializer<'de> for Tracing<'_, '_> {
         })
     }
 
-    /// `postcard` does not support these either, so such a type cannot be sent.
+    /// postcard does not support this method either, so such a type cannot be sent with it.
     fn deserialize_any<V: Visitor<'de>>(self, _: V) -> Result<V::Value, Refused> {
         self.place.into_iter().for_each(|place| self.tracer.tree.varies(place));
         Err(Refused::custom("the format does not tell types"))
@@ -307,7 +310,7 @@ fn recorded_enum<'de, V: Visitor<'de>>(
     })
 }
 
-/// Visits a variant that ends the recursion, found by trying.
+/// Visits a variant that terminates the recursion, found by trial and error.
 fn small_enum<'de, V: Visitor<'de>>(
     at: Tracing<'_, '_>,
     (name, variants): (&'static str, usize),
@@ -329,14 +332,14 @@ fn small_enum<'de, V: Visitor<'de>>(
     result
 }
 
-/// The items of a sequence, tuple or struct, or keys and values in turn.
+/// The items of a sequence, tuple or struct, or the alternating keys and values of a map.
 struct Items<'a, 't> {
     tracer: &'a mut Tracer<'t>,
     place: Option<Id>,
     sample: usize,
     next: usize,
     len: usize,
-    /// Whether all items have one type, and so one place.
+    /// Whether all items have the same type and therefore share a tree node.
     same_type: bool,
 }
 
@@ -371,7 +374,7 @@ impl<'de> MapAccess<'de> for Items<'_, '_> {
         self.item(seed)
     }
 
-    /// The maps of most libraries call this. So their values are reached although the key refuses all samples.
+    /// Most map types call this method, which lets us trace the value even if the key rejects every sample.
     fn next_entry_seed<K: DeserializeSeed<'de>, V: DeserializeSeed<'de>>(
         &mut self,
         key: K,
@@ -389,11 +392,11 @@ impl<'de> MapAccess<'de> for Items<'_, '_> {
     }
 }
 
-/// One variant of an enum, with a place of its own for its content.
+/// An enum variant, with its own tree node for the content.
 struct Variant<'a, 't> {
     at: Tracing<'a, 't>,
     index: usize,
-    /// The place of the enum and the name of the variant, if it is visited by name.
+    /// The enum's tree node and the variant's name, if variants are visited by name.
     by_name: Option<(Id, &'static str)>,
 }
 

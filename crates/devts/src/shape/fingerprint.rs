@@ -1,15 +1,16 @@
-//! Whether two definitions of an event are the same: the one comparison for peers, journals and locks.
+//! Schema fingerprints. They are the only way in which event schemas are compared, whether with peers,
+//! journals or lock files.
 
 use super::fnv1a;
 use super::former::{self, Former};
 use crate::Codec;
 
-/// What is compared of a definition: of this program's, of one in a table of types, or of one in a lock.
+/// The fingerprint of a schema from this binary, a type table or a lock file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Fingerprint {
-    /// The number of the codec, which this build may lack.
+    /// The codec id. This build may not support the codec.
     pub(super) codec: u8,
-    /// The hash of the shape's text.
+    /// The hash of the schema text.
     pub(crate) hash: u64,
     pub(super) former: Former,
 }
@@ -19,23 +20,24 @@ impl Fingerprint {
         Fingerprint { codec: codec.number(), hash: fnv1a(text.as_bytes()), former }
     }
 
-    /// A line of a lock, which does not name the codec. `text` is what follows the hash, and may be anything.
+    /// Creates a fingerprint from a line of a lock file, which does not record the codec. `text` is the
+    /// unvalidated rest of the line.
     pub(crate) fn of_line(hash: u64, text: &str) -> Fingerprint {
         Fingerprint { codec: 0, hash, former: Former::of_line(hash, fnv1a(text.as_bytes()) == hash) }
     }
 
-    /// Whether this is the text that was hashed.
+    /// Returns whether this is the fingerprint of `text`.
     pub(crate) fn is_of(&self, text: &str) -> bool {
         fnv1a(text.as_bytes()) == self.hash
     }
 
-    /// Whether the other definition has this one's hash, or one that an earlier program gave it.
+    /// Returns whether both fingerprints describe the same schema, by the current hash or a legacy one.
     pub(crate) fn is_same(&self, theirs: &Fingerprint) -> bool {
         self.hash == theirs.hash || former::is_same(self, theirs)
     }
 
-    /// Whether events of the other definition can be read with this one. With field names definitions may differ, and each event is checked when
-    /// it is decoded.
+    /// Returns whether events with the schema `theirs` can be decoded with this schema. In a codec with field
+    /// names the schemas may differ, and each event is validated when it is decoded.
     pub(crate) fn reads(&self, theirs: &Fingerprint) -> bool {
         self.codec == theirs.codec && (self.names_fields() || self.is_same(theirs))
     }

@@ -1,12 +1,13 @@
-//! The form of a type: a shape as data, which can be compared. Converts from and to the text of shapes.
+//! [`Layout`], the parsed representation of a schema. It can be compared structurally, and converted from and
+//! to schema text.
 
 use std::fmt;
 
-/// The limit of parts, because the text may come from a peer.
+/// The maximum number of parts, because the text may come from a peer.
 const MAX_PARTS: usize = 1 << 14;
-/// The limit of nested forms.
+/// The maximum nesting depth.
 const MAX_DEPTH: usize = 128;
-/// A name counts as a further part for each time that it has this length, since tuples repeat their members.
+/// A name counts as one extra part per this many bytes, because repeated tuple members copy their names.
 const LONG_NAME: usize = 64;
 
 const LEAVES: [&str; 16] = [
@@ -16,23 +17,23 @@ const LEAVES: [&str; 16] = [
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Form {
-    /// Not known, or a recursive reference. It agrees with every form.
+    /// An unknown type or a recursive reference. Compatible with every layout.
     Unknown,
     Leaf(&'static str),
-    /// The content, or nothing if it is not known.
+    /// An option. Holds the layout of the content, if it is known.
     Option(Vec<Form>),
-    /// The items, all of one type. Those of a map are pairs.
+    /// A sequence or map. Holds the layouts seen for its items, which are pairs in a map.
     List(Vec<Form>),
-    /// The fields of a struct, or the members of a tuple, without names. A unit has none.
+    /// The fields of a struct, or the unnamed members of a tuple. Empty for a unit.
     Members(Vec<(String, Form)>),
-    /// The number, name and content of each variant.
+    /// The index, name and content of each variant.
     Variants(Vec<(u32, String, Form)>),
 }
 
-// ---- reading the text ------------------------------------------------------------------------------------------
+// ---- Parsing ----
 
 impl Form {
-    /// Parses the text of a shape. An invalid text gives `Unknown`.
+    /// Parses schema text. Returns `Unknown` if the text is invalid.
     pub(crate) fn of(text: &str) -> Form {
         let mut parser = Parser { rest: text, left: MAX_PARTS };
         parser.form(MAX_DEPTH).filter(|_| parser.rest.is_empty()).unwrap_or(Form::Unknown)
@@ -112,7 +113,7 @@ impl<'a> Parser<'a> {
     fn list(&mut self, depth: usize) -> Option<Form> {
         let text = self.rest;
         let mut item = self.form(depth)?;
-        let hides_value = self.has_untraceable(text); // it may be the key of a map
+        let hides_value = self.has_untraceable(text); // this may be a map whose value was not traced
         if self.take('=') {
             item = Form::Members(vec![(String::new(), item), (String::new(), self.form(depth)?)]);
         } else if hides_value {
@@ -121,7 +122,8 @@ impl<'a> Parser<'a> {
         self.take(']').then(|| Form::List(vec![item]))
     }
 
-    /// Whether the part since this text has a type that cannot be traced. Parts after it may not be listed.
+    /// Returns whether the input consumed since `text` contains an untraceable type. The parts after such a
+    /// type may be missing.
     fn has_untraceable(&self, text: &str) -> bool {
         text[..text.len() - self.rest.len()].contains('!')
     }
@@ -154,7 +156,7 @@ impl<'a> Parser<'a> {
         Some(Form::Members(fields))
     }
 
-    /// The content of a variant without fields.
+    /// Returns the content of a unit variant.
     fn unit(&mut self) -> Option<Form> {
         self.left = self.left.checked_sub(1)?;
         Some(Form::Members(Vec::new()))
@@ -174,9 +176,9 @@ impl<'a> Parser<'a> {
     }
 }
 
-// ---- writing the text ------------------------------------------------------------------------------------------
+// ---- Formatting ----
 
-/// Writes the text of a shape.
+/// Formats the layout as schema text.
 impl fmt::Display for Form {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -212,13 +214,13 @@ impl fmt::Display for Form {
     }
 }
 
-/// Combines the items of a list, each of which may contain other parts of their type.
+/// Merges the layouts of a list's items, each of which may reveal different parts of the item type.
 fn merged(items: &[Form]) -> Form {
     items.iter().cloned().reduce(Form::merge).unwrap_or(Form::Unknown)
 }
 
 impl Form {
-    /// Combines the forms of two values of one type.
+    /// Merges the layouts of two values of the same type.
     pub(crate) fn merge(self, other: Form) -> Form {
         match (self, other) {
             (Form::Unknown, form) | (form, Form::Unknown) => form,
@@ -242,7 +244,7 @@ impl Form {
     }
 }
 
-/// Combines all items of two lists into one.
+/// Merges all item layouts of two lists into at most one.
 fn joined(one: Vec<Form>, other: Vec<Form>) -> Vec<Form> {
     one.into_iter().chain(other).reduce(Form::merge).into_iter().collect()
 }
@@ -262,7 +264,7 @@ mod tests {
         assert_eq!(Form::List(items).to_string(), "[<A|B:?u8>]");
     }
 
-    /// A peer may send anything.
+    /// The text comes from a peer and cannot be trusted.
     #[test]
     fn invalid_texts_are_unknown_forms() {
         let deep = "[".repeat(1 << 20);
@@ -270,7 +272,7 @@ mod tests {
         for text in ["", "{", "{a", "(u8*x)", "(u8*99999999999)", "<A:u8", "u9", "(u8;u8)", &deep, &large] {
             assert_eq!(Form::of(text), Form::Unknown, "{text:.40}");
         }
-        // A member is copied as often as it is repeated, with all that it contains.
+        // Repetition copies a member along with its content, so it must count against the size limit.
         let (names, variants) = ("n".repeat(3000), "|".repeat(3000));
         for text in
             [format!("({{{names}:u8}}*1000)"), format!("(<{names}>*1000)"), format!("(<{variants}>*100)")]

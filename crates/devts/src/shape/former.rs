@@ -1,19 +1,24 @@
-//! Recognises the shapes that earlier programs have written. Journals of format 1 and committed locks hold them, so this file stays for as long as
-//! those must open, and its texts never change.
+//! Recognizes the schema fingerprints of older releases.
 //!
-//! Earlier programs offered fewer samples, and hashed other texts. Most types accept the first samples, and have one text. These are the texts of
-//! `{id:Id,by:Map<Key,u8>}`, the newest first. `Id` accepts only a later sample, as a UUID does, and `Key` none.
+//! Journals of format 1 and committed lock files contain them. This module is needed for as long as those are
+//! supported, and the texts that it hashes must never change.
 //!
-//! | hash | text | in a table of types |
+//! Older releases offered fewer samples, and so hashed different texts. Most types accept the first samples
+//! and are unaffected. The table shows the texts for `{id:Id,by:Map<Key,u8>}`, newest first. Like a UUID,
+//! `Id` accepts only a later sample. `Key` accepts none.
+//!
+//! | hash | text | entry in a type table |
 //! |---|---|---|
-//! | today's | `{id:str,by:[str=u8]}` | an entry with codec 253 before the type, unless it equals `first` |
-//! | `cut` | `{id:str,by:[str]}` | codec 254 in its place, in old tables only |
+//! | current | `{id:str,by:[str=u8]}` | codec 253, before the type, unless it equals `first` |
+//! | `cut` | `{id:str,by:[str]}` | codec 254, instead of 253, in old tables only |
 //! | `detail` | `{id:str,by:[!Key:str]}` | codec 255, unless it equals `first` |
 //! | `first` | `{id:!Id:str,by:_}` | the entry of the type itself |
 //!
-//! The newest hash that both sides have decides. A plain list of former hashes would not do: `cut` of a map is today's hash of a `Vec<String>`.
+//! Two schemas are compared by the newest hash that both have. Accepting a match of any two hashes would be
+//! wrong: the `cut` hash of a map equals the current hash of a `Vec<String>`.
 //!
-//! Tables still get `detail` and `first`, although today's nodes compare neither: a start compares the table of the last process with older ones in its journal.
+//! `detail` and `first` are still written, although current nodes do not compare them with each other. At
+//! startup, the previous process's table is compared with older tables in the journal.
 
 use super::form::Form;
 use super::tree::Tree;
@@ -21,36 +26,37 @@ use super::{Fingerprint, fnv1a};
 use crate::Codec;
 use devts_proto::claim::TypeEntry;
 
-/// In place of a codec: this entry is no type, and has another hash of the next one.
+/// Pseudo codec ids. Such an entry is not a type, but carries another hash of the type that follows it.
 const TODAY: u8 = 253;
 const CUT: u8 = 254;
 const DETAIL: u8 = 255;
 
-/// The former hashes of a definition, as far as they are known.
+/// The legacy hashes of a schema, as far as they are known.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Former {
     source: Source,
     cut: Option<u64>,
-    /// `first` and `detail`. Their texts have names of types: as this compiler prints them, and as compilers before 2025 did.
+    /// The `first` and `detail` hashes. Their texts contain type names, so there are two pairs: as the
+    /// current compiler prints the names, and as compilers before 2025 did.
     marked: [[u64; 2]; 2],
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Source {
-    /// The hash of the fingerprint is certainly today's.
+    /// The fingerprint's main hash is known to be a current one.
     Today,
-    /// A table without an entry 253.
+    /// A type table without a codec 253 entry.
     Table,
-    /// A line of a lock without a text. It does not say which of the hashes it has.
+    /// A lock file line without schema text. It does not say which kind of hash it holds.
     Lock,
 }
 
-/// Whether a former hash shows that two definitions are the same.
+/// Returns whether a legacy hash shows that two schemas are the same.
 pub(super) fn is_same(ours: &Fingerprint, theirs: &Fingerprint) -> bool {
     let (Former { source, cut, marked }, other) = (ours.former, theirs.former);
     let has_cut = cut == Some(theirs.hash);
     let [first, detail] = other.marked[0];
-    // Two equal hashes in a pair mean that there is no detail.
+    // If both hashes of a pair are equal, that side has no `detail` hash.
     let agrees = |of: &[u64; 2]| of[0] == first && (of.contains(&detail) || of[1] == first);
     match (source, other.source) {
         (Source::Today, Source::Today) => ours.names_fields() && has_cut, // see `Former::of_event`
@@ -60,15 +66,18 @@ pub(super) fn is_same(ours: &Fingerprint, theirs: &Fingerprint) -> bool {
     }
 }
 
-/// The texts of `first`, `detail` and `cut` for one type, from its traces with the first samples and with more.
+/// Returns the `first`, `detail` and `cut` texts of a type, given its ordinary and its detailed trace.
 pub(super) fn texts(first: &Tree, detailed: &Tree, codec: Codec) -> [String; 3] {
     let newest = if codec.names_fields() { first } else { detailed };
     [first.marked_text(), newest.marked_text(), newest.text()]
 }
 
 impl Former {
-    /// With field names `cut` was also written as today's hash. A `text` without `+` has no cut. It gets the hash with `+` in that place, so that a
-    /// field may come to accept more values.
+    /// Computes the legacy hashes of an event.
+    ///
+    /// In a codec with field names, older releases wrote `cut` in the position of the current hash. A `text`
+    /// without `+` has no `cut` of its own. It gets the hash of the text with `+`, so that a field can be
+    /// changed to a type that accepts more values.
     pub(super) fn of_event([first, detail, mut cut]: [String; 3], text: &str, codec: Codec) -> Former {
         if codec.names_fields() && !text.ends_with('+') {
             cut.push('+');
@@ -78,13 +87,13 @@ impl Former {
         Former { source: Source::Today, cut: Some(fnv1a(cut.as_bytes())), marked }
     }
 
-    /// Locks have no marked hashes of states.
+    /// Computes the legacy hashes of a state. Lock files only ever held its `cut` hash.
     pub(super) fn of_state(detailed: &Tree) -> Former {
         let cut = fnv1a(detailed.text().as_bytes());
         Former { source: Source::Today, cut: Some(cut), marked: [[cut; 2]; 2] }
     }
 
-    /// A line of a lock. Only today's have the text of their hash.
+    /// Describes the hash in a lock file line. Only current lines include the text that was hashed.
     pub(super) fn of_line(hash: u64, has_text: bool) -> Former {
         Former {
             source: if has_text { Source::Today } else { Source::Lock },
@@ -94,7 +103,7 @@ impl Former {
     }
 }
 
-/// The entries of a definition in a table of types. The last one is the type.
+/// Returns the type table entries for a schema. The last entry is the type itself.
 pub(crate) fn entries(name: &str, version: u16, of: &Fingerprint) -> Vec<TypeEntry> {
     let [first, detail] = of.former.marked[0];
     let entry = |version, (shape, codec)| TypeEntry { name: name.into(), version, shape, codec };
@@ -102,7 +111,7 @@ pub(crate) fn entries(name: &str, version: u16, of: &Fingerprint) -> Vec<TypeEnt
     others.map(|other| entry(u16::MAX, other)).chain([entry(version, (first, of.codec))]).collect()
 }
 
-/// Reads a table of types: it holds the hashes that came before the next type.
+/// Reads a type table, collecting the extra hashes that precede each type.
 #[derive(Default)]
 pub(crate) struct TableReader {
     today: Option<u64>,
@@ -111,7 +120,8 @@ pub(crate) struct TableReader {
 }
 
 impl TableReader {
-    /// The fingerprint of the next entry. `None` if it is no type, but a hash of the next one.
+    /// Processes the next entry. Returns its fingerprint, or `None` if the entry only carries a hash for the
+    /// next type.
     pub(crate) fn next(&mut self, entry: &TypeEntry) -> Option<Fingerprint> {
         match entry.codec {
             TODAY => self.today = Some(entry.shape),
@@ -126,26 +136,29 @@ impl TableReader {
         let TableReader { today, cut, detail } = self;
         let source = if today.is_some() { Source::Today } else { Source::Table };
         let former = Former { source, cut, marked: [[entry.shape, detail.unwrap_or(entry.shape)]; 2] };
-        // Old tables with one `first` and different details must not get one hash.
+        // Old tables with the same `first` but different `detail` hashes must not end up with the same hash.
         let hash = today.unwrap_or(entry.shape ^ detail.unwrap_or(0));
         Fingerprint { codec: entry.codec, hash, former }
     }
 }
 
-// ---- states ----------------------------------------------------------------------------------------------------
+// ---- State schemas ----
 
-/// The shape of a state with aliases: `!<T#>:U`. Earlier programs know it as `U`, where the aliases of a variant count as variants.
+/// Combines both schemas of a state with aliases as `!<T#>:U`. Older releases parse this as `U`, in which
+/// aliases count as separate variants.
 pub(super) fn with_aliases(by_name: &str, earlier: &str) -> String {
     format!("!<{by_name}#>:{earlier}")
 }
 
-/// The text of a state's shape with its aliases, and the one that earlier programs know.
+/// Splits a state schema into the text with aliases and the text that older releases use.
 pub(super) fn state_texts(shape: &str) -> (&str, &str) {
     shape.strip_prefix("!<").and_then(|rest| rest.split_once("#>:")).unwrap_or((shape, shape))
 }
 
-/// The forms by which two states are compared. A state of an earlier program may agree only with the form that such programs know. Most variants with an
-/// alias have left a mark (`!`) there.
+/// Returns the layouts by which two state schemas should be compared.
+///
+/// A state from an older release may match only the legacy text. In that text, most variants with an alias
+/// have left a `!` mark.
 pub(super) fn comparable(given: &str, taken: &str) -> (Form, Form) {
     let ((given, given_earlier), (taken, earlier)) = (state_texts(given), state_texts(taken));
     let agree = |(given, taken): &(Form, Form)| given.misread_as(taken).is_none();

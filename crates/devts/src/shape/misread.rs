@@ -1,16 +1,17 @@
-//! Decides whether a value that one definition wrote in postcard is decoded correctly by another definition.
+//! Decides whether postcard data that was written with one schema is decoded correctly with another.
 
 use super::form::Form;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The limit of names of one field or variant, because the text may come from a peer.
+/// The maximum number of aliases of a field or variant, because the text may come from a peer.
 const MAX_NAMES: usize = 64;
 
-/// A difference that leads to wrong values.
+/// A schema difference that would silently produce wrong values.
 #[derive(Debug, PartialEq)]
 pub(crate) struct Misread {
     pub(crate) what: String,
-    /// False if the bytes may still agree, because a hand-written `Serialize` can use another form.
+    /// `false` if the encodings might still match, because a manual `Serialize` can use a different layout
+    /// for the same bytes.
     pub(crate) is_sure: bool,
 }
 
@@ -29,13 +30,13 @@ impl Misread {
 }
 
 impl Form {
-    /// Finds the first part that would be misread if a value of this form was decoded as another form. Differences that
-    /// make decoding fail may be ignored, because they cause no wrong value.
+    /// Finds the first part that would be misread if a value with this layout were decoded as `read`.
+    /// Differences that make decoding fail may go unreported, because they cannot produce a wrong value.
     pub(crate) fn misread_as(&self, read: &Form) -> Option<Misread> {
         self.part_misread(read).or_else(|| self.moved(read))
     }
 
-    /// The same, but a field may have moved into another struct or out of it.
+    /// Like [`Self::misread_as`], but does not detect fields that have moved into or out of a nested struct.
     fn part_misread(&self, read: &Form) -> Option<Misread> {
         match (self, read) {
             (Form::Unknown, _) | (_, Form::Unknown) => None,
@@ -61,7 +62,7 @@ impl Form {
         }
     }
 
-    /// Compares the fields without their structs, which leave no trace in the bytes.
+    /// Compares the flattened fields, since struct boundaries do not appear in the encoding.
     fn parts_misread(&self, read: &Form) -> Option<Misread> {
         let (written, parts) = (self.parts()?, read.parts()?);
         if written.len() == parts.len() {
@@ -78,7 +79,8 @@ impl Form {
         })
     }
 
-    /// Finds a field that is read as another one because it has moved. Only names that both definitions have once can tell this.
+    /// Finds a field that is decoded as another field because it has moved. This is detectable only for names
+    /// that occur exactly once in both layouts.
     fn moved(&self, read: &Form) -> Option<Misread> {
         let (Form::Members(_), Form::Members(_)) = (self, read) else { return None };
         let (written, parts) = (self.parts()?, read.parts()?);
@@ -91,7 +93,8 @@ impl Form {
         })
     }
 
-    /// The first field or variant that is read as one with another name. Its encoding does not tell whether only the name has changed.
+    /// Finds the first field or variant that is decoded under a different name. The encoding cannot tell a
+    /// harmless rename from a change of meaning.
     pub(super) fn renamed<'a>(&'a self, read: &'a Form) -> Option<(&'a str, &'a str)> {
         let changed = |name: &'a str, read: &'a str| {
             (!is_one(name, read) && !name.is_empty() && !read.is_empty()).then_some((name, read))
@@ -115,7 +118,8 @@ impl Form {
         }
     }
 
-    /// Its parts in the order of their bytes, each with the name of its field. `None` if one is unknown, as it may stand for several.
+    /// Flattens the layout into its named parts, in encoding order. Returns `None` if a part is unknown,
+    /// since it may stand for several.
     fn parts(&self) -> Option<Vec<(&str, &Form)>> {
         let mut parts = Vec::new();
         self.add_parts("", &mut parts);
@@ -131,13 +135,13 @@ impl Form {
         }
     }
 
-    /// The names of its fields.
+    /// Returns the field names.
     fn names(&self) -> impl Iterator<Item = &str> {
         let members = if let Form::Members(members) = self { &members[..] } else { &[] };
         members.iter().map(|(name, _)| &name[..]).filter(|name| !name.is_empty())
     }
 
-    /// Whether it is encoded as a length and bytes.
+    /// Returns whether this is encoded as a length followed by bytes.
     fn is_text(&self) -> bool {
         match self {
             Form::Leaf(name) => matches!(*name, "char" | "str" | "bytes"),
@@ -158,7 +162,7 @@ impl Form {
     }
 }
 
-/// The place of each name, or `None` if it is there more than once.
+/// Maps each field name to its index, or to `None` if the name occurs more than once.
 fn places<'a>(parts: &[(&'a str, &Form)]) -> BTreeMap<&'a str, Option<usize>> {
     let mut places = BTreeMap::new();
     for (place, &(name, _)) in parts.iter().enumerate() {
@@ -169,17 +173,17 @@ fn places<'a>(parts: &[(&'a str, &Form)]) -> BTreeMap<&'a str, Option<usize>> {
     places
 }
 
-/// The name of a field or variant, and its aliases.
+/// Splits the name of a field or variant into its aliases.
 fn names(name: &str) -> impl Iterator<Item = &str> {
     name.split('=').take(MAX_NAMES).filter(|name| !name.is_empty())
 }
 
-/// Whether two fields or variants have a name in common.
+/// Returns whether two fields or variants have a name in common.
 fn is_one(one: &str, other: &str) -> bool {
     one == other || names(one).any(|name| names(other).any(|other| other == name))
 }
 
-/// Whether two types have the same encoding for all values that both can hold.
+/// Returns whether two primitive types have the same encoding for all values that both can hold.
 fn is_same(one: &str, other: &str) -> bool {
     let group = |name: &str| match name {
         "bool" | "u8" => 1,
@@ -191,7 +195,8 @@ fn is_same(one: &str, other: &str) -> bool {
     one == other || (group(one) > 0 && group(one) == group(other))
 }
 
-/// Compares fields in order. A field with another name counts as renamed, unless another field has its name.
+/// Compares fields in order. A field with a different name counts as renamed, unless its old name now belongs
+/// to another field.
 fn members_misread(members: &[(String, Form)], read: &[(String, Form)]) -> Option<Misread> {
     let known: BTreeSet<_> = read.iter().flat_map(|(name, _)| names(name)).collect();
     members.iter().zip(read).find_map(|((name, member), (as_name, as_member))| {
@@ -257,7 +262,7 @@ mod tests {
         }
     }
 
-    /// These definitions differ without any wrong value.
+    /// These schemas differ, but never produce a wrong value.
     #[test]
     fn definitions_with_the_same_encoding_agree() {
         for (written, read) in [
@@ -280,7 +285,8 @@ mod tests {
         }
     }
 
-    /// Infos and channel messages are refused only for these.
+    /// Member infos and channel messages are rejected only for certain mismatches, so this one must be
+    /// certain.
     #[test]
     fn whether_a_value_is_optional_is_surely_misread() {
         for (written, read) in [("{weight:?u32}", "{weight:u32}"), ("{weight:u32}", "{weight:?u32}")] {

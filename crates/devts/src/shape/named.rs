@@ -1,5 +1,8 @@
-//! Visits structs by the names of their fields. For codecs with field names this finds the required ones: each pass offers the known ones, and the
-//! type reports the next missing field, or accepts them. For postcard it reaches the fields after one of which no value can be made, and finds aliases.
+//! Traces structs by field name instead of by position.
+//!
+//! For codecs with field names, this finds the required fields: each pass supplies the fields known so far,
+//! and the type either accepts them or reports the next missing one. For postcard, it finds aliases and
+//! reaches the fields after one that cannot be constructed.
 
 use super::pass::{Refused, Tracer, enter};
 use super::tree::{Id, Tree};
@@ -21,7 +24,7 @@ pub(super) fn visit<'de, V: Visitor<'de>>(
     })
 }
 
-/// Visits the fields of a struct of which values can be made. The struct gets no value if another field has none.
+/// Visits the fields of a struct that can be constructed. The struct itself fails if any other field cannot.
 pub(super) fn visit_possible<'de, V: Visitor<'de>>(
     tracer: &mut Tracer<'_>,
     (place, sample): (Id, usize),
@@ -31,7 +34,7 @@ pub(super) fn visit_possible<'de, V: Visitor<'de>>(
     let result = visitor.visit_map(&mut fields);
     let Fields { next, is_useful, .. } = fields;
     match result {
-        // The name is an alias of an earlier one.
+        // A duplicate field means that this name is an alias of an earlier one.
         Err(refused) if refused.is_duplicate => tracer.tree.skip_alias(place, next),
         result if tracer.tree.is_by_name() && !tracer.tree.is_broken(place) => return result,
         _ if !is_useful => tracer.tree.finish(place),
@@ -40,7 +43,9 @@ pub(super) fn visit_possible<'de, V: Visitor<'de>>(
     Err(Refused::RECORDED)
 }
 
-/// Reads the name of a field or variant. Also returns which one it stands for: serde's derive, which alone has aliases, makes an enum of them.
+/// Deserializes a field or variant name, and also returns an id of the field or variant that it refers to.
+/// Only derived implementations have aliases, and they parse names into an enum, whose discriminant serves as
+/// the id.
 pub(super) fn part<'de, S: DeserializeSeed<'de>>(
     seed: S,
     name: &'static str,
@@ -53,17 +58,17 @@ pub(super) fn part<'de, S: DeserializeSeed<'de>>(
     Ok((part, is_derived.then(|| hasher.finish())))
 }
 
-/// The next field to visit, from this number on, and its name.
+/// Finds the next field to visit at or after an index. Returns its index and name.
 type Find = fn(&Tree, Id, usize) -> Option<(usize, &'static str)>;
 
-/// The names and values of some fields.
+/// Supplies the names and values of selected fields.
 struct Fields<'a, 't> {
     tracer: &'a mut Tracer<'t>,
     place: Id,
     sample: usize,
     find: Find,
     next: usize,
-    /// Whether it has visited a field that was not fully known.
+    /// Whether this pass has visited a field that was not fully traced yet.
     is_useful: bool,
 }
 
@@ -95,7 +100,7 @@ impl<'de> MapAccess<'de> for Fields<'_, '_> {
         self.is_useful |= place.is_some_and(|place| !self.tracer.tree.is_done(place));
         self.next += 1;
         let value = enter(self.tracer, place, self.sample, seed);
-        // A field that is missing or doubled inside the value does not belong to this struct.
+        // A missing or duplicate field inside the value belongs to a nested struct, not to this one.
         value.map_err(|refused| Refused { missing: None, is_duplicate: false, ..refused })
     }
 }

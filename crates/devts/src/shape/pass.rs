@@ -1,8 +1,9 @@
-//! The passes of tracing.
+//! Runs the passes that trace a type.
 //!
-//! A *pass* deserializes one sample of the type. It sees one variant of each enum, so passes are repeated until they
-//! find nothing new. The inner values of a recursive type are not recorded (`place` is `None`), and are as small as
-//! possible. If a pass fails, the innermost place gets another sample next time.
+//! A *pass* deserializes one sample of the type. It sees only one variant of each enum, so passes are
+//! repeated until they find nothing new. The inner values of a recursive type are not recorded (`node_id` is
+//! `None`), and are kept as small as possible. When a pass fails, the innermost node gets a different sample
+//! in the next one.
 
 use super::de::Tracing;
 use super::tree::{Id, Kind, MAX_DEPTH, MAX_FULL_ATTEMPTS, MAX_NODES, ROOT, Tree};
@@ -14,9 +15,9 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-/// The limit of passes over one type, and of values in all passes together.
+/// The maximum number of passes over one type, and of values in all passes together.
 const LIMITS: Limits = Limits { passes: 4096, steps: 1 << 20 };
-/// The limits of full tracing: enough for thousands of places that refuse all samples.
+/// The limits for full tracing, high enough for thousands of nodes that reject every sample.
 const FULL_LIMITS: Limits = Limits { passes: MAX_NODES * MAX_FULL_ATTEMPTS, steps: 1 << 23 };
 
 #[derive(Clone, Copy)]
@@ -25,7 +26,8 @@ struct Limits {
     steps: usize,
 }
 
-/// Fills the tree with the shape of the type, and returns the samples that can be encoded. `named` is for codecs with field names.
+/// Records the type's schema in `tree`, and returns the samples that can be serialized. `named` is for codecs
+/// with field names.
 pub(super) fn trace<'a>(ty: Traced<'a>, tree: &mut Tree, named: bool) -> Vec<Box<dyn Sample + 'a>> {
     let mut tracer = Tracer::new(tree, ty.name, named);
     let mut samples = Vec::new();
@@ -33,7 +35,7 @@ pub(super) fn trace<'a>(ty: Traced<'a>, tree: &mut Tree, named: bool) -> Vec<Box
         tracer.outer.clear();
         tracer.small.clear();
         let pass = || (ty.make)(&mut tracer, Some(ROOT));
-        // A panic in the user's `Deserialize` counts as a refused sample.
+        // A panic in the user's `Deserialize` counts as a rejected sample.
         if let Some(sample) = unless_panic(pass) {
             samples.extend(sample.into_iter().flatten());
         } else {
@@ -44,14 +46,15 @@ pub(super) fn trace<'a>(ty: Traced<'a>, tree: &mut Tree, named: bool) -> Vec<Box
             break;
         }
     }
-    // The smallest value, without optional parts.
+    // Also sample the smallest value, in which all optional parts are absent.
     tracer.outer.clear();
     let smallest = || (ty.make)(&mut tracer, None);
     samples.extend(unless_panic(smallest).and_then(Result::ok).flatten());
     samples
 }
 
-/// Calls the user's `Serialize` or `Deserialize`. `None` if it panics, which is no fault of a simulated run.
+/// Calls the user's `Serialize` or `Deserialize`, and returns `None` if it panics. Such a panic does not fail
+/// a simulation.
 pub(super) fn unless_panic<T>(call: impl FnOnce() -> T) -> Option<T> {
     let before = EXPECTS_PANIC.replace(true);
     let result = catch_unwind(AssertUnwindSafe(call)).ok();
@@ -65,12 +68,12 @@ thread_local! {
     static HAS_PANICKED: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Whether a panic on this thread was caught by `unless_panic` since the last call.
+/// Returns whether `unless_panic` has caught a panic on this thread since the last call.
 pub(crate) fn take_panicked() -> bool {
     HAS_PANICKED.take()
 }
 
-/// Whether a panic on this thread is caught by `unless_panic`.
+/// Returns whether a panic on this thread would be caught by `unless_panic`.
 #[cfg(feature = "sim")]
 pub(crate) fn expects_panic() -> bool {
     EXPECTS_PANIC.get()
@@ -79,11 +82,11 @@ pub(crate) fn expects_panic() -> bool {
 /// The error of a failed pass.
 #[derive(Debug)]
 pub(super) struct Refused {
-    /// Whether the tree has recorded the cause, so that outer places ignore it.
+    /// Whether the cause has been recorded in the tree, so that outer nodes should ignore the error.
     pub(super) recorded: bool,
     /// The name of a missing field.
     pub(super) missing: Option<&'static str>,
-    /// A field came twice.
+    /// Whether a field was supplied twice.
     pub(super) is_duplicate: bool,
 }
 
@@ -116,13 +119,13 @@ impl serde::de::Error for Refused {
 /// The state of all passes over one type.
 pub(super) struct Tracer<'t> {
     pub(super) tree: &'t mut Tree,
-    /// The types around the current value, outermost first, and whether the text shows them.
+    /// The enclosing types, outermost first, and whether each has brackets in the schema text.
     pub(super) outer: Vec<(&'static str, bool)>,
-    /// The innermost place and its type, to record a panic.
+    /// The innermost node and its type name, for attributing a panic.
     innermost: (Id, &'static str),
-    /// The enums around the current value that must be small, with their numbers of variants.
+    /// The enclosing enums that have to terminate a recursion, with their variant counts.
     pub(super) small: Vec<(&'static str, usize)>,
-    /// For enums that must be small, the chosen variant unless it is the first.
+    /// The variant currently chosen for each such enum. The default is the first.
     pub(super) choices: BTreeMap<&'static str, usize>,
     steps: usize,
     limits: Limits,
@@ -142,8 +145,8 @@ impl<'t> Tracer<'t> {
         if self.steps > self.limits.steps { Err(Refused::RECORDED) } else { Ok(()) }
     }
 
-    /// Enters a compound type. `shows` is whether the text has brackets for it. Returns `None` if its parts are not
-    /// recorded.
+    /// Enters a compound type. `shows` says whether it has brackets in the schema text. Returns `None` if its
+    /// parts are not recorded.
     pub(super) fn open(
         &mut self,
         place: Option<Id>,
@@ -174,12 +177,13 @@ impl<'t> Tracer<'t> {
         }
     }
 
-    /// The kind and names to record for a struct with these fields.
+    /// Returns the kind and names to record for a struct with these fields.
     pub(super) fn kind_of(&self, fields: &'static [&'static str]) -> (Kind, &'static [&'static str]) {
         (if self.named { Kind::Named } else { Kind::Struct }, fields)
     }
 
-    /// Chooses the next variant of the innermost small enum that has one.
+    /// Backtracks to the innermost recursion-terminating enum that has an untried variant, and selects that
+    /// variant.
     pub(super) fn choose_next(&mut self) -> Refused {
         for (name, variants) in self.small.iter().rev() {
             let choice = self.choices.entry(name).or_default();
@@ -196,7 +200,7 @@ impl<'t> Tracer<'t> {
     }
 }
 
-/// Deserializes the value of one place.
+/// Deserializes the value of one tree node.
 pub(super) fn enter<'de, S: DeserializeSeed<'de>>(
     tracer: &mut Tracer<'_>,
     place: Option<Id>,
@@ -206,7 +210,8 @@ pub(super) fn enter<'de, S: DeserializeSeed<'de>>(
     at_place(tracer, place, sample, type_name::<S::Value>(), |at| seed.deserialize(at))
 }
 
-/// Runs `make` for one place. Records a failure there, unless an inner place has recorded it.
+/// Runs `make` for one tree node. Records a failure on that node, unless an inner node has already recorded
+/// it.
 pub(super) fn at_place<'t, R>(
     tracer: &mut Tracer<'t>,
     place: Option<Id>,

@@ -1,4 +1,4 @@
-//! Shapes of all kinds of types: what makes a difference, what does not, and that the text never changes by itself.
+//! Tests which changes to a type affect its schema, and that schema texts are stable.
 
 #![expect(clippy::disallowed_types, reason = "their shapes are the question")]
 
@@ -13,7 +13,7 @@ use std::num::{NonZeroI8, NonZeroU64};
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// Types of one module each, so that two definitions can have one name.
+/// Puts each group of types into its own module, so that different definitions can share a name.
 macro_rules! types {
     ($($module:ident { $($item:item)* })*) => {$(
         #[allow(dead_code, unused_imports, reason = "they are traced, never made")]
@@ -70,7 +70,7 @@ fn full<T: DeserializeOwned>() -> String {
     super::of_taken::<T>()
 }
 
-/// As a codec has it that names fields.
+/// Returns the schema for a codec with field names.
 fn named<T: DeserializeOwned>() -> String {
     trace::<T>(true)
 }
@@ -149,7 +149,7 @@ fn renamed_types_have_the_same_shape() {
     assert_eq!(text::<(String, PathBuf)>(), "(str*2)");
 }
 
-/// What may be missing can come and go; what a value needs cannot.
+/// Optional fields can be added and removed without changing the schema.
 #[test]
 fn a_codec_with_field_names_has_only_required_fields() {
     assert_eq!(named::<plain::Event>(), "{a:i64,b:str}");
@@ -165,7 +165,8 @@ fn a_codec_with_field_names_has_only_required_fields() {
     assert_eq!(named::<tolerant::Never>(), "{before:u8,never:!Panics:str}");
 }
 
-/// Refuses samples until one fits, or all. With 16 bytes it is as a UUID, which refuses the first samples, and with 27 as an order number.
+/// Accepts only strings of length `WANTED`. With 16 it rejects the first samples, like a UUID. With 27 it
+/// rejects all of them.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Picky<const WANTED: usize>;
 
@@ -304,7 +305,8 @@ fn the_reply_is_part_of_the_shape() {
     assert_eq!(super::of::<Asked>(), shape);
 }
 
-/// If this fails, nodes of this version refuse those of the last: raise the wire version instead.
+/// If this fails, nodes of this version would reject those of the previous one. Raise the wire version
+/// instead.
 #[test]
 fn hashes_never_change() {
     let golden = |text: String, hash: u64| assert_eq!(fnv1a(text.as_bytes()), hash, "{text}");
@@ -316,7 +318,7 @@ fn hashes_never_change() {
     golden(text::<Picky<7>>(), 0xdd8f_2365_a1ad_11c4);
 }
 
-/// Accepts no sample. Compilers print its name with or without the lifetime.
+/// Rejects every sample. Depending on the compiler, its type name may include the lifetime.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Tag<'a>(Cow<'a, str>);
 
@@ -343,7 +345,7 @@ struct Tagged {
 fn a_hash_does_not_depend_on_the_compiler() {
     let shape = super::shape::<Holds<Tagged>>();
     assert_eq!(shape.text, "{tag:str,count:u32} -> ()");
-    // Earlier programs hashed names, which a compiler of 2024 prints without the lifetime.
+    // Older releases hashed type names, which compilers from 2024 print without the lifetime.
     let marked = ["{tag:!Tag:str,count:_} -> ()", "{tag:!Tag:str,count:u32} -> ()"];
     assert!(
         marked
@@ -352,7 +354,7 @@ fn a_hash_does_not_depend_on_the_compiler() {
     );
 }
 
-/// An event with any content, in CBOR or not.
+/// An event with an arbitrary payload, in postcard or CBOR.
 #[derive(Deserialize, serde::Serialize)]
 pub(crate) struct Holds<T, const CBOR: bool = false>(T);
 
@@ -402,7 +404,7 @@ fn types_that_are_compared_only_in_part_are_reported() {
     assert!(hidden.is_some_and(|hidden| hidden.contains("only in part")));
 }
 
-/// Reads nothing.
+/// Deserializes without consuming any input.
 struct Marker;
 
 impl<'de> Deserialize<'de> for Marker {
@@ -416,7 +418,7 @@ fn a_type_that_reads_nothing_hides_nothing() {
     assert_eq!(super::of_restored::<(Marker, Picky<27>)>().hidden, None);
 }
 
-/// Such as a time zone, a currency, or an id with 26 characters.
+/// Examples are time zones, currency codes and ULIDs.
 #[test]
 fn common_kinds_of_texts_have_a_sample() {
     assert_eq!(full::<(Picky<3>, u8)>(), "(str,u8)");

@@ -1,24 +1,24 @@
-//! The result of tracing: a tree with one node for each place in the type. All passes fill it, and it decides which
-//! variants and parts the next pass visits.
+//! The result of tracing: a tree with one node for each field, element and variant in the type. All passes
+//! add to it, and it decides which variants and parts the next pass visits.
 
 mod text;
 
 use text::Text;
 pub(super) use text::without_paths;
 
-/// The limit of places.
+/// The maximum number of nodes.
 pub(super) const MAX_NODES: usize = 4096;
-/// The limit of depth.
+/// The maximum depth.
 pub(super) const MAX_DEPTH: usize = 64;
-/// The number of samples that a place may refuse, in ordinary, in detailed and in full tracing.
+/// How many samples a node may reject, in ordinary, detailed and full tracing.
 const MAX_ATTEMPTS: usize = 4;
 const MAX_DETAILED_ATTEMPTS: usize = 12;
 pub(super) const MAX_FULL_ATTEMPTS: usize = 32;
 
-/// The index of a place.
+/// The index of a node.
 pub(super) type Id = usize;
 
-/// The place of the type itself.
+/// The node of the traced type itself.
 pub(super) const ROOT: Id = 0;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,7 +33,7 @@ pub(super) enum Kind {
     /// A struct of which only the required fields are recorded, for codecs with field names.
     Named,
     Enum,
-    /// The same type as this many levels further out.
+    /// A recursive reference to the type this many levels up.
     Recursive(usize),
     /// Not recorded, because the tree is too deep.
     BeyondLimit,
@@ -47,17 +47,17 @@ struct Node {
     /// The required fields of a `Named` struct, in the order in which they were found.
     required: Vec<&'static str>,
     children: Vec<Id>,
-    /// The number of refused samples.
+    /// The number of rejected samples.
     attempts: usize,
-    /// The name of a type that refused all samples.
+    /// The name of the type, if it has rejected every sample.
     opaque: Option<&'static str>,
     /// Whether further passes would find nothing new here.
     done: bool,
-    /// Whether no value of this place can be made.
+    /// Whether no value can be constructed for this node.
     broken: bool,
-    /// Which field or variant the name stands for, see [`Tree::by_name`].
+    /// The id of the field or variant that this name refers to. See [`Tree::by_name`].
     part: Option<u64>,
-    /// Whether the name is an alias: it stands for the same field or variant as the one before.
+    /// Whether this name is an alias for the same field or variant as the previous name.
     is_alias: bool,
 }
 
@@ -85,11 +85,11 @@ impl Node {
 #[derive(Debug)]
 pub(super) struct Tree {
     nodes: Vec<Node>,
-    /// The first place whose type depends on the value.
+    /// The first node that needs a self-describing format.
     varies: Option<Id>,
-    /// Whether to try more samples, and to look at the fields after one that cannot be made.
+    /// Whether to try more samples, and to trace the fields after one that cannot be constructed.
     detailed: bool,
-    /// Whether to try all samples, and to look behind a key or member that refuses them.
+    /// Whether to try all samples, and to continue past a map key or tuple member that rejects them.
     full: bool,
     /// Whether zeros and empty values are the first samples.
     from_zero: bool,
@@ -117,13 +117,16 @@ impl Tree {
         Tree { full: true, ..Tree::detailed() }
     }
 
-    /// Also visits what a value may leave out: a zero, or something empty. Such a tree has no text, because hashes depend on the samples.
+    /// Creates a tree that starts with zeros and empty values, which are what types typically skip. It must
+    /// not be used for schema text, because fingerprints depend on the samples.
     pub(super) fn from_zero() -> Tree {
         Tree { from_zero: true, ..Tree::full() }
     }
 
-    /// Visits fields and variants by name, to find aliases: serde lists them among the names, each next to those of the same field or variant. The
-    /// other trees take them for fields and variants of their own, and hashes depend on it.
+    /// Creates a tree that visits fields and variants by name, in order to find aliases.
+    ///
+    /// serde lists each alias next to the other names of its field or variant. The other modes treat aliases
+    /// as separate fields and variants, and fingerprints depend on that.
     pub(super) fn by_name() -> Tree {
         Tree { by_name: true, ..Tree::full() }
     }
@@ -140,7 +143,7 @@ impl Tree {
         self.full
     }
 
-    /// The number of samples that a place may refuse.
+    /// Returns how many samples a node may reject.
     pub(super) fn max_attempts(&self) -> usize {
         match (self.full, self.detailed) {
             (true, _) => MAX_FULL_ATTEMPTS,
@@ -149,38 +152,39 @@ impl Tree {
         }
     }
 
-    /// The number of the sample to offer in place of this one.
+    /// Maps an attempt number to the index of the sample to offer.
     pub(super) fn sample(&self, number: usize) -> usize {
         number + usize::from(self.from_zero)
     }
 
-    /// Whether the type contains a tuple or tuple struct.
+    /// Returns whether the type contains a tuple or tuple struct.
     pub(super) fn has_tuple(&self) -> bool {
         self.nodes.iter().any(|node| node.kind == Kind::Tuple)
     }
 
-    /// Whether a struct has fields that are not fully known, after one that cannot be made.
+    /// Returns whether a struct has untraced fields after one that cannot be constructed.
     fn has_unseen_fields(&self, id: Id) -> bool {
         let node = &self.nodes[id];
         let is_done = |number: usize| node.children.get(number).is_some_and(|child| self.nodes[*child].done);
         self.detailed && node.kind == Kind::Struct && node.broken && !(0..node.names.len()).all(is_done)
     }
 
-    /// Whether to visit the fields of a struct by name.
+    /// Returns whether to visit the fields of a struct by name.
     pub(super) fn goes_by_name(&self, id: Id) -> bool {
         self.by_name || self.has_unseen_fields(id)
     }
 
-    /// Whether further passes find more in a place of which no value can be made.
+    /// Returns whether further passes could find more below a node that cannot be constructed.
     fn is_unfinished(&self, id: Id) -> bool {
         let unfinished = |child: &Id| self.nodes[*child].kind != Kind::Unseen && !self.nodes[*child].done;
         self.has_unseen_fields(id) || self.nodes[id].children.iter().any(unfinished)
     }
 
-    /// The next field from this number on of which a value can be made, and its name.
+    /// Returns the index and name of the first constructible field at or after `from`.
     pub(super) fn possible_field(&self, id: Id, from: usize) -> Option<(usize, &'static str)> {
         let node = &self.nodes[id];
-        // Without the names of parts a seen alias stays possible: the hashes that other releases have depend on it.
+        // Outside of by-name mode, an alias that has been visited stays eligible. The fingerprints of other
+        // releases depend on this.
         let is_alias = |child: &Node| if self.by_name { child.is_alias } else { child.kind == Kind::Unseen };
         let is_impossible = |child: &Node| child.done && (child.broken || is_alias(child));
         let possible = |number: &usize| {
@@ -190,24 +194,24 @@ impl Tree {
         Some((number, node.names[number]))
     }
 
-    /// Whether further passes would find nothing new at this place.
+    /// Returns whether further passes would find nothing new at this node.
     pub(super) fn is_done(&self, id: Id) -> bool {
         self.nodes[id].done
     }
 
-    /// Whether no value of this place can be made.
+    /// Returns whether no value can be constructed for this node.
     pub(super) fn is_broken(&self, id: Id) -> bool {
         self.nodes[id].broken
     }
 
-    /// Notes that a name is an alias of an earlier one, so that there is no such field.
+    /// Marks a name as an alias of an earlier one, so that it is not visited as a field.
     pub(super) fn skip_alias(&mut self, id: Id, number: usize) {
         if let Some(alias) = self.child(id, number) {
             (self.nodes[alias].is_alias, self.nodes[alias].done) = (true, true);
         }
     }
 
-    /// Notes which field or variant a name stands for. Returns whether it is an alias.
+    /// Records which field or variant a name refers to. Returns whether the name is an alias.
     pub(super) fn set_part(&mut self, id: Id, number: usize, part: Option<u64>) -> bool {
         let Some(child) = self.child(id, number) else { return false };
         let before =
@@ -221,17 +225,17 @@ impl Tree {
         self.nodes.iter().any(|node| node.is_alias)
     }
 
-    /// Stops looking at a place.
+    /// Marks a node as done.
     pub(super) fn finish(&mut self, id: Id) {
         self.nodes[id].done = true;
     }
 
-    /// Whether further passes would find nothing new.
+    /// Returns whether further passes would find nothing new.
     pub(super) fn is_complete(&self) -> bool {
         self.nodes[ROOT].done
     }
 
-    /// Whether a value of every place was made.
+    /// Returns whether a value was constructed for every node.
     pub(super) fn is_whole(&self) -> bool {
         let is_made = |node: &Node| !node.broken && !matches!(node.kind, Kind::Unseen | Kind::BeyondLimit);
         self.is_complete() && self.varies.is_none() && self.nodes.iter().all(is_made)
@@ -241,7 +245,7 @@ impl Tree {
         self.nodes[id].attempts
     }
 
-    /// Records the kind of a place. Only the first call counts.
+    /// Records the kind of a node. Only the first call has an effect.
     pub(super) fn set_kind(&mut self, id: Id, kind: Kind, names: &'static [&'static str]) {
         let node = &mut self.nodes[id];
         if node.kind == Kind::Unseen {
@@ -250,7 +254,7 @@ impl Tree {
         node.done |= matches!(kind, Kind::Leaf(_) | Kind::Recursive(_) | Kind::BeyondLimit);
     }
 
-    /// The child with this number, which is created if necessary. `None` if the tree is too large.
+    /// Returns the child at this index, creating it if necessary. Returns `None` if the tree is too large.
     pub(super) fn child(&mut self, id: Id, number: usize) -> Option<Id> {
         while self.nodes[id].children.len() <= number {
             if self.nodes.len() >= MAX_NODES {
@@ -263,7 +267,8 @@ impl Tree {
         Some(self.nodes[id].children[number])
     }
 
-    /// Adds the members of a tuple that were not reached. Those of an array have the type of the first.
+    /// Adds nodes for the tuple members that were not reached. The elements of an array share the first one's
+    /// node.
     pub(super) fn add_unreached(&mut self, id: Id, len: usize, is_array: bool) {
         if !self.full || len == 0 {
             return;
@@ -274,19 +279,20 @@ impl Tree {
         }
     }
 
-    /// Whether the type is too large or too deep to be recorded as a whole.
+    /// Returns whether the type is too large or too deep to be recorded completely.
     pub(super) fn is_cut(&self) -> bool {
         let is_too_deep = |node: &Node| node.kind == Kind::BeyondLimit;
         !self.is_complete() || self.nodes.len() >= MAX_NODES || self.nodes.iter().any(is_too_deep)
     }
 
-    /// The name of a type that refuses all samples and hides what follows it in a tuple or map, or in a struct whose fields go by name.
-    /// Then `by_name` has the aliases.
+    /// Finds a type that rejects every sample and thereby prevents tracing of what follows it in a tuple, a
+    /// map or a [`Kind::Named`] struct. `by_name` supplies the aliases for such structs.
     pub(super) fn hides_others(&self, by_name: &Tree) -> Option<&'static str> {
         let is_hidden = |id: &Id| self.nodes[*id].kind == Kind::Unseen && !self.nodes[*id].done;
         self.nodes.iter().find_map(|node| match node.kind {
             Kind::Tuple if node.children.iter().any(is_hidden) => self.refuses_among(&node.children),
-            // serde reads a struct with `flatten` as a map, and its keys as anything.
+            // serde deserializes a struct with `flatten` as a map with untyped keys. That case is excluded
+            // here.
             Kind::Map if node.children.len() == 1 && self.nodes[node.children[0]].kind != Kind::Unseen => {
                 self.refuses_among(&node.children)
             }
@@ -295,7 +301,7 @@ impl Tree {
         })
     }
 
-    /// Whether the last required field of a struct is its last field.
+    /// Returns whether the last required field of a struct is also its last declared field.
     fn is_last_field(&self, of: &Node) -> bool {
         let node = self.nodes.iter().find(|node| node.kind == Kind::Struct && node.names == of.names);
         let children = node.map_or(&[][..], |node| &node.children[..]);
@@ -304,7 +310,8 @@ impl Tree {
         of.required.last().is_some_and(|field| of.names[first..].contains(field))
     }
 
-    /// The first type that refuses all samples and leaves one of these places without a value. An option, for one, has a value without it.
+    /// Returns the first type that rejects every sample and makes one of these nodes unconstructible. A type
+    /// inside an option, for example, does not.
     fn refuses_among(&self, list: &[Id]) -> Option<&'static str> {
         let nodes = places(list).map(|same| &self.nodes[same[0]]);
         nodes
@@ -312,7 +319,7 @@ impl Tree {
             .find_map(|node| node.opaque.or_else(|| self.refuses_among(&node.children)))
     }
 
-    /// The known required field of a `Named` struct with this number.
+    /// Returns the required field of a `Named` struct at this index, if it is known.
     pub(super) fn required_field(&self, id: Id, number: usize) -> Option<(usize, &'static str)> {
         self.nodes[id].required.get(number).map(|name| (number, *name))
     }
@@ -327,11 +334,11 @@ impl Tree {
         new
     }
 
-    /// Whether the next pass puts a value into an option, sequence or map: if its content is not fully known, or if the
-    /// type refused an empty one.
+    /// Returns whether the next pass should put an element into an option, sequence or map. It does so if the
+    /// element is not fully traced, or if the type has rejected an empty container.
     pub(super) fn fill(&mut self, id: Id, sample: usize) -> bool {
         if self.from_zero && self.nodes[id].children.is_empty() {
-            self.child(id, 0); // for the next pass
+            self.child(id, 0); // so that the next pass fills it
             return false;
         }
         let node = &self.nodes[id];
@@ -341,7 +348,8 @@ impl Tree {
             || sample % 2 == 1 && !children().any(|child| child.broken)
     }
 
-    /// The variant for the next pass: one that is not fully known, else one with a possible value.
+    /// Chooses the variant for the next pass: one that is not fully traced, or else one that can be
+    /// constructed.
     pub(super) fn variant(&self, id: Id) -> usize {
         let variants = &self.nodes[id].children;
         let find =
@@ -349,7 +357,7 @@ impl Tree {
         find(&|variant| !variant.done).or_else(|| find(&|variant| !variant.broken)).unwrap_or(0)
     }
 
-    /// Updates a place after a pass has visited it.
+    /// Updates a node after a pass has visited it.
     pub(super) fn leave(&mut self, id: Id, ok: bool) {
         let node = &self.nodes[id];
         let all = |test: fn(&Node) -> bool| node.children.iter().all(|&child| test(&self.nodes[child]));
@@ -364,13 +372,14 @@ impl Tree {
         self.nodes[id].done |= complete || ends;
     }
 
-    /// Records that a value of this place was made. In full tracing, a type that reads nothing needs no further passes.
+    /// Records that a value was constructed for this node. In full tracing, a type that reads no input is
+    /// then done.
     pub(super) fn made(&mut self, id: Id) {
         let node = &mut self.nodes[id];
         node.done |= self.full && node.kind == Kind::Unseen;
     }
 
-    /// Records a failure of the type `name` at the innermost place of a pass.
+    /// Records that the type `name` has rejected a sample at this node.
     pub(super) fn refused(&mut self, id: Id, name: &'static str) {
         let most = self.max_attempts();
         let node = &mut self.nodes[id];
@@ -384,12 +393,12 @@ impl Tree {
         }
     }
 
-    /// Records a place that is read without a known type, which only self-describing codecs support.
+    /// Records a node that calls `deserialize_any`, which only self-describing codecs support.
     pub(super) fn varies(&mut self, id: Id) {
         self.varies.get_or_insert(id);
     }
 
-    /// The path of fields and variants to that place.
+    /// Returns the path of fields and variants to the first node that needs a self-describing codec.
     pub(super) fn varying(&self) -> Option<String> {
         let (mut id, mut path) = (self.varies?, Vec::new());
         let outer = |id| self.nodes.iter().find_map(|node| Some((node, node.number_of(id)?)));
@@ -405,13 +414,14 @@ impl Tree {
         Text { tree: self, marks: false }.of(ROOT)
     }
 
-    /// The text in which types that refuse all samples are marked with their names.
+    /// Returns the schema text, with each type that rejects every sample marked by its name.
     pub(super) fn marked_text(&self) -> String {
         Text { tree: self, marks: true }.of(ROOT)
     }
 }
 
-/// The different places in a list. Those of an array can be one, and nested arrays would take very long.
+/// Groups consecutive identical ids. Array elements can share a node, and visiting each would take
+/// exponential time in nested arrays.
 fn places(list: &[Id]) -> impl Iterator<Item = &[Id]> {
     list.chunk_by(|one, next| one == next)
 }

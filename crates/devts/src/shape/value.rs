@@ -1,4 +1,5 @@
-//! Values and types behind an interface without the type, so that tracing and the checks are compiled once and not for each type.
+//! Type erasure for values and types, so that tracing and the checks are compiled once instead of once per
+//! type.
 
 use super::form::Form;
 use super::pass::{Refused, Tracer, enter};
@@ -11,7 +12,7 @@ use std::marker::PhantomData;
 
 /// A value that can be encoded.
 pub(crate) trait AnyValue {
-    /// Appends the value. Fails if a field is left out in CBOR.
+    /// Appends the value. Fails if it skips a field in CBOR.
     fn write(&self, codec: Codec, out: InPlace<'_>) -> Result<usize, CodecError>;
     fn to_vec(&self, codec: Codec) -> Result<Vec<u8>, CodecError>;
     /// See [`written::form`].
@@ -47,7 +48,7 @@ impl<T: Serialize> AnyValue for T {
     }
 }
 
-/// A value that can be encoded and read back.
+/// A value that can be encoded and decoded again.
 pub(super) trait Sample: AnyValue {
     /// Decodes a value of the same type.
     fn decode<'a>(&self, codec: Codec, bytes: &[u8]) -> Result<Box<dyn Sample + 'a>, DecodeError>
@@ -67,7 +68,7 @@ impl<T: Serialize + DeserializeOwned> Sample for T {
 /// Deserializes one value, and returns it if it can also be encoded.
 type Make<'a> = fn(&mut Tracer<'_>, Option<Id>) -> Result<Option<Box<dyn Sample + 'a>>, Refused>;
 
-/// A type that is traced.
+/// A type to trace.
 #[derive(Clone, Copy)]
 pub(super) struct Traced<'a> {
     pub(super) name: &'static str,
@@ -75,13 +76,13 @@ pub(super) struct Traced<'a> {
 }
 
 impl<'a> Traced<'a> {
-    /// A type that is only read.
+    /// Describes a type that is only deserialized.
     pub(super) fn taken<T: DeserializeOwned>() -> Traced<'a> {
         let make: Make<'a> = |tracer, place| enter(tracer, place, 0, PhantomData::<T>).map(|_| None);
         Traced { name: type_name::<T>(), make }
     }
 
-    /// A type that is written and read.
+    /// Describes a type that is both serialized and deserialized.
     pub(super) fn sent<T: Serialize + DeserializeOwned + 'a>() -> Traced<'a> {
         let make: Make<'a> = |tracer, place| Ok(Some(Box::new(enter(tracer, place, 0, PhantomData::<T>)?)));
         Traced { name: type_name::<T>(), make }

@@ -1,4 +1,4 @@
-//! Derives the [`Form`] of a value from its `Serialize`.
+//! Infers the [`Layout`] of a value from its `Serialize` implementation.
 
 use super::form::Form;
 use crate::encode;
@@ -8,15 +8,17 @@ use serde::ser::{
     SerializeTupleStruct, SerializeTupleVariant, Serializer,
 };
 
-/// The limit of different items in a list. A list with more is not compared.
+/// The maximum number of distinct item layouts in a list. A list with more is not compared.
 const MAX_ITEMS: usize = 16;
 
-/// The form of a value, or `Unknown` if its `Serialize` fails. Looks at the first items of each list.
+/// Returns the layout of a value, or `Unknown` if its `Serialize` fails. Only the first items of each list
+/// are inspected.
 pub(super) fn form<T: Serialize + ?Sized>(value: &T) -> Form {
     value.serialize(Recorder { inspected: MAX_ITEMS }).unwrap_or(Form::Unknown)
 }
 
-/// The form of all items, and how many fields are left out in parts of which the form shows only bytes: each [`crate::Cbor`].
+/// A layout that covers all list items, and the number of fields skipped inside [`crate::Cbor`] values, which
+/// the layout shows only as bytes.
 pub(crate) type Whole = (Form, usize);
 
 pub(super) fn whole_form<T: Serialize + ?Sized>(value: &T) -> Whole {
@@ -79,7 +81,7 @@ impl Items {
         Ok(())
     }
 
-    /// The order says nothing: that of a `HashMap` changes.
+    /// Sorts the layouts, so that the result does not depend on the iteration order of a `HashMap`.
     fn into_form(mut self) -> Form {
         if self.different.len() > MAX_ITEMS {
             return Form::List(Vec::new());

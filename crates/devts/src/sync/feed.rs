@@ -1,4 +1,5 @@
-//! The queue behind a [`Feed`](crate::Feed). The node never waits: a slow reader loses the oldest items and gets their number.
+//! The queue behind a [`Feed`](crate::Feed). It never blocks the node: a slow subscriber loses the oldest
+//! items and is notified of how many.
 
 use crate::sync::lock;
 use std::collections::VecDeque;
@@ -10,8 +11,8 @@ use std::task::{Context, Poll, Waker};
 pub enum Fed<T> {
     /// The next item.
     Item(T),
-    /// This many items before the next one are missing, because the reader was slow or cannot decode them. If
-    /// the node itself is missing events, they count too, whatever their type.
+    /// This many items were skipped, because the subscriber was too slow or could not decode them. Events
+    /// that the node itself has missed are counted too, regardless of their type.
     Lagged(u64),
 }
 
@@ -27,7 +28,7 @@ pub struct FeedQueue<T> {
 
 #[derive(Debug)]
 struct Waiting<T> {
-    /// How many entries came before those in the queue.
+    /// The number of entries that have left the queue.
     before: u64,
     /// Each item with its size in bytes.
     entries: VecDeque<(Fed<T>, usize)>,
@@ -89,19 +90,21 @@ impl<T> FeedQueue<T> {
         wake(waiting);
     }
 
-    /// Ends the feed after the queued items. Dropping the sender's handle to the queue does not end it.
+    /// Closes the feed. Queued items can still be read. Merely dropping the sender's reference to the queue
+    /// does not close it.
     pub fn close(&self) {
         let mut waiting = lock(&self.waiting);
         waiting.closed = true;
         wake(waiting);
     }
 
-    /// The content in bytes.
+    /// Returns the total size of the queued items.
     pub(crate) fn bytes(&self) -> usize {
         lock(&self.waiting).bytes
     }
 
-    /// The next entry up to number `last`. An error has the number of the last one, if all are later.
+    /// Polls for the next entry, up to entry number `last`. If all queued entries come after that, returns
+    /// `Err` with the number of the newest one.
     pub(crate) fn poll_next(&self, last: u64, cx: &Context<'_>) -> Poll<Result<Option<Fed<T>>, u64>> {
         let mut waiting = lock(&self.waiting);
         if !waiting.entries.is_empty() {
@@ -119,7 +122,7 @@ impl<T> FeedQueue<T> {
     }
 }
 
-/// Releases the lock before it wakes, since a waker may run the reader at once.
+/// Wakes the subscriber after releasing the lock, because a waker may run it immediately.
 fn wake<T>(mut waiting: MutexGuard<'_, Waiting<T>>) {
     let waker = waiting.waker.take();
     drop(waiting);

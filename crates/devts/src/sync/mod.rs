@@ -1,4 +1,4 @@
-//! Small tools for waiting and for locks, and the queue of readers that nobody waits for.
+//! Runtime-independent helpers for locking, timeouts, blocking work and waking tasks.
 
 pub(crate) mod feed;
 pub(crate) mod oneshot;
@@ -12,12 +12,12 @@ use std::future::Future;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// Locks a mutex, also after a panic of another holder.
+/// Locks a mutex, ignoring poisoning.
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// The future's output, or `None` if it takes longer than `time`.
+/// Runs a future with a timeout. Returns `None` if the timeout expires first.
 pub(crate) async fn within<T>(
     runtime: &dyn Runtime,
     time: Duration,
@@ -29,7 +29,7 @@ pub(crate) async fn within<T>(
     }
 }
 
-/// Runs blocking work on a thread of the runtime for such work, in the span of the task that awaits it.
+/// Runs a closure on the runtime's blocking pool, in the caller's tracing span.
 pub(crate) async fn unblock<T: Send + 'static>(
     runtime: Arc<dyn Runtime>,
     work: impl FnOnce() -> T + Send + 'static,
@@ -40,7 +40,7 @@ pub(crate) async fn unblock<T: Send + 'static>(
     rx.await.expect("the runtime has run the work, or its future has panicked")
 }
 
-/// Runs work that waits for a disk. Other blocking work does not hold it up.
+/// Runs blocking disk I/O. It is never queued behind other blocking work.
 pub(crate) async fn on_disk<T: Send + 'static>(
     runtime: Arc<dyn Runtime>,
     work: impl FnOnce() -> T + Send + 'static,

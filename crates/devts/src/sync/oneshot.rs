@@ -1,4 +1,4 @@
-//! A channel for one value. If the sender is dropped, the receiver gets `None`.
+//! A oneshot channel. If the sender is dropped, the receiver gets `None`.
 
 use crate::sync::lock;
 use std::future::Future;
@@ -9,27 +9,27 @@ use std::task::{Context, Poll, Waker};
 struct State<T> {
     value: Option<T>,
     waker: Option<Waker>,
-    /// Whether the sender has begun to work on the value.
+    /// Whether the sender has started working on the value.
     begun: bool,
-    /// Whether one of the two ends was dropped, or the receiver has given up.
+    /// Whether the value has been sent, either half has been dropped, or the receiver has given up.
     over: bool,
 }
 
 type Shared<T> = Arc<Mutex<State<T>>>;
 
-/// Sends the value.
+/// The sending half.
 pub(crate) struct Sender<T>(Option<Shared<T>>);
 
-/// Waits for the value. Gives `None` if the sender was dropped.
+/// The receiving half. Resolves to `None` if the sender is dropped.
 pub(crate) struct Receiver<T>(Option<Shared<T>>);
 
-/// Makes a connected pair.
+/// Creates a oneshot channel.
 pub(crate) fn oneshot<T>() -> (Sender<T>, Receiver<T>) {
     let shared = Arc::new(Mutex::new(State { value: None, waker: None, begun: false, over: false }));
     (Sender(Some(shared.clone())), Receiver(Some(shared)))
 }
 
-/// Ends the sender, with or without a value.
+/// Completes the channel, with or without a value, and wakes the receiver.
 fn end<T>(shared: &Shared<T>, value: Option<T>) {
     let waker = {
         let mut state = lock(shared);
@@ -42,14 +42,14 @@ fn end<T>(shared: &Shared<T>, value: Option<T>) {
 }
 
 impl<T> Sender<T> {
-    /// Sends the value.
     pub(crate) fn send(mut self, value: T) {
         if let Some(shared) = self.0.take() {
             end(&shared, Some(value));
         }
     }
 
-    /// The work on the value begins, so the receiver can no longer give up. Returns `false` if it has, or was dropped.
+    /// Marks the work as started, after which [`Receiver::give_up`] fails. Returns `false` if the receiver
+    /// has already given up or been dropped.
     pub(crate) fn begin(&self) -> bool {
         self.0.as_ref().is_some_and(|shared| {
             let mut state = lock(shared);
@@ -58,7 +58,7 @@ impl<T> Sender<T> {
         })
     }
 
-    /// Whether the receiver was dropped or has given up.
+    /// Returns whether the receiver has been dropped or has given up.
     pub(crate) fn is_closed(&self) -> bool {
         self.0.as_ref().is_none_or(|shared| lock(shared).over)
     }
@@ -69,7 +69,7 @@ impl<T> Receiver<T> {
         self.0.as_ref().is_none_or(|shared| lock(shared).begun)
     }
 
-    /// Gives up, unless the work on the value has begun. Returns whether it has given up.
+    /// Cancels the operation unless the sender has started on it. Returns whether it was cancelled.
     pub(crate) fn give_up(&self) -> bool {
         let Some(shared) = &self.0 else { return false };
         let mut state = lock(shared);
@@ -97,7 +97,7 @@ impl<T> Future for Receiver<T> {
             }
             state.value.take()
         };
-        self.0 = None; // nothing is left to tell the sender
+        self.0 = None; // the sender is gone, so `drop` need not lock
         Poll::Ready(value)
     }
 }

@@ -31,7 +31,7 @@ pub fn untraced<T>(work: impl FnOnce() -> T) -> T {
     work()
 }
 
-/// Restores the previous value of [`UNTRACED`], also during a panic.
+/// Restores the previous value of [`UNTRACED`], even during a panic.
 struct Restore(bool);
 
 impl Drop for Restore {
@@ -40,7 +40,7 @@ impl Drop for Restore {
     }
 }
 
-/// The span that new work belongs to, if any.
+/// Returns the span that new work belongs to, if any.
 #[cfg(feature = "tracing")]
 pub(crate) fn current_span() -> Option<Span> {
     Some(Span::current()).filter(|span| !span.is_disabled() && !UNTRACED.get())
@@ -63,7 +63,7 @@ impl Scope {
         }
     }
 
-    /// Whether there is no span to enter.
+    /// Returns whether there is no span to enter.
     #[inline]
     pub(crate) fn is_empty(&self) -> bool {
         #[cfg(feature = "tracing")]

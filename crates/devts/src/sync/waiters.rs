@@ -1,8 +1,8 @@
-//! The wakers of futures that wait for one condition, at most one for each future.
+//! A list of wakers for futures that wait on the same condition, with at most one entry per future.
 
 use std::task::Waker;
 
-/// Futures that found no room. All are woken together and try again.
+/// The waiting futures. They are all woken together, and each rechecks its condition.
 #[derive(Debug, Default)]
 pub(crate) struct Waiters {
     next: u64,
@@ -10,7 +10,7 @@ pub(crate) struct Waiters {
 }
 
 impl Waiters {
-    /// Registers a waker, or replaces the earlier one of the same future, which `key` identifies.
+    /// Registers a waker, replacing the previous one of the future that `key` identifies.
     pub(crate) fn register(&mut self, key: &mut Option<u64>, waker: &Waker) {
         let key = *key.get_or_insert_with(|| {
             self.next += 1;
@@ -27,19 +27,18 @@ impl Waiters {
         self.list.retain(|(other, _)| *other != key);
     }
 
-    /// Takes all wakers, to wake them without a lock.
+    /// Takes all wakers, so that they can be woken after the lock is released.
     #[must_use = "they wait to be woken"]
     pub(crate) fn take(&mut self) -> Woken {
         Woken(std::mem::take(&mut self.list))
     }
 }
 
-/// Wakers that were taken under a lock, to be woken after it.
+/// Wakers that were taken under a lock and must be woken after releasing it.
 #[derive(Debug, Default)]
 pub(crate) struct Woken(Vec<(u64, Waker)>);
 
 impl Woken {
-    /// Wakes all.
     pub(crate) fn wake(self) {
         self.0.into_iter().for_each(|(_, waker)| waker.wake());
     }

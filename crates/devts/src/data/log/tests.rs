@@ -1,4 +1,4 @@
-//! What the keeper gets to write.
+//! Tests of the steps that the log passes to the journal writer.
 
 use super::{Log, MAX_WAITING, Step};
 use crate::data::record::{Records, StoredState};
@@ -32,7 +32,7 @@ fn all_is_written_once_the_last_of_two_states_is_stored() {
     assert!(log.is_idle());
 }
 
-/// Otherwise no turn would run until there is room on the disk.
+/// Without the wakeup, no turn would run until the disk has free space again.
 #[test]
 fn turns_go_on_after_each_write_that_a_full_disk_refuses() {
     struct Woken(AtomicBool);
@@ -48,7 +48,7 @@ fn turns_go_on_after_each_write_that_a_full_disk_refuses() {
     log.joined(me);
     log.emitted(1, &vec![7; MAX_WAITING], None);
     assert!(!is_ready());
-    // Dispatch looks again before the keeper takes the next records.
+    // Dispatch rechecks the buffer before the journal writer has taken the records.
     log.written(None, true);
     assert!(woken.0.swap(false, Relaxed) && !is_ready());
     log.next().now_or_never().expect("there is something to write");
@@ -56,7 +56,7 @@ fn turns_go_on_after_each_write_that_a_full_disk_refuses() {
     assert!(woken.0.load(Relaxed) && is_ready());
 }
 
-/// Thousands of short-lived clients may have come and gone.
+/// Thousands of short-lived clients may have connected, and their types would bloat every checkpoint.
 #[test]
 fn a_state_has_no_types_of_lives_without_events() {
     let life = |node| Life { node: NodeId::new(node).unwrap(), boot: 7 };

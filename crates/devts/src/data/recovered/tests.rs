@@ -1,4 +1,4 @@
-//! What a start makes of the log that a process has left.
+//! Tests of recovery from the records that a process leaves behind.
 
 use super::Recovered;
 use crate::contents::{Contents, Gap};
@@ -9,7 +9,7 @@ use devts_proto::claim::{TypeEntry, put_event_header};
 use devts_proto::{Life, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// An event of a life, by its number.
+/// An event, identified by origin and sequence number.
 type Event = (Life, u64);
 
 fn life(node: u64, boot: u64) -> Life {
@@ -26,17 +26,17 @@ fn event() -> Vec<u8> {
     event
 }
 
-/// A process whose state is the set of the events that have changed it, and what its disk holds.
+/// A model of a process and its disk. The state is the set of events that have been applied.
 struct Process {
     random: u64,
     me: Life,
     peers: [Life; 2],
     state: BTreeSet<Event>,
     contents: Contents,
-    /// How many events it has emitted, and those that it has emitted to itself too and not handled yet.
+    /// The number of events emitted. `waiting` holds those that it emitted to itself and has not handled yet.
     emitted: u64,
     waiting: Vec<u64>,
-    /// What it has emitted in the turn of each event.
+    /// The reaction to each event.
     reactions: BTreeMap<Event, u64>,
     checkpoint: Option<Bytes>,
     log: Records,
@@ -54,7 +54,7 @@ impl Process {
         self.emitted
     }
 
-    /// The turn of an event, which may emit another one to the others.
+    /// Handles an event, and sometimes reacts by emitting an event to peers.
     fn turn(&mut self, of: Event) -> Option<(u64, u64)> {
         self.state.insert(of);
         (self.random(3) == 0).then(|| {
@@ -117,7 +117,7 @@ impl Process {
             }
             10 => self.log.state(&self.stored().encode()),
             11 => {
-                // Otherwise the process dies before the state is on the disk.
+                // Half of the time, model a crash before the checkpoint is durable.
                 if self.random(2) == 0 {
                     self.checkpoint = Some(self.stored().encode().into());
                     self.log = Records::default();
@@ -167,7 +167,8 @@ fn a_start_repeats_each_stored_event_that_the_state_lacks_once() {
     }
 }
 
-/// A full disk did not take event 3. Others send it again and those after it, and this node reacts again to event 4.
+/// Event 3 was dropped on a full disk. Peers resend it and all later events, so the node will react to event
+/// 4 again.
 #[test]
 fn events_after_missing_ones_are_left_to_others() {
     let (me, peer, mut log) = (life(1, 1), life(2, 1), Records::default());

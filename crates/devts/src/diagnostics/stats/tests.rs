@@ -1,4 +1,4 @@
-//! The tables, exactly.
+//! Tests of the exact table output.
 
 use super::{Counted, Feed, Gauge, Lag, PeerStats, Queue, Stats, Tree, Unit, Way};
 use devts_proto::NodeId;

@@ -1,11 +1,11 @@
-//! Prints `Stats` as tables.
+//! Formats `Stats` as tables.
 
 use super::{Gauge, PeerStats, Queue, Stats, Tree, Unit, Way};
 use std::cmp::Reverse;
 use std::fmt;
 use std::time::Duration;
 
-/// How many peers are shown: those that lag most.
+/// The maximum number of peers in the table. Those with the largest lag are shown.
 const SHOWN: usize = 20;
 
 impl fmt::Display for Stats {
@@ -102,7 +102,7 @@ fn seconds(time: Duration) -> String {
     format!("{:.3} s", time.as_secs_f64())
 }
 
-/// A size in readable units.
+/// Formats a size in B, KiB or MiB.
 pub(crate) fn bytes(count: u64) -> String {
     match count {
         0..1024 => format!("{count} B"),

@@ -1,4 +1,4 @@
-//! The words, exactly.
+//! Tests of the exact text output.
 
 use super::{Cause, Fact, Rule, Sight, Span, Standing, Votes, What, Why, WhyError};
 use crate::diagnostics::names::Names;

@@ -15,11 +15,11 @@ const MAX_DONORS: usize = 64;
 /// The number of donors to try if there are more than [`MAX_DONORS`]. Turns wait until all have refused, and
 /// each may take `donor_timeout`.
 const DONORS_OF_MANY: usize = 4;
-/// The limit of recorded schema mismatches: twice the size of a cluster. Above it, those of nodes outside the
-/// view are removed.
+/// The number of recorded schema mismatches above which those of non-members are pruned. It is twice the
+/// maximum cluster size.
 const MAX_MISMATCHES: usize = 4096;
 
-/// Knowledge about possible donors that outlives a single search.
+/// What is known about possible donors. It outlives a single search.
 pub(super) struct Candidates {
     core: Arc<Core>,
     /// The gap rank that each member has announced, until this node has requested its state.
@@ -35,7 +35,7 @@ impl Candidates {
         Candidates { core, ranks: BTreeMap::new(), stateless: BTreeSet::new(), mismatches: BTreeMap::new() }
     }
 
-    /// Whether `life` is another member of the same kind that may have a state.
+    /// Returns whether `life` is another member of the same kind that may have a state.
     pub(super) fn may_be_donor(&self, view: &View, life: Life) -> bool {
         let same = |member: &Member| member.life() == life && member.kind == self.core.kind;
         life.node != self.core.node
@@ -43,13 +43,13 @@ impl Candidates {
             && view.member(life.node).is_some_and(same)
     }
 
-    /// The possible donors that have completed their join.
+    /// Returns the possible donors that have completed their join.
     pub(super) fn ready_donors(&self, view: &View) -> impl Iterator<Item = Life> {
         let ready = view.iter().filter(|member| member.ready).map(Member::life);
         ready.filter(move |life| self.may_be_donor(view, *life))
     }
 
-    /// The members that may have the missing events of `origin`, in request order.
+    /// Returns the members that may have the missing events of `origin`, in request order.
     pub(super) fn donors_after_gap(&self, view: &View, origin: Life) -> Vec<Life> {
         let mut donors: Vec<Life> = self.ready_donors(view).collect();
         if donors.is_empty() {
@@ -64,7 +64,7 @@ impl Candidates {
         donors
     }
 
-    /// The members that have announced a lower gap rank than `contents` has, and were not tried since.
+    /// Returns the members that have announced a lower gap rank than ours and have not been tried since.
     pub(super) fn with_fewer_gaps(&self, view: &View, contents: &Contents) -> Vec<Life> {
         let own = contents.gaps.rank();
         let has_fewer = |life: &Life| self.ranks.get(&life.node).is_some_and(|rank| *rank < own);

@@ -1,4 +1,13 @@
-//! Decides whether to restore a donor's snapshot, by comparing it with this node's state and missing events.
+//! Decides whether to restore a donor's snapshot.
+//!
+//! Restoring overwrites this node's state, so any event that is applied here but missing from the snapshot
+//! would be lost. The states themselves are opaque, so the decision compares their event sets:
+//!
+//! - An *origin* is one incarnation (process) of a node. It numbers its events from 1.
+//! - The *event set* of a state is a version vector minus its *gaps*. It contains the events of each origin
+//!   up to that origin's *position*, except for ranges that were given up as lost.
+//! - *Missed* events are those that normal replication will never deliver to this node: they were emitted
+//!   before it joined, or no member retains them any more. Only a snapshot can supply them.
 
 use crate::contents::{Contents, Gap};
 use crate::dispatch::Dispatch;
@@ -6,33 +15,37 @@ use devts_proto::Life;
 use devts_proto::claim::Vector;
 
 impl Dispatch {
-    /// What the state contains, with all events that this node has emitted.
-    pub(super) fn own_contents(&self) -> Contents {
-        let mut own = self.contents.clone();
-        own.listed.extend(self.life.map(|life| (life, self.core.outbox().count())));
-        own
+    /// Returns the events that this node's state contains, plus every event that this process has emitted.
+    pub(super) fn local_events(&self) -> Contents {
+        let mut local = self.contents.clone();
+        local.listed.extend(self.life.map(|life| (life, self.core.outbox().count())));
+        local
     }
 
-    /// The events that will not arrive by themselves: those before the join that the state lacks, and those that no history holds.
+    /// Returns the missed events beyond this node's positions: those up to the join baseline, and those of
+    /// the gap that started the current search.
     pub(super) fn missed_events(&self) -> impl Iterator<Item = Gap> {
-        let before = self.transfer.join.baseline.iter();
-        let before =
-            before.filter_map(|(origin, last)| Gap::between(*origin, self.contents.last(*origin), *last));
-        let after = self.transfer.search.as_ref().and_then(|search| search.gap);
-        before.chain(after.and_then(|gap| Gap::between(gap.origin, self.contents.last(gap.origin), gap.last)))
+        let unapplied = |origin: Life, last: u64| Gap::between(origin, self.contents.last(origin), last);
+        let baseline = self.transfer.join.baseline.iter();
+        let before_join = baseline.filter_map(move |(origin, last)| unapplied(*origin, *last));
+        let search_gap = self.transfer.search.as_ref().and_then(|search| search.gap);
+        before_join.chain(search_gap.and_then(|gap| unapplied(gap.origin, gap.last)))
     }
 
-    /// Whether the state contains all events before the join.
+    /// Returns whether this node has a state, and its positions have passed all missed events.
     pub(in crate::dispatch) fn has_events_before_join(&self) -> bool {
         self.has_state() && self.missed_events().next().is_none()
     }
 
-    /// Whether the state lacks nothing that this node knows of.
+    /// Returns whether the state has neither missed events nor gaps. Gaps of forgotten origins are ignored.
     pub(super) fn is_complete(&self) -> bool {
         self.has_events_before_join() && !self.contents.gaps.iter().any(|gap| self.contents.is_recent(&gap))
     }
 
-    /// Whether another donor may complete the state that was restored: while a part of the gap is missing, or if the donor has emitted what is missing.
+    /// Returns whether `donor` is still worth querying after this search has restored a snapshot.
+    ///
+    /// A search for a `gap` continues while any part of that gap is missing. During a join (`None`), only a
+    /// donor that itself emitted some of the missing events is queried.
     pub(super) fn may_have_more(&self, donor: Life, gap: Option<Gap>) -> bool {
         match gap {
             Some(gap) => self.contents.missing(gap.origin, gap.last).any(|missing| missing.last >= gap.first),
@@ -40,22 +53,65 @@ impl Dispatch {
         }
     }
 
-    /// Whether to restore this state: it has events that will not arrive by themselves, and lacks none of this node's. In place of another member's
-    /// state it is enough that it has fewer gaps, unless it is an older one that comes late.
-    pub(super) fn is_better(&self, given: &Contents) -> bool {
-        if let Some(own) = self.transfer.search.as_ref().and_then(|search| search.replaced.as_ref()) {
-            let has_fewer = given.gaps.count() < self.contents.gaps.count();
-            return has_fewer && given.reaches(&self.contents) && !given.lacks(own);
+    /// Returns whether a donor's snapshot, which contains the events in `snapshot`, should overwrite this
+    /// node's state.
+    ///
+    /// The snapshot must be both:
+    ///
+    /// 1. **Safe**: it contains every event that this node has applied or emitted, so nothing is lost.
+    /// 2. **Useful**: it contains an event that this node cannot get through normal replication. Being ahead
+    ///    is not enough, because the events in flight will arrive anyway and should run their handlers.
+    ///
+    /// For example, this node has events 1 to 5 of origin A and has missed 6 to 8:
+    ///
+    /// | snapshot | result |
+    /// |---|---|
+    /// | A: 1 to 7 | restored, because it supplies 6 and 7 |
+    /// | A: 1 to 5, and newer events of a live member B | not useful |
+    /// | A: 1 to 9, with a gap at 3 | not safe |
+    ///
+    /// If the current search has already restored a snapshot, [`Self::improves_on_restored`] decides instead.
+    pub(super) fn is_better(&self, snapshot: &Contents) -> bool {
+        if let Some(original) = self.transfer.search.as_ref().and_then(|search| search.replaced.as_ref()) {
+            return self.improves_on_restored(snapshot, original);
         }
-        let (own, view, mut new) = (self.own_contents(), self.core.views.view(), given.clone());
-        let missed: Vector = self.missed_events().map(|gap| (gap.origin, gap.last)).collect();
-        for (origin, last) in &mut new.listed {
-            // A joiner gets no events of processes that the members have forgotten. All others follow.
-            let is_live = || view.member(origin.node).is_some_and(|member| member.life() == *origin);
-            if self.joined || is_live() {
-                *last = missed.get(origin).copied().unwrap_or(own.last(*origin)).min(*last);
+        let local = self.local_events();
+        let is_safe = !snapshot.is_missing_any_of(&local);
+        let is_useful = local.is_missing_any_of(&self.without_events_in_flight(snapshot, &local));
+        is_safe && is_useful
+    }
+
+    /// Returns whether `snapshot` should replace another snapshot that the current search has restored.
+    ///
+    /// `original` is what this node's own state contained before the first restore. No turn has run since, so
+    /// the current state is only a copy of another member's. Overwriting the copy cannot destroy data, and
+    /// safety is therefore checked against `original`.
+    fn improves_on_restored(&self, snapshot: &Contents, original: &Contents) -> bool {
+        let restored = &self.contents;
+        let has_fewer_gaps = snapshot.gaps.count() < restored.gaps.count();
+        // A late response can be older than the restored snapshot, and have fewer gaps only for that reason.
+        // Positions must never move backwards, because the engine already discards the events below them.
+        let is_up_to_date = snapshot.dominates(restored);
+        has_fewer_gaps && is_up_to_date && !snapshot.is_missing_any_of(original)
+    }
+
+    /// Returns `snapshot` without the events that normal replication will still deliver to this node.
+    ///
+    /// Each position is capped at the last missed event of that origin, or at the `local` position if none
+    /// was missed. What remains, and is not in `local`, is either a missed event or fills a local gap.
+    fn without_events_in_flight(&self, snapshot: &Contents, local: &Contents) -> Contents {
+        let view = self.core.views.view();
+        let last_missed: Vector = self.missed_events().map(|gap| (gap.origin, gap.last)).collect();
+        let mut capped = snapshot.clone();
+        for (origin, position) in &mut capped.listed {
+            // While this node is joining, an origin that is no longer a member is not capped. The cluster may
+            // have forgotten it, and then its events are neither in the baseline nor ever sent.
+            let is_member = || view.member(origin.node).is_some_and(|member| member.life() == *origin);
+            if self.joined || is_member() {
+                let cap = last_missed.get(origin).copied().unwrap_or(local.last(*origin));
+                *position = cap.min(*position);
             }
         }
-        own.lacks(&new) && !given.lacks(&own)
+        capped
     }
 }

@@ -20,9 +20,9 @@ pub(in crate::dispatch) struct StateRequest {
     pub(in crate::dispatch) ask: u64,
     /// The events that the snapshot must contain.
     pub(in crate::dispatch) vector: Vector,
-    /// Whether the requester merges the snapshot, which may then lack events.
+    /// Whether the requester will merge the snapshot. If so, it need not cover `vector`.
     pub(in crate::dispatch) merge: bool,
-    /// When the driver refuses the request.
+    /// The time at which the driver rejects the request if it is still unanswered.
     pub(in crate::dispatch) deadline: Instant,
 }
 
@@ -34,22 +34,22 @@ impl Dispatch {
         self.answer_state_requests();
     }
 
-    /// Answers all requests that need not wait.
+    /// Responds to all pending requests that are ready.
     pub(in crate::dispatch) fn answer_state_requests(&mut self) {
         if self.transfer.incoming.is_empty() {
             return;
         }
         let requests = std::mem::take(&mut self.transfer.incoming);
         self.transfer.incoming = requests.into_iter().filter_map(|request| self.answer(request)).collect();
-        // A request may wait only for messages of this node to itself. New ones of outside callers could then delay it
-        // without end.
+        // A request may be waiting only for this node's queue of self-addressed messages to drain. Other
+        // tasks could keep that queue filled forever, so they are blocked until the request is served.
         let waits_for_own =
             |request: &StateRequest| request.merge || self.contains(&request.vector, u64::MAX);
         let waits_for_own = self.transfer.incoming.iter().any(waits_for_own);
         self.core.set_gate(Gate::Donating, waits_for_own);
     }
 
-    /// Answers a request, or returns it if it must wait.
+    /// Responds to a request, or returns it if it has to keep waiting.
     fn answer(&mut self, request: StateRequest) -> Option<StateRequest> {
         if Instant::from_origin(self.now) >= request.deadline {
             return None;
@@ -59,7 +59,8 @@ impl Dispatch {
         } else if !self.has_state() {
             StateRefusal::NotReady
         } else if request.merge {
-            // The requester would apply an event twice if the state contained it and the count did not.
+            // The position must be exact. If the state contained an event beyond it, the requester would
+            // apply that event twice.
             let Some(own) = self.core.outbox().exact_position() else { return Some(request) };
             self.give_state(&request, own);
             return None;
@@ -70,7 +71,8 @@ impl Dispatch {
                     self.give_state(&request, count);
                     return None;
                 }
-                None if self.transfer.awaits_snapshot() => StateRefusal::NotCovering, // it handles no events meanwhile
+                // No events are handled while we wait for a snapshot ourselves, so we would never catch up.
+                None if self.transfer.awaits_snapshot() => StateRefusal::NotCovering,
                 None => return Some(request),
             }
         };
@@ -78,7 +80,8 @@ impl Dispatch {
         None
     }
 
-    /// Whether the state contains all events of `vector`. Of this node's own events it contains the first `own`.
+    /// Returns whether the state's positions dominate `vector`, given that it contains this node's own events
+    /// up to `own_position`.
     fn contains(&self, vector: &Vector, own: u64) -> bool {
         vector.iter().all(|(origin, last)| {
             let have = if self.life == Some(*origin) { own } else { self.contents.last(*origin) };
@@ -109,7 +112,8 @@ impl Dispatch {
         };
         let text = format!("cannot take a snapshot: {why}");
         self.core.log_problem(log::Level::Warn, "devts::node", "snapshot", &text);
-        self.core.command(Command::Shape { kind: NO_STATE.into(), shape: text }); // the receiver needs it first
+        // Send the reason first, so that the requester has it when the refusal arrives.
+        self.core.command(Command::Shape { kind: NO_STATE.into(), shape: text });
         self.core.command(Command::RefuseState { to, ask, why: StateRefusal::NotReady });
     }
 }

@@ -17,7 +17,8 @@ use devts_proto::NodeId;
 const MAX_EARLY_ANSWERS: u32 = 5;
 
 impl Dispatch {
-    /// Looks for a snapshot that contains the missing events. Reports the gap if there can be none.
+    /// Starts a search for a snapshot that contains the missing events. Reports the gap immediately if no
+    /// donor or hook is available.
     pub(in crate::dispatch) async fn gap(&mut self, gap: Gap) {
         if self.contents.position(gap.origin) >= gap.last {
             return;
@@ -28,14 +29,15 @@ impl Dispatch {
             self.report_gap(gap).await;
             return self.tell_rank();
         }
-        // New events of this node would keep its donors from catching up with it. A state to merge may lack them.
+        // Stop emitting during the search. A snapshot to restore must contain all of our events, so donors
+        // would otherwise never catch up. A merge has no such requirement.
         self.core.set_gate(Gate::Restoring, restores);
         self.transfer.search =
             Some(Search { gap: Some(gap), donors, merging: !restores, ..Search::default() });
         self.advance().await;
     }
 
-    /// Records a gap in the contents and on the disk.
+    /// Records a gap in the event set and in the journal.
     pub(super) fn add_gap(&mut self, gap: Gap) {
         self.contents.gaps.add(gap);
         if let Some(log) = &self.core.log {
@@ -43,7 +45,8 @@ impl Dispatch {
         }
     }
 
-    /// Reports events that are missing in a restored or merged snapshot. Skips forgotten origins, which every start would report again.
+    /// Reports the gaps of a restored or merged snapshot. Forgotten origins are skipped, because every
+    /// restart would report them again.
     pub(super) async fn report_state_gaps(&mut self, mut gaps: Vec<Gap>) {
         gaps.retain(|gap| self.contents.is_recent(gap));
         for gap in gaps {
@@ -52,9 +55,9 @@ impl Dispatch {
         }
     }
 
-    /// Gives the missing events up, and reports them.
+    /// Gives up on the missing events: skips them, records the gap and runs the `gap` hook.
     pub(super) async fn report_gap(&mut self, mut gap: Gap) {
-        // A snapshot that was merged meanwhile may contain the first of them.
+        // A snapshot that was merged in the meantime may cover the start of the gap.
         let known = self.advance_to(gap.origin, gap.last);
         gap.first = gap.first.max(known + 1);
         self.add_gap(gap);
@@ -70,13 +73,14 @@ impl Dispatch {
         self.turn(Some(gap.origin), "hook `gap`", |node| node.gap(gap)).await;
     }
 
-    /// A peer tells its rank, on a new link or because it has changed.
+    /// Handles a peer's gap rank, which it announces on each new link and whenever the rank changes.
     pub(in crate::dispatch) fn learn_rank(&mut self, of: NodeId, rank: u64) {
         self.transfer.candidates.set_rank(of, rank);
         self.heal();
     }
 
-    /// Tells the members this node's rank. A node without `restore` has none: it lacks the events before its join without a gap.
+    /// Announces this node's gap rank. A node without a `restore` hook has no meaningful rank, because it
+    /// skips the events before its join without recording a gap.
     pub(super) fn tell_rank(&self) {
         if self.joined && self.hooks.snapshot && self.hooks.restore {
             let shape = self.contents.gaps.rank().to_string();
@@ -84,7 +88,8 @@ impl Dispatch {
         }
     }
 
-    /// Begins a search if a member may have events of a gap. A state to merge need not be the latest, so turns go on meanwhile.
+    /// Starts a search if a member may be able to fill a reported gap. With a `merge` hook the search runs in
+    /// the background, because a merged state need not be up to date.
     pub(in crate::dispatch) fn heal(&mut self) {
         let Some(gap) = self.contents.gaps.iter().next() else { return };
         let takes_states = self.hooks.restore || self.hooks.merge;
@@ -100,10 +105,11 @@ impl Dispatch {
         self.transfer.search = Some(search);
     }
 
-    /// A donor has sent a state that could be merged. It is not asked again until it announces another rank.
+    /// Notes that a donor has sent a mergeable state, so that it is not queried again until it announces a
+    /// new rank.
     ///
-    /// The exception is a donor that has not reached a gap yet. The missing events may be in its queue, and
-    /// handling them will not change its rank.
+    /// The exception is a donor whose position has not reached one of our gaps yet. The missing events may be
+    /// in its queue, and handling them will not change its rank.
     pub(super) fn note_answer(&mut self, donor: NodeId, given: &Contents) {
         let Some(search) = self.transfer.search.as_mut().filter(|_| self.hooks.merge) else { return };
         let mut gaps = self.contents.gaps.iter().filter(|gap| self.contents.is_recent(gap)).chain(search.gap);

@@ -45,7 +45,7 @@ pub(super) struct StateTransfer {
     last_request: u64,
     /// The earliest time to log the progress of a snapshot again, on the runtime's clock.
     next_progress_log: Duration,
-    /// States of other members were merged, and the result has not been persisted yet.
+    /// Whether states of other members have been merged since the last checkpoint.
     has_unstored_merge: bool,
     /// Snapshot requests of other members that cannot be answered yet.
     incoming: Vec<StateRequest>,
@@ -56,9 +56,11 @@ pub(super) struct StateTransfer {
 pub(super) struct JoinPoint {
     /// The events emitted before the join, which are not sent to this node. Cleared when the join completes.
     pub(super) baseline: Vector,
-    /// A node of this kind has had a state. Unless this node gets it, the events before the join are a gap.
+    /// Whether a node of this kind has ever had a state. If so, and this node cannot obtain it, the events
+    /// before the join are recorded as a gap.
     pub(super) state_existed: bool,
-    /// Since this node was last a member, processes may have emitted events and been forgotten.
+    /// Whether this node was absent for so long that origins may have emitted events and been forgotten in
+    /// the meantime.
     pub(super) was_away: bool,
 }
 
@@ -76,20 +78,21 @@ impl StateTransfer {
         }
     }
 
-    /// Whether turns must wait for the state of another member.
+    /// Returns whether turns are held back until a snapshot arrives.
     pub(super) fn awaits_snapshot(&self) -> bool {
         self.search.as_ref().is_some_and(|search| !search.is_in_background())
     }
 
-    /// Whether the node is collecting states to merge into its own.
+    /// Returns whether the node is collecting states to merge into its own.
     pub(super) fn is_merging(&self) -> bool {
         self.search.as_ref().is_some_and(|search| search.merging)
     }
 
-    /// Whether the node has joined without a donor, and is exchanging stored events with the other members.
+    /// Returns whether the node has joined without a donor and is exchanging stored events with the other
+    /// members.
     ///
-    /// This lasts until it has the events from the disks of a majority of the expected nodes, or for
-    /// `donor_timeout`. Meanwhile only the events that complete its state are handled.
+    /// The exchange lasts until it has the events from the disks of a majority of the expected nodes, or for
+    /// `donor_timeout`. Until then, only the events that complete its state are handled.
     pub(super) fn is_exchanging(&self) -> bool {
         self.is_exchanging
     }

@@ -1,4 +1,4 @@
-//! The progress of a snapshot that this node receives, and the timeout of its donor.
+//! Tracks the progress of an incoming snapshot and times out unresponsive donors.
 
 use super::search::Search;
 use crate::contents::Gap;
@@ -9,13 +9,13 @@ use devts_proto::{Life, NodeId};
 use log::Level;
 use std::time::Duration;
 
-/// The least time between two log lines.
+/// The minimum interval between progress log lines.
 const LOG_EVERY: Duration = Duration::from_secs(10);
-/// Smaller snapshots arrive too soon to be worth a line.
+/// Progress is logged only for snapshots of at least this size.
 const LOGGED: usize = 1 << 20;
 
 impl Dispatch {
-    /// Starts the donor's timeout. It has this time to begin, and the same time after each part.
+    /// Starts the timeout for a request. It restarts whenever a part of the snapshot arrives.
     pub(super) fn await_state(&mut self, ask: u64, donor: NodeId, patience: Duration) {
         self.core.awaited.begin(donor, self.core.runtime.now());
         self.push_after(patience, Item::StateLate { ask });
@@ -39,10 +39,12 @@ impl Dispatch {
         }
     }
 
-    /// A snapshot has replaced missed events. A node that is too slow takes one after the other.
+    /// Logs that a snapshot was restored in place of missed events. If this repeats, the node is too slow to
+    /// keep up.
     pub(super) fn log_restored(&mut self, gap: Gap) {
         let Gap { origin: Life { node, .. }, first, last } = gap;
-        // A node that founded a cluster alone lacks all earlier events of the cluster that it merges with.
+        // A gap from event 1 is normal: a node that started alone is missing all earlier events of the
+        // cluster that it merges with.
         let (level, text) = match first {
             1 => (Level::Info, format!("restored a snapshot, which holds the earlier events of node {node}")),
             _ => (
@@ -55,8 +57,11 @@ impl Dispatch {
         self.core.log_problem(level, "devts::node", "restored", text);
     }
 
-    /// Requests a snapshot from another donor if this one is silent for `donor_timeout`. A late answer still counts, until
-    /// nothing has arrived for `join_timeout`. If turns need not wait for it, the search ends.
+    /// Handles the timer of a snapshot request.
+    ///
+    /// After `donor_timeout` without progress, the next donor is tried. A late response is still accepted
+    /// until nothing has arrived for `join_timeout`. If none of the donors is ready, the search is abandoned
+    /// instead.
     pub(in crate::dispatch) async fn state_late(&mut self, ask: u64) {
         let Some(search) = &self.transfer.search else { return };
         let Some((donor, is_silent)) = search.requests.get(&ask).copied() else { return };
@@ -66,7 +71,7 @@ impl Dispatch {
             return self.push_after(left, Item::StateLate { ask });
         }
         if self.waits_briefly(search) {
-            self.give_up_transfer().await; // turns go on
+            self.give_up_transfer().await; // releases the held turns
             return;
         }
         let Some(search) = &mut self.transfer.search else { return };

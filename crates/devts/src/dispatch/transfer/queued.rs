@@ -11,7 +11,7 @@ use devts_proto::NodeId;
 use std::collections::VecDeque;
 
 impl Dispatch {
-    /// The events that wait for their turn and that the state does not contain yet.
+    /// Returns the queued events that the state does not contain yet.
     fn queued_events(&self) -> Gaps {
         let mut queued = Gaps::default();
         let mut add = |item: &Item| {
@@ -29,11 +29,11 @@ impl Dispatch {
         queued
     }
 
-    /// Lowers the positions of a donor's state to just before the queued events that it is missing at its
-    /// end, so that those keep their turns.
+    /// Lowers the positions of a donor's snapshot where a trailing gap overlaps our queued events, so that
+    /// those events are still handled.
     ///
-    /// Returns queued events in a gap in the middle of that state, if there are any. They can only be handled
-    /// in their emitter's order before the state is taken.
+    /// That is not possible for a gap in the middle of the snapshot. Queued events in such a gap are
+    /// returned: to preserve their origin's order, they have to be handled before the snapshot is applied.
     pub(super) fn spare_queued_events(&self, given: &mut Contents) -> Option<Gap> {
         given.gaps.iter().next()?;
         let queued = self.queued_events();
@@ -41,7 +41,8 @@ impl Dispatch {
         queued.iter().find(|events| given.has_gap_in(*events))
     }
 
-    /// Declines the state of `donor` until the `queued` events have had their turns. It is merged then.
+    /// Declines the snapshot of `donor` for now. It is requested again and merged once the `queued` events
+    /// have been handled.
     pub(super) async fn defer_state(&mut self, donor: NodeId, queued: Gap) {
         let blocking = self.transfer.search.as_ref().filter(|search| !search.heals && !search.has_restored());
         let is_next_of_origin = queued.first == self.contents.last(queued.origin) + 1;
@@ -52,8 +53,8 @@ impl Dispatch {
                 self.requeue_gap_behind(gap, queued.origin.node);
             }
             _ => {
-                // Either turns go on already, or the events wait behind a gap that has to be reported first.
-                // `heal` then requests this state again in the background.
+                // Either turns are already running, or the events are queued behind a gap that has to be
+                // reported first. `try_fill_gaps` then requests this state again in the background.
                 self.transfer.candidates.request_again(donor);
                 self.advance().await;
             }

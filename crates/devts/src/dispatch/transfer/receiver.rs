@@ -25,15 +25,16 @@ use devts_proto::{Life, NodeId};
 use log::Level;
 use std::time::Duration;
 
-/// The pause after all donors have refused.
+/// The retry delay after all donors have refused.
 const RETRY_AFTER: Duration = Duration::from_millis(250);
-/// The same, if turns go on.
+/// The initial retry delay of a background search.
 const ASK_AGAIN: Duration = Duration::from_secs(1);
 /// The timeout for donors that are not ready.
 const AT_ONCE: Duration = Duration::from_millis(500);
 
 impl Dispatch {
-    /// Starts after the join. A node that keeps data and expects others, but has no donor, waits for their disks first.
+    /// Starts state transfer once the node is a member. A persistent node that expects peers but has no donor
+    /// first exchanges stored events with them.
     pub(in crate::dispatch) async fn begin(&mut self, life: Life, donors: Vec<NodeId>, join: JoinPoint) {
         let JoinPoint { baseline, state_existed, was_away } = join;
         self.life = Some(life);
@@ -45,7 +46,7 @@ impl Dispatch {
         self.transfer.join = JoinPoint { baseline, state_existed, was_away };
         if self.has_state() {
             self.announce_availability(false);
-            self.core.command(Command::SetReady); // the others may need what only this disk holds
+            self.core.command(Command::SetReady); // peers may need events that only this disk holds
         }
         let view = self.core.views.view();
         let lives = donors.into_iter().filter_map(|id| Some(view.member(id)?.life()));
@@ -53,27 +54,29 @@ impl Dispatch {
             lives.filter(|life| self.transfer.candidates.may_be_donor(&view, *life)).collect();
         if donors.is_empty() && self.core.log.is_some() && self.core.config.engine.expect > 1 {
             self.transfer.is_exchanging = true;
-            self.release(); // what has arrived before precedes the events of the exchange
+            self.release(); // items that arrived earlier must precede the exchanged events
             return self.core.command(Command::Exchange);
         }
         self.complete(donors).await;
     }
 
-    /// Tells the neighbours whether `pick_node` should choose this node although it is ready.
+    /// Announces whether `pick_node` may choose this node. A node with stored data is ready before it is
+    /// available.
     pub(in crate::dispatch) fn announce_availability(&self, is_available: bool) {
         let shape = if is_available { "" } else { "yes" };
         self.core.command(Command::Shape { kind: UNAVAILABLE.into(), shape: shape.into() });
     }
 
-    /// Whether this node has a state that others may need: from its disk, or since it has joined.
+    /// Returns whether this node has a state that peers may need, because it has recovered one or has
+    /// completed its join.
     pub(super) fn has_state(&self) -> bool {
         self.joined || !self.contents.is_empty()
     }
 
-    /// The members have exchanged what their disks held, so this node can go on.
+    /// Resumes the join after the members have exchanged their stored events.
     pub(in crate::dispatch) async fn exchanged(&mut self) {
         if self.transfer.search.is_some() {
-            return self.push_after(RETRY_AFTER, Item::Exchanged); // it takes the state of another member
+            return self.push_after(RETRY_AFTER, Item::Exchanged); // wait for the current search to finish
         }
         if std::mem::take(&mut self.transfer.is_exchanging) {
             let view = self.core.views.view();
@@ -85,8 +88,8 @@ impl Dispatch {
         }
     }
 
-    /// Looks for a snapshot with the events before the join, unless the stored state surely has all of them. An earlier process may have stopped before
-    /// it got some.
+    /// Searches for a snapshot with the events before the join, unless the recovered state is known to be
+    /// complete. The previous process may have stopped before it received some of them.
     async fn complete(&mut self, donors: Vec<Life>) {
         if donors.is_empty() || !self.hooks.restore || (self.is_complete() && !self.transfer.join.was_away) {
             return self.finish(None, false).await;
@@ -95,7 +98,8 @@ impl Dispatch {
         self.advance().await;
     }
 
-    /// Requests a snapshot from the next donor, unless a request is pending. Ends the search if no donor is left.
+    /// Requests a snapshot from the next donor, unless a request is pending. Finishes the search if no donor
+    /// is left.
     pub(in crate::dispatch) async fn advance(&mut self) {
         let view = self.core.views.view();
         let Some(mut search) = self.transfer.search.take() else { return };
@@ -110,7 +114,8 @@ impl Dispatch {
         self.transfer.join.state_existed |= any_ready;
         let mut next = search.untried(ready);
         match search.asked() {
-            // A donor that is still joining has no state yet, so a ready one replaces it.
+            // Keep waiting for the pending request, unless its donor is still joining and a ready one is
+            // available.
             Some(donor) if ready(donor) || next.is_none() => {
                 self.transfer.search = Some(search);
                 return;
@@ -118,7 +123,8 @@ impl Dispatch {
             _ => search.requests.retain(|_, (_, is_silent)| *is_silent),
         }
         if !any_ready && !search.has_restored() {
-            // All donors are joining. The request shows them that this node waits, too: see `stop_waiting_for`.
+            // All donors are still joining. Send a request anyway, so that they can detect the mutual wait:
+            // see `stop_waiting_for`.
             next = search.untried(|_| true);
         }
         let Some(donor) = next else { return self.no_donor_left(search).await };
@@ -130,21 +136,27 @@ impl Dispatch {
     async fn no_donor_left(&mut self, mut search: Search) {
         let has_state = self.has_state();
         match search.gap {
+            // A snapshot has been restored, and no remaining donor can improve on it.
             gap if search.has_restored() && (gap.is_none() || search.donors.is_empty()) => {
                 return self.finish(gap, true).await;
             }
+            // A node without a state must not give up while donors exist, and a background search need not.
             _ if (!has_state || search.is_in_background()) && !search.donors.is_empty() => {
                 self.core.awaited.end();
                 self.retry_later(&mut search);
             }
+            // A donor has timed out, but its response may still arrive.
             _ if !search.requests.is_empty() => {}
+            // No snapshot could replace our state, so query all donors again and merge their states.
             _ if has_state && !search.merging && self.hooks.merge => {
                 search.merging = true;
-                self.core.set_gate(Gate::Restoring, false); // closures have their turns, and may wait for other callers
+                // Closures run during a merge and may wait for other callers, so unblock those.
+                self.core.set_gate(Gate::Restoring, false);
                 self.release_own_items();
                 search.tried.clear();
                 self.retry_later(&mut search);
             }
+            // The state exists in the cluster, but has a schema that this node cannot restore.
             None if !search.mismatch.is_empty() && !self.has_events_before_join() => {
                 return self.fail_join(Error::msg(search.mismatch));
             }
@@ -156,13 +168,15 @@ impl Dispatch {
     pub(super) fn request_state(&mut self, donor: NodeId, search: &mut Search) {
         self.transfer.last_request += 1;
         search.requests.insert(self.transfer.last_request, (donor, false));
+        // The donor responds only once its state covers this vector: our events, plus those that we have
+        // missed.
         let mut vector = self.own_contents().listed;
         vector.extend(self.missed_events().chain(search.gap).map(|gap| (gap.origin, gap.last)));
         let merge = search.merging;
         self.core.command(Command::AskState { donor, ask: self.transfer.last_request, vector, merge });
         if !search.is_in_background() {
-            // Turns wait for each member only once. With `merge`, a member that does not answer in time is
-            // asked again in the background.
+            // Each member may block our turns only once. With a `merge` hook, a member that does not respond
+            // in time is retried in the background.
             if !self.hooks.merge {
                 self.transfer.candidates.clear_rank(donor);
             }
@@ -170,12 +184,13 @@ impl Dispatch {
         }
     }
 
-    /// How long a donor may be silent.
+    /// Returns how long to wait for a donor that sends nothing.
     pub(super) fn patience(&self, search: &Search) -> Duration {
         if self.waits_briefly(search) { AT_ONCE } else { self.core.config.donor_timeout }
     }
 
-    /// Whether turns of a member wait only for donors that are not ready, and may never be. Their states can still close the gap later.
+    /// Returns whether a running node is blocked only on donors that are not ready, and may never become
+    /// ready. A short timeout applies then, since their states can still fill the gap later.
     pub(super) fn waits_briefly(&self, search: &Search) -> bool {
         let view = self.core.views.view();
         let is_ready = |donor: &Life| view.member(donor.node).is_some_and(|member| member.ready);
@@ -213,7 +228,7 @@ impl Dispatch {
         self.advance().await;
     }
 
-    /// Restores or merges a snapshot, unless another one is needed.
+    /// Handles a donor's snapshot: restores it, merges it, or moves on to the next donor.
     pub(in crate::dispatch) async fn state_given(
         &mut self,
         from: NodeId,
@@ -235,17 +250,19 @@ impl Dispatch {
             return self.advance().await;
         };
         self.note_answer(from, &given);
+        // This may lower the snapshot's positions, so it has to precede the comparison.
         let endangered = self.spare_queued_events(&mut given);
         if !merging && had_state && !self.is_better(&given) {
             return match self.is_complete() && !given.lacks(&self.own_contents()) {
-                true => self.finish(gap, false).await, // nobody has more
+                true => self.finish(gap, false).await, // our state is already as good as the donor's
                 false => self.advance().await,
             };
         }
         if in_background && !self.contents.is_filled_by(&given) {
             return self.advance().await;
         }
-        // Without `merge` the state could never be taken after those events, since it would be missing them.
+        // Defer only if we can merge. Once the queued events are handled, this snapshot would be missing them
+        // and could never be restored.
         if let Some(queued) = endangered.filter(|_| self.joined && self.hooks.merge) {
             return self.defer_state(from, queued).await;
         }
@@ -254,7 +271,8 @@ impl Dispatch {
             Some(Ok(())) if merging => {
                 self.merged(given, forgotten).await;
                 match in_background {
-                    true => self.replace_log(), // turns go on, and the log lacks events before theirs
+                    // Turns keep running, and their records cannot be replayed without the merged events.
+                    true => self.replace_log(),
                     false => self.transfer.has_unstored_merge = true,
                 }
             }
@@ -265,13 +283,14 @@ impl Dispatch {
         self.advance().await;
     }
 
-    /// A state was restored.
+    /// Updates the event set after the `restore` hook has succeeded.
     fn restored(&mut self, from: NodeId, given: Contents, forgotten: &[Life], len: usize) {
         let before = self.own_contents();
         self.skip_contained(&given);
         self.contents.replace(given);
         self.note_restored(forgotten);
         let Some(search) = &mut self.transfer.search else { return };
+        // Keep the value from the first restore: `is_better` checks later snapshots against it.
         search.replaced.get_or_insert(before);
         if search.gap.is_none() {
             let (from, size) = (Names::among([]).of(from), bytes(len as u64));
@@ -280,16 +299,17 @@ impl Dispatch {
         }
     }
 
-    /// Records that this node's state contains another one.
+    /// Updates the event set after the `merge` hook has succeeded.
     async fn merged(&mut self, mut given: Contents, forgotten: &[Life]) {
-        self.life.iter().for_each(|me| given.gaps.forget(*me)); // this node has its own events
+        self.life.iter().for_each(|me| given.gaps.forget(*me)); // we always have our own events
         self.skip_contained(&given);
         let gaps = self.contents.merge(given);
         self.note_restored(forgotten);
         self.report_state_gaps(gaps).await;
     }
 
-    /// Events that the state contains now are dropped if they arrive later. The engine gets the positions of forgotten lives too.
+    /// Passes the new positions to the engine, so that it drops the covered events if they still arrive.
+    /// Origins are marked as forgotten only afterwards, so that the engine gets their positions too.
     fn note_restored(&mut self, forgotten: &[Life]) {
         self.core.monitor.restored(&self.contents.listed);
         self.core.command(Command::Restored(self.contents.listed.clone()));
@@ -304,7 +324,7 @@ impl Dispatch {
         self.finish_turn(result)
     }
 
-    /// The node goes on without a state that its hook has refused.
+    /// Logs that the `restore` or `merge` hook has rejected a snapshot.
     pub(in crate::dispatch) fn refuse(&self, from: NodeId, result: Option<Result<(), Error>>) {
         let text = format!("cannot take the state of node {from}: {}", failure(result).line());
         self.core.log_problem(Level::Warn, "devts::node", "state", text);
@@ -315,7 +335,8 @@ impl Dispatch {
         self.ended.get_or_insert(crate::node_core::Cause::Requested);
     }
 
-    /// Ends the search for a snapshot without one, so that the waiting turns run. Returns whether there was a search.
+    /// Stops waiting for a snapshot and releases the held turns. Returns whether a blocking search was in
+    /// progress.
     pub(in crate::dispatch) async fn give_up_transfer(&mut self) -> bool {
         let Some(search) = self.transfer.search.as_ref().filter(|search| !search.is_in_background()) else {
             return false;
@@ -324,7 +345,7 @@ impl Dispatch {
         true
     }
 
-    /// Ends a search that has restored nothing, without reporting its gap, and lets turns run.
+    /// Cancels a search that has restored nothing, without reporting its gap, and releases the held turns.
     pub(super) fn abandon_transfer(&mut self) {
         self.transfer.search = None;
         self.core.awaited.end();
@@ -336,12 +357,14 @@ impl Dispatch {
         self.tell_rank();
     }
 
-    /// Ends the search and lets turns run.
+    /// Completes the search and releases the held turns. `gap` is `None` for the search of a join.
     async fn finish(&mut self, gap: Option<Gap>, restored: bool) {
         self.transfer.search = None;
         self.core.awaited.end();
         let skipped = gap.is_none() && self.skip_events_before_join(restored);
         let merged = std::mem::take(&mut self.transfer.has_unstored_merge);
+        // The journal does not contain the snapshot's events, so take a checkpoint before any turn is
+        // recorded on top of them.
         if restored || merged {
             self.replace_log();
         }
@@ -351,7 +374,7 @@ impl Dispatch {
                 if self.joined {
                     self.announce_availability(true);
                     if skipped {
-                        self.replace_log(); // else a later process would miss the events from here on
+                        self.replace_log(); // recovery would otherwise stop at the hole left by the skipped events
                     }
                     self.report_state_gaps(self.contents.gaps.iter().collect()).await;
                 }
@@ -372,8 +395,8 @@ impl Dispatch {
         self.heal();
     }
 
-    /// Goes on after the events before the join, which will not arrive. If a state has existed, but no member has given it, their effects are
-    /// missing here. Returns whether there were such events.
+    /// Advances past the events before the join, which will never arrive. They are recorded as gaps if a
+    /// state existed but no member supplied it. Returns whether any events were skipped.
     fn skip_events_before_join(&mut self, restored: bool) -> bool {
         let gaps: Vec<Gap> = self.missed_events().collect();
         self.transfer.join.baseline = Vector::new();
@@ -386,13 +409,13 @@ impl Dispatch {
         !gaps.is_empty()
     }
 
-    /// Resolves a mutual wait: two simultaneous joiners may each have the other as a donor. The one with the lower life
-    /// continues without the other.
+    /// Breaks a deadlock between two nodes that join at the same time and have each other as donors. The one
+    /// with the lower incarnation stops waiting for the other.
     pub(super) async fn stop_waiting_for(&mut self, joiner: Life) {
         let joins = |search: &&mut Search| search.gap.is_none();
         let is_ready = self.core.views.view().member(joiner.node).is_some_and(|member| member.ready);
         if let Some(search) = self.transfer.search.as_mut().filter(joins)
-            && !is_ready // it has a state, and lacks events
+            && !is_ready // a ready requester has a state, so it remains a valid donor
             && self.life < Some(joiner)
             && search.donors.contains(&joiner)
         {
@@ -402,7 +425,7 @@ impl Dispatch {
     }
 }
 
-/// Why a hook has not taken a state.
+/// Returns the error of a failed or panicked `restore` or `merge` hook.
 fn failure(result: Option<Result<(), Error>>) -> Error {
     result.and_then(Result::err).unwrap_or_else(|| Error::msg("it panicked"))
 }

@@ -11,7 +11,8 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(super) struct Search {
     /// The events that no event history holds any more. `None` during a join.
     pub(super) gap: Option<Gap>,
-    /// The possible donors, in request order. These are lives, because a restart loses the state.
+    /// The possible donors, in request order. They are identified by incarnation, because a restart may lose
+    /// the state.
     pub(super) donors: Vec<Life>,
     /// The donors that have responded since the last retry delay.
     pub(super) tried: BTreeSet<NodeId>,
@@ -33,14 +34,14 @@ pub(super) struct Search {
 }
 
 impl Search {
-    /// The first donor for which `allowed` holds and that has neither answered nor fallen silent.
+    /// Returns the first allowed donor that has neither responded nor timed out.
     pub(super) fn untried(&self, allowed: impl Fn(NodeId) -> bool) -> Option<NodeId> {
         let is_silent = |donor: NodeId| self.requests.values().any(|request| *request == (donor, true));
         let mut donors = self.donors.iter().map(|donor| donor.node);
         donors.find(|donor| !self.tried.contains(donor) && !is_silent(*donor) && allowed(*donor))
     }
 
-    /// The donor that must answer or fall silent before the node asks the next one.
+    /// Returns the donor whose response or timeout the search is waiting for.
     pub(super) fn asked(&self) -> Option<NodeId> {
         self.requests.values().find(|(_, is_silent)| !is_silent).map(|(donor, _)| *donor)
     }
@@ -53,36 +54,37 @@ impl Search {
         self.replaced.is_some()
     }
 
-    /// Whether turns go on meanwhile.
+    /// Returns whether turns keep running during this search.
     pub(super) fn is_in_background(&self) -> bool {
         self.heals && self.merging
     }
 
-    /// Whether an answer to this request counts.
+    /// Returns whether this request to `donor` is still pending.
     pub(super) fn has_asked(&self, ask: u64, donor: NodeId) -> bool {
         self.requests.get(&ask).is_some_and(|(asked, _)| *asked == donor)
     }
 
-    /// The donor has answered this request, or never will.
+    /// Removes a request that has been answered or abandoned, and marks its donor as tried.
     pub(super) fn end(&mut self, ask: u64) {
         self.tried.extend(self.requests.remove(&ask).map(|(donor, _)| donor));
     }
 }
 
 impl Dispatch {
-    /// Adapts the possible donors to the view, and to the snapshot that was restored.
+    /// Updates the search's donors for the current view and for any snapshot restored so far.
     pub(super) fn update_donors(&self, view: &View, search: &mut Search) {
         let candidates = &self.transfer.candidates;
         match search.gap {
             _ if search.is_in_background() => {
                 search.donors = candidates.with_fewer_gaps(view, &self.contents)
             }
-            // After a partition the nodes of the other side return one by one.
+            // After a partition heals, the nodes of the other side rejoin one by one, so the list is rebuilt
+            // each time.
             Some(gap) if !search.heals => search.donors = candidates.donors_after_gap(view, gap.origin),
             _ => search.donors.retain(|life| candidates.may_be_donor(view, *life)),
         }
         if !self.has_state() {
-            // Members that joined later may have got the state before this node.
+            // Members that joined after this node may have obtained the state first.
             let known: BTreeSet<Life> = search.donors.iter().copied().collect();
             search.donors.extend(candidates.ready_donors(view).filter(|life| !known.contains(life)));
         }

@@ -1,4 +1,5 @@
-//! Donors whose state type differs from the one that this node restores. Their snapshots would be misread.
+//! Detects donors whose state schema differs from ours, so that their snapshots are never decoded
+//! incorrectly.
 
 use crate::dispatch::Dispatch;
 use crate::shape::{self, KEEP_TYPE};
@@ -6,7 +7,7 @@ use devts_proto::Life;
 use log::Level;
 
 impl Dispatch {
-    /// Compares the shape of a peer's state with the type that this node restores.
+    /// Compares the schema of a peer's state with the type that this node restores.
     pub(in crate::dispatch) async fn learn_shape(&mut self, of: Life, shape: &str) {
         self.transfer.candidates.clear_mismatch(of);
         let Some(taken) = &self.hooks.taken else { return };
@@ -23,7 +24,7 @@ impl Dispatch {
         }
     }
 
-    /// Logs a part of a state that this node knows under another name.
+    /// Logs a warning if a field or variant of the state appears to have been renamed.
     pub(in crate::dispatch) fn note_renamed(&self, shape: &str) {
         if let Some(text) = self.hooks.taken.as_ref().and_then(|taken| shape::state_renamed(shape, taken)) {
             self.core.log_problem(Level::Warn, "devts::node", &text, &text);

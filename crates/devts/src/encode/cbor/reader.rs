@@ -1,5 +1,8 @@
-//! Reads CBOR: each item is offered to the type as what it is, and the type accepts or refuses it. So numbers may have any width, and integers
-//! may stand for floats. Safe against false lengths and endless nesting.
+//! A lenient CBOR deserializer.
+//!
+//! Each item is passed to the visitor as its actual CBOR type, and the visitor accepts or rejects it. Numbers
+//! may therefore have any width, and integers are accepted as floats. Bogus lengths and unbounded nesting are
+//! rejected safely.
 
 use cbor4ii::core::dec::{Decode, Error as ReadError, IgnoredAny, Read, Reference, if_major, is_break};
 use cbor4ii::core::{major, marker, types};
@@ -15,15 +18,16 @@ use std::convert::Infallible;
 
 type Error = DecodeError<Infallible>;
 
-/// An empty list, which stands for a value without content.
+/// The empty array, which encodes a unit value.
 const EMPTY: u8 = major::ARRAY << 5;
 
-/// The rest of the bytes.
+/// A deserializer over the remaining input.
 pub(super) struct Reader<'de> {
     pub(super) bytes: &'de [u8],
-    /// How many values may still be nested.
+    /// The remaining nesting depth.
     pub(super) depth: u32,
-    /// Whether the next item is the key of a map. JSON has only text there, so numbers and their text are one.
+    /// Whether the next item is a map key. JSON keys are always strings, so numbers and numeric strings are
+    /// interchangeable in keys.
     is_key: bool,
 }
 
@@ -58,7 +62,7 @@ impl<'de> Reader<'de> {
         Reader { bytes, depth, is_key: false }
     }
 
-    /// The first byte of the next item, and its major type. Skips tags, except those of long integers.
+    /// Peeks at the next item, and returns its initial byte and major type. Skips all tags except bignums.
     #[inline]
     fn next(&mut self) -> Result<(u8, u8), Error> {
         loop {
@@ -72,7 +76,7 @@ impl<'de> Reader<'de> {
         }
     }
 
-    /// Reads a value that contains others.
+    /// Runs `read` one nesting level deeper.
     #[inline]
     fn within<T>(&mut self, read: impl FnOnce(&mut Self) -> Result<T, Error>) -> Result<T, Error> {
         if !self.step_in() {
@@ -83,7 +87,7 @@ impl<'de> Reader<'de> {
         Ok(value)
     }
 
-    /// Reads a list or a map with this number of items. Without a number a mark follows the last one.
+    /// Reads an array or map of `left` items. `None` means indefinite length, terminated by a break marker.
     #[inline]
     fn items<T>(
         &mut self,
@@ -131,7 +135,7 @@ impl<'de> Reader<'de> {
     }
 }
 
-/// The value of a float in 16 bits, as RFC 8949 explains it.
+/// Decodes a half-precision float, as described in RFC 8949.
 fn half(bits: u16) -> f32 {
     let (exponent, fraction) = (i32::from(bits >> 10 & 0x1f), f32::from(bits & 0x3ff));
     let value = match exponent {
@@ -143,7 +147,7 @@ fn half(bits: u16) -> f32 {
     if bits >> 15 == 0 { value } else { -value }
 }
 
-/// Integers. As the key of a map they may be text.
+/// Implements the integer methods. As a map key, an integer may be encoded as a string.
 macro_rules! integers {
     ($($method:ident)*) => {$(
         #[inline]
@@ -164,7 +168,7 @@ macro_rules! integers {
     )*};
 }
 
-/// Lists, for which a byte string is one of numbers.
+/// Implements the sequence methods. A byte string is accepted as a sequence of `u8`.
 macro_rules! lists {
     ($($method:ident($($name:ident: $type:ty),*))*) => {$(
         #[inline]
@@ -262,7 +266,7 @@ impl<'de> Deserializer<'de> for &mut Reader<'de> {
         self.within(|reader| visitor.visit_some(reader))
     }
 
-    /// Skips the fields of a struct that has none here.
+    /// Also accepts and skips a map, since the sender's version of the type may have gained fields.
     fn deserialize_unit<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
         if !matches!(self.next()?, (marker::NULL | marker::UNDEFINED | EMPTY, _) | (_, major::MAP)) {
             return self.deserialize_any(visitor);
@@ -288,7 +292,8 @@ impl<'de> Deserializer<'de> for &mut Reader<'de> {
         visitor.visit_newtype_struct(self)
     }
 
-    /// Fields are known by their names only, so a list is refused. A struct without fields may have got some here.
+    /// Rejects a non-empty array, because fields are matched by name. Accepts a unit, since the sender's
+    /// version of the type may have no fields yet.
     #[inline]
     fn deserialize_struct<V: Visitor<'de>>(
         self,
@@ -307,7 +312,7 @@ impl<'de> Deserializer<'de> for &mut Reader<'de> {
         }
     }
 
-    /// The name of the variant, or a map from it to the content.
+    /// Accepts a variant name, or a map from the variant name to its content.
     fn deserialize_enum<V: Visitor<'de>>(
         self,
         _: &'static str,
@@ -332,16 +337,18 @@ impl<'de> Deserializer<'de> for &mut Reader<'de> {
         visitor.visit_unit()
     }
 
-    /// Types with a form for people, such as `IpAddr`, may come in either form. That for people is text.
+    /// Types such as `IpAddr` may arrive in their compact or their human-readable encoding. A string
+    /// indicates the latter.
     fn is_human_readable(&self) -> bool {
         self.bytes.first().is_some_and(|byte| if_major(*byte) == major::STRING)
     }
 }
 
-/// The name of a variant without content. The variant may have got optional content here.
+/// A variant that was encoded without content. The local version of the variant may have gained optional
+/// fields.
 struct Name<'de>(Cow<'de, str>);
 
-/// The content of a variant without one.
+/// Returns a reader that yields `null`, as the content of such a variant.
 fn nothing<'de>() -> Reader<'de> {
     Reader::new(&[marker::NULL], 0)
 }
@@ -380,15 +387,15 @@ impl<'de> VariantAccess<'de> for Name<'de> {
     }
 }
 
-/// The items of a list, or the keys and values of a map.
+/// The items of an array, or the entries of a map.
 struct Items<'a, 'de> {
     reader: &'a mut Reader<'de>,
-    /// `None` if a mark follows the last one.
+    /// The number of remaining items, or `None` for indefinite length.
     left: Option<usize>,
 }
 
 impl Items<'_, '_> {
-    /// Whether there is another item.
+    /// Advances to the next item. Returns `false` at the end.
     #[inline]
     fn next(&mut self) -> Result<bool, Error> {
         match &mut self.left {

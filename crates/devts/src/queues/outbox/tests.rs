@@ -1,4 +1,4 @@
-//! The bounds of the outbox, and the positions that it tells.
+//! Tests of the outbox's limits and of the positions that it reports.
 
 use super::{Bounds, CREDIT, Caller, Gate, OVERHEAD, Outbox, Own, Refused, Shut};
 use crate::queues::command::{CallKind, Command, Commands, Consumed};

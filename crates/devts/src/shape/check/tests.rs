@@ -1,4 +1,4 @@
-//! Types whose `Serialize` and `Deserialize` disagree are refused, and no others.
+//! Tests that exactly those types are rejected whose `Serialize` and `Deserialize` disagree.
 
 #![expect(clippy::disallowed_types, reason = "users may have them")]
 
@@ -27,7 +27,7 @@ fn fault<T: Serialize + DeserializeOwned>() -> Option<String> {
     checked::<T>(Codec::Postcard).fault
 }
 
-/// Derives both traits for each type.
+/// Derives `Serialize` and `Deserialize` for each type.
 macro_rules! types {
     ($($item:item)*) => {$( #[allow(dead_code, reason = "they are traced")] #[derive(Serialize, Deserialize)] $item )*};
 }
@@ -133,7 +133,7 @@ impl From<Email> for String {
     }
 }
 
-/// Writes a map and reads a list of pairs: the bytes are the same.
+/// Serializes a map and deserializes a list of pairs, which have the same encoding.
 mod pairs {
     use super::{BTreeMap, Deserialize, Deserializer, Serialize, Serializer};
 
@@ -151,7 +151,7 @@ mod pairs {
     }
 }
 
-/// Writes a tuple and reads an option: the bytes are the same.
+/// Serializes a tuple and deserializes an option, which have the same encoding.
 struct ByHand(bool);
 
 impl Serialize for ByHand {
@@ -166,7 +166,7 @@ impl<'de> Deserialize<'de> for ByHand {
     }
 }
 
-/// One type is only sent, the other only received.
+/// `Sent` can only be serialized, and `Received` only deserialized.
 struct Sent;
 struct Received;
 
@@ -220,7 +220,7 @@ fn types_that_are_decoded_correctly_are_accepted() {
     }
 }
 
-/// As `uuid::Uuid`: 16 bytes, and no other length.
+/// Like `uuid::Uuid`, accepts exactly 16 bytes.
 struct Uuid([u8; 16]);
 
 impl Serialize for Uuid {
@@ -236,7 +236,7 @@ impl<'de> Deserialize<'de> for Uuid {
     }
 }
 
-/// Accepts no sample.
+/// Rejects every sample.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 struct Code(String);
@@ -264,7 +264,7 @@ types! {
     struct Coded<T> { code: Code, inner: Option<(Code, T)>, after: T }
 }
 
-/// The fields after one that accepts few values, or none of the samples, are compared too.
+/// Fields are still compared after one that rejects some or all samples.
 #[test]
 fn fields_after_a_picky_one_are_checked() {
     assert_eq!(fault::<(Uuid, Code, u8)>(), None);
@@ -283,7 +283,7 @@ fn fields_after_a_picky_one_are_checked() {
         &crate::shape::of_taken::<Coded<i64>>(),
     );
     assert!(misread.unwrap().contains("u32 is read as i64"));
-    // A text without detail.
+    // Schemas from older releases, which stop at the first type that rejects a sample.
     for given in ["[!Uuid:bytes]", "[(!Uuid:bytes)]", "[{id:!Uuid:bytes}]"] {
         assert_eq!(crate::shape::state_misread(given, "[bytes={balance:i64,limit:i64}]"), None);
     }
@@ -294,7 +294,7 @@ types! {
     struct Last { id: Uuid, count: u8, #[serde(alias = "number")] code: Code }
 }
 
-/// In CBOR a struct reports a missing field only after it has read the others.
+/// In CBOR, a struct reports a missing field only after it has decoded all the fields that are present.
 #[test]
 fn a_type_without_samples_hides_the_later_fields_in_cbor() {
     fn of<T: Serialize + DeserializeOwned>() -> (String, Option<String>) {
@@ -337,7 +337,7 @@ fn in_cbor<T: Serialize + DeserializeOwned + PartialEq + std::fmt::Debug>(value:
     Ok(())
 }
 
-/// serde reads the content of such types before it knows what it is.
+/// serde buffers the content of such types before it knows the target type.
 #[test]
 fn values_of_tagged_enums_are_readable_or_refused() {
     let seen = || Seen::At { ip: [10, 0, 0, 7].into(), by: crate::NodeId::new(42).unwrap(), mark: () };
@@ -350,7 +350,7 @@ fn values_of_tagged_enums_are_readable_or_refused() {
     assert!(in_cbor(Number::Wide(0.1)).unwrap_err().contains("read back as another value"));
 }
 
-/// Types without such parts cost nothing, but for values of which a field is left out.
+/// All other types need a round trip only for values that skip a field.
 #[test]
 fn only_types_that_may_be_misread_are_checked_value_by_value() {
     fn is_sure<T: Serialize + DeserializeOwned>() -> bool {
@@ -364,7 +364,7 @@ fn only_types_that_may_be_misread_are_checked_value_by_value() {
     assert_eq!(checked::<(u8, Vec<crate::Cbor<Plain>>)>(Codec::Postcard).check, Check::EachValue);
 }
 
-/// The order of a `HashMap` and of a `HashSet` changes from one value to the next.
+/// The iteration order of a `HashMap` or `HashSet` differs between equal values.
 #[test]
 fn maps_without_an_order_are_accepted_in_cbor() {
     for size in [2, 10, 100] {

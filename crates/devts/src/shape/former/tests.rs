@@ -1,4 +1,4 @@
-//! Tables as this program and earlier ones write them, compared with today's definitions.
+//! Compares type tables of the current and of older releases with current schemas.
 
 use super::{CUT, DETAIL, TODAY, TableReader, entries};
 use crate::shape::{Fingerprint, Holds, Picky, fnv1a, shape};
@@ -65,7 +65,8 @@ fn a_list_is_no_map_with_its_hash_as_a_former_one() {
     assert!(!map.reads(&read(&[(TODAY, "[str]"), (0, "[!Picky<16>:str]")])));
 }
 
-/// The table of a node that only emits the event gives the same answer as a handler.
+/// Comparing two tables, as an emit-only node does, must give the same result as comparing with a handler's
+/// schema.
 #[test]
 fn an_id_and_a_text_are_the_same_in_tables_too() {
     let (id, text) = (read(&[(TODAY, "str"), (DETAIL, "str"), (0, "!Picky<16>:str")]), read(&[(0, "str")]));

@@ -1,11 +1,11 @@
-//! Types with `#[serde(alias)]`: which changes of a state are misread, also between earlier programs and this one.
+//! Tests of state schemas with `#[serde(alias)]`, including compatibility with older releases.
 
 use super::{Picky, full};
 use crate::shape::{self, value::Traced};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
-/// The type of an earlier program, and of a later one.
+/// Declares pairs of types: an old version and a new one.
 macro_rules! changed {
     ($($earlier:item $later:item)*) => {$(
         #[allow(dead_code, reason = "they are traced, never made")] #[derive(Deserialize)] $earlier
@@ -53,7 +53,7 @@ fn types_with_aliases_are_compared() {
     );
 }
 
-/// The shapes of earlier programs have no aliases.
+/// Schemas from older releases do not record aliases.
 #[test]
 fn earlier_programs_and_this_one_understand_states_with_aliases() {
     fn check<T: DeserializeOwned>() {

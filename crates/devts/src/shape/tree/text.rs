@@ -1,11 +1,11 @@
-//! Writes a tree as text.
+//! Formats a tree as schema text.
 
 use super::{Id, Kind, MAX_NODES, Node, Tree, places};
 
-/// See the module.
+/// The formatter for a tree.
 pub(super) struct Text<'a> {
     pub(super) tree: &'a Tree,
-    /// Whether types that refuse all samples are marked with their names.
+    /// Whether types that reject every sample are marked by their names.
     pub(super) marks: bool,
 }
 
@@ -41,7 +41,7 @@ impl Text<'_> {
         }
     }
 
-    /// Writes equal neighbours once, such as `(u8*32)`.
+    /// Writes a tuple, collapsing equal neighbours as in `(u8*32)`.
     fn tuple(&self, out: &mut String, node: &Node) {
         let mut runs: Vec<(String, usize)> = Vec::new();
         for same in places(&node.children) {
@@ -56,7 +56,7 @@ impl Text<'_> {
         out.push_str(&format!("({})", runs.join(",")));
     }
 
-    /// Sorts the fields, because their order does not matter.
+    /// Writes the required fields sorted by name, because their order does not matter.
     fn named(&self, out: &mut String, node: &Node) {
         let text = |(name, &child): (&&str, &Id)| format!("{name}:{}", self.of(child));
         let mut fields: Vec<String> = node.required.iter().zip(&node.children).map(text).collect();
@@ -64,7 +64,8 @@ impl Text<'_> {
         out.push_str(&format!("{{{}}}", fields.join(",")));
     }
 
-    /// Also writes names whose place was never reached, and places without a name.
+    /// Writes a node's children between delimiters, including names that were never reached and children
+    /// without a name.
     fn list(&self, out: &mut String, node: &Node, [open, between, close]: [&str; 3]) {
         let is_alias = |number: &usize| {
             let child = node.children.get(*number);
