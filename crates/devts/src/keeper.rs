@@ -18,15 +18,15 @@ use std::time::Duration;
 /// How often to check whether a full disk has free space again.
 const RETRY: Duration = Duration::from_secs(1);
 /// The retry delay after a failed checkpoint.
-const STORE_AGAIN: Duration = Duration::from_secs(60);
+const CHECKPOINT_RETRY: Duration = Duration::from_secs(60);
 /// The disk space reserved for records that were accepted before the disk filled up.
 const RESERVE: u64 = 4 << 20;
 
 /// Closes the log when the journal writer exits, even by panic or abort, so that no task waits for it
 /// forever.
-struct End(Arc<Log>);
+struct CloseOnDrop(Arc<Log>);
 
-impl Drop for End {
+impl Drop for CloseOnDrop {
     fn drop(&mut self) {
         self.0.close();
     }
@@ -34,7 +34,7 @@ impl Drop for End {
 
 /// Runs the journal writer until the node stops or the disk fails.
 pub(crate) async fn run(core: Arc<Core>, log: Arc<Log>, mut journal: Journal) {
-    let _end = End(log.clone());
+    let _close = CloseOnDrop(log.clone());
     journal.set_reserve(RESERVE);
     let mut steps = Vec::new(); // the first iteration only allocates the reserve
     // The sequence number of this node's last event taken from the log. On a full disk the event stays in the
@@ -69,11 +69,11 @@ pub(crate) async fn run(core: Arc<Core>, log: Arc<Log>, mut journal: Journal) {
         // The driver holds back this node's events until they are durable.
         core.driver.wake();
         checkpoint = written.checkpoint;
-        for (of, state) in written.states {
+        for (started, state) in written.states {
             // A checkpoint deletes the older segments, so the records that must survive it have to be durable
             // first.
-            let of = if written.synced { of } else { Err(ErrorKind::StorageFull.into()) };
-            core.tasks.spawn(store(core.clone(), log.clone(), of, state));
+            let started = if written.synced { started } else { Err(ErrorKind::StorageFull.into()) };
+            core.tasks.spawn(store(core.clone(), log.clone(), started, state));
         }
         let was_full = std::mem::replace(&mut full, written.full);
         match (was_full, full) {
@@ -81,11 +81,11 @@ pub(crate) async fn run(core: Arc<Core>, log: Arc<Log>, mut journal: Journal) {
                 core.log_line(
                     Level::Error,
                     "devts",
-                    "the disk is full: this node emits nothing until there is room",
+                    "the disk is full: this node cannot emit events until space is freed",
                 );
             }
             (true, false) => {
-                core.log_line(Level::Info, "devts", "the disk has room again");
+                core.log_line(Level::Info, "devts", "the disk has free space again");
                 core.mailbox.push(Item::Store);
             }
             _ => {}
@@ -105,14 +105,14 @@ struct Written {
     synced: bool,
     full: bool,
     /// A started checkpoint that is still waiting for its state.
-    checkpoint: Option<Begun>,
-    states: Vec<(Begun, Vec<u8>)>,
+    checkpoint: Option<Started>,
+    states: Vec<(Started, Vec<u8>)>,
 }
 
 /// A started checkpoint, or the disk-full error that prevented it.
-type Begun = io::Result<Checkpoint>;
+type Started = io::Result<Checkpoint>;
 
-fn write(journal: &mut Journal, checkpoint: Option<Begun>, steps: Vec<Step>) -> io::Result<Written> {
+fn write(journal: &mut Journal, checkpoint: Option<Started>, steps: Vec<Step>) -> io::Result<Written> {
     let mut written = Written { full: !fits(journal.fill_reserve())?, checkpoint, ..Written::default() };
     for step in steps {
         match step {
@@ -120,12 +120,12 @@ fn write(journal: &mut Journal, checkpoint: Option<Begun>, steps: Vec<Step>) -> 
             Step::Cut => {
                 written.checkpoint = match journal.checkpoint() {
                     Err(error) if !is_full(&error) => return Err(error),
-                    begun => Some(begun),
+                    started => Some(started),
                 }
             }
             Step::State(state) => {
-                let begun = written.checkpoint.take().expect("a cut precedes the state");
-                written.states.push((begun, state));
+                let started = written.checkpoint.take().expect("a cut precedes the state");
+                written.states.push((started, state));
             }
         }
     }
@@ -143,7 +143,7 @@ fn fits(result: io::Result<()>) -> io::Result<bool> {
 }
 
 /// Writes a checkpoint concurrently with further commits. On failure, the older segments are kept.
-async fn store(core: Arc<Core>, log: Arc<Log>, checkpoint: Begun, state: Vec<u8>) {
+async fn store(core: Arc<Core>, log: Arc<Log>, checkpoint: Started, state: Vec<u8>) {
     let stored = match checkpoint {
         Ok(checkpoint) => on_disk(core.runtime.clone(), move || checkpoint.store(&state)).await,
         Err(error) => Err(error),
@@ -174,9 +174,9 @@ impl Core {
         self.log_problem(Level::Warn, "devts", "store", text);
     }
 
-    /// Requests another checkpoint after [`STORE_AGAIN`].
+    /// Requests another checkpoint after [`CHECKPOINT_RETRY`].
     pub(crate) async fn store_later(&self) {
-        self.runtime.sleep(STORE_AGAIN).await;
+        self.runtime.sleep(CHECKPOINT_RETRY).await;
         if let Some(log) = &self.log {
             log.set_incomplete();
             self.mailbox.push(Item::Store);

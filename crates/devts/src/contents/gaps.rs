@@ -47,12 +47,12 @@ impl Gaps {
 
     /// Removes all ranges of `origin`.
     pub(crate) fn forget(&mut self, origin: Life) {
-        self.0.retain(|(of, _), _| *of != origin);
+        self.0.retain(|(key, _), _| *key != origin);
     }
 
     /// Finds the first range that overlaps `first..=last`, removes the overlap, and returns its bounds.
     pub(crate) fn take(&mut self, origin: Life, first: u64, last: u64) -> Option<(u64, u64)> {
-        let around = self.of(origin, first).next_back().filter(|gap| gap.last >= first);
+        let around = self.starting_up_to(origin, first).next_back().filter(|gap| gap.last >= first);
         let after = || self.0.range((origin, first)..=(origin, last)).next().map(to_gap);
         let found = around.or_else(after)?;
         self.0.remove(&(origin, found.first));
@@ -63,13 +63,13 @@ impl Gaps {
     }
 
     /// Returns the ranges of `origin` that start at or before `last`.
-    pub(crate) fn of(&self, origin: Life, last: u64) -> impl DoubleEndedIterator<Item = Gap> {
+    pub(crate) fn starting_up_to(&self, origin: Life, last: u64) -> impl DoubleEndedIterator<Item = Gap> {
         self.0.range((origin, 0)..=(origin, last)).map(to_gap)
     }
 
     /// Returns the last range that overlaps or is adjacent to `first..=last`.
     fn near(&self, origin: Life, first: u64, last: u64) -> Option<Gap> {
-        self.of(origin, last.saturating_add(1)).next_back().filter(|near| near.last + 1 >= first)
+        self.starting_up_to(origin, last.saturating_add(1)).next_back().filter(|near| near.last + 1 >= first)
     }
 
     /// Returns the total number of events in all ranges.
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn gaps_follow_the_encoded_state() {
+    fn gaps_round_trip_as_a_trailer_of_the_state() {
         let mut gaps = Gaps::default();
         let none = Some((Gaps::default(), Bytes::from_static(&[9, 9])));
         assert_eq!(Gaps::split(after(&gaps, &[9, 9])), none);
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn taken_events_are_no_longer_in_a_range() {
+    fn take_removes_the_overlap_from_a_range() {
         let mut gaps = Gaps::default();
         gaps.extend([gap(1, 8, 9), gap(1, 2, 6), gap(1, 6, 6)]);
         let origin = gap(1, 1, 1).origin;

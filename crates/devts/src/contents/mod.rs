@@ -75,14 +75,14 @@ impl Contents {
 
     /// Returns whether any of `events` falls into a gap.
     pub(crate) fn has_gap_in(&self, events: Gap) -> bool {
-        self.gaps.of(events.origin, events.last).any(|gap| gap.last >= events.first)
+        self.gaps.starting_up_to(events.origin, events.last).any(|gap| gap.last >= events.first)
     }
 
-    /// If the events of an origin end with a gap that overlaps `events`, moves the position back to just before
-    /// the overlap. The state contains the same events afterwards, but no longer claims those as lost.
+    /// If the events of an origin end with a gap that overlaps `events`, moves the position back to just
+    /// before the overlap. The state contains the same events afterwards, but no longer claims those as lost.
     pub(crate) fn trim_trailing_gap(&mut self, events: Gap) {
         let Some(position) = self.listed.get_mut(&events.origin) else { return };
-        let last_gap = self.gaps.of(events.origin, *position).next_back();
+        let last_gap = self.gaps.starting_up_to(events.origin, *position).next_back();
         if let Some(gap) = last_gap.filter(|gap| gap.last == *position)
             && gap.first <= events.last
             && events.first <= gap.last
@@ -95,12 +95,13 @@ impl Contents {
 
     /// Returns whether `other` contains an event from one of our gaps.
     pub(crate) fn is_filled_by(&self, other: &Contents) -> bool {
-        self.gaps.iter().any(|gap| other.has_some(gap))
+        self.gaps.iter().any(|gap| other.contains_any(gap))
     }
 
     /// Returns the events of `origin` up to `last` that are not in this set.
     pub(crate) fn missing(&self, origin: Life, last: u64) -> impl Iterator<Item = Gap> {
-        let gaps = self.gaps.of(origin, last).map(move |gap| Gap { last: gap.last.min(last), ..gap });
+        let gaps =
+            self.gaps.starting_up_to(origin, last).map(move |gap| Gap { last: gap.last.min(last), ..gap });
         gaps.chain(Gap::between(origin, self.last(origin), last))
     }
 
@@ -108,15 +109,15 @@ impl Contents {
     ///
     /// The table of forgotten origins is bounded. If this set lists so many origins that some may have been
     /// evicted, the forgotten origins of `other` are ignored.
-    pub(crate) fn lacks(&self, other: &Contents) -> bool {
-        let is_missing = |(origin, last)| self.missing(origin, last).any(|gap| other.has_some(gap));
-        let names_all = self.listed.len() < Forgotten::MAX;
+    pub(crate) fn is_missing_any_of(&self, other: &Contents) -> bool {
+        let is_missing = |(origin, last)| self.missing(origin, last).any(|gap| other.contains_any(gap));
+        let is_exhaustive = self.listed.len() < Forgotten::MAX;
         other.listed.iter().map(|(origin, last)| (*origin, *last)).any(is_missing)
-            || (names_all && other.forgotten.in_order().any(is_missing))
+            || (is_exhaustive && other.forgotten.in_order().any(is_missing))
     }
 
     /// Returns whether this set contains at least one event of the range.
-    fn has_some(&self, Gap { origin, first, last }: Gap) -> bool {
+    fn contains_any(&self, Gap { origin, first, last }: Gap) -> bool {
         let missing =
             self.missing(origin, last).map(|gap| (gap.last + 1).saturating_sub(gap.first.max(first)));
         missing.sum::<u64>() < last + 1 - first
@@ -126,8 +127,9 @@ impl Contents {
     ///
     /// An origin that `later` does not list had been forgotten by then. The state still contains its events,
     /// so its position is kept.
-    pub(crate) fn follow(&mut self, later: Contents) {
-        let (before, gaps) = (std::mem::replace(&mut self.listed, later.listed), later.gaps);
+    pub(crate) fn advance_to_stored(&mut self, later: Contents) {
+        let before = std::mem::replace(&mut self.listed, later.listed);
+        let gaps = later.gaps;
         self.listed.keys().for_each(|origin| _ = self.forgotten.remove(*origin)); // no longer forgotten
         self.gaps = gaps;
         for (origin, last) in before {
@@ -140,43 +142,45 @@ impl Contents {
     /// Adopts the event set of a restored snapshot, which must be a superset of this one.
     ///
     /// Our gaps beyond the snapshot's positions are kept, because the donor may not know about them.
-    pub(crate) fn replace(&mut self, mut given: Contents) {
-        let beyond = |gap: Gap| Gap::between(gap.origin, given.last(gap.origin).max(gap.first - 1), gap.last);
+    pub(crate) fn replace(&mut self, mut snapshot: Contents) {
+        let beyond =
+            |gap: Gap| Gap::between(gap.origin, snapshot.last(gap.origin).max(gap.first - 1), gap.last);
         let unknown: Vec<Gap> = self.gaps.iter().filter_map(beyond).collect();
-        given.gaps.extend(unknown);
-        for (origin, last) in given.listed {
-            if self.forgotten.get(origin).is_none_or(|had| had < last) {
+        snapshot.gaps.extend(unknown);
+        for (origin, last) in snapshot.listed {
+            if self.forgotten.get(origin).is_none_or(|position| position < last) {
                 self.advance(origin, last);
             }
         }
-        self.gaps = given.gaps;
+        self.gaps = snapshot.gaps;
     }
 
     /// Returns whether our version vector dominates that of `other`, ignoring gaps and the origins that
     /// `other` has forgotten.
-    pub(crate) fn reaches(&self, other: &Contents) -> bool {
+    pub(crate) fn dominates(&self, other: &Contents) -> bool {
         other.listed.iter().all(|(origin, last)| self.last(*origin) >= *last)
     }
 
     /// Forms the union with the event set of a merged snapshot. Returns the gaps beyond our previous
     /// positions, which have not been reported yet.
-    pub(crate) fn merge(&mut self, given: Contents) -> Vec<Gap> {
-        let (mut gaps, mut new) = (self.gaps.clone(), Vec::new());
-        for (&origin, &last) in &given.listed {
+    pub(crate) fn merge(&mut self, snapshot: Contents) -> Vec<Gap> {
+        let mut gaps = self.gaps.clone();
+        let mut new_gaps = Vec::new();
+        for (&origin, &last) in &snapshot.listed {
             let known = self.last(origin);
             let upto = last.max(known);
             gaps.forget(origin);
             // An event remains a gap only if both sets are missing it.
-            for here in self.missing(origin, upto) {
-                for there in given.missing(origin, here.last).filter(|there| there.last >= here.first) {
-                    let both = Gap { first: here.first.max(there.first), ..there };
+            for ours in self.missing(origin, upto) {
+                for theirs in snapshot.missing(origin, ours.last).filter(|theirs| theirs.last >= ours.first) {
+                    let both = Gap { first: ours.first.max(theirs.first), ..theirs };
                     gaps.add(both);
-                    new.extend(Gap::between(origin, known.max(both.first - 1), both.last));
+                    new_gaps.extend(Gap::between(origin, known.max(both.first - 1), both.last));
                 }
             }
         }
-        self.replace(Contents { gaps, ..given });
-        new
+        self.replace(Contents { gaps, ..snapshot });
+        new_gaps
     }
 }
 
@@ -205,7 +209,9 @@ mod tests {
     /// gaps.
     fn all() -> Vec<(Contents, u8)> {
         let sets = (0..1_u8 << 7).map(|number| {
-            let (mut contents, set, knows_all) = (Contents::default(), number & 63, number >= 64);
+            let mut contents = Contents::default();
+            let set = number & 63;
+            let knows_all = number >= 64;
             for (node, events) in [(1, set & 7), (2, set >> 3)] {
                 let last = if knows_all { 3 } else { u64::from(8 - events.leading_zeros()) };
                 contents.advance(life(node), last);
@@ -218,61 +224,76 @@ mod tests {
     }
 
     #[test]
-    fn contents_are_compared_and_merged_as_sets_of_events() {
+    fn comparison_and_merge_match_set_semantics() {
         let all = all();
-        for (one, events) in &all {
-            for (other, others) in &all {
-                assert_eq!(one.lacks(other), others & !events != 0, "{one:?}, {other:?}");
-                let mut merged = one.clone();
-                let new: u64 = merged.merge(other.clone()).iter().map(|gap| gap.last + 1 - gap.first).sum();
-                let (both, _) = &all[usize::from(events | others)];
-                assert!(!merged.lacks(both) && !both.lacks(&merged), "{one:?}, {other:?}");
-                assert_eq!(new, merged.gaps.count() - merged_before(one, &merged), "{one:?}, {other:?}");
+        for (left, events) in &all {
+            for (other, other_events) in &all {
+                assert_eq!(left.is_missing_any_of(other), other_events & !events != 0, "{left:?}, {other:?}");
+                let mut merged = left.clone();
+                let new_gaps: u64 =
+                    merged.merge(other.clone()).iter().map(|gap| gap.last + 1 - gap.first).sum();
+                let (both, _) = &all[usize::from(events | other_events)];
+                assert!(
+                    !merged.is_missing_any_of(both) && !both.is_missing_any_of(&merged),
+                    "{left:?}, {other:?}"
+                );
+                assert_eq!(
+                    new_gaps,
+                    merged.gaps.count() - merged_before(left, &merged),
+                    "{left:?}, {other:?}"
+                );
             }
         }
     }
 
     #[test]
-    fn a_restored_state_has_the_events_of_its_donor_and_no_others() {
+    fn restore_adopts_exactly_the_donors_events() {
         let all = all();
-        for (one, _) in &all {
-            for (given, _) in all.iter().filter(|(given, _)| !given.lacks(one)) {
-                let mut restored = one.clone();
-                restored.replace(given.clone());
-                assert!(!restored.lacks(given) && !given.lacks(&restored), "{one:?}, {given:?}");
+        for (left, _) in &all {
+            for (snapshot, _) in all.iter().filter(|(snapshot, _)| !snapshot.is_missing_any_of(left)) {
+                let mut restored = left.clone();
+                restored.replace(snapshot.clone());
+                assert!(
+                    !restored.is_missing_any_of(snapshot) && !snapshot.is_missing_any_of(&restored),
+                    "{left:?}, {snapshot:?}"
+                );
             }
         }
     }
 
     /// Counts the events in the gaps of the merged set that lie within the original set's positions.
-    fn merged_before(one: &Contents, both: &Contents) -> u64 {
+    fn merged_before(left: &Contents, both: &Contents) -> u64 {
         let known =
-            |gap: &Gap| (gap.first..=gap.last).filter(|number| *number <= one.last(gap.origin)).count();
+            |gap: &Gap| (gap.first..=gap.last).filter(|number| *number <= left.last(gap.origin)).count();
         both.gaps.iter().map(|gap| known(&gap) as u64).sum()
     }
 
     #[test]
-    fn an_older_state_does_not_reach_a_later_one_with_gaps() {
-        let (older, later) = (contents([(1, 90)], []), contents([(1, 100)], [gap(1, 1, 95)]));
-        assert!(later.reaches(&older) && !older.reaches(&later));
+    fn dominates_ignores_gaps() {
+        let older = contents([(1, 90)], []);
+        let later = contents([(1, 100)], [gap(1, 1, 95)]);
+        assert!(later.dominates(&older) && !older.dominates(&later));
     }
 
     #[test]
-    fn a_life_that_was_forgotten_still_counts() {
+    fn forgotten_origins_count_in_comparisons() {
         let mut old = contents([(1, 4), (2, 3)], []);
         old.forget(life(1), 4);
         let new = contents([(2, 3), (3, 1)], []);
-        assert!(new.lacks(&old) && old.lacks(&new));
-        assert!(!old.lacks(&contents([(1, 4)], [])) && !contents([(1, 4), (2, 3)], []).lacks(&old));
+        assert!(new.is_missing_any_of(&old) && old.is_missing_any_of(&new));
+        assert!(
+            !old.is_missing_any_of(&contents([(1, 4)], []))
+                && !contents([(1, 4), (2, 3)], []).is_missing_any_of(&old)
+        );
         assert_eq!((old.position(life(1)), old.listed.len(), old.forgotten.is_empty()), (4, 2, true));
     }
 
     #[test]
-    fn a_state_that_names_very_many_lives_may_have_dropped_some() {
+    fn forgotten_origins_are_ignored_when_they_may_have_been_evicted() {
         let mut old = contents([(1, 1)], []);
         old.forget(life(1), 1);
         let mut many = Contents::default();
         (2..).take(Forgotten::MAX).for_each(|node| _ = many.advance(life(node), 1));
-        assert!(!many.lacks(&old) && many.lacks(&contents([(1, 1)], [])));
+        assert!(!many.is_missing_any_of(&old) && many.is_missing_any_of(&contents([(1, 1)], [])));
     }
 }

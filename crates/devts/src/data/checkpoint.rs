@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 /// The state is written and fsynced in chunks of this size, because an fsync of the journal may have to wait
 /// for all pending writes.
-const PIECE: usize = 8 << 20;
+const CHUNK: usize = 8 << 20;
 
 /// A checkpoint that has been started, but not written yet.
 ///
@@ -52,8 +52,9 @@ impl Checkpoint {
         let header = self.header.encode(self.number);
         let frame = header.len() as u64;
         create_with(&*self.disk, &state_name(self.number), &|file| {
-            let (start, sum) = (frame + FRAME as u64, checksum(self.number, frame, &[]));
-            let mut payload = Payload { file, start, written: 0, sum, piece: Vec::new() };
+            let start = frame + FRAME as u64;
+            let sum = checksum(self.number, frame, &[]);
+            let mut payload = Payload { file, start, written: 0, sum, chunk: Vec::new() };
             write(&mut payload)?;
             payload.write()?;
             // The frame header holds the payload's length and checksum, so it is written last.
@@ -85,29 +86,32 @@ struct Payload<'a> {
     /// The number of bytes written so far. `sum` is their checksum.
     written: usize,
     sum: u32,
-    piece: Vec<u8>,
+    chunk: Vec<u8>,
 }
 
 impl Payload<'_> {
     fn add(&mut self, bytes: &[u8]) -> io::Result<()> {
-        if bytes.len() > MAX_PAYLOAD - self.written - self.piece.len() {
-            return Err(io::Error::new(ErrorKind::FileTooLarge, "a state has at most 4 GiB"));
+        if bytes.len() > MAX_PAYLOAD - self.written - self.chunk.len() {
+            return Err(io::Error::new(
+                ErrorKind::FileTooLarge,
+                "the state exceeds the checkpoint limit of 4 GiB",
+            ));
         }
-        for bytes in bytes.chunks(PIECE) {
-            if self.piece.len() >= PIECE {
+        for bytes in bytes.chunks(CHUNK) {
+            if self.chunk.len() >= CHUNK {
                 self.write()?;
                 self.file.sync()?;
             }
-            self.piece.extend_from_slice(bytes);
+            self.chunk.extend_from_slice(bytes);
         }
         Ok(())
     }
 
     fn write(&mut self) -> io::Result<()> {
-        self.file.write_at(self.start + self.written as u64, &self.piece)?;
-        self.sum = crc32c::crc32c_append(self.sum, &self.piece);
-        self.written += self.piece.len();
-        self.piece.clear();
+        self.file.write_at(self.start + self.written as u64, &self.chunk)?;
+        self.sum = crc32c::crc32c_append(self.sum, &self.chunk);
+        self.written += self.chunk.len();
+        self.chunk.clear();
         Ok(())
     }
 }

@@ -16,11 +16,11 @@ pub(super) const README: &str = "README";
 /// The first sentence of the README. It identifies the file as written by devts, so it must never change.
 pub(super) const README_TITLE: &str = "A node of devts keeps its data here.";
 const EXPLANATION: &str = "\
-It needs every file whose name starts with `log-` or `state-`.
+It needs each file whose name begins with `log-` or `state-`.
 
-- Copy the directory only while the node is stopped: a copy of a running node is incomplete. Never run nodes from both the original and the copy.
+- Copy the directory only while the node is stopped: a copy of a running node misses data. Never start two nodes with one and its copy.
 - To start the node without this data, stop it and move the directory away.
-- To give the data to another cluster, kind or node id, stop the node, create an empty file `take-over` here, and start it with the new settings.
+- To give the data to another cluster, kind or node id, stop the node, create an empty file `take-over` here, and start it with the new one.
 ";
 /// The suffix of a file that is still being written.
 pub(super) const NEW: &str = ".new";
@@ -64,7 +64,8 @@ impl Chain {
                 unused: unfinished.collect(),
             });
         };
-        let (header, end) = (header.clone(), *end);
+        let header = header.clone();
+        let end = *end;
         if !names.iter().any(|name| name == TAKE_OVER) {
             format::check(&header, owner)?;
         }
@@ -94,8 +95,10 @@ impl Chain {
             check(&name, content)?;
             // Only the last segment may have a torn tail. Each header records the length of the previous
             // segment, which also reveals a truncation at a frame boundary.
-            let follower = segments.get(&(number + 1));
-            let len = follower.and_then(|follower| follower.header.before).unwrap_or(content.end as u64);
+            let next_segment = segments.get(&(number + 1));
+            let len = next_segment
+                .and_then(|next_segment| next_segment.header.before)
+                .unwrap_or(content.end as u64);
             if number < first {
                 unused.push(name);
             } else if number < last && !(content.complete && len == content.end as u64) {
@@ -194,7 +197,7 @@ pub(super) fn rewrite(disk: &dyn Disk, name: &str, end: usize) -> io::Result<Box
     let file = disk.open(name)?;
     let mut content = file.read()?;
     if let rest @ 1.. = content.len() - end {
-        log::warn!(target: "devts", "`{name}` ends with an unfinished write of {rest} B, which is left out");
+        log::warn!(target: "devts", "discarding an unfinished write of {rest} B at the end of `{name}`");
     }
     content.truncate(end);
     create(disk, name, &content).or_else(|error| {
@@ -212,7 +215,7 @@ pub(super) fn rewrite(disk: &dyn Disk, name: &str, end: usize) -> io::Result<Box
 
 /// Maps "too many open files" to a full disk, because both are handled alike: nothing has changed, and the
 /// journal can continue with the files that are already open.
-pub(super) fn no_room(error: io::Error) -> io::Error {
+pub(super) fn emfile_as_disk_full(error: io::Error) -> io::Error {
     const ENFILE: i32 = 23;
     const EMFILE: i32 = 24;
     match error.raw_os_error() {

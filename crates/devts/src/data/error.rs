@@ -96,29 +96,29 @@ impl DataError {
     }
 }
 
-const FROM_OTHERS: &str = "move the directory away, and the node gets the state from other members. If there are none, put a backup in \
-                           its place";
+const RECOVERY_HINT: &str = "move the directory away so that the node fetches the state from other members. \
+    If there are none, restore a backup";
 
 impl fmt::Display for DataError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             DataError::Io { file, source } if is_full(source) => {
-                write!(f, "the disk has no room for {file}: make some")
+                write!(f, "cannot write {file} because the disk is full: free some space")
             }
             DataError::Io { file, source } => match source.kind() {
-                ErrorKind::NotADirectory => f.write_str("the path leads to a file: give that of a directory"),
+                ErrorKind::NotADirectory => {
+                    f.write_str("the path is not a directory: configure a directory instead")
+                }
                 ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem => write!(
                     f,
-                    "cannot write {file}: let the user of this process write there, or use another directory"
+                    "cannot write {file}: grant this process write access, or use another directory"
                 ),
                 _ => write!(f, "cannot read or write {file}"),
             },
-            DataError::InUse => {
-                f.write_str(
-                    "another node uses the directory: stop it, or give each node its own. In the same process `stop` ends it, and not the drop of its \
-                     handle",
-                )
-            }
+            DataError::InUse => f.write_str(
+                "another node uses the directory: stop it, or give each node its own. Within one \
+                     process, call `stop`: dropping a handle does not stop its node",
+            ),
             DataError::Other { what, found, own } => {
                 let what = match what {
                     Belongs::Cluster => "cluster",
@@ -127,21 +127,24 @@ impl fmt::Display for DataError {
                 };
                 write!(
                     f,
-                    "the data belongs to {what} {found}, and this node has {what} {own}: use another directory, or the other {what}. If \
-                     this node is to have the data, create an empty file `{TAKE_OVER}` in the directory"
+                    "the data belongs to {what} {found}, but this node has {what} {own}: use another \
+                     directory, or change the {what}. To take over the data, create an empty file \
+                     `{TAKE_OVER}` in the directory"
                 )
             }
             DataError::Newer { format } => {
                 write!(
                     f,
-                    "the data has format {format}, which is newer than this program: use a newer version"
+                    "the data has format {format}, which is newer than this binary supports: use a newer \
+                     version"
                 )
             }
-            DataError::Damaged { file, at } => write!(f, "`{file}` is damaged at byte {at}: {FROM_OTHERS}"),
+            DataError::Damaged { file, at } => write!(f, "`{file}` is damaged at byte {at}: {RECOVERY_HINT}"),
             DataError::Incomplete { file } => write!(
                 f,
-                "`{file}` or its end is missing, as in a copy that was made while the node ran: copy the directory again while it \
-                 is stopped. Without a whole copy move the directory away, and the node gets the state from other members"
+                "`{file}` is missing or truncated, possibly because the directory was copied while the node \
+                 was running: copy it again while the node is stopped. If there is no complete copy, move \
+                 the directory away so that the node fetches the state from other members"
             ),
             DataError::Shared { kind } => write!(
                 f,
@@ -156,7 +159,8 @@ impl fmt::Display for DataError {
             DataError::Mixed { file, other } => {
                 write!(
                     f,
-                    "`{file}` and `{other}` come from two directories: copy the files of one into an empty directory"
+                    "`{file}` and `{other}` come from two directories: copy the files of only one of them \
+                     into an empty directory"
                 )
             }
         }

@@ -70,7 +70,7 @@ impl Header {
         file.put_u64_le(self.identity.node.get());
         file.put_u64_le(self.identity.disk);
         for name in [&self.cluster, &self.kind] {
-            file.put_u8(u8::try_from(name.len()).expect("names are checked before"));
+            file.put_u8(u8::try_from(name.len()).expect("the caller has validated the name length"));
             file.put_slice(name.as_bytes());
         }
         self.before.iter().for_each(|len| file.put_u64_le(*len));
@@ -87,7 +87,8 @@ impl Header {
             payload.advance(len);
             Some(text)
         };
-        let (cluster, kind) = (name()?, name()?);
+        let cluster = name()?;
+        let kind = name()?;
         let before = payload.try_get_u64_le().ok();
         Some(Header { cluster, kind, identity: Identity { node, disk }, before })
     }
@@ -95,15 +96,15 @@ impl Header {
 
 /// Fills in the first [`FRAME`] bytes of a frame at `offset` of file `number`.
 pub(super) fn seal(number: u64, offset: u64, frame: &mut [u8]) {
-    let (room, payload) = frame.split_at_mut(FRAME);
-    room.copy_from_slice(
+    let (header, payload) = frame.split_at_mut(FRAME);
+    header.copy_from_slice(
         head(number, offset, payload.len(), checksum(number, offset, payload)).as_flattened(),
     );
 }
 
 /// Returns the frame header for a payload with the given length and checksum.
 pub(super) fn head(number: u64, offset: u64, len: usize, sum: u32) -> [[u8; 4]; 3] {
-    let len = u32::try_from(len).expect("the length is checked before").to_le_bytes();
+    let len = u32::try_from(len).expect("the caller has validated the payload length").to_le_bytes();
     [len, checksum(number, offset, &len).to_le_bytes(), sum.to_le_bytes()]
 }
 
@@ -183,15 +184,15 @@ pub(super) fn read(name: &str, number: u64, file: Bytes) -> Result<Content, Data
 }
 
 /// Checks that a header matches the expected owner.
-pub(super) fn check(found: &Header, own: &Owner) -> Result<(), DataError> {
+pub(super) fn check(found: &Header, owner: &Owner) -> Result<(), DataError> {
     let other = |what, found: String, own: String| Err(DataError::Other { what, found, own });
-    if found.cluster != own.cluster {
-        return other(Belongs::Cluster, format!("{:?}", found.cluster), format!("{:?}", own.cluster));
+    if found.cluster != owner.cluster {
+        return other(Belongs::Cluster, format!("{:?}", found.cluster), format!("{:?}", owner.cluster));
     }
-    if found.kind != own.kind {
-        return other(Belongs::Kind, format!("{:?}", found.kind), format!("{:?}", own.kind));
+    if found.kind != owner.kind {
+        return other(Belongs::Kind, format!("{:?}", found.kind), format!("{:?}", owner.kind));
     }
-    match own.node.filter(|node| *node != found.identity.node) {
+    match owner.node.filter(|node| *node != found.identity.node) {
         Some(node) => other(Belongs::Node, found.identity.node.to_string(), node.to_string()),
         None => Ok(()),
     }

@@ -2,7 +2,8 @@
 //! all segments before `log-N`.
 
 use super::directory::{
-    Chain, LOCK, TAKE_OVER, create, end_take_over, explain, in_use, no_room, rewrite, segment_name,
+    Chain, LOCK, TAKE_OVER, create, emfile_as_disk_full, end_take_over, explain, in_use, rewrite,
+    segment_name,
 };
 use super::format::{FRAME, Header, Identity, MAX_PAYLOAD, Owner, seal};
 use super::manifest::Manifest;
@@ -105,7 +106,8 @@ impl Journal {
         new: Identity,
         read: impl FnOnce(Found) -> Result<T, DataError>,
     ) -> Result<(Journal, T), DataError> {
-        // Listed first, because locking creates a file. `Chain::find` reports a directory that cannot be listed.
+        // Listed first, because locking creates a file. `Chain::find` reports a directory that cannot be
+        // listed.
         let names = disk.list().unwrap_or_default();
         let lock = disk.lock(LOCK).map_err(|error| match error.kind() {
             ErrorKind::WouldBlock => in_use(&*disk, owner, &names),
@@ -144,10 +146,10 @@ impl Journal {
     /// Records a change of owner by starting a new segment, then removes the take-over marker. In this order,
     /// a crash in between cannot lose the take-over.
     fn take_over(&mut self, owner: &Owner) -> Result<(), DataError> {
-        let own = Header { before: self.header.before, ..Header::of(owner, self.header.identity) };
-        if own != self.header {
-            self.header = own;
-            self.begin().map_err(DataError::io(segment_name(self.number + 1)))?;
+        let new_header = Header { before: self.header.before, ..Header::of(owner, self.header.identity) };
+        if new_header != self.header {
+            self.header = new_header;
+            self.rotate().map_err(DataError::io(segment_name(self.number + 1)))?;
         }
         end_take_over(&*self.disk).map_err(DataError::io(format!("`{TAKE_OVER}`")))
     }
@@ -191,10 +193,10 @@ impl Journal {
             return Ok(());
         }
         if self.buffer.len() - FRAME > MAX_PAYLOAD {
-            return Err(io::Error::new(ErrorKind::FileTooLarge, "a commit holds at most 4 GiB"));
+            return Err(io::Error::new(ErrorKind::FileTooLarge, "the commit exceeds the limit of 4 GiB"));
         }
         seal(self.number, self.end, &mut self.buffer);
-        self.write().or_else(|error| match is_full(&error) && self.reserve.give_up() {
+        self.write().or_else(|error| match is_full(&error) && self.reserve.release() {
             true => self.write(),
             false => Err(error),
         })?;
@@ -203,7 +205,7 @@ impl Journal {
         self.buffer.shrink_to(SEGMENT as usize);
         // The commit is already durable. If there is no space for a new segment, keep appending to this one.
         match self.end >= SEGMENT {
-            true => self.begin().or_else(|error| if self.is_failed() { Err(error) } else { Ok(()) }),
+            true => self.rotate().or_else(|error| if self.is_failed() { Err(error) } else { Ok(()) }),
             false => Ok(()),
         }
     }
@@ -214,7 +216,7 @@ impl Journal {
     /// written by then, so a retry rewrites all of it.
     fn write(&mut self) -> io::Result<()> {
         let written = self.file.write_at(self.end, &self.buffer).and_then(|()| self.file.sync());
-        self.note(written).inspect_err(|error| {
+        self.record_failure(written).inspect_err(|error| {
             if is_full(error) {
                 _ = self.file.set_len(self.end); // free the space of the partial write
             }
@@ -254,22 +256,24 @@ impl Journal {
     /// Fails like [`commit`](Journal::commit). Running out of file descriptors is reported as a full disk.
     pub fn checkpoint(&mut self) -> io::Result<Checkpoint> {
         self.commit()?;
-        self.begin()?;
-        let (disk, header, lock) = (self.disk.clone(), self.header.clone(), self.lock.clone());
+        self.rotate()?;
+        let disk = self.disk.clone();
+        let header = self.header.clone();
+        let lock = self.lock.clone();
         Ok(Checkpoint { disk, header, number: self.number, _lock: lock })
     }
 
     fn check(&self) -> io::Result<()> {
         match &self.failed {
-            Some(why) => {
-                Err(io::Error::other(format!("an earlier write has failed, open the journal again: {why}")))
-            }
+            Some(why) => Err(io::Error::other(format!(
+                "an earlier write has failed, so the journal must be reopened: {why}"
+            ))),
             None => Ok(()),
         }
     }
 
     /// Marks the journal as failed on any error except a full disk.
-    fn note<T>(&mut self, result: io::Result<T>) -> io::Result<T> {
+    fn record_failure<T>(&mut self, result: io::Result<T>) -> io::Result<T> {
         result.inspect_err(|error| {
             if !is_full(error) {
                 self.failed = Some(error.to_string());
@@ -278,12 +282,12 @@ impl Journal {
     }
 
     /// Rotates to a new segment.
-    fn begin(&mut self) -> io::Result<()> {
+    fn rotate(&mut self) -> io::Result<()> {
         let number = self.number + 1;
         self.header.before = Some(self.end);
         let header = self.header.encode(number);
-        let file = create(&*self.disk, &segment_name(number), &header).map_err(no_room);
-        self.file = self.note(file)?;
+        let file = create(&*self.disk, &segment_name(number), &header).map_err(emfile_as_disk_full);
+        self.file = self.record_failure(file)?;
         Manifest::write(&*self.disk, number, &self.header);
         (self.number, self.end) = (number, header.len() as u64);
         Ok(())

@@ -2,8 +2,8 @@
 //!
 //! Recovery depends on these invariants:
 //!
-//! - An event of this node is sent to peers only once it is durable ([`Log::has`]). A crash therefore cannot
-//!   leave peers with an event that its origin does not remember.
+//! - An event of this node is sent to peers only once it is durable ([`Log::is_durable`]). A crash therefore
+//!   cannot leave peers with an event that its origin does not remember.
 //! - An event of a peer is recorded after its handler has run, so a handler that crashes the process does not
 //!   crash the replay as well.
 //! - A *reaction* is an event that a handler emits, to peers only, while it handles another event. Replaying
@@ -29,13 +29,13 @@ use std::time::Duration;
 
 /// No turn starts while this many bytes are buffered. Together with what one turn can emit, this fits into
 /// the journal's reserved disk space.
-const MAX_WAITING: usize = 1 << 20;
+const MAX_BUFFERED: usize = 1 << 20;
 /// A checkpoint is taken once the log is larger than both this and the previous checkpoint.
 const MIN_LOG: usize = 16 << 20;
 
 /// The assumed write throughput of a checkpoint. It extends the stop timeout, which a large state would
 /// otherwise exceed.
-const PER_SECOND: usize = 8 << 20;
+const CHECKPOINT_BYTES_PER_SECOND: usize = 8 << 20;
 
 /// A unit of work for the journal writer.
 #[derive(Debug)]
@@ -75,15 +75,15 @@ pub(crate) enum Handles {
 /// The write buffer. See the module documentation.
 #[derive(Debug, Default)]
 pub(crate) struct Log {
-    inside: Mutex<Inside>,
-    keeper: AtomicWaker,
+    inner: Mutex<Inner>,
+    writer: AtomicWaker,
     /// Whether a handler has emitted anything since the last peer event was recorded. It is outside the mutex
     /// because dispatch reads it after every event.
     has_reacted: AtomicBool,
 }
 
 #[derive(Debug, Default)]
-struct Inside {
+struct Inner {
     /// This node's incarnation. `None` until it has joined.
     me: Option<Life>,
     own_types: Vec<TypeEntry>,
@@ -105,7 +105,7 @@ struct Inside {
     durable: u64,
     /// Whether a turn is running and has not suspended yet. Its records are held back, so that its reactions
     /// are committed together with their cause.
-    holds: bool,
+    is_held: bool,
     handles: Handles,
     /// Whether the turn has emitted an event to peers only, which means that it applies the event's change
     /// itself.
@@ -132,7 +132,7 @@ struct Inside {
     waiters: Waiters,
 }
 
-impl Inside {
+impl Inner {
     fn mode(&self) -> Mode {
         match (self.me, self.full) {
             (None, _) => Mode::Replay,
@@ -141,17 +141,17 @@ impl Inside {
         }
     }
 
-    fn waiting(&self) -> usize {
+    fn buffered(&self) -> usize {
         self.records.bytes.len()
     }
 
-    fn has_room(&self) -> bool {
-        self.waiting() < MAX_WAITING
+    fn has_capacity(&self) -> bool {
+        self.buffered() < MAX_BUFFERED
     }
 
     /// Returns whether the journal writer has work.
     fn has_steps(&self) -> bool {
-        !self.steps.is_empty() || (!self.holds && !self.records.bytes.is_empty())
+        !self.steps.is_empty() || (!self.is_held && !self.records.bytes.is_empty())
     }
 
     fn is_idle(&self) -> bool {
@@ -193,24 +193,24 @@ impl Log {
     /// Creates a log that continues the recovered journal.
     pub(crate) fn after(stored: &Recovered) -> Log {
         let state = stored.state.as_ref().map_or(0, |state| state.bytes.len());
-        let inside =
-            Inside { types: stored.listed_types(), since_state: stored.len, state, ..Inside::default() };
-        Log { inside: Mutex::new(inside), ..Log::default() }
+        let inner =
+            Inner { types: stored.listed_types(), since_state: stored.len, state, ..Inner::default() };
+        Log { inner: Mutex::new(inner), ..Log::default() }
     }
 
     // ---- Called by turns and emitters ----
 
     /// Ends replay mode and sets this node's incarnation.
     pub(crate) fn joined(&self, me: Life) {
-        lock(&self.inside).me = Some(me);
+        lock(&self.inner).me = Some(me);
     }
 
     pub(crate) fn mode(&self) -> Mode {
-        lock(&self.inside).mode()
+        lock(&self.inner).mode()
     }
 
     pub(crate) fn own_types(&self, entries: &[TypeEntry]) {
-        lock(&self.inside).own_types.extend_from_slice(entries);
+        lock(&self.inner).own_types.extend_from_slice(entries);
     }
 
     /// Records an event that this node emits.
@@ -218,18 +218,18 @@ impl Log {
     /// `turn` is `None` outside of a turn. Otherwise it says whether the event goes to peers only. The caller
     /// must hold the outbox lock, which keeps the records in sequence order.
     pub(crate) fn emitted(&self, number: u64, event: &[u8], turn: Option<bool>) {
-        self.add(|inside| {
-            let Some(me) = inside.me else { return };
-            inside.write_own_types(me);
-            inside.records.emitted(me, number, event);
-            inside.emitted = number;
-            inside.has_emitted |= turn == Some(true);
-            self.has_reacted.fetch_or(turn.is_some() && inside.handles == Handles::Others, Relaxed);
-            match inside.handles {
-                Handles::Own if turn == Some(true) => inside.records.reactions(me, (number, number), None),
-                Handles::Others if turn == Some(true) => match inside.reactions.last_mut() {
+        self.add(|inner| {
+            let Some(me) = inner.me else { return };
+            inner.write_own_types(me);
+            inner.records.emitted(me, number, event);
+            inner.emitted = number;
+            inner.has_emitted |= turn == Some(true);
+            self.has_reacted.fetch_or(turn.is_some() && inner.handles == Handles::Others, Relaxed);
+            match inner.handles {
+                Handles::Own if turn == Some(true) => inner.records.reactions(me, (number, number), None),
+                Handles::Others if turn == Some(true) => match inner.reactions.last_mut() {
                     Some((_, last)) if *last + 1 == number => *last = number,
-                    _ => inside.reactions.push((number, number)),
+                    _ => inner.reactions.push((number, number)),
                 },
                 _ => {}
             }
@@ -241,18 +241,18 @@ impl Log {
     /// The reactions are marked only now. If the process crashes earlier, the cause is not replayed, so the
     /// reactions have to be replayed as ordinary events.
     pub(crate) fn handled(&self, (origin, first, count): (Life, u64, u32), events: &[u8]) {
-        self.add(|inside| {
-            let reactions = std::mem::take(&mut inside.reactions);
+        self.add(|inner| {
+            let reactions = std::mem::take(&mut inner.reactions);
             self.has_reacted.store(false, Relaxed);
-            if let (Some(me), Mode::Open) = (inside.me, inside.mode()) {
-                inside.write_own_types(me);
-                inside.write_types(origin); // first, because reactions must directly precede their cause
+            if let (Some(me), Mode::Open) = (inner.me, inner.mode()) {
+                inner.write_own_types(me);
+                inner.write_types(origin); // first, because reactions must directly precede their cause
                 reactions
                     .into_iter()
-                    .for_each(|range| inside.records.reactions(me, range, Some((origin, first))));
-                inside.records.events(origin, first, count, events);
-            } else if inside.me.is_some() {
-                inside.skipped += 1;
+                    .for_each(|range| inner.records.reactions(me, range, Some((origin, first))));
+                inner.records.events(origin, first, count, events);
+            } else if inner.me.is_some() {
+                inner.skipped += 1;
             }
         });
     }
@@ -269,9 +269,9 @@ impl Log {
     /// Appends a record, such as a gap or a forgotten origin. Does nothing during replay or while the disk is
     /// full.
     pub(crate) fn record(&self, write: impl FnOnce(&mut Records)) {
-        self.add(|inside| {
-            if inside.mode() == Mode::Open {
-                write(&mut inside.records);
+        self.add(|inner| {
+            if inner.mode() == Mode::Open {
+                write(&mut inner.records);
             }
         });
     }
@@ -279,21 +279,21 @@ impl Log {
     /// Records events again that a checkpoint covers, because no other member has them. Each item is the
     /// origin, the first sequence number, the count and the encoded events.
     pub(crate) fn keep<'a>(&self, events: impl Iterator<Item = (Life, u64, u32, &'a [u8])>) {
-        self.add(|inside| {
+        self.add(|inner| {
             // On a full disk the checkpoint fails, so the old segments with these events are kept.
-            let has_room = inside.mode() == Mode::Open;
-            for (origin, first, count, events) in events.take_while(|_| has_room) {
-                inside.write_types(origin);
-                inside.records.events(origin, first, count, events);
-                let ended = inside.ended.iter().find(|(ended, _)| *ended == origin);
-                ended.into_iter().for_each(|(_, age)| inside.records.ended(origin, *age));
+            let is_open = inner.mode() == Mode::Open;
+            for (origin, first, count, events) in events.take_while(|_| is_open) {
+                inner.write_types(origin);
+                inner.records.events(origin, first, count, events);
+                let ended = inner.ended.iter().find(|(ended, _)| *ended == origin);
+                ended.into_iter().for_each(|(_, age)| inner.records.ended(origin, *age));
             }
         });
     }
 
     pub(crate) fn types(&self, origin: Life, first: u16, entries: &[TypeEntry]) {
-        self.add(|inside| {
-            let known = inside.types.entry(origin).or_default();
+        self.add(|inner| {
+            let known = inner.types.entry(origin).or_default();
             // After a reconnect an origin sends all its types again.
             let repeated = known.len().saturating_sub(usize::from(first)).min(entries.len());
             known.extend_from_slice(&entries[repeated..]);
@@ -301,21 +301,21 @@ impl Log {
     }
 
     pub(crate) fn forget(&self, origin: Life) {
-        let mut inside = lock(&self.inside);
-        inside.types.remove(&origin);
-        inside.others_written.remove(&origin);
+        let mut inner = lock(&self.inner);
+        inner.types.remove(&origin);
+        inner.others_written.remove(&origin);
     }
 
     /// Holds back the records of the turns that are about to run.
     pub(crate) fn hold(&self, handles: Handles) {
-        let mut inside = lock(&self.inside);
-        (inside.holds, inside.handles, inside.has_emitted) = (true, handles, false);
+        let mut inner = lock(&self.inner);
+        (inner.is_held, inner.handles, inner.has_emitted) = (true, handles, false);
     }
 
     /// Returns whether replay would repeat changes of the last turns, because they handled or emitted events.
     pub(crate) fn has_repeatable_turns(&self) -> bool {
-        let inside = lock(&self.inside);
-        inside.handles != Handles::NoEvents || inside.has_emitted
+        let inner = lock(&self.inner);
+        inner.handles != Handles::NoEvents || inner.has_emitted
     }
 
     /// Releases the held records to the journal writer.
@@ -323,69 +323,69 @@ impl Log {
     /// Called when a turn ends, and also when it suspends: it may be waiting for a peer to respond to one of
     /// its events, which is sent only once it is durable.
     pub(crate) fn release(&self) {
-        self.add(|inside| inside.holds = false);
+        self.add(|inner| inner.is_held = false);
     }
 
     /// Applies `change` and wakes the journal writer if it has work.
-    fn add(&self, change: impl FnOnce(&mut Inside)) {
-        let mut inside = lock(&self.inside);
-        change(&mut inside);
-        let wake = inside.has_steps();
-        drop(inside);
+    fn add(&self, change: impl FnOnce(&mut Inner)) {
+        let mut inner = lock(&self.inner);
+        change(&mut inner);
+        let wake = inner.has_steps();
+        drop(inner);
         if wake {
-            self.keeper.wake();
+            self.writer.wake();
         }
     }
 
     /// Returns whether a checkpoint is due, because the log is too long or incomplete.
     pub(crate) fn needs_state(&self) -> bool {
-        let inside = lock(&self.inside);
-        let is_long = inside.since_state + inside.waiting() > MIN_LOG.max(inside.state);
-        (is_long || inside.incomplete) && inside.storing == 0 && inside.mode() == Mode::Open
+        let inner = lock(&self.inner);
+        let is_long = inner.since_state + inner.buffered() > MIN_LOG.max(inner.state);
+        (is_long || inner.incomplete) && inner.storing == 0 && inner.mode() == Mode::Open
     }
 
     /// Returns whether a checkpoint is in progress. If so, schedules another one for when it completes.
     pub(crate) fn defers_state(&self) -> bool {
-        let mut inside = lock(&self.inside);
-        let is_storing = inside.storing > 0;
-        inside.incomplete |= is_storing;
+        let mut inner = lock(&self.inner);
+        let is_storing = inner.storing > 0;
+        inner.incomplete |= is_storing;
         is_storing
     }
 
     /// Starts a checkpoint. `repeated` holds the records that must survive it. The caller must hold the
     /// outbox lock.
     pub(crate) fn cut(&self, mut repeated: Records) {
-        self.add(|inside| {
-            inside.end_records();
-            inside.ended.iter().for_each(|(origin, age)| repeated.ended(*origin, *age));
-            (inside.since_state, inside.incomplete) = (repeated.bytes.len(), false);
+        self.add(|inner| {
+            inner.end_records();
+            inner.ended.iter().for_each(|(origin, age)| repeated.ended(*origin, *age));
+            (inner.since_state, inner.incomplete) = (repeated.bytes.len(), false);
             // The checkpoint deletes the type records of peers, so they have to be recorded again.
-            inside.others_written.clear();
-            inside.skipped_at_cut = inside.skipped;
-            inside.steps.extend([Step::Cut, Step::Records(repeated.bytes)]);
+            inner.others_written.clear();
+            inner.skipped_at_cut = inner.skipped;
+            inner.steps.extend([Step::Cut, Step::Records(repeated.bytes)]);
         });
     }
 
     /// Sets the time since each departed incarnation ended.
     pub(crate) fn set_ended(&self, ended: Vec<(Life, Duration)>) {
-        lock(&self.inside).ended = ended;
+        lock(&self.inner).ended = ended;
     }
 
     /// Appends a state together with this node's event types. With `after_cut` it completes a checkpoint,
     /// otherwise it is an ordinary record.
     pub(crate) fn store(&self, mut state: StoredState, after_cut: bool) {
-        self.add(|inside| {
-            if let Some(me) = inside.me {
-                state.types.insert(me, inside.own_types.clone());
+        self.add(|inner| {
+            if let Some(me) = inner.me {
+                state.types.insert(me, inner.own_types.clone());
                 state.contents.listed.entry(me).or_default(); // only listed origins have their types stored
             }
             let state = state.encode();
             if after_cut {
-                inside.state = state.len();
-                inside.storing += 1;
-                inside.steps.push(Step::State(state));
+                inner.state = state.len();
+                inner.storing += 1;
+                inner.steps.push(Step::State(state));
             } else {
-                inside.records.state(&state);
+                inner.records.state(&state);
             }
         });
     }
@@ -393,67 +393,67 @@ impl Log {
     // ---- Durability ----
 
     /// Returns whether this node's events up to sequence number `number` are durable.
-    pub(crate) fn has(&self, number: u64) -> bool {
-        lock(&self.inside).durable >= number
+    pub(crate) fn is_durable(&self, number: u64) -> bool {
+        lock(&self.inner).durable >= number
     }
 
     /// Returns whether the journal writer has exited. On a running node, this means that the disk has failed.
     pub(crate) fn is_closed(&self) -> bool {
-        lock(&self.inside).closed
+        lock(&self.inner).closed
     }
 
     /// Returns whether there is nothing left to write.
     pub(crate) fn is_idle(&self) -> bool {
-        lock(&self.inside).is_idle()
+        lock(&self.inner).is_idle()
     }
 
     /// Returns whether every handled event was either recorded or is covered by a durable checkpoint.
     pub(crate) fn has_handled_events(&self) -> bool {
-        let inside = lock(&self.inside);
-        inside.skipped == inside.skipped_in_state
+        let inner = lock(&self.inner);
+        inner.skipped == inner.skipped_in_state
     }
 
     /// Returns whether all records are durable. Checkpoints may still be pending.
     pub(crate) fn has_all_events(&self) -> bool {
-        let inside = lock(&self.inside);
+        let inner = lock(&self.inner);
         let is_state = |step: &Step| matches!(step, Step::State(_));
-        !inside.busy && inside.records.bytes.is_empty() && inside.steps.iter().all(is_state)
+        !inner.busy && inner.records.bytes.is_empty() && inner.steps.iter().all(is_state)
     }
 
     /// Returns the extra time to allow for a pending checkpoint.
     pub(crate) fn time_for_state(&self) -> Duration {
-        let inside = lock(&self.inside);
-        let len = if inside.storing > 0 { inside.state } else { 0 };
-        Duration::from_secs((len / PER_SECOND) as u64)
+        let inner = lock(&self.inner);
+        let len = if inner.storing > 0 { inner.state } else { 0 };
+        Duration::from_secs((len / CHECKPOINT_BYTES_PER_SECOND) as u64)
     }
 
     /// Waits until every event that this node has emitted so far is durable. Returns `false` if the log is
     /// closed first.
     pub(crate) async fn synced(&self) -> bool {
-        let last = lock(&self.inside).emitted;
-        self.until(|inside| inside.durable >= last).await
+        let last = lock(&self.inner).emitted;
+        self.until(|inner| inner.durable >= last).await
     }
 
     /// Waits until the buffer is below its limit.
-    pub(crate) async fn room(&self) {
-        self.until(Inside::has_room).await;
+    pub(crate) async fn wait_for_capacity(&self) {
+        self.until(Inner::has_capacity).await;
     }
 
     /// Returns whether the buffer is below its limit. Dispatch runs no turns while it is not.
-    pub(crate) fn has_room(&self) -> bool {
-        lock(&self.inside).has_room()
+    pub(crate) fn has_capacity(&self) -> bool {
+        lock(&self.inner).has_capacity()
     }
 
     /// Waits for a condition. Returns `false` if the log is closed before the condition holds.
-    async fn until(&self, holds: impl Fn(&Inside) -> bool) -> bool {
-        let mut waiting = Waiting { log: self, key: None };
+    async fn until(&self, condition: impl Fn(&Inner) -> bool) -> bool {
+        let mut waiting = WaiterGuard { log: self, key: None };
         poll_fn(|cx| {
-            let mut inside = lock(&self.inside);
-            let held = holds(&inside);
-            if held || inside.closed {
+            let mut inner = lock(&self.inner);
+            let held = condition(&inner);
+            if held || inner.closed {
                 return Poll::Ready(held);
             }
-            inside.waiters.register(&mut waiting.key, cx.waker());
+            inner.waiters.register(&mut waiting.key, cx.waker());
             Poll::Pending
         })
         .await
@@ -465,16 +465,16 @@ impl Log {
     pub(crate) async fn next(&self) -> (Vec<Step>, u64) {
         poll_fn(|cx| {
             // Register before checking, so that a record added in between cannot be missed.
-            self.keeper.register(cx.waker());
-            let mut inside = lock(&self.inside);
-            if !inside.holds {
-                inside.end_records();
+            self.writer.register(cx.waker());
+            let mut inner = lock(&self.inner);
+            if !inner.is_held {
+                inner.end_records();
             }
-            if inside.steps.is_empty() {
+            if inner.steps.is_empty() {
                 return Poll::Pending;
             }
-            inside.busy = true;
-            Poll::Ready((std::mem::take(&mut inside.steps), inside.passed))
+            inner.busy = true;
+            Poll::Ready((std::mem::take(&mut inner.steps), inner.passed))
         })
         .await
     }
@@ -484,58 +484,58 @@ impl Log {
     /// `synced` is this node's last durable event, or `None` if the write did not fit on the disk. While
     /// `full` is set, the node cannot emit.
     pub(crate) fn written(&self, synced: Option<u64>, full: bool) {
-        self.change(|inside| {
+        self.change(|inner| {
             if let Some(emitted) = synced {
-                (inside.durable, inside.busy) = (emitted, false);
+                (inner.durable, inner.busy) = (emitted, false);
             }
             // Records were dropped while the disk was full. Record the types again before any event that
             // needs them, and request a checkpoint.
-            if std::mem::replace(&mut inside.full, full) && !full {
-                inside.others_written.clear();
-                (inside.types_written, inside.incomplete) = (0, true);
+            if std::mem::replace(&mut inner.full, full) && !full {
+                inner.others_written.clear();
+                (inner.types_written, inner.incomplete) = (0, true);
             }
         });
     }
 
     /// Requests another checkpoint after one has failed.
     pub(crate) fn set_incomplete(&self) {
-        self.change(|inside| inside.incomplete = true);
+        self.change(|inner| inner.incomplete = true);
     }
 
     /// Reports that a checkpoint has completed or failed.
     pub(crate) fn stored(&self, is_stored: bool) {
-        self.change(|inside| {
-            inside.storing -= 1;
-            if is_stored && inside.storing == 0 {
-                inside.skipped_in_state = inside.skipped_at_cut;
+        self.change(|inner| {
+            inner.storing -= 1;
+            if is_stored && inner.storing == 0 {
+                inner.skipped_in_state = inner.skipped_at_cut;
             }
         });
     }
 
     /// Marks the log as closed and wakes all waiters.
     pub(crate) fn close(&self) {
-        self.change(|inside| inside.closed = true);
+        self.change(|inner| inner.closed = true);
     }
 
-    fn change(&self, change: impl FnOnce(&mut Inside)) {
-        let mut inside = lock(&self.inside);
-        change(&mut inside);
-        let woken = inside.waiters.take();
-        drop(inside);
+    fn change(&self, change: impl FnOnce(&mut Inner)) {
+        let mut inner = lock(&self.inner);
+        change(&mut inner);
+        let woken = inner.waiters.take();
+        drop(inner);
         woken.wake();
     }
 }
 
 /// Deregisters a waker when its future is dropped.
-struct Waiting<'a> {
+struct WaiterGuard<'a> {
     log: &'a Log,
     key: Option<u64>,
 }
 
-impl Drop for Waiting<'_> {
+impl Drop for WaiterGuard<'_> {
     fn drop(&mut self) {
         if let Some(key) = self.key {
-            lock(&self.log.inside).waiters.remove(key);
+            lock(&self.log.inner).waiters.remove(key);
         }
     }
 }

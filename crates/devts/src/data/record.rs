@@ -79,8 +79,8 @@ impl Run {
 
     /// Returns the events `first..=last` of this batch.
     pub(crate) fn part(&self, first: u64, last: u64) -> Run {
-        let (mut events, count) =
-            (self.events.slice(skip(&self.events, first - self.first)..), last + 1 - first);
+        let mut events = self.events.slice(skip(&self.events, first - self.first)..);
+        let count = last + 1 - first;
         if last < self.last() {
             events.truncate(skip(&events, count));
         }
@@ -122,7 +122,8 @@ impl Records {
             }
         };
         self.bytes.extend_from_slice(event);
-        let (len, count) = (at + 1, at + HEAD + 24);
+        let len = at + 1;
+        let count = at + HEAD + 24;
         add(&mut self.bytes[len..], event.len());
         add(&mut self.bytes[count..], 1);
     }
@@ -189,13 +190,13 @@ impl Records {
     fn head(&mut self, kind: u8, len: usize) {
         self.own = None;
         self.bytes.put_u8(kind);
-        self.bytes.put_u32_le(u32::try_from(len).expect("a message is shorter"));
+        self.bytes.put_u32_le(u32::try_from(len).expect("a record is smaller than 4 GiB"));
     }
 }
 
 /// Increments the little-endian `u32` at the start of `number`.
 fn add(number: &mut [u8], more: usize) {
-    let (number, _) = number.split_first_chunk_mut::<4>().expect("the record has a head");
+    let (number, _) = number.split_first_chunk_mut::<4>().expect("the record header has been written");
     *number = (u32::from_le_bytes(*number) + more as u32).to_le_bytes();
 }
 
@@ -209,7 +210,8 @@ pub(crate) fn next(bytes: &mut Bytes) -> Option<Record> {
 }
 
 fn read(bytes: &mut Bytes) -> Option<Record> {
-    let (kind, len) = (bytes.try_get_u8().ok()?, bytes.try_get_u32_le().ok()? as usize);
+    let kind = bytes.try_get_u8().ok()?;
+    let len = bytes.try_get_u32_le().ok()? as usize;
     let mut body = (len <= bytes.len()).then(|| bytes.split_to(len))?;
     if kind == STATE {
         return StoredState::decode(body).map(Record::State);
@@ -217,7 +219,8 @@ fn read(bytes: &mut Bytes) -> Option<Record> {
     let origin = get_life(&mut body)?;
     Some(match kind {
         EVENTS => {
-            let (first, count) = (body.try_get_u64_le().ok()?, body.try_get_u32_le().ok()?);
+            let first = body.try_get_u64_le().ok()?;
+            let count = body.try_get_u32_le().ok()?;
             Record::Events(Run { origin, first, count, events: body })
         }
         TYPES => Record::Types {
@@ -229,7 +232,8 @@ fn read(bytes: &mut Bytes) -> Option<Record> {
         ENDED => Record::Ended { origin, age: Duration::from_secs(body.try_get_u64_le().ok()?) },
         FORGOTTEN => Record::Forgotten { origin, last: body.try_get_u64_le().ok()? },
         REACTIONS => {
-            let (first, last) = (body.try_get_u64_le().ok()?, body.try_get_u64_le().ok()?);
+            let first = body.try_get_u64_le().ok()?;
+            let last = body.try_get_u64_le().ok()?;
             let to = (!body.is_empty()).then(|| Some((get_life(&mut body)?, body.try_get_u64_le().ok()?)));
             Record::Reactions { origin, first, last, to: to.flatten() }
         }
@@ -244,7 +248,7 @@ pub(crate) struct StoredState {
     pub(crate) contents: Contents,
     pub(crate) types: TypeTables,
     /// The schema of the state's type.
-    pub(crate) shape: String,
+    pub(crate) schema: String,
     pub(crate) bytes: Bytes,
 }
 
@@ -260,15 +264,16 @@ impl StoredState {
             out.put_u16_le(types.len() as u16);
             put_entries(&mut out, types);
         }
-        out.put_u32_le(self.shape.len() as u32);
-        out.extend_from_slice(self.shape.as_bytes());
+        out.put_u32_le(self.schema.len() as u32);
+        out.extend_from_slice(self.schema.as_bytes());
         let mut gaps = Vec::new();
         self.contents.gaps.append_to(&mut gaps);
         [&out[..], &self.bytes, &gaps].concat()
     }
 
     pub(crate) fn decode(mut bytes: Bytes) -> Option<StoredState> {
-        let (mut vector, mut types) = (Vector::new(), TypeTables::new());
+        let mut vector = Vector::new();
+        let mut types = TypeTables::new();
         for _ in 0..bytes.try_get_u32_le().ok()? {
             let origin = get_life(&mut bytes)?;
             vector.insert(origin, bytes.try_get_u64_le().ok()?);
@@ -276,9 +281,9 @@ impl StoredState {
             types.insert(origin, get_entries(&mut bytes, Some(count))?);
         }
         let len = bytes.try_get_u32_le().ok()? as usize;
-        let shape = (len <= bytes.len()).then(|| bytes.split_to(len))?;
+        let schema = (len <= bytes.len()).then(|| bytes.split_to(len))?;
         let (contents, bytes) = Contents::split(vector, bytes)?;
-        Some(StoredState { contents, types, shape: std::str::from_utf8(&shape).ok()?.into(), bytes })
+        Some(StoredState { contents, types, schema: std::str::from_utf8(&schema).ok()?.into(), bytes })
     }
 }
 
@@ -297,7 +302,7 @@ fn put_entries(out: &mut Vec<u8>, entries: &[TypeEntry]) {
         out.put_u16_le(entry.version);
         out.put_u64_le(entry.shape);
         out.put_u8(entry.codec);
-        out.put_u8(u8::try_from(entry.name.len()).expect("names are short"));
+        out.put_u8(u8::try_from(entry.name.len()).expect("event names are at most 255 bytes"));
         out.put_slice(entry.name.as_bytes());
     }
 }
@@ -306,8 +311,10 @@ fn put_entries(out: &mut Vec<u8>, entries: &[TypeEntry]) {
 fn get_entries(bytes: &mut Bytes, count: Option<u16>) -> Option<Vec<TypeEntry>> {
     let mut entries = Vec::new();
     while count.map_or(!bytes.is_empty(), |count| entries.len() < usize::from(count)) {
-        let (version, shape) = (bytes.try_get_u16_le().ok()?, bytes.try_get_u64_le().ok()?);
-        let (codec, len) = (bytes.try_get_u8().ok()?, usize::from(bytes.try_get_u8().ok()?));
+        let version = bytes.try_get_u16_le().ok()?;
+        let shape = bytes.try_get_u64_le().ok()?;
+        let codec = bytes.try_get_u8().ok()?;
+        let len = usize::from(bytes.try_get_u8().ok()?);
         let name = (len <= bytes.len()).then(|| bytes.split_to(len))?;
         entries.push(TypeEntry { name: std::str::from_utf8(&name).ok()?.into(), version, shape, codec });
     }
@@ -332,7 +339,7 @@ mod tests {
     }
 
     #[test]
-    fn records_are_read_as_they_were_written() {
+    fn records_round_trip() {
         let mut records = Records::default();
         records.types(life(1), 2, &[entry("a"), entry("b")]);
         records.emitted(life(1), 8, b"one");
@@ -370,7 +377,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_record_is_left_there() {
+    fn unknown_record_is_not_consumed() {
         let mut records = Records::default();
         records.gap(life(2), 2, 4);
         records.head(200, 3);
@@ -381,13 +388,13 @@ mod tests {
     }
 
     #[test]
-    fn a_state_is_read_as_it_was_written_and_damage_is_noticed() {
+    fn stored_state_round_trips_and_truncation_is_detected() {
         let mut contents = Contents { listed: [(life(1), 4), (life(2), 0)].into(), ..Contents::default() };
         contents.gaps.extend(Gap::between(life(1), 1, 3));
         let state = StoredState {
             contents,
             types: [(life(1), vec![entry("a")]), (life(2), vec![])].into(),
-            shape: "text".into(),
+            schema: "text".into(),
             bytes: Bytes::from_static(b"state"),
         };
         let bytes = Bytes::from(state.encode());

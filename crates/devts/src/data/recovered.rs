@@ -59,7 +59,7 @@ impl Recovered {
     }
 
     /// Schedules for replay the events of `run` that the state does not contain.
-    fn repeat(&mut self, run: &Run) {
+    fn schedule_replay(&mut self, run: &Run) {
         // Events that the storing process had emitted to itself, but not handled yet, appear as gaps in the
         // state. That process is recognized by its types, which are stored with the state.
         let types = self.state.as_ref().and_then(|state| state.types.get(&run.origin));
@@ -102,7 +102,7 @@ impl Reader {
             Record::Events(run) => {
                 self.reactions.extend(self.next_reactions.drain(..));
                 found.ages.remove(&run.origin);
-                found.repeat(&run);
+                found.schedule_replay(&run);
                 found.events.push(run);
             }
             Record::Gap { origin, first, last } => {
@@ -138,11 +138,11 @@ impl Reader {
                 known.clone_from(types); // the types of peers come from earlier records
             }
         }
-        found.contents.follow(std::mem::take(&mut state.contents));
+        found.contents.advance_to_stored(std::mem::take(&mut state.contents));
         found.state = Some(state);
         for run in std::mem::take(&mut found.turns) {
             if found.contents.listed.contains_key(&run.origin) {
-                found.repeat(&run);
+                found.schedule_replay(&run);
             }
         }
         self.after_missing.clear();
@@ -152,7 +152,8 @@ impl Reader {
         for (Life { node, .. }, first) in self.after_missing {
             log::warn!(
                 target: "devts",
-                "the data lacks events of node {node} before number {first}, as after a full disk: others have to send them"
+                "the journal is missing events of node {node} before number {first}, probably because the \
+                 disk was full: other members have to resend them"
             );
         }
         let mut found = self.found;

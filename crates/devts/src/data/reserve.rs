@@ -1,6 +1,6 @@
 //! A placeholder file that reserves disk space. It is deleted when a commit finds the disk full.
 
-use super::directory::no_room;
+use super::directory::emfile_as_disk_full;
 use devts_proto::rng::Rng;
 use devts_rt::Disk;
 use std::io;
@@ -40,7 +40,7 @@ impl Reserve {
         }
         let mut content = vec![0; self.len as usize];
         Rng::new(self.seed).fill(&mut content);
-        let file = self.disk.open(RESERVE).map_err(no_room)?;
+        let file = self.disk.open(RESERVE).map_err(emfile_as_disk_full)?;
         let written = file.write_at(0, &content).and_then(|()| file.sync());
         written.inspect_err(|_| _ = self.disk.remove(RESERVE))?;
         self.is_low = false;
@@ -48,9 +48,9 @@ impl Reserve {
     }
 
     /// Deletes the file. Returns whether that freed any space.
-    pub(super) fn give_up(&mut self) -> bool {
-        let had_room = !self.is_low && self.len > 0 && self.disk.remove(RESERVE).is_ok();
-        self.is_low |= had_room;
-        had_room
+    pub(super) fn release(&mut self) -> bool {
+        let has_freed = !self.is_low && self.len > 0 && self.disk.remove(RESERVE).is_ok();
+        self.is_low |= has_freed;
+        has_freed
     }
 }

@@ -39,7 +39,8 @@ async fn warn_in_use(runtime: &Arc<dyn Runtime>, path: &Path) {
     if is_here {
         log::warn!(
             target: "devts",
-            "another node in this process uses {path}: waiting for it to stop. Each node needs its own directory"
+            "another node in this process uses {path}: waiting for it to stop. Each node needs its own \
+             directory"
         );
     } else {
         log::warn!(target: "devts", "another node uses {path}: waiting for it to stop");

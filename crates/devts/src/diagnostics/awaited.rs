@@ -25,7 +25,7 @@ impl fmt::Display for Arriving {
         let Arriving { from, received, len } = self;
         let mib = |bytes: usize| bytes as f64 / 1_048_576.0;
         match len {
-            0 => write!(f, "nothing of the snapshot of node {from}"),
+            0 => write!(f, "0 B of the snapshot of node {from}"),
             _ => write!(f, "{:.1} of {:.1} MiB of the snapshot of node {from}", mib(*received), mib(*len)),
         }
     }
@@ -37,7 +37,7 @@ pub(crate) const NO_STATE: &str = "no state";
 pub(crate) const GAPS: &str = "state gaps";
 
 /// The maximum number of members whose failure reasons are kept. More would make the error unreadable.
-const MAX_TOLD: usize = 16;
+const MAX_ANNOUNCED: usize = 16;
 
 /// The progress of a snapshot. Times are on the runtime's clock.
 #[derive(Debug, Default)]
@@ -47,7 +47,7 @@ pub(crate) struct Awaited(Mutex<State>, Mutex<Refusals>);
 #[derive(Debug, Default)]
 struct Refusals {
     /// The snapshot failures that members have announced, possibly for another requester.
-    told: BTreeMap<NodeId, String>,
+    announced: BTreeMap<NodeId, String>,
     /// The members that have refused this node since it last received a snapshot.
     refused: BTreeMap<NodeId, StateRefusal>,
 }
@@ -74,7 +74,7 @@ impl Awaited {
     }
 
     /// Records progress of the journal replay.
-    pub(crate) fn moves(&self, now: Duration) {
+    pub(crate) fn note_replay(&self, now: Duration) {
         lock(&self.0).moved = Some(now);
     }
 
@@ -84,11 +84,11 @@ impl Awaited {
     }
 
     /// Records why a member could not take a snapshot. An empty reason clears the entry.
-    pub(crate) fn told(&self, by: NodeId, why: String) {
-        let told = &mut lock(&self.1).told;
-        told.remove(&by);
-        if !why.is_empty() && told.len() < MAX_TOLD {
-            told.insert(by, why);
+    pub(crate) fn announced(&self, by: NodeId, why: String) {
+        let announced = &mut lock(&self.1).announced;
+        announced.remove(&by);
+        if !why.is_empty() && announced.len() < MAX_ANNOUNCED {
+            announced.insert(by, why);
         }
     }
 
@@ -98,7 +98,7 @@ impl Awaited {
     }
 
     /// Records that a snapshot has been received.
-    pub(crate) fn given(&self) {
+    pub(crate) fn received_snapshot(&self) {
         lock(&self.1).refused.clear();
     }
 
@@ -110,12 +110,12 @@ impl Awaited {
         let refusals = lock(&self.1);
         let why = |(by, refusal): (&NodeId, &StateRefusal)| {
             let why = match refusal {
-                StateRefusal::NotReady => match refusals.told.get(by) {
+                StateRefusal::NotReady => match refusals.announced.get(by) {
                     Some(why) => why,
-                    None => "it has no whole state, or its handlers take too long",
+                    None => "its state is incomplete, or its handlers take too long",
                 },
-                StateRefusal::NotCovering => "it lacks events, and waits for a state itself",
-                StateRefusal::NoState => "its program has no `snapshot`",
+                StateRefusal::NotCovering => "it is missing events and is waiting for a snapshot itself",
+                StateRefusal::NoState => "its node type has no `snapshot` hook",
                 _ => return None, // the member is gone
             };
             Some(format!("node {by}: {why}"))

@@ -74,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn short_and_unique() {
+    fn names_are_the_shortest_unique_prefixes() {
         assert_eq!(names(&[4, 65_535]), "n4, n65535");
         assert_eq!(names(&[0xa3f2_0000_0000_0001, 0x11]), "a3f2, n17");
         assert_eq!(names(&[0xa3f2_1000_0000_0000, 0xa3f2_1f00_0000_0000]), "a3f210, a3f21f");

@@ -313,7 +313,7 @@ pub(crate) mod id {
     pub(crate) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<NodeId, D::Error> {
         let text = String::deserialize(deserializer)?;
         let id = u64::from_str_radix(&text, 16).ok().and_then(NodeId::new);
-        id.ok_or_else(|| D::Error::custom("a node id has up to 16 hexadecimal digits"))
+        id.ok_or_else(|| D::Error::custom("invalid node id: expected up to 16 hexadecimal digits"))
     }
 }
 

@@ -197,20 +197,21 @@ impl Why {
         match self.cause {
             _ if is_back || !matches!(self.state, Standing::Down(_)) => None,
             Some(Cause::Closed) => Some(
-                "It closed its connection or refuses new ones. Usually the process has ended: see the end of its log, and its exit code.",
+                "It closed its connection or refuses new ones. Usually the process has exited: check the \
+                 end of its log and its exit code.",
             ),
             Some(Cause::Silent(_)) => Some(
-                "It fell silent, but closed no connection. Usually the process is frozen, overloaded or cut off: see whether it runs, and \
-                 look for slow turns in its log.",
+                "It stopped responding without closing its connection. Usually the process is frozen, \
+                 overloaded or cut off: check that it is running, and look for slow turns in its log.",
             ),
-            None => Some("This node had no connection to it: ask one that lost it."),
+            None => Some("This node had no connection to it: query a member that had one."),
         }
     }
 
     /// Returns all nodes that the formatted text mentions.
     fn nodes(&self) -> Vec<NodeId> {
-        let told = self.facts.iter().flat_map(|fact| fact.what.nodes());
-        std::iter::once(self.node).chain(told).collect()
+        let mentioned = self.facts.iter().flat_map(|fact| fact.what.nodes());
+        std::iter::once(self.node).chain(mentioned).collect()
     }
 }
 
@@ -344,7 +345,7 @@ impl fmt::Display for Words<'_> {
                     Sight::Hears => "hears it",
                     Sight::Lost => "has lost it",
                     Sight::NeverReached => "never reached it",
-                    Sight::Out => "has it out of its view",
+                    Sight::Out => "has removed it from its view",
                 };
                 write!(f, "{} {what}", names.of(*observer))?;
                 match cause {
@@ -388,7 +389,7 @@ impl Votes {
             parts.push(format!("never reached by {}{of}", names.list(&self.never_reached)));
         }
         parts.push(match self.heard.as_slice() {
-            [] => "heard by nobody".into(),
+            [] => "heard by no member".into(),
             heard => format!("heard by {}", names.list(heard)),
         });
         parts.join(", ")

@@ -61,21 +61,21 @@ impl NewNode {
             host: Box::new(|core, seed| {
                 let before = Life { node: core.node, boot: 0 };
                 let cx = Context::new(NodeHandle::new(core), before, seed);
-                Box::new(Hosted { node, cx, events, turns })
+                Box::new(TypedNode { node, cx, events, turns })
             }),
         }
     }
 }
 
 /// A node together with everything that is generic over its type.
-struct Hosted<N> {
+struct TypedNode<N> {
     node: N,
     cx: Context<N>,
     events: Events<N>,
     turns: Turns<N>,
 }
 
-impl<N: Node> AnyNode for Hosted<N> {
+impl<N: Node> AnyNode for TypedNode<N> {
     fn joined(&mut self) -> BoxTurn<'_, Result> {
         Box::pin(self.node.joined(&mut self.cx))
     }
@@ -101,13 +101,13 @@ impl<N: Node> AnyNode for Hosted<N> {
     }
 
     fn job(&mut self, job: Box<dyn Any + Send>) -> BoxTurn<'_> {
-        let job = job.downcast::<Job<N>>().expect("a handle of this node has queued it");
+        let job = job.downcast::<Job<N>>().expect("the job was queued for this node type");
         job(&mut self.node, &mut self.cx)
     }
 
     fn snapshot(&mut self) -> Result<(Vec<u8>, String)> {
-        let (snapshot, node) =
-            (self.events.snapshot.as_ref().expect("the caller has checked it"), &mut self.node);
+        let snapshot = self.events.snapshot.as_ref().expect("the caller has checked that the hook exists");
+        let node = &mut self.node;
         with_state(&mut || {
             let node: &mut N = node; // a shared reference would need `N: Sync`
             snapshot(node)
@@ -115,13 +115,14 @@ impl<N: Node> AnyNode for Hosted<N> {
     }
 
     fn restore(&mut self, state: &[u8]) -> Result {
-        let (restore, node) =
-            (self.events.restore.as_ref().expect("the caller has checked it"), &mut self.node);
+        let restore = self.events.restore.as_ref().expect("the caller has checked that the hook exists");
+        let node = &mut self.node;
         with_state(&mut || restore(node, state))
     }
 
     fn merge(&mut self, state: &[u8]) -> Result {
-        let (merge, node) = (self.events.merge.as_ref().expect("the caller has checked it"), &mut self.node);
+        let merge = self.events.merge.as_ref().expect("the caller has checked that the hook exists");
+        let node = &mut self.node;
         with_state(&mut || merge(node, state))
     }
 

@@ -72,7 +72,8 @@ impl Backlog {
 
     fn push(&mut self, item: Item) {
         self.last += 1;
-        let (number, lane) = (self.last, self.lane(&item));
+        let number = self.last;
+        let lane = self.lane(&item);
         self.add_to(lane, &item).push_back((number, item));
     }
 
@@ -118,7 +119,7 @@ impl Backlog {
         let mut waiting = Lane::ALL.into_iter().filter(|lane| self.first(*lane).is_some());
         let lane = match (waiting.next()?, waiting.next()) {
             (only, None) => only,
-            _ => self.lane_in_turn(now),
+            _ => self.scheduled_lane(now),
         };
         self.taken = lane;
         let (_, item) = self.lanes[lane as usize].pop_front()?;
@@ -141,9 +142,9 @@ impl Backlog {
 
     /// Returns the lane to pop from. Starts the next time slice if the current one has expired or its lane is
     /// empty.
-    fn lane_in_turn(&mut self, now: Duration) -> Lane {
+    fn scheduled_lane(&mut self, now: Duration) -> Lane {
         let oldest = Lane::ALL.into_iter().filter(|lane| self.first(*lane).is_some());
-        let oldest = oldest.min_by_key(|lane| self.first(*lane)).expect("two lanes have items");
+        let oldest = oldest.min_by_key(|lane| self.first(*lane)).expect("at least two lanes are non-empty");
         loop {
             let lane = self.preferred.unwrap_or(oldest);
             if now < self.until && self.first(lane).is_some() {
@@ -223,21 +224,21 @@ mod tests {
     }
 
     #[test]
-    fn closures_and_calls_overtake_a_long_line_of_events() {
+    fn closures_and_calls_overtake_a_long_event_backlog() {
         let items = (1..=5).map(events).chain([types(3), job(), types(4), job(), Stop]);
         let order = order(&mut backlog(items), SLICE);
         assert_eq!(order, ["job", "types 3", "1", "job", "types 4", "2", "3", "4", "5", "stop"]);
     }
 
     #[test]
-    fn nothing_of_a_node_overtakes_its_end() {
+    fn items_of_a_node_do_not_overtake_its_removal() {
         let end = Forgotten { origin: life(3) };
         let order = order(&mut backlog([events(1), events(2), end, types(3), types(4), types(3)]), SLICE);
         assert_eq!(order, ["types 4", "1", "2", "end 3", "types 3", "types 3"]);
     }
 
     #[test]
-    fn nothing_overtakes_what_is_left_of_an_item() {
+    fn requeued_remainder_is_not_overtaken() {
         let mut backlog = backlog([types(3), types(3), Forgotten { origin: life(3) }]);
         assert!(backlog.pop(Duration::ZERO).is_some());
         backlog.push_front(types(4));
@@ -245,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn items_that_were_taken_come_first_again() {
+    fn put_back_items_are_popped_first() {
         let mut backlog = backlog([events(3), job(), types(4)]);
         let mut taken = VecDeque::from([events(1), Forgotten { origin: life(4) }]);
         backlog.put_back(&mut taken);

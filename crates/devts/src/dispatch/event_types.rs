@@ -28,7 +28,9 @@ impl Dispatch {
     pub(super) fn learn_own_types(&mut self, entries: Vec<TypeEntry>) {
         let mut conflicts = self.targets.learn_own(entries);
         let view = self.core.views.view();
-        conflicts.retain(|of| view.member(of.origin.node).is_some_and(|now| now.life() == of.origin));
+        conflicts.retain(|conflict| {
+            view.member(conflict.origin.node).is_some_and(|member| member.life() == conflict.origin)
+        });
         self.report_conflicts(conflicts);
     }
 }

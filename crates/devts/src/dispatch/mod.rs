@@ -21,7 +21,7 @@ use crate::api::handle::BoxTurn;
 use crate::contents::{Contents, Gap};
 use crate::data::Recovered;
 use crate::members::member::PeerEvent;
-use crate::node_core::turn::{Guarded, Mark, pause};
+use crate::node_core::turn::{Guarded, Mark, yield_now};
 use crate::node_core::{Cause, Core};
 use crate::queues::command::{Command, Consumed};
 use crate::queues::mailbox::Item;
@@ -36,21 +36,21 @@ use std::any::Any;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
-use stop::LastMessages;
-use store::OnDisk;
+use stop::DrainLimit;
+use store::Persistence;
 use table::{Handler, Targets};
 use traces::TraceContexts;
 use transfer::{JoinPoint, StateRequest, StateTransfer};
 use unreadable::Unreadable;
 
 /// Dispatch yields after this long. It may share a thread with the driver, which has to send heartbeats.
-const PAUSE_AFTER: Duration = Duration::from_millis(1);
+const YIELD_AFTER: Duration = Duration::from_millis(1);
 /// Dispatch also yields after this many items and calls. Their responses go out in one write, and the callers
 /// process them while the next turns run.
-const PAUSE_EVERY: usize = 16;
+const YIELD_EVERY: usize = 16;
 /// Credit is returned in batches of this many bytes. Anything up to a quarter of the smallest receive window
 /// would work.
-const CREDIT_PORTION: usize = 64 * 1024;
+const CREDIT_BATCH: usize = 64 * 1024;
 /// After a turn that takes this long, credit is returned immediately, so that the engine sees that the node
 /// is making progress.
 const SLOW_TURN: Duration = Duration::from_millis(100);
@@ -72,7 +72,7 @@ pub(crate) struct Dispatch {
     /// The runtime's clock, cached after the last turn or mailbox poll.
     now: Duration,
     /// When dispatch last yielded.
-    others_ran: Duration,
+    last_yield: Duration,
     /// The number of items and calls handled since the last yield. A node that keeps messaging itself never
     /// finds its mailbox empty, so it has to yield explicitly.
     handled: usize,
@@ -87,14 +87,14 @@ pub(crate) struct Dispatch {
     ended: Option<Cause>,
     /// Whether the first `Item::Stop` has arrived.
     stopping: bool,
-    own_messages: LastMessages,
+    drain_limit: DrainLimit,
     /// Whether the `stopping` hook has run.
     has_run_last_hook: bool,
     /// The data recovered from the journal. Taken when it is replayed.
     stored: Option<Recovered>,
     unreadable: Unreadable,
     trace_contexts: TraceContexts,
-    on_disk: OnDisk,
+    persistence: Persistence,
     /// Must be the last field, so that the exit is reported only after all other fields are dropped.
     _end: ReportEnd,
 }
@@ -125,7 +125,7 @@ impl Dispatch {
             contents: Contents::default(),
             backlog: Backlog::default(),
             now: core.runtime.now(),
-            others_ran: core.runtime.now(),
+            last_yield: core.runtime.now(),
             handled: 0,
             arrived: VecDeque::new(),
             held: VecDeque::new(),
@@ -133,12 +133,12 @@ impl Dispatch {
             consumed: Consumed::default(),
             ended: None,
             stopping: false,
-            own_messages: LastMessages::default(),
+            drain_limit: DrainLimit::default(),
             has_run_last_hook: false,
             stored,
             unreadable: Unreadable::default(),
             trace_contexts: TraceContexts::new(),
-            on_disk: OnDisk::default(),
+            persistence: Persistence::default(),
             _end: ReportEnd(core.clone()),
             core,
         }
@@ -147,7 +147,7 @@ impl Dispatch {
     /// Runs turns until the node stops.
     pub(crate) async fn run(mut self) {
         if let Some(stored) = self.stored.take() {
-            self.begin_with(stored).await;
+            self.replay_journal(stored).await;
         }
         while self.ended.is_none() {
             if self.backlog.is_empty() || self.core.mailbox.has_others() {
@@ -155,7 +155,7 @@ impl Dispatch {
                 let waited = self.core.mailbox.swap(&mut self.arrived, left).await;
                 self.now = self.core.runtime.now();
                 if waited {
-                    (self.handled, self.others_ran) = (0, self.now);
+                    (self.handled, self.last_yield) = (0, self.now);
                 }
                 self.backlog.append(&mut self.arrived, self.now);
             }
@@ -174,8 +174,8 @@ impl Dispatch {
                 break;
             }
             self.answer_state_requests();
-            if self.handled >= PAUSE_EVERY || self.now >= self.others_ran + PAUSE_AFTER {
-                self.pause().await;
+            if self.handled >= YIELD_EVERY || self.now >= self.last_yield + YIELD_AFTER {
+                self.yield_now().await;
             }
         }
         if let Some(cause) = self.ended.take() {
@@ -185,10 +185,10 @@ impl Dispatch {
     }
 
     /// Yields to other tasks.
-    async fn pause(&mut self) {
-        pause(&self.core, self.now >= self.others_ran + PAUSE_AFTER).await;
+    async fn yield_now(&mut self) {
+        yield_now(&self.core, self.now >= self.last_yield + YIELD_AFTER).await;
         self.now = self.core.runtime.now();
-        (self.handled, self.others_ran) = (0, self.now);
+        (self.handled, self.last_yield) = (0, self.now);
     }
 
     async fn take(&mut self, item: Item) {
@@ -200,7 +200,7 @@ impl Dispatch {
                 self.begin(life, donors, JoinPoint { baseline, state_existed, was_away }).await;
             }
             Item::Types { origin, first, entries } => self.learn_types(origin, first, entries),
-            Item::Shape { of, shape } => self.learn_shape(of, &shape).await,
+            Item::StateSchema { of, schema } => self.learn_state_schema(of, &schema).await,
             Item::Rank { of, rank } => self.learn_rank(of, rank),
             Item::OwnTypes(entries) => self.learn_own_types(entries),
             Item::Events { origin, first, count, events, via } => {
@@ -218,7 +218,7 @@ impl Dispatch {
                 }
                 self.core.log.iter().for_each(|log| log.forget(origin));
                 self.targets.forget(origin);
-                self.trace_contexts.retain(|(of, _), _| *of != Some(origin));
+                self.trace_contexts.retain(|(sender, _), _| *sender != Some(origin));
                 self.transfer.forget(origin);
             }
             Item::Calls { from, ty, first, more } => self.calls((from, ty), first, more).await,
@@ -229,21 +229,23 @@ impl Dispatch {
             Item::OwnCall { ty, body, reply } => self.own_call(ty, body, reply).await,
             Item::Peer(event) => {
                 self.peer(event).await;
-                self.heal();
+                self.try_fill_gaps();
             }
             Item::Rejected(rejected) => self.rejected(rejected, false).await,
             Item::Job(job) => self.job(job).await,
-            Item::StateAsked { from, ask, vector, merge, deadline } => {
-                self.state_asked(StateRequest { from, ask, vector, merge, deadline }).await;
+            Item::SnapshotRequested { from, request_id, vector, merge, deadline } => {
+                self.on_snapshot_request(StateRequest { from, request_id, vector, merge, deadline }).await;
             }
-            Item::StateGiven { from, ask, vector, forgotten, state } => {
-                self.state_given(from, ask, vector, &forgotten, &state).await
+            Item::SnapshotReceived { from, request_id, vector, forgotten, state } => {
+                self.on_snapshot_received(from, request_id, vector, &forgotten, &state).await
             }
-            Item::StateArriving { from, ask, received, len } => {
-                self.state_arriving(from, ask, (received, len));
+            Item::SnapshotProgress { from, request_id, received, len } => {
+                self.on_snapshot_progress(from, request_id, (received, len));
             }
-            Item::StateLate { ask } => self.state_late(ask).await,
-            Item::StateRefused { from, ask, why } => self.state_refused(from, ask, why).await,
+            Item::SnapshotTimeout { request_id } => self.on_snapshot_timeout(request_id).await,
+            Item::SnapshotRefused { from, request_id, why } => {
+                self.on_snapshot_refused(from, request_id, why).await
+            }
             Item::RetryDonors => self.retry_donors().await,
             Item::CheckStateRequests => {}
             Item::Exchanged => self.exchanged().await,
@@ -298,10 +300,10 @@ impl Dispatch {
     }
 
     /// Puts an item into the mailbox after a delay.
-    fn push_after(&self, pause: Duration, item: Item) {
+    fn push_after(&self, delay: Duration, item: Item) {
         let core = self.core.clone();
         self.core.tasks.spawn(async move {
-            core.runtime.sleep(pause).await;
+            core.runtime.sleep(delay).await;
             core.mailbox.push(item);
         });
     }
@@ -310,7 +312,7 @@ impl Dispatch {
 
     fn consumed(&mut self, via: NodeId, events: usize, calls: usize) {
         self.consumed.add(via, events, calls);
-        if self.consumed.sum >= CREDIT_PORTION || self.now >= self.others_ran + SLOW_TURN {
+        if self.consumed.sum >= CREDIT_BATCH || self.now >= self.last_yield + SLOW_TURN {
             self.return_credit();
         }
     }
@@ -337,12 +339,13 @@ impl Dispatch {
         name: &'static str,
         turn: impl for<'a> FnOnce(&'a mut dyn AnyNode) -> BoxTurn<'a, T>,
     ) -> Option<T> {
-        let own = self.life.unwrap_or(Life { node: self.core.node, boot: 0 });
-        *self.node.turn() = Turn::new(from.unwrap_or(own));
-        self.on_disk.may_change = true;
+        let me = self.life.unwrap_or(Life { node: self.core.node, boot: 0 });
+        *self.node.turn() = Turn::new(from.unwrap_or(me));
+        self.persistence.may_change = true;
         self.core.pulse.beat();
         self.core.pulse.set(Some(name.into()));
-        let (mark, future) = (Mark::new(&self.core), turn(&mut *self.node));
+        let mark = Mark::new(&self.core);
+        let future = turn(&mut *self.node);
         let result = Guarded::new(&self.core, &mut self.now, (name, mark), future).await;
         self.finish_turn(result)
     }
@@ -425,13 +428,13 @@ fn waits_for_state(item: &Item) -> bool {
         | Item::Job(_) => true,
         Item::Joined { .. }
         | Item::OwnTypes(_)
-        | Item::Shape { .. }
+        | Item::StateSchema { .. }
         | Item::Rank { .. }
-        | Item::StateAsked { .. }
-        | Item::StateGiven { .. }
-        | Item::StateArriving { .. }
-        | Item::StateLate { .. }
-        | Item::StateRefused { .. }
+        | Item::SnapshotRequested { .. }
+        | Item::SnapshotReceived { .. }
+        | Item::SnapshotProgress { .. }
+        | Item::SnapshotTimeout { .. }
+        | Item::SnapshotRefused { .. }
         | Item::RetryDonors
         | Item::Exchanged
         | Item::CheckStateRequests

@@ -1,7 +1,7 @@
 //! Runs the handlers of events and calls. Consecutive events of one type share a turn, which saves a boxed
 //! future per event.
 
-use super::{Dispatch, PAUSE_AFTER};
+use super::{Dispatch, YIELD_AFTER};
 use crate::api::context::Turn;
 use crate::api::event_reader::EventReader;
 use crate::api::reply::Replier;
@@ -34,7 +34,8 @@ impl Dispatch {
         events: Bytes,
         via: Option<NodeId>,
     ) {
-        let (end, mut len) = (first + u64::from(count), events.len());
+        let end = first + u64::from(count);
+        let mut len = events.len();
         let left = self.events((origin, first, count), events).await;
         if let Some((first, events)) = left {
             len -= events.len();
@@ -85,8 +86,8 @@ impl Dispatch {
 
     /// Notifies subscribers of how many events they miss because a snapshot covers them. Must be called
     /// before the positions advance.
-    pub(super) fn skip_contained(&self, given: &Contents) {
-        let others = given.listed.iter().filter(|(origin, _)| Some(**origin) != self.life);
+    pub(super) fn skip_contained(&self, snapshot: &Contents) {
+        let others = snapshot.listed.iter().filter(|(origin, _)| Some(**origin) != self.life);
         let new = others.map(|(origin, last)| last.saturating_sub(self.contents.last(*origin)));
         self.core.followers.skip(new.sum());
     }
@@ -115,7 +116,8 @@ impl Dispatch {
         bytes: Bytes,
         mut at: usize,
     ) -> (usize, u32) {
-        let (mut passed, until) = (0, self.others_ran + PAUSE_AFTER);
+        let mut passed = 0;
+        let until = self.last_yield + YIELD_AFTER;
         while let Some((_, ty)) = bytes.get(at..).and_then(event_at) {
             let from = self.life_of(origin);
             *self.node.turn() = Turn { until, ..Turn::new(from) };
@@ -137,7 +139,9 @@ impl Dispatch {
     /// requeued at the front.
     pub(super) async fn calls(&mut self, (from, ty): (Life, u16), first: PeerCall, more: VecDeque<PeerCall>) {
         let cost = |calls: &VecDeque<PeerCall>| calls.iter().map(|call| call.cost).sum::<usize>();
-        let (count, sum, until) = (more.len(), first.cost + cost(&more), self.others_ran + PAUSE_AFTER);
+        let count = more.len();
+        let sum = first.cost + cost(&more);
+        let until = self.last_yield + YIELD_AFTER;
         let target = self.targets.get(Some(from), ty);
         let (codec, unfollowed) =
             target.map_or((Codec::Postcard, 0), |target| (target.codec, target.unfollowed));
@@ -257,7 +261,8 @@ impl Dispatch {
         }
     }
 
-    /// Reports events without a handler: to the caller of a request, or once for each type to the `rejected` hook.
+    /// Reports events without a handler: to the caller of a request, or once for each type to the `rejected`
+    /// hook.
     #[cold]
     async fn no_handler(&mut self, origin: Option<Life>, ty: u16) {
         let is_event = self.node.turn().replier.is_none() && self.node.turn().opened.is_none();
@@ -279,7 +284,7 @@ impl Dispatch {
         let from = self.node.turn().from;
         let Some(target) = self.targets.get(origin, ty) else {
             self.core.followers.skip(count);
-            let text = format!("node {} sent an event without its type", from.node);
+            let text = format!("node {} sent an event with an unknown type index", from.node);
             return self.core.log_problem(Level::Warn, "devts::node", &text, &text);
         };
         if self.core.is_replay() && self.unreadable.no_handler(target) {
@@ -290,17 +295,18 @@ impl Dispatch {
         if std::mem::replace(&mut target.reported, true) || is_incompatible {
             return;
         }
-        let (name, version) = (target.ty.name.clone(), target.ty.version);
-        let as_usual = self.node.turn().reader.is_run() && self.is_of_other_area(&name);
+        let name = target.ty.name.clone();
+        let version = target.ty.version;
+        let as_usual = self.node.turn().reader.is_run() && self.is_in_other_namespace(&name);
         self.reject_in_run(Rejected::Unknown { from, name, version }, as_usual).await;
     }
 
     /// Returns whether this node neither handles nor subscribes to any event in the same namespace, such as
     /// `chat` in `chat.said`.
-    fn is_of_other_area(&self, name: &str) -> bool {
-        let is_same_area = |other: &str| area(other) == area(name);
-        !self.targets.handlers.iter().any(|handler| is_same_area(&handler.name))
-            && !self.core.followers.follows(is_same_area)
+    fn is_in_other_namespace(&self, name: &str) -> bool {
+        let is_same_namespace = |other: &str| namespace(other) == namespace(name);
+        !self.targets.handlers.iter().any(|handler| is_same_namespace(&handler.name))
+            && !self.core.followers.follows(is_same_namespace)
     }
 
     /// Runs the `rejected` hook in the middle of a batch, and restores the batch's turn context afterwards.
@@ -313,6 +319,6 @@ impl Dispatch {
 }
 
 /// Returns the part of an event name before the first dot.
-fn area(name: &str) -> &str {
-    name.split_once('.').map_or("", |(area, _)| area)
+fn namespace(name: &str) -> &str {
+    name.split_once('.').map_or("", |(namespace, _)| namespace)
 }

@@ -13,12 +13,12 @@ const PART: u32 = 8;
 
 /// Limits the draining of self-addressed messages after the first `Item::Stop`.
 #[derive(Debug, Default)]
-pub(super) struct LastMessages {
+pub(super) struct DrainLimit {
     rounds: u32,
     until: Option<Duration>,
 }
 
-impl LastMessages {
+impl DrainLimit {
     /// Starts a round. Returns whether it is the last one, or `None` if no rounds are left.
     fn next(&mut self, now: Duration, stop_timeout: Duration) -> Option<bool> {
         let until = *self.until.get_or_insert(now + stop_timeout / PART);
@@ -49,7 +49,7 @@ impl Dispatch {
     /// `Item::Stop` behind them instead.
     pub(super) async fn stop(&mut self) {
         self.stopping = true;
-        let last = self.own_messages.next(self.core.runtime.now(), self.core.config.stop_timeout);
+        let last = self.drain_limit.next(self.core.runtime.now(), self.core.config.stop_timeout);
         if last.is_some_and(|is_last| self.core.outbox().refuse_own(is_last)) {
             self.core.mailbox.push(Item::Stop);
             return;
@@ -66,7 +66,7 @@ impl Dispatch {
                     return;
                 }
             }
-            self.replace_log();
+            self.checkpoint();
         }
         self.ended.get_or_insert(Cause::Requested);
     }

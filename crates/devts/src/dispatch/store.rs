@@ -30,7 +30,7 @@ const RATE: u64 = 4 << 10;
 
 /// Tracks how the state differs from what has been persisted.
 #[derive(Debug, Default)]
-pub(super) struct OnDisk {
+pub(super) struct Persistence {
     /// The checksum of the last persisted state and its version vector. `stored` is when it was persisted.
     checksum: u32,
     stored: Option<Duration>,
@@ -43,7 +43,7 @@ pub(super) struct OnDisk {
     compared: Option<u32>,
     /// Whether a turn without an event has run since the last comparison.
     pub(super) may_change: bool,
-    lacks: Lacks,
+    unpersisted: Unpersisted,
     /// Whether an `Item::Store` is scheduled.
     planned: bool,
     /// When the rate-limited write for [`Unpersisted::Unknown`] is scheduled.
@@ -52,7 +52,7 @@ pub(super) struct OnDisk {
 
 /// Whether the state has changes that replaying the journal would not reproduce.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-enum Lacks {
+enum Unpersisted {
     #[default]
     Nothing,
     /// Both events and other turns have run, as in a call that emits, so a change cannot be attributed to
@@ -61,20 +61,24 @@ enum Lacks {
     Changes,
 }
 
-impl OnDisk {
+impl Persistence {
     /// Updates the tracking with a newly encoded state.
     fn compare(&mut self, state: &[u8]) {
         let now = Some(crc32c::crc32c(state));
         let before = std::mem::replace(&mut self.compared, now);
         if std::mem::take(&mut self.may_change) && before != now {
-            self.lacks = self.lacks.max(if before.is_some() { Lacks::Changes } else { Lacks::Unknown });
+            self.unpersisted = self.unpersisted.max(if before.is_some() {
+                Unpersisted::Changes
+            } else {
+                Unpersisted::Unknown
+            });
         }
     }
 
     /// Returns the earliest time at which the state may be persisted.
     fn due(&self) -> Duration {
         match self.stored {
-            Some(at) if self.lacks == Lacks::Unknown => {
+            Some(at) if self.unpersisted == Unpersisted::Unknown => {
                 at + Duration::from_millis(self.len as u64 * 1000 / RATE)
             }
             _ => Duration::ZERO,
@@ -93,23 +97,23 @@ impl Dispatch {
         };
         let is_call = matches!(item, Item::Calls { .. } | Item::Open { .. } | Item::OwnCall { .. });
         let is_other = is_call || matches!(item, Item::Job(_) | Item::Peer(_));
-        let on_disk = &self.on_disk;
+        let persistence = &self.persistence;
         // Compare the state between event turns and other turns, so that a change can be attributed to one of
         // them.
-        if (on_disk.may_change && (is_other || handles != Handles::NoEvents))
-            || (on_disk.compared.is_none() && is_other)
+        if (persistence.may_change && (is_other || handles != Handles::NoEvents))
+            || (persistence.compared.is_none() && is_other)
         {
             self.compare();
         }
         self.core.log.iter().for_each(|log| log.hold(handles));
-        self.on_disk.may_change |= is_call; // hooks and closures set this in `turn`
+        self.persistence.may_change |= is_call; // hooks and closures set this in `turn`
     }
 
     /// Encodes the state to detect a change, if it is small and the time budget allows.
     fn compare(&mut self) {
-        let is_small = (1..=SMALL_STATE).contains(&self.on_disk.len);
+        let is_small = (1..=SMALL_STATE).contains(&self.persistence.len);
         let is_stored = self.joined && self.core.log.is_some() && !self.core.event_sourced.load(Relaxed);
-        if is_stored && is_small && self.now >= self.on_disk.next {
+        if is_stored && is_small && self.now >= self.persistence.next {
             self.take_state(false);
         }
     }
@@ -120,24 +124,24 @@ impl Dispatch {
         let Some(log) = self.core.log.clone() else { return };
         log.release();
         if log.has_repeatable_turns() {
-            self.on_disk.compared = None;
+            self.persistence.compared = None;
         }
-        if self.joined && self.on_disk.may_change {
+        if self.joined && self.persistence.may_change {
             self.plan_store();
         }
         if self.joined && log.needs_state() {
-            self.replace_log();
+            self.checkpoint();
         }
-        log.room().await;
+        log.wait_for_capacity().await;
         self.now = self.core.runtime.now();
     }
 
     /// Schedules a check for changes that replay cannot reproduce.
     fn plan_store(&mut self) {
         if !self.core.event_sourced.load(Relaxed) {
-            let after = if self.on_disk.len > SMALL_STATE { MEASURE_AFTER } else { STORE_AFTER };
-            if !std::mem::replace(&mut self.on_disk.planned, true) {
-                self.push_after(after.max(self.on_disk.took * SHARE), Item::Store);
+            let after = if self.persistence.len > SMALL_STATE { MEASURE_AFTER } else { STORE_AFTER };
+            if !std::mem::replace(&mut self.persistence.planned, true) {
+                self.push_after(after.max(self.persistence.took * SHARE), Item::Store);
             }
         }
     }
@@ -145,25 +149,27 @@ impl Dispatch {
     /// Appends the state to the log if it has changed since it was last persisted. Large states are left to
     /// checkpoints.
     pub(super) fn store_changes(&mut self) {
-        self.on_disk.planned = false;
+        self.persistence.planned = false;
         let Some(log) = self.core.log.clone() else { return };
         if log.mode() == Mode::Full || log.needs_state() {
             return; // a checkpoint follows at the end of this item, or once the disk has space
         }
-        let on_disk = &self.on_disk;
-        if !on_disk.may_change && (on_disk.lacks == Lacks::Nothing || self.now < on_disk.due()) {
+        let persistence = &self.persistence;
+        if !persistence.may_change
+            && (persistence.unpersisted == Unpersisted::Nothing || self.now < persistence.due())
+        {
             return;
         }
         let Some(state) = self.take_state(false) else { return };
-        if state.bytes.len() > SMALL_STATE || checksum(&state) == self.on_disk.checksum {
+        if state.bytes.len() > SMALL_STATE || checksum(&state) == self.persistence.checksum {
             return;
         }
-        let due = self.on_disk.due();
-        match self.on_disk.lacks {
-            Lacks::Nothing => {}
+        let due = self.persistence.due();
+        match self.persistence.unpersisted {
+            Unpersisted::Nothing => {}
             _ if self.now >= due => self.store(state, false),
-            _ if self.now >= self.on_disk.deferred => {
-                self.on_disk.deferred = due;
+            _ if self.now >= self.persistence.deferred => {
+                self.persistence.deferred = due;
                 self.push_after(due - self.now, Item::Store);
             }
             _ => {}
@@ -172,7 +178,7 @@ impl Dispatch {
 
     /// Takes a checkpoint. If one is still in progress, it is deferred, because checkpoints would pile up on
     /// a slow disk.
-    pub(super) fn replace_log(&mut self) {
+    pub(super) fn checkpoint(&mut self) {
         if let Some(log) = &self.core.log
             && (self.stopping || !log.defers_state())
             && let Some(state) = self.take_state(true)
@@ -181,38 +187,39 @@ impl Dispatch {
         }
     }
 
-    fn store(&mut self, state: StoredState, replaces_log: bool) {
+    fn store(&mut self, state: StoredState, is_checkpoint: bool) {
         let Some(log) = self.core.log.clone() else { return };
-        self.on_disk.checksum = checksum(&state);
-        (self.on_disk.stored, self.on_disk.lacks) = (Some(self.now), Lacks::Nothing);
-        log.store(state, replaces_log);
+        self.persistence.checksum = checksum(&state);
+        (self.persistence.stored, self.persistence.unpersisted) = (Some(self.now), Unpersisted::Nothing);
+        log.store(state, is_checkpoint);
     }
 
-    /// Takes a snapshot of the state. With `replaces_log`, also cuts the log at this point.
+    /// Takes a snapshot of the state. With `is_checkpoint`, also cuts the log at this point.
     ///
     /// Returns `None` if the snapshot fails, or after a fatal panic, which may have left the state half
     /// updated.
-    fn take_state(&mut self, replaces_log: bool) -> Option<StoredState> {
+    fn take_state(&mut self, is_checkpoint: bool) -> Option<StoredState> {
         if self.ended.is_some() {
             return None;
         }
-        let contents = self.contained(replaces_log);
-        let (mark, began) = (Mark::new(&self.core), self.now);
+        let contents = self.contained(is_checkpoint);
+        let mark = Mark::new(&self.core);
+        let began = self.now;
         let result = timed(&self.core, &mut self.now, "snapshot", || guard(mark, || self.node.snapshot()));
-        self.on_disk.took = self.now.saturating_sub(began);
-        self.on_disk.next = self.now + self.on_disk.took * SHARE;
+        self.persistence.took = self.now.saturating_sub(began);
+        self.persistence.next = self.now + self.persistence.took * SHARE;
         let why = match self.finish_turn(result) {
-            Some(Ok((state, shape))) => {
-                self.on_disk.len = state.len();
-                self.on_disk.compare(&state);
-                return Some(StoredState { contents, types: TypeTables::new(), shape, bytes: state.into() });
+            Some(Ok((state, schema))) => {
+                self.persistence.len = state.len();
+                self.persistence.compare(&state);
+                return Some(StoredState { contents, types: TypeTables::new(), schema, bytes: state.into() });
             }
             Some(Err(error)) => error.line(),
             None if self.ended.is_some() => return None,
             None => "`snapshot` panicked".to_owned(),
         };
         self.core.not_stored(&why);
-        if replaces_log {
+        if is_checkpoint {
             let core = self.core.clone();
             self.core.tasks.spawn(async move { core.store_later().await });
         }
@@ -221,7 +228,8 @@ impl Dispatch {
 
     /// Returns the events that the state contains. With `cuts_log`, also cuts the log.
     fn contained(&self, cuts_log: bool) -> Contents {
-        let (mut listed, mut gaps) = (self.contents.listed.clone(), self.contents.gaps.clone());
+        let mut listed = self.contents.listed.clone();
+        let mut gaps = self.contents.gaps.clone();
         // Hold the lock until after the cut. Otherwise an event emitted by another task in between would be
         // missing from the version vector, and its record would be deleted by the checkpoint.
         let outbox = self.core.outbox();

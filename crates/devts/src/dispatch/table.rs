@@ -35,13 +35,13 @@ pub(crate) struct Target {
 /// The type tables of all origins, including this node.
 pub(crate) struct Targets {
     pub(crate) handlers: Vec<Handler>,
-    own: Known,
-    origins: Table<Life, Known>,
+    own: TypeTable,
+    origins: Table<Life, TypeTable>,
 }
 
 /// The type table of one origin.
 #[derive(Default)]
-struct Known {
+struct TypeTable {
     /// Indexed by type. `None` for an auxiliary entry, such as one that carries a fingerprint.
     targets: Vec<Option<Target>>,
     reader: TableReader,
@@ -49,7 +49,7 @@ struct Known {
 
 impl Targets {
     pub(crate) fn new(handlers: Vec<Handler>) -> Targets {
-        Targets { handlers, own: Known::default(), origins: Table::default() }
+        Targets { handlers, own: TypeTable::default(), origins: Table::default() }
     }
 
     /// Appends types of this node. Returns the conflicts with the schemas of peers.
@@ -58,7 +58,7 @@ impl Targets {
         for ty in types {
             let Some((target, _)) = self.own.add(&self.handlers, ty) else { continue };
             for (origin, known) in self.origins.iter().filter(|_| is_only_emitted(&self.handlers, target)) {
-                let theirs = known.types().find_map(|theirs| emits_otherwise(target, *origin, theirs));
+                let theirs = known.types().find_map(|theirs| emit_conflict(target, *origin, theirs));
                 conflicts.extend(theirs);
             }
         }
@@ -70,9 +70,9 @@ impl Targets {
     /// The types are kept until the engine forgets the origin, because the engine delivers each type only
     /// once and the origin may reconnect.
     pub(crate) fn learn(&mut self, (origin, first): (Life, u16), types: Vec<TypeEntry>) -> Vec<Incompatible> {
-        let known = self.origins.get_or_insert_with(origin, Known::default);
+        let known = self.origins.get_or_insert_with(origin, TypeTable::default);
         let Some(repeated) = known.targets.len().checked_sub(usize::from(first)) else {
-            debug_assert!(false, "the engine passes on the types of {origin:?} in their order");
+            debug_assert!(false, "the engine delivered the types of {origin:?} out of order");
             return Vec::new(); // types at the wrong index would route events to the wrong handlers
         };
         let mut conflicts = Vec::new();
@@ -80,7 +80,7 @@ impl Targets {
             let Some((target, conflict)) = known.add(&self.handlers, ty) else { continue };
             let emitted = || {
                 let mut own = self.own.types().filter(|own| is_only_emitted(&self.handlers, own));
-                own.find_map(|own| emits_otherwise(own, origin, target))
+                own.find_map(|own| emit_conflict(own, origin, target))
             };
             conflicts.extend(conflict.map(|ours| incompatible(&ours, origin, target)).or_else(emitted));
         }
@@ -102,7 +102,7 @@ impl Targets {
     }
 }
 
-impl Known {
+impl TypeTable {
     /// Adds an entry. Returns its target, plus this node's fingerprint if the schemas conflict. Returns
     /// `None` for an auxiliary entry.
     fn add(&mut self, handlers: &[Handler], ty: TypeEntry) -> Option<(&Target, Option<Fingerprint>)> {
@@ -127,14 +127,15 @@ fn is_only_emitted(handlers: &[Handler], own: &Target) -> bool {
 }
 
 /// Returns the conflict if a peer has a different schema for a type that this node emits.
-fn emits_otherwise(own: &Target, origin: Life, theirs: &Target) -> Option<Incompatible> {
-    let is_one = (&own.ty.name, own.ty.version) == (&theirs.ty.name, theirs.ty.version);
-    let differs = is_one && theirs.ty.shape != 0 && !own.fingerprint.reads(&theirs.fingerprint);
+fn emit_conflict(own: &Target, origin: Life, theirs: &Target) -> Option<Incompatible> {
+    let is_same_type = (&own.ty.name, own.ty.version) == (&theirs.ty.name, theirs.ty.version);
+    let differs = is_same_type && theirs.ty.shape != 0 && !own.fingerprint.reads(&theirs.fingerprint);
     differs.then(|| incompatible(&own.fingerprint, origin, theirs))
 }
 
 fn incompatible(ours: &Fingerprint, origin: Life, theirs: &Target) -> Incompatible {
-    let (name, version) = (theirs.ty.name.clone(), theirs.ty.version);
+    let name = theirs.ty.name.clone();
+    let version = theirs.ty.version;
     Incompatible { origin, name, version, ours: ours.hash, theirs: theirs.fingerprint.hash }
 }
 
@@ -165,7 +166,8 @@ mod tests {
 
     fn handler(name: &'static str, typed: Option<(u16, u64)>) -> Handler {
         let typed = typed.map(|(version, shape)| {
-            let (mut reader, ty) = (TableReader::default(), ty(name, version, shape));
+            let mut reader = TableReader::default();
+            let ty = ty(name, version, shape);
             reader.next(&TypeEntry { codec: 253, ..ty.clone() });
             let fingerprint = reader.next(&ty).unwrap();
             let reply = (read::<()> as _, Check::Passed);
@@ -179,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn types_are_matched_by_name_version_shape_and_codec() {
+    fn types_are_matched_by_name_version_schema_and_codec() {
         let handlers = vec![handler("a", Some((1, 10))), handler("a", Some((2, 20))), handler("raw", None)];
         let origin = Life { node: NodeId::new(1).unwrap(), boot: 1 };
         let mut targets = Targets::new(handlers);
@@ -210,7 +212,7 @@ mod tests {
     /// A long table spans several frames. The type entry itself carries a legacy hash, which may be equal for
     /// two different schemas.
     #[test]
-    fn the_hash_of_a_type_may_come_in_the_frame_before_it() {
+    fn fingerprint_may_arrive_one_frame_before_its_type() {
         let origin = Life { node: NodeId::new(1).unwrap(), boot: 1 };
         let mut targets = Targets::new(vec![handler("a", Some((1, 10)))]);
         let hash = TypeEntry { codec: 253, ..ty("a", u16::MAX, 99) };
@@ -222,14 +224,20 @@ mod tests {
 
     /// This applies to nodes that only emit. Either side may announce the type first.
     #[test]
-    fn a_type_that_this_node_only_emits_is_compared_with_those_of_others() {
+    fn emit_only_types_are_checked_for_schema_conflicts() {
         let origin = Life { node: NodeId::new(1).unwrap(), boot: 1 };
         let mut targets = Targets::new(vec![]);
         assert_eq!(targets.learn_own(vec![ty("a", 1, 10)]).len(), 0);
         let conflicts = targets.learn((origin, 0), vec![ty("a", 1, 99), ty("a", 2, 20), ty("b", 1, 99)]);
-        assert_eq!(conflicts.iter().map(|one| (one.ours, one.theirs)).collect::<Vec<_>>(), [(10, 99)]);
+        assert_eq!(
+            conflicts.iter().map(|conflict| (conflict.ours, conflict.theirs)).collect::<Vec<_>>(),
+            [(10, 99)]
+        );
         let conflicts = targets.learn_own(vec![ty("a", 2, 20), ty("b", 1, 10)]);
-        assert_eq!(conflicts.iter().map(|one| (&*one.name, one.theirs)).collect::<Vec<_>>(), [("b", 99)]);
+        assert_eq!(
+            conflicts.iter().map(|conflict| (&*conflict.name, conflict.theirs)).collect::<Vec<_>>(),
+            [("b", 99)]
+        );
     }
 
     #[test]

@@ -83,22 +83,23 @@ impl Unreadable {
         let same = handlers.iter().filter(|handler| handler.name == name);
         let versions: Vec<u16> = same.filter_map(|handler| Some(handler.typed?.version)).collect();
         let (how, what) = if let Some(why) = why {
-            let how = format!(" that this program cannot decode ({why})");
+            let how = format!("this binary cannot decode them ({why})");
             (how, "give new fields `#[serde(default)]`".to_owned())
         } else if versions.contains(&version) {
-            let how = " that this program defines differently under the same version".to_owned();
-            (how, "give the new definition a new version that takes the old one, too".to_owned())
+            let how = "this binary has a different schema for the same version".to_owned();
+            (how, "give the new schema a new version that also accepts the old one".to_owned())
         } else if versions.is_empty() {
             let what =
                 "add a handler for this name, which may do nothing if its changes are no longer needed";
-            (", and this program has no handler for them".to_owned(), what.to_owned())
+            ("this binary has no handler for them".to_owned(), what.to_owned())
         } else {
             let versions: Vec<_> = versions.iter().map(u16::to_string).collect();
-            let how = format!(", and this program takes only version {}", versions.join(", "));
-            (how, format!("let the event take the old one, too: `#[event(.., from({version} = Old))]`"))
+            let how = format!("this binary accepts only version {}", versions.join(", "));
+            (how, format!("accept the old version too: `#[event(.., from({version} = Old))]`"))
         };
         Some(Error::msg(format!(
-            "the disk has events `{name}` of version {version}{how}: start the earlier program and stop it, or {what}"
+            "cannot replay stored events `{name}` of version {version}: {how}. Start and stop the previous \
+             binary to take a checkpoint, or {what}"
         )))
     }
 }
@@ -126,15 +127,15 @@ mod tests {
 
     /// A table written by an older release has no entry for the current fingerprint.
     #[test]
-    fn what_the_last_process_knew_is_found_in_tables_of_both_releases() {
+    fn handled_types_are_recognized_in_current_and_legacy_tables() {
         let life = |node| Life { node: NodeId::new(node).unwrap(), boot: 1 };
-        let of_earlier = |entries: Vec<_>| entries.into_iter().skip(1).collect::<Vec<_>>();
+        let as_older_release = |entries: Vec<_>| entries.into_iter().skip(1).collect::<Vec<_>>();
         let types = TypeTables::from([
             (life(1), entries(&EventType::of::<Sold<1, u32>>())),
             (life(2), entries(&EventType::of::<Sold<1, u32>>())),
-            (life(3), of_earlier(entries(&EventType::of::<Sold<1, u32>>()))),
+            (life(3), as_older_release(entries(&EventType::of::<Sold<1, u32>>()))),
             (life(4), entries(&EventType::of::<Sold<1, i32>>())),
-            (life(5), of_earlier(entries(&EventType::of::<Sold<1, i32>>()))),
+            (life(5), as_older_release(entries(&EventType::of::<Sold<1, i32>>()))),
         ]);
         assert_eq!([&types[&life(2)], &types[&life(3)]].map(Vec::len), [3, 2]);
         let later =

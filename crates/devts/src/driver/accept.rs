@@ -67,7 +67,7 @@ impl Driver {
     /// Counts a connection that was closed because of a limit, and logs which limit it was.
     fn over_limit(&self, limit: &str) {
         self.core.counted().connections_refused += 1;
-        let text = format!("closed a connection, since there are {limit}");
+        let text = format!("closed a connection after reaching the limit of {limit}");
         self.core.log_problem(Level::Warn, "devts::transport", limit, text);
     }
 
@@ -84,7 +84,7 @@ impl Driver {
             return false;
         }
         if self.secure.is_some() && !is_member && !self.handshakes.take(now) {
-            self.over_limit(&format!("{RATE} handshakes in a second with addresses of no member"));
+            self.over_limit(&format!("{RATE} handshakes per second with non-member addresses"));
             return false;
         }
         let full = self.links.len() + self.closing.count() >= self.core.config.connections;
@@ -98,7 +98,7 @@ impl Driver {
         let pending = pending.iter().filter(|(_, ip)| may_close(ip));
         let oldest = pending.min_by_key(|(id, ip)| (members.contains(ip), *id)).map(|(id, _)| *id);
         self.over_limit(&match full {
-            true => format!("{} connections in all (`connections`)", self.core.config.connections),
+            true => format!("{} connections in total (`connections`)", self.core.config.connections),
             false => format!(
                 "{} connections from {source} without a handshake (`ungreeted`)",
                 self.core.config.ungreeted
@@ -115,7 +115,7 @@ mod tests {
     use std::time::Duration;
 
     #[test]
-    fn handshakes_get_a_burst_and_then_a_rate() {
+    fn handshake_limiter_allows_a_burst_then_a_steady_rate() {
         let mut budget = HandshakeBudget::default();
         let mut taken = |millis: u64| {
             let now = Instant::from_origin(Duration::from_millis(millis));

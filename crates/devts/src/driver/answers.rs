@@ -22,34 +22,34 @@ const RATE: u32 = 50;
 #[derive(Debug, Default)]
 pub(super) struct Answers {
     /// The type index that each member has assigned to each query.
-    asked: BTreeMap<Life, Vec<(Topic, u16)>>,
+    query_types: BTreeMap<Life, Vec<(Topic, u16)>>,
     budget: Budget<RATE>,
 }
 
 impl Answers {
     /// Drops the type indexes of a forgotten incarnation. It resends its types if it reconnects.
     pub(super) fn forget(&mut self, life: Life) {
-        self.asked.remove(&life);
+        self.query_types.remove(&life);
     }
 
     fn topic(&self, from: Life, ty: u16) -> Option<Topic> {
-        self.asked.get(&from)?.iter().find(|(_, id)| *id == ty).map(|(topic, _)| *topic)
+        self.query_types.get(&from)?.iter().find(|(_, id)| *id == ty).map(|(topic, _)| *topic)
     }
 }
 
 impl Driver {
     /// Records which of a member's event types are diagnostic queries.
-    pub(super) fn learn_questions(&mut self, from: Life, first: u16, entries: &[TypeEntry]) {
+    pub(super) fn learn_queries(&mut self, from: Life, first: u16, entries: &[TypeEntry]) {
         for (entry, id) in entries.iter().zip(first..=u16::MAX) {
             let Some(topic) = Topic::of(&entry.name) else { continue };
-            let ids = self.answers.asked.entry(from).or_default();
+            let ids = self.answers.query_types.entry(from).or_default();
             ids.retain(|(known, _)| *known != topic);
             ids.push((topic, id));
         }
     }
 
     /// Responds to a call if it is a diagnostic query. Returns `false` if the call is for a handler.
-    pub(super) fn answer_question(&mut self, now: Instant, from: Life, call: &Call, cost: usize) -> bool {
+    pub(super) fn answer_query(&mut self, now: Instant, from: Life, call: &Call, cost: usize) -> bool {
         let Call::Request { request, ty, body, .. } = call else { return false };
         let Some(topic) = self.answers.topic(from, *ty) else { return false };
         let may_answer = topic == Topic::Echo || self.answers.budget.take(now);
@@ -68,9 +68,8 @@ impl Driver {
         match topic {
             Topic::Nodes => encoded(&self.known_nodes(now)),
             Topic::Why => {
-                let question: Result<AskWhy, DecodeError> = Codec::Cbor.decode(body);
-                let AskWhy { node } =
-                    question.map_err(|error| format!("cannot decode the question: {error}"))?;
+                let query: Result<AskWhy, DecodeError> = Codec::Cbor.decode(body);
+                let AskWhy { node } = query.map_err(|error| format!("cannot decode the query: {error}"))?;
                 encoded(&WhyFrom::new(self.core.node, &self.why(now, node)))
             }
             Topic::Echo => encoded(&()),
@@ -98,5 +97,5 @@ impl Driver {
 }
 
 fn encoded(answer: &impl Serialize) -> Result<Vec<u8>, String> {
-    In(Codec::Cbor, answer).to_vec().map_err(|error| format!("cannot encode the answer: {error}"))
+    In(Codec::Cbor, answer).to_vec().map_err(|error| format!("cannot encode the response: {error}"))
 }

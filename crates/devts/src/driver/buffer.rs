@@ -83,7 +83,7 @@ impl Buffer {
     }
 
     /// Returns the space for a read of up to `len` bytes.
-    pub(super) fn room(&mut self, len: usize) -> &mut [u8] {
+    pub(super) fn space(&mut self, len: usize) -> &mut [u8] {
         &mut self.memory.space()[..len]
     }
 
@@ -119,10 +119,11 @@ mod tests {
     fn buffers_are_not_changed_while_in_use_and_return_to_the_pool() {
         let mut buffer = Buffer::new();
         let mut read = |with: u8, len: usize| {
-            buffer.room(len).fill(with);
+            buffer.space(len).fill(with);
             (buffer.take(len), lock(&buffer.free).len())
         };
-        let (large, small) = (read(1, MAX_READ).0, read(2, 10).0);
+        let large = read(1, MAX_READ).0;
+        let small = read(2, 10).0;
         let (more, free) = read(3, MAX_READ / 2 + 1);
         assert_eq!((large.len(), small.len(), more.len(), free), (MAX_READ, 10, MAX_READ / 2 + 1, 0));
         assert!(
@@ -130,10 +131,10 @@ mod tests {
         );
         let part = large.slice(7..9);
         drop((large, more));
-        assert_eq!(read(4, 1).1, 1, "a part of the other buffer is in use");
+        assert_eq!(read(4, 1).1, 1, "a slice still references the other buffer");
         drop(part);
         assert_eq!(read(4, 1).1, 2);
-        assert_eq!(read(5, MAX_READ).1, 1, "a free buffer is used again");
+        assert_eq!(read(5, MAX_READ).1, 1, "a pooled buffer should be reused");
         let kept: Vec<_> = (0..2 * SHRINK_AFTER).map(|_| read(6, 1).1).collect();
         assert_eq!((kept[0], kept.last()), (2, Some(&0)), "small reads shrink the pool");
     }

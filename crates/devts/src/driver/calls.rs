@@ -20,9 +20,9 @@ pub(super) struct Calls {
     /// For each peer, the calls that are waiting for capacity in its session, in order.
     parked: BTreeMap<NodeId, VecDeque<Parked>>,
     /// A lower bound on the deadlines of the parked requests.
-    next_end: Instant,
+    next_deadline: Instant,
     /// The peers whose sessions have free capacity again.
-    pub(super) has_room: Vec<NodeId>,
+    pub(super) unblocked: Vec<NodeId>,
     /// The bytes that the engine has accepted and that have yet to be released in the outbox.
     pub(super) accepted: Vec<(NodeId, usize)>,
     /// For each peer, the requests in flight, in the order in which they were sent.
@@ -101,7 +101,7 @@ impl Calls {
         if let Some(kind) = refused {
             let parked = Parked { ty, body: Bytes::copy_from_slice(body), kind, deadline };
             self.parked.entry(to).or_default().push_back(parked);
-            self.next_end = self.next_end.min(deadline);
+            self.next_deadline = self.next_deadline.min(deadline);
         }
     }
 
@@ -110,7 +110,7 @@ impl Calls {
     /// This must run after all other engine outputs. A restarted peer gets a new session whose request ids
     /// start over, so a pending error for an old request could otherwise fail a new one with the same id.
     pub(super) fn retry(&mut self, engine: &mut Engine, now: Instant) -> bool {
-        let peers = std::mem::take(&mut self.has_room);
+        let peers = std::mem::take(&mut self.unblocked);
         peers.iter().for_each(|to| self.retry_to(engine, now, *to));
         !peers.is_empty()
     }
@@ -166,8 +166,8 @@ impl Calls {
                 }
             },
         };
-        // The peer left the view after the caller's check. The caller may have stopped waiting for the receipt, so the
-        // `rejected` hook is called too.
+        // The peer left the view after the caller's check. The caller may have stopped waiting for the
+        // receipt, so the `rejected` hook is called too.
         if let Some(receipt) = refused {
             receipt.into_iter().for_each(|tx| tx.send(Err(Undeliverable::PeerDown)));
             self.failed.push((to, ty, Undeliverable::PeerDown));
@@ -225,7 +225,7 @@ impl Calls {
     pub(super) fn cancel(&mut self, engine: &mut Engine, to: NodeId, call: u64) {
         match self.take_request(to, |request| request.call == call) {
             Some(request) => engine.cancel(to, request.id),
-            None => self.end_parked(
+            None => self.fail_parked(
                 |parked| matches!(&parked.kind, CallKind::Request(request) if request.call == call),
             ),
         }
@@ -239,9 +239,9 @@ impl Calls {
 
     /// Removes the first matching request. It is usually at the front, since most replies arrive in request
     /// order.
-    fn take_request(&mut self, to: NodeId, is_it: impl Fn(&Awaited) -> bool) -> Option<Awaited> {
+    fn take_request(&mut self, to: NodeId, matches: impl Fn(&Awaited) -> bool) -> Option<Awaited> {
         let requests = self.requests.get_mut(&to)?;
-        let at = requests.iter().position(is_it)?;
+        let at = requests.iter().position(matches)?;
         let taken = if at == 0 { requests.pop_front() } else { requests.remove(at) };
         if requests.is_empty() {
             requests.shrink_to(KEPT_REQUESTS);
@@ -262,15 +262,15 @@ impl Calls {
 
     /// Fails the parked requests whose deadline has passed.
     pub(super) fn expire(&mut self, now: Instant) {
-        if now >= self.next_end {
-            self.end_parked(|parked| parked.deadline <= now);
+        if now >= self.next_deadline {
+            self.fail_parked(|parked| parked.deadline <= now);
             let deadlines = self.parked.values().flatten().map(|parked| parked.deadline);
-            self.next_end = deadlines.min().unwrap_or(Instant::NEVER);
+            self.next_deadline = deadlines.min().unwrap_or(Instant::NEVER);
         }
     }
 
     /// Removes the matching parked calls, and fails them if they are requests.
-    fn end_parked(&mut self, ends: impl Fn(&Parked) -> bool) {
+    fn fail_parked(&mut self, ends: impl Fn(&Parked) -> bool) {
         let accepted = &mut self.accepted;
         self.parked.retain(|to, parked| {
             let (ended, left): (VecDeque<_>, VecDeque<_>) =
@@ -288,7 +288,7 @@ impl Calls {
 
     /// Returns when [`Calls::expire`] should be called next.
     pub(super) fn deadline(&self) -> Instant {
-        self.next_end
+        self.next_deadline
     }
 
     /// Returns whether no call or channel message is parked.
@@ -420,7 +420,7 @@ mod tests {
     /// The node must be notified too, because the caller may have stopped waiting for the acknowledgement or
     /// dropped the channel.
     #[test]
-    fn calls_to_a_lost_peer_are_reported_to_the_node() {
+    fn calls_to_a_failed_peer_are_reported_as_undeliverable() {
         let [node, peer] = [1, 2].map(|number| NodeId::new(number).unwrap());
         let me = Me {
             life: Life { node, boot: 1 },

@@ -53,7 +53,7 @@ impl Driver {
 
     /// Returns whether this node's events up to `last` are durable. Always true without a journal.
     fn has_synced(&self, last: u64) -> bool {
-        self.core.log.as_ref().is_none_or(|log| log.has(last))
+        self.core.log.as_ref().is_none_or(|log| log.is_durable(last))
     }
 
     fn pass_on(&mut self, now: Instant) {
@@ -69,8 +69,8 @@ impl Driver {
             self.engine.consumed(via, events, calls);
         }
         if !self.queue.list.is_empty() {
-            let (mut list, bodies) =
-                (std::mem::take(&mut self.queue.list), std::mem::take(&mut self.queue.bodies));
+            let mut list = std::mem::take(&mut self.queue.list);
+            let bodies = std::mem::take(&mut self.queue.bodies);
             for command in list.drain(..) {
                 self.perform(now, command, &bodies);
             }
@@ -80,7 +80,8 @@ impl Driver {
     }
 
     fn perform(&mut self, now: Instant, command: Command, bodies: &[u8]) {
-        let (engine, calls) = (&mut self.engine, &mut self.calls);
+        let engine = &mut self.engine;
+        let calls = &mut self.calls;
         match command {
             Command::Call { to, ty, body, kind } => calls.call(engine, now, (to, ty), &bodies[body], kind),
             Command::Cancel { to, call } => calls.cancel(engine, to, call),
@@ -90,7 +91,7 @@ impl Driver {
             Command::ReplyOwn { tx, reply } => tx.send(reply),
             Command::Deferred { to, request } => engine.deferred(to, request),
             Command::ChannelSend { endpoint, body } => calls.channel_send(engine, &endpoint, &bodies[body]),
-            Command::Shape { kind, shape } => engine.set_shape(&kind, &shape),
+            Command::Announce { key, value } => engine.set_shape(&key, &value),
             Command::ChannelClose { endpoint, why } => calls.channel_close(engine, &endpoint, why),
             Command::ChannelConsumed { endpoint, bytes } => calls.channel_consumed(engine, &endpoint, bytes),
             Command::SetInfo(Published { info, shape }) => {
@@ -107,16 +108,18 @@ impl Driver {
                 engine.set_ready();
                 self.own_info_changed();
             }
-            Command::AskState { donor, ask, vector, merge } => engine.ask_state(donor, ask, vector, merge),
-            Command::TakeState { to, ask } => self.state_requests.answered(to, ask),
-            Command::GiveState { to, ask, vector, state, shape } => {
-                engine.set_shape("state", &shape); // the schema must arrive before the snapshot
-                engine.set_shape(NO_STATE, "");
-                engine.give_state(to, ask, vector, state);
+            Command::RequestSnapshot { donor, request_id, vector, merge } => {
+                engine.ask_state(donor, request_id, vector, merge)
             }
-            Command::RefuseState { to, ask, why } => {
-                engine.refuse_state(to, ask, why);
-                self.state_requests.answered(to, ask);
+            Command::SnapshotStarted { to, request_id } => self.state_requests.answered(to, request_id),
+            Command::SendSnapshot { to, request_id, vector, state, schema } => {
+                engine.set_shape("state", &schema); // the schema must arrive before the snapshot
+                engine.set_shape(NO_STATE, "");
+                engine.give_state(to, request_id, vector, state);
+            }
+            Command::RefuseSnapshot { to, request_id, why } => {
+                engine.refuse_state(to, request_id, why);
+                self.state_requests.answered(to, request_id);
             }
             Command::Restored(vector) => engine.restored(now, &vector),
             Command::Exchange => self.exchanges_until = Some(now + self.core.config.donor_timeout),

@@ -18,7 +18,8 @@ pub(crate) fn check(config: &Config) {
         WARNED.call_once(|| {
             log::warn!(
                 target: "devts::transport",
-                "this process may open only {limit} files (`ulimit -n`), and a node can need {needed} connections"
+                "this process may open only {limit} files (`ulimit -n`), but a node may need {needed} \
+                 connections"
             );
         });
     }
@@ -37,7 +38,8 @@ pub(crate) fn failed(core: &Core, error: &io::Error) {
         WARNED.call_once(|| {
             let limit = limit().map_or(String::new(), |limit| format!(", now {limit}"));
             let text = format!(
-                "no file descriptor is left for a connection: raise the limit of this process (`ulimit -n`{limit})"
+                "no file descriptor is left for a connection: raise the limit of this process (`ulimit \
+                 -n`{limit})"
             );
             core.log_line(Level::Warn, "devts::transport", text);
         });
@@ -59,7 +61,7 @@ mod tests {
     use super::parse;
 
     #[test]
-    fn the_soft_limit_is_read() {
+    fn soft_descriptor_limit_is_parsed() {
         let limits = "Limit                     Soft Limit           Hard Limit           Units     \n\
                       Max processes             95956                95956                processes \n\
                       Max open files            1024                 524288               files     \n";

@@ -25,7 +25,7 @@ const STAGGER: Duration = Duration::from_millis(250);
 
 /// What to dial.
 #[derive(Debug)]
-pub(crate) enum Goal {
+pub(crate) enum DialTarget {
     Seed {
         name: String,
         /// The number of earlier dials to this seed.
@@ -37,7 +37,7 @@ pub(crate) enum Goal {
 }
 
 /// Spawns a task that dials `goal` and reports the result to the driver.
-pub(crate) fn dial(core: &Arc<Core>, link: LinkId, goal: Goal) {
+pub(crate) fn dial(core: &Arc<Core>, link: LinkId, goal: DialTarget) {
     let task_core = core.clone();
     core.tasks.spawn(async move {
         let result = connect(&task_core, goal).await;
@@ -49,10 +49,10 @@ pub(crate) fn dial(core: &Arc<Core>, link: LinkId, goal: Goal) {
     });
 }
 
-async fn connect(core: &Core, goal: Goal) -> Result<Dialled, DialFailure> {
+async fn connect(core: &Core, goal: DialTarget) -> Result<Dialled, DialFailure> {
     match goal {
-        Goal::Address(address) => first_of(core, [address]).await,
-        Goal::Seed { name, before, joined } => {
+        DialTarget::Address(address) => first_of(core, [address]).await,
+        DialTarget::Seed { name, before, joined } => {
             let all = resolve(core, &name).await;
             let mut others = others(core, &all, joined);
             match all.is_empty() {
@@ -89,9 +89,9 @@ async fn first_of(
     let mut failure = DialFailure::Unreachable;
     loop {
         let next = addresses.next();
-        let pause = if next.is_some() { STAGGER } else { CONNECT_TIMEOUT };
+        let delay = if next.is_some() { STAGGER } else { CONNECT_TIMEOUT };
         dials.extend(next.map(|address| dial_one(core, address)));
-        match within(&*core.runtime, pause, dials.next()).await {
+        match within(&*core.runtime, delay, dials.next()).await {
             Some(Some(Ok(dialled))) => return Ok(dialled),
             Some(Some(Err(DialFailure::Refused))) => failure = DialFailure::Refused,
             Some(None) => return Err(failure),
@@ -127,7 +127,7 @@ mod tests {
     use super::{MAX_ADDRESSES, first};
 
     #[test]
-    fn repeated_dials_begin_with_each_address_once() {
+    fn repeated_dials_rotate_through_all_addresses() {
         for addresses in 1..=100usize {
             let dials = addresses.div_ceil(MAX_ADDRESSES);
             let tried = (0..dials).flat_map(|before| {

@@ -48,7 +48,8 @@ impl Driver {
             return self.core.log_problem(Level::Warn, TARGET, &text, &text);
         }
         let text = format!(
-            "an older process at {address} has the same node id, and stops: give each node its own id{hint}"
+            "an older process at {address} has the same node id and will stop: give each node its own \
+             id{hint}"
         );
         self.core.log_line(Level::Warn, TARGET, text);
         let event = PeerEvent::DuplicateId { older, address };

@@ -18,7 +18,7 @@ struct Waiting {
     items: VecDeque<Item>,
     /// Whether the queue holds anything but events, such as the departure notification. All later items must
     /// then queue up behind it.
-    has_news: bool,
+    has_notification: bool,
 }
 
 impl EndedLives {
@@ -29,7 +29,7 @@ impl EndedLives {
 
 impl Waiting {
     fn push(&mut self, item: Item) {
-        self.has_news |= !item.is_of_events();
+        self.has_notification |= !item.is_of_events();
         self.items.push_back(item);
     }
 }
@@ -48,7 +48,7 @@ impl Driver {
             self.ended_lives.0.range_mut(first..life).next_back()
         });
         match earlier {
-            Some((_, waiting)) if waiting.has_news || item.is_of_events() || item.is_end() => {
+            Some((_, waiting)) if waiting.has_notification || item.is_of_events() || item.is_end() => {
                 // Return the credit now. The awaited events may need the same link, and would be blocked
                 // without it.
                 if let Some((via, len)) = self.core.mailbox.prepay(&mut item, self.core.config.held()) {
@@ -66,8 +66,8 @@ impl Driver {
     }
 
     /// Queues the departure notification of `life` behind its last events.
-    pub(super) fn end_after_events(&mut self, life: Life, news: Item) {
-        self.ended_lives.0.entry(life).or_default().push(news);
+    pub(super) fn end_after_events(&mut self, life: Life, notification: Item) {
+        self.ended_lives.0.entry(life).or_default().push(notification);
     }
 
     /// Releases the items that were waiting for the last events of `life`.

@@ -73,7 +73,8 @@ impl Driver {
         let others = self.seeds.iter().map(|seed| seed.name.as_str()).filter(is_other);
         let others = self.core.seeds_with_faults(others, |_| true);
         if !others.is_empty() {
-            let (minutes, others) = (now.since(since).as_secs() / 60, others.join(", "));
+            let minutes = now.since(since).as_secs() / 60;
+            let others = others.join(", ");
             let text = format!(
                 "alone in its cluster for {minutes} min, and still dialling its seed addresses: {others}"
             );
@@ -83,7 +84,8 @@ impl Driver {
 
     /// Stops a node that has been without a majority of the expected nodes for too long.
     fn stop_in_minority(&mut self, now: Instant) {
-        let (core, expected) = (&self.core, self.core.config.engine.expect);
+        let core = &self.core;
+        let expected = self.core.config.engine.expect;
         let members = self.engine.view().filter(|claim| claim.kind == core.kind).count();
         if core.on_minority == OnMinority::Continue || members > expected / 2 {
             self.isolation.minority_since = None;
@@ -109,7 +111,9 @@ fn awaited(expected: usize, here: usize) -> String {
     match expected {
         0 => "a member".into(),
         _ if here < majority => format!("{majority} of {expected} expected nodes, {here} so far"),
-        _ => format!("{majority} of {expected} expected nodes to agree on the start, {here} are here"),
+        _ => format!(
+            "{majority} of {expected} expected nodes to agree on founding the cluster, {here} present"
+        ),
     }
 }
 
@@ -118,8 +122,8 @@ mod tests {
     use super::awaited;
 
     #[test]
-    fn a_joiner_that_has_met_enough_others_waits_for_their_votes() {
+    fn waiting_message_changes_once_a_majority_is_present() {
         assert_eq!(awaited(3, 1), "2 of 3 expected nodes, 1 so far");
-        assert_eq!(awaited(3, 3), "2 of 3 expected nodes to agree on the start, 3 are here");
+        assert_eq!(awaited(3, 3), "2 of 3 expected nodes to agree on founding the cluster, 3 present");
     }
 }

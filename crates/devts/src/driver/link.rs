@@ -146,30 +146,30 @@ impl LinkStream {
     }
 
     /// Reads once, up to `limit` bytes. The waker is registered only if the result is `Read::Nothing`.
-    pub(super) fn read(&mut self, buffer: &mut Buffer, room: usize) -> Read {
+    pub(super) fn read(&mut self, buffer: &mut Buffer, limit: usize) -> Read {
         if self.tls.is_some() {
-            return self.read_encrypted(buffer, room);
+            return self.read_encrypted(buffer, limit);
         }
-        let len = match self.poll_read(buffer.room(room)) {
+        let len = match self.poll_read(buffer.space(limit)) {
             Ok(len) => len,
             Err(nothing) => return nothing,
         };
         let first = std::mem::take(&mut self.unread) && self.accepted;
-        match first && secure::is_tls(&buffer.room(room)[..len]) {
+        match first && secure::is_tls(&buffer.space(limit)[..len]) {
             true => Read::Untrusted(Fault::Tls),
             false => Read::Bytes(buffer.take(len)),
         }
     }
 
     /// Reads until at least one record is decrypted.
-    fn read_encrypted(&mut self, buffer: &mut Buffer, room: usize) -> Read {
+    fn read_encrypted(&mut self, buffer: &mut Buffer, limit: usize) -> Read {
         loop {
             let (encrypted, plain) = buffer.encrypted();
             let Some(tls) = &self.tls else { return Read::End };
             let kept = tls.partial().len();
             encrypted[..kept].copy_from_slice(tls.partial());
-            let room = if tls.is_open() { room } else { room.min(FIRST_WRITE) }; // handshakes are short
-            let len = match self.poll_read(&mut encrypted[kept..][..room.min(MAX_READ - kept)]) {
+            let limit = if tls.is_open() { limit } else { limit.min(FIRST_WRITE) }; // handshakes are short
+            let len = match self.poll_read(&mut encrypted[kept..][..limit.min(MAX_READ - kept)]) {
                 Ok(len) => kept + len,
                 Err(nothing) => return nothing,
             };
@@ -230,7 +230,7 @@ impl LinkStream {
 
     /// Returns the empty write buffer and the number of bytes that the engine should put into it.
     pub(super) fn buffer(&mut self, now: Instant) -> (&mut Outgoing, usize) {
-        debug_assert!(self.is_idle(), "the engine fills an empty buffer");
+        debug_assert!(self.is_idle(), "the write buffer must be flushed before it is refilled");
         self.filled_at = Some(now);
         (&mut self.out, self.write_size)
     }
@@ -377,7 +377,7 @@ mod tests {
 
     /// A runtime may return `Pending` to make a task yield, even though the stream has more data.
     #[test]
-    fn a_link_whose_write_failed_is_read_to_its_end() {
+    fn link_is_read_to_eof_after_a_write_error() {
         let reads = vec![Poll::Ready(2), Poll::Pending, Poll::Ready(1), Poll::Pending];
         let mut link = link(Scripted { reads, ..Scripted::default() });
         link.buffer(Instant::ZERO).0.buffer().push(1);
@@ -410,24 +410,28 @@ mod tests {
     }
 
     #[test]
-    fn the_write_size_follows_the_speed_of_the_stream() {
+    fn write_size_adapts_to_throughput() {
         let mut link = link(Scripted { most: Some(usize::MAX), ..Scripted::default() });
         let mut now = Instant::from_origin(Duration::from_secs(1));
         // Fills `1 / part` of the buffer and writes it in `took` ms. Returns the next write size.
         let mut write = |took: u64, part: usize| {
-            let (out, room) = link.buffer(now);
-            out.buffer().resize(room / part, 0);
+            let (out, limit) = link.buffer(now);
+            out.buffer().resize(limit / part, 0);
             now = now + Duration::from_millis(took);
             assert!(link.write(now));
             link.buffer(now).1
         };
         assert_eq!([write(0, 1), write(0, 1)], [2 * FIRST_WRITE, 4 * FIRST_WRITE]);
-        assert_eq!(write(0, 2), 4 * FIRST_WRITE, "a write that is not full does not raise it");
+        assert_eq!(write(0, 2), 4 * FIRST_WRITE, "a partial buffer should not raise the write size");
         assert_eq!((0..9).map(|_| write(0, 1)).max(), Some(MAX_WRITE));
-        assert_eq!(write(2000, 1), MAX_WRITE / 40, "as much as it accepts in 50 ms");
+        assert_eq!(write(2000, 1), MAX_WRITE / 40, "the write size should match 50 ms of throughput");
         assert_eq!(write(49, 1), MAX_WRITE / 40);
         assert_eq!(write(10_000, 1), MIN_WRITE);
         assert_eq!(write(1, 1), 2 * MIN_WRITE);
-        assert_eq!(write(10_000, usize::MAX), 2 * MIN_WRITE, "an empty write does not lower it");
+        assert_eq!(
+            write(10_000, usize::MAX),
+            2 * MIN_WRITE,
+            "an empty write should not lower the write size"
+        );
     }
 }

@@ -70,8 +70,14 @@ pub(crate) async fn listen(
 /// the bound address, and is a loopback address only if the bound address is one.
 pub(super) fn best(all: &[SocketAddr], bound: SocketAddr) -> Option<SocketAddr> {
     let differs = |address: &&SocketAddr| {
-        let (ip, own) = (address.ip(), bound.ip());
-        (is_link_local(ip), ip.is_ipv4() != own.is_ipv4(), ip != own, ip.is_loopback() != own.is_loopback())
+        let ip = address.ip();
+        let bound_ip = bound.ip();
+        (
+            is_link_local(ip),
+            ip.is_ipv4() != bound_ip.is_ipv4(),
+            ip != bound_ip,
+            ip.is_loopback() != bound_ip.is_loopback(),
+        )
     };
     all.iter().filter(|address| can_be_dialled(**address)).min_by_key(differs).copied()
 }
@@ -84,9 +90,9 @@ pub(super) fn is_link_local(ip: IpAddr) -> bool {
 
 /// Moves 127.0.0.1 ahead of other loopback addresses. `localhost` often resolves to `::1` first, but a seed
 /// address that is only a port means 127.0.0.1.
-fn put_first_what_ports_mean(all: &mut [SocketAddr]) {
-    let of_this_machine = |address: &SocketAddr| address.ip() == Ipv4Addr::LOCALHOST;
-    if let Some(place) = all.iter().position(of_this_machine).filter(|_| all[0].ip().is_loopback()) {
+fn prefer_ipv4_localhost(all: &mut [SocketAddr]) {
+    let is_ipv4_localhost = |address: &SocketAddr| address.ip() == Ipv4Addr::LOCALHOST;
+    if let Some(place) = all.iter().position(is_ipv4_localhost).filter(|_| all[0].ip().is_loopback()) {
         all[..=place].rotate_right(1);
     }
 }
@@ -95,7 +101,7 @@ impl Resolver<'_> {
     /// Binds the first address of the name that belongs to this machine.
     async fn bind(&self, addresses: &ListenAddresses) -> Result<Box<dyn Listener>, JoinError> {
         let mut all = self.resolve("bind", &addresses.bind).await?;
-        put_first_what_ports_mean(&mut all);
+        prefer_ipv4_localhost(&mut all);
         let may_be_bound = |address: &SocketAddr| address.ip().is_loopback() || addresses.may_be_public;
         let first = all[0];
         if !may_be_bound(&first) {
@@ -147,11 +153,11 @@ impl Resolver<'_> {
 
 #[cfg(test)]
 mod tests {
-    use super::{best, put_first_what_ports_mean};
+    use super::{best, prefer_ipv4_localhost};
     use std::net::SocketAddr;
 
     #[test]
-    fn of_the_addresses_of_localhost_the_one_of_seed_ports_is_bound() {
+    fn binding_localhost_prefers_ipv4() {
         for (named, first) in [
             (&["[::1]:7", "127.0.0.1:7"][..], "127.0.0.1:7"),
             (&["127.0.1.1:7", "[::1]:7"], "127.0.1.1:7"),
@@ -159,13 +165,13 @@ mod tests {
             (&["10.0.0.1:7", "127.0.0.1:7"], "10.0.0.1:7"),
         ] {
             let mut all: Vec<SocketAddr> = named.iter().map(|address| address.parse().unwrap()).collect();
-            put_first_what_ports_mean(&mut all);
+            prefer_ipv4_localhost(&mut all);
             assert_eq!((all[0].to_string().as_str(), all.len()), (first, named.len()));
         }
     }
 
     #[test]
-    fn the_bound_family_is_advertised() {
+    fn advertised_address_prefers_the_bound_family() {
         let table = [
             (
                 "0.0.0.0:7",

@@ -147,7 +147,8 @@ struct Stopping {
 
 impl Stopping {
     fn new(now: Instant, timeout: Duration) -> Stopping {
-        let (deadline, answers_until) = (now + timeout, now + timeout / 4 * 3);
+        let deadline = now + timeout;
+        let answers_until = now + timeout / 4 * 3;
         Stopping {
             deadline,
             answers_until,
@@ -277,7 +278,7 @@ impl Driver {
         if self.timer.as_ref().is_none_or(|(armed, _)| until < *armed) {
             self.timer = Some((until, self.core.runtime.sleep(until.since(now))));
         }
-        let (_, sleep) = self.timer.as_mut().expect("it is armed above");
+        let (_, sleep) = self.timer.as_mut().expect("the timer was armed above");
         let fired = sleep.poll_unpin(cx).is_ready();
         if fired {
             self.timer = None;
@@ -345,7 +346,7 @@ impl Driver {
                 self.core.log_line(
                     Level::Warn,
                     "devts",
-                    "stopping, although some requests have no answer yet",
+                    "stopping, although some requests have not been answered yet",
                 );
             }
         }
@@ -386,18 +387,19 @@ impl Driver {
         if !stopping.drained {
             self.dispatch.abort();
         }
-        if !stopping.drained && log.is_none_or(|log| log.has_room()) {
+        if !stopping.drained && log.is_none_or(|log| log.has_capacity()) {
             self.core.blame(Cause::Overdue);
         } else if let Some(log) = log.filter(|log| !log.is_idle()) {
             let limit = self.core.config.stop_timeout;
             let has_events = log.has_all_events() && log.has_handled_events();
             if self.core.event_sourced.load(Relaxed) && has_events {
                 let text = format!(
-                    "leaving, although the disk has not taken the state within {limit:?}: the next start repeats the events since the last one"
+                    "leaving, although the checkpoint did not complete within {limit:?}: the next start \
+                     replays the events since the previous checkpoint"
                 );
                 self.core.log_line(Level::Warn, "devts", text);
             } else {
-                let text = format!("it has not taken everything within {limit:?}");
+                let text = format!("pending writes did not complete within {limit:?}");
                 self.core.log_line(
                     Level::Error,
                     "devts",

@@ -4,7 +4,7 @@ use super::{Driver, seeds};
 use crate::diagnostics::awaited::{GAPS, NO_STATE};
 use crate::diagnostics::names::{Name, Names};
 use crate::diagnostics::why::Votes;
-use crate::driver::dial::{Goal, dial};
+use crate::driver::dial::{DialTarget, dial};
 use crate::members::member::{Member, PeerEvent};
 use crate::members::picks::UNAVAILABLE;
 use crate::members::views::View;
@@ -88,10 +88,10 @@ impl Driver {
     fn deliver(&mut self, now: Instant, output: Output) {
         match output {
             Output::Types { origin, first, entries } => {
-                self.learn_questions(origin, first, &entries);
+                self.learn_queries(origin, first, &entries);
                 self.pass(Item::Types { origin, first, entries });
             }
-            Output::Shape { by, of, shape } => self.learn_shape(by, of, shape),
+            Output::Shape { by, of, shape } => self.on_announcement(by, of, shape),
             Output::Info { of, info, shape } => {
                 self.core.infos.learn(of, info, shape, |node| self.engine.known_of(*node).is_some());
             }
@@ -110,7 +110,7 @@ impl Driver {
             Output::Ending { origin } => self.await_last_events(origin),
             Output::Ended { origin } => self.last_events_arrived(origin),
             Output::Call { from, call, cost } => {
-                if !self.answer_question(now, from, &call, cost) {
+                if !self.answer_query(now, from, &call, cost) {
                     self.call(from, call, cost);
                 }
             }
@@ -122,7 +122,7 @@ impl Driver {
             Output::Delivered { receipt, .. } => self.calls.acknowledged(receipt, Ok(())),
             // The next round takes the batch from the outbox.
             Output::Room(Room::Events) => self.core.driver.wake(),
-            Output::Room(Room::Calls(peer)) => self.calls.has_room.push(peer),
+            Output::Room(Room::Calls(peer)) => self.calls.unblocked.push(peer),
             Output::Room(Room::Channel(peer, channel)) => {
                 self.calls.channel_retry(&mut self.engine, peer, channel);
             }
@@ -130,44 +130,44 @@ impl Driver {
                 self.calls.channel_data(&mut self.engine, peer, channel, body);
             }
             Output::ChannelClosed { peer, channel, why } => self.calls.channel_closed(peer, channel, why),
-            Output::StateAsked { from, ask, vector, merge } => {
+            Output::StateAsked { from, ask: request_id, vector, merge } => {
                 let deadline = now + self.core.config.donor_timeout;
-                self.state_requests.add(deadline, from, ask);
-                self.items.push_back(Item::StateAsked { from, ask, vector, merge, deadline });
+                self.state_requests.add(deadline, from, request_id);
+                self.items.push_back(Item::SnapshotRequested { from, request_id, vector, merge, deadline });
             }
-            Output::StateArriving { from, ask, received, len } => {
-                self.items.push_back(Item::StateArriving { from, ask, received, len });
+            Output::StateArriving { from, ask: request_id, received, len } => {
+                self.items.push_back(Item::SnapshotProgress { from, request_id, received, len });
             }
-            Output::StateGiven { from, ask, vector, state } => {
-                self.core.awaited.given();
+            Output::StateGiven { from, ask: request_id, vector, state } => {
+                self.core.awaited.received_snapshot();
                 let forgotten =
                     vector.keys().copied().filter(|origin| self.engine.is_forgotten(*origin)).collect();
-                self.items.push_back(Item::StateGiven { from, ask, vector, forgotten, state });
+                self.items.push_back(Item::SnapshotReceived { from, request_id, vector, forgotten, state });
             }
-            Output::StateRefused { from, ask, why } => {
+            Output::StateRefused { from, ask: request_id, why } => {
                 self.core.awaited.refused(from, why);
-                self.items.push_back(Item::StateRefused { from, ask, why })
+                self.items.push_back(Item::SnapshotRefused { from, request_id, why })
             }
-            other => debug_assert!(false, "an output that this driver does not know: {other:?}"),
+            other => debug_assert!(false, "unhandled engine output: {other:?}"),
         }
     }
 
     /// Handles a key-value announcement of a peer: its state schema, gap rank, availability, snapshot
     /// failure, or the schema of a channel's messages.
-    fn learn_shape(&mut self, by: Life, of: String, shape: String) {
-        match of.as_str() {
-            "state" => self.pass(Item::Shape { of: by, shape }),
-            GAPS => self.items.extend(shape.parse().ok().map(|rank| Item::Rank { of: by.node, rank })),
-            UNAVAILABLE => self.core.picks.learn_hint(by, &shape, self.core.runtime.now()),
-            NO_STATE => self.core.awaited.told(by.node, shape),
-            _ => self.core.messages.learn(by, of, &shape, |node| self.engine.known_of(*node).is_some()),
+    fn on_announcement(&mut self, by: Life, key: String, value: String) {
+        match key.as_str() {
+            "state" => self.pass(Item::StateSchema { of: by, schema: value }),
+            GAPS => self.items.extend(value.parse().ok().map(|rank| Item::Rank { of: by.node, rank })),
+            UNAVAILABLE => self.core.picks.learn_hint(by, &value, self.core.runtime.now()),
+            NO_STATE => self.core.awaited.announced(by.node, value),
+            _ => self.core.messages.learn(by, key, &value, |node| self.engine.known_of(*node).is_some()),
         }
     }
 
     fn dial(&mut self, link: LinkId, to: Target) {
         let goal = match to {
             Target::Seed(index) => self.seed_goal(link, index),
-            Target::Address(address) => Goal::Address(address),
+            Target::Address(address) => DialTarget::Address(address),
         };
         dial(&self.core, link, goal);
     }
@@ -298,7 +298,7 @@ impl Driver {
     fn dialled_back(&self, address: SocketAddr, result: DialBack) {
         let why = match result {
             DialBack::Reached => return,
-            DialBack::Refused => "nobody listens there",
+            DialBack::Refused => "nothing is listening there",
             DialBack::NoAnswer => "nothing answers there; a firewall may drop the connections",
             DialBack::OtherNode => "another node is there",
         };
@@ -324,7 +324,8 @@ impl Driver {
         if log::log_enabled!(target: "devts::membership", level) {
             let line = match (word, change.kind) {
                 (Some(word), _) => {
-                    let (name, kind) = (self.name(member.id), one_line(&member.kind));
+                    let name = self.name(member.id);
+                    let kind = one_line(&member.kind);
                     Some(format!("member {name} {word}: {kind} {}", member.address))
                 }
                 (None, ChangeKind::Failed) => Some(self.describe_failure(change)),
@@ -351,7 +352,8 @@ impl Driver {
         let name = self.name(node);
         if excluded {
             let text = format!(
-                "{name} takes events too slowly, and emitters no longer wait for it: look for slow turns in its log"
+                "{name} consumes events too slowly, so emitters no longer wait for it: look for slow turns \
+                 in its log"
             );
             self.core.log_problem(Level::Warn, "devts::node", &format!("excluded {node}"), text);
         } else {
@@ -361,7 +363,8 @@ impl Driver {
 
     /// Formats the reason for a member's failure, with its observers and its address.
     fn describe_failure(&self, change: &MemberChange) -> String {
-        let (node, address) = (change.member.life.node, change.member.address);
+        let node = change.member.life.node;
+        let address = change.member.address;
         let votes = change.verdict.as_ref().map(|(_, tally)| Votes::from(tally));
         let view = self.engine.view().map(|claim| claim.life.node);
         let named = votes.iter().flat_map(Votes::nodes);
@@ -389,7 +392,7 @@ impl Driver {
         } else {
             self.core.views.begin(view(), &self.changes); // contains the initial members
         }
-        debug_assert_eq!(*self.core.views.view(), *view(), "no change is missing");
+        debug_assert_eq!(*self.core.views.view(), *view(), "the published view has diverged from the engine");
         self.changes.iter().for_each(|(event, _)| self.core.monitor.member(event));
         self.changes.clear();
         self.calls.forget_idle();
@@ -406,12 +409,12 @@ impl Driver {
                 self.calls.add_channel(endpoint.clone(), channel, VecDeque::new());
                 return self.pass(Item::Open { from, ty, body, endpoint, cost });
             }
-            other => return debug_assert!(false, "a call that this driver does not know: {other:?}"),
+            other => return debug_assert!(false, "unhandled call type: {other:?}"),
         };
         let call = PeerCall { request, body, cost };
         match self.items.back_mut() {
-            Some(Item::Calls { from: before, ty: of, first, more })
-                if (*before, *of) == (from, ty)
+            Some(Item::Calls { from: before, ty: before_ty, first, more })
+                if (*before, *before_ty) == (from, ty)
                     && first.cost.max(cost) <= MAX_SHARED
                     && more.len() + 1 < MAX_CALLS
                     && self.ended_lives.is_empty() =>

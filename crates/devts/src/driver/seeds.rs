@@ -2,7 +2,7 @@
 //! reasons.
 
 use super::Driver;
-use super::dial::Goal;
+use super::dial::DialTarget;
 use super::outputs::one_line;
 use crate::joining::seed_fault::SeedFault;
 use crate::sync::lock;
@@ -26,10 +26,10 @@ impl Seed {
 
 impl Driver {
     /// Starts a dial of the seed address at `index`, and returns its target.
-    pub(super) fn seed_goal(&mut self, link: LinkId, index: usize) -> Goal {
+    pub(super) fn seed_goal(&mut self, link: LinkId, index: usize) -> DialTarget {
         let seed = &mut self.seeds[index];
         (seed.dials, seed.link) = (seed.dials + 1, Some(link));
-        Goal::Seed { name: seed.name.clone(), before: seed.dials - 1, joined: self.joined }
+        DialTarget::Seed { name: seed.name.clone(), before: seed.dials - 1, joined: self.joined }
     }
 
     /// Records why a link failed, if it was the last dial of a seed address.
@@ -59,7 +59,7 @@ pub(super) fn ending(reason: &CloseReason) -> Option<SeedFault> {
         CloseReason::Unwelcome(refusal, text) => format!("{refusal}: {text}"),
         CloseReason::OtherCluster(why) => why.clone(),
         CloseReason::HandshakeTimeout => "connected, but got no answer".into(),
-        CloseReason::Misbehaved(how) => format!("not a node of devts: {how}"),
+        CloseReason::Misbehaved(how) => format!("not a devts node: {how}"),
         _ => return None,
     };
     Some(SeedFault::Ended(one_line(&why)))

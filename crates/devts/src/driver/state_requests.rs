@@ -11,21 +11,23 @@ pub(super) struct StateRequests(VecDeque<(Instant, Life, u64)>);
 
 impl StateRequests {
     /// Adds a request. Its deadline must not be earlier than the previous ones.
-    pub(super) fn add(&mut self, deadline: Instant, from: Life, ask: u64) {
-        self.0.push_back((deadline, from, ask));
+    pub(super) fn add(&mut self, deadline: Instant, from: Life, request_id: u64) {
+        self.0.push_back((deadline, from, request_id));
     }
 
     /// Removes a request that dispatch is serving. Taking a large snapshot may exceed the deadline.
-    pub(super) fn answered(&mut self, from: Life, ask: u64) {
-        self.0.retain(|(_, sender, number)| (*sender, *number) != (from, ask));
+    pub(super) fn answered(&mut self, from: Life, request_id: u64) {
+        self.0.retain(|(_, sender, number)| (*sender, *number) != (from, request_id));
     }
 
     /// Refuses the requests whose deadline has passed. Returns whether there were any.
     pub(super) fn expire(&mut self, engine: &mut Engine, now: Instant) -> bool {
         let before = self.0.len();
-        while let Some((_, from, ask)) = self.0.front().copied().filter(|(deadline, ..)| *deadline <= now) {
+        while let Some((_, from, request_id)) =
+            self.0.front().copied().filter(|(deadline, ..)| *deadline <= now)
+        {
             self.0.pop_front();
-            engine.refuse_state(from, ask, StateRefusal::NotReady);
+            engine.refuse_state(from, request_id, StateRefusal::NotReady);
         }
         self.0.len() < before
     }

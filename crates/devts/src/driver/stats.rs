@@ -11,7 +11,8 @@ impl Driver {
     /// Returns statistics for this node's peers and queues. The queues are listed in the order in which
     /// messages pass through them.
     pub(super) fn stats(&self, now: Instant) -> Stats {
-        let (core, engine) = (&self.core, &self.engine);
+        let core = &self.core;
+        let engine = &self.engine;
         let counted = Counted { engine: engine.counters(), ..*core.counted() };
         let channel = core.config.engine.channel_window;
         let connections = self.links.len() + self.closing.count();

@@ -77,9 +77,9 @@ impl Driver {
     fn read_link(&mut self, now: Instant, id: LinkId) -> bool {
         let Some(link) = self.links.get_mut(&id) else { return true };
         link.reset_waker();
-        let mut room = MAX_READ;
+        let mut budget = MAX_READ;
         loop {
-            match link.read(&mut self.buffer, room) {
+            match link.read(&mut self.buffer, budget) {
                 Read::Bytes(bytes) => {
                     if let Some(names) = link.take_names() {
                         // The trusted authorities may have changed since the certificate was verified,
@@ -90,7 +90,7 @@ impl Driver {
                         }
                         self.engine.handle_certificate(id, names);
                     }
-                    room = room.saturating_sub(bytes.len()); // a TLS link may exceed the limit
+                    budget = budget.saturating_sub(bytes.len()); // a TLS link may exceed the limit
                     self.engine.handle_received(now, id, bytes);
                 }
                 Read::Nothing => return true,
@@ -100,7 +100,7 @@ impl Driver {
                     return true;
                 }
             }
-            if room == 0 {
+            if budget == 0 {
                 self.to_read.push(id);
                 return true;
             }
@@ -118,7 +118,8 @@ impl Driver {
     /// Writes to a link. Returns whether there is more data and the stream accepts it.
     fn write(&mut self, now: Instant, id: LinkId) -> bool {
         let Some(link) = self.links.get_mut(&id) else { return false };
-        let (mut accepts, was_broken) = (true, link.is_broken());
+        let mut accepts = true;
+        let was_broken = link.is_broken();
         for _ in 0..WRITES {
             accepts = link.write(now) && !link.is_broken();
             if !accepts || !link.has_output {

@@ -27,7 +27,8 @@ impl Driver {
     pub(super) fn refuse_untrusted(&mut self, now: Instant, id: LinkId, fault: &Fault) {
         let Some(link) = self.links.remove(&id) else { return };
         self.core.counted().untrusted += 1;
-        let (peer, accepted) = (link.peer, link.accepted);
+        let peer = link.peer;
+        let accepted = link.accepted;
         let (stream, rest) = link.into_rest(&[]);
         let proof = self.secure.as_ref().map_or(Proof::Key, Secure::proof);
         let answer = match fault {
@@ -38,8 +39,8 @@ impl Driver {
         if !answer.is_empty() {
             self.closing.close(&self.core, stream, answer);
         }
-        let (direction, why) =
-            (if accepted { "from" } else { "to" }, fault.why(proof, self.core.runtime.wall()));
+        let direction = if accepted { "from" } else { "to" };
+        let why = fault.why(proof, self.core.runtime.wall());
         let text = format!("refused a connection {direction} {peer}: {why}");
         self.warn_of_peer(&format!("{direction} {}: {why}", peer.ip()), &text);
         self.note_seed(id, SeedFault::Ended(why.clone()));
@@ -83,7 +84,7 @@ impl Driver {
         self.core.log_line(
             Level::Info,
             "devts::transport",
-            format_args!("new {what}; {} links are closed and dialled again", outdated.len()),
+            format_args!("loaded new {what}; reconnecting {} links", outdated.len()),
         );
         outdated.into_iter().for_each(|id| self.drop_link(now, id));
         self.warn_of_expiry(now);
@@ -97,8 +98,8 @@ impl Driver {
             return;
         }
         let warning = secure.expiry(self.core.runtime.wall());
-        let pause = if warning.is_some() { EXPIRY_WARN_INTERVAL } else { EXPIRY_CHECK };
-        self.untrusted.expiry_check = Some(now + pause);
+        let interval = if warning.is_some() { EXPIRY_WARN_INTERVAL } else { EXPIRY_CHECK };
+        self.untrusted.expiry_check = Some(now + interval);
         if let Some(warning) = warning {
             self.core.log_line(Level::Warn, "devts::transport", &warning);
         }

@@ -28,7 +28,8 @@ impl Write for InPlace<'_> {
 
 /// Appends a value. Returns the number of bytes by which it exceeds the size limit.
 pub(super) fn write<T: Serialize>(value: &T, out: InPlace<'_>) -> Result<usize, CodecError> {
-    let (depth, lost) = (out.depth, Cell::new(None));
+    let depth = out.depth;
+    let lost = Cell::new(None);
     let mut serializer = Serializer::new(out);
     match Lossless::new(value, depth, &lost).serialize(&mut serializer) {
         Ok(()) => Ok(serializer.into_inner().over),
@@ -52,9 +53,9 @@ pub(crate) fn decode_seed<'de, S: DeserializeSeed<'de>>(
         Ok(value) => Ok((value, reader.bytes.len())),
         Err(DecodeError::Custom(text)) => Err(CodecError::Cbor(text)),
         Err(DecodeError::Core(ReadError::DepthOverflow { .. })) => Err(CodecError::too_deep()),
-        Err(DecodeError::Core(ReadError::Mismatch { name, found })) => {
-            Err(CodecError::Cbor(format!("what starts with 0x{found:02x} is no {name}").into()))
-        }
+        Err(DecodeError::Core(ReadError::Mismatch { name, found })) => Err(CodecError::Cbor(
+            format!("expected {name}, found an item that starts with 0x{found:02x}").into(),
+        )),
         Err(DecodeError::Core(error)) => Err(other_error(error)),
     }
 }
@@ -107,7 +108,7 @@ mod tests {
         match decode::<T>(bytes) {
             Err(DecodeError::Serde(CodecError::Cbor(text))) => text.into(),
             Err(other) => panic!("{other}"),
-            Ok(_) => panic!("it was taken"),
+            Ok(_) => panic!("decoding should have failed"),
         }
     }
 
@@ -119,7 +120,7 @@ mod tests {
     /// A struct is encoded as a map keyed by field name, in declaration order, so other languages can read
     /// it.
     #[test]
-    fn fields_go_by_their_names() {
+    fn fields_are_matched_by_name() {
         let old = encoded(&Old { a: 1, b: "x".into() });
         assert_eq!(old, b"\xa2\x61a\x01\x61b\x61x");
         assert_eq!(decode(&old), Ok(New { a: 1, b: "x".into(), c: vec![] }));
@@ -129,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_name_their_reason() {
+    fn errors_state_their_cause() {
         assert_eq!(refusal::<Old>(b"\xa1\x61a\x01"), "missing field `b`");
         assert_eq!(refusal::<Old>(b"\xa2\x61b\x61x\x61a\x61x"), "invalid type: string \"x\", expected u8");
         assert_eq!(decode::<u8>(&[1, 2]), Err(DecodeError::Trailing(1)));
@@ -140,7 +141,7 @@ mod tests {
 
     /// Other CBOR encoders choose the shortest encoding, or have only one number type.
     #[test]
-    fn numbers_of_any_form_are_accepted() {
+    fn numbers_of_any_width_are_accepted() {
         for (bytes, value) in [
             (&b"\x03"[..], 3.0),
             (b"\x22", -3.0),
@@ -170,7 +171,7 @@ mod tests {
 
     /// Map keys that were converted from JSON are always strings.
     #[test]
-    fn text_may_stand_for_the_numbers_of_keys() {
+    fn numeric_and_string_map_keys_are_interchangeable() {
         let numbers = BTreeMap::from([(-7, 1.5), (12, 0.5)]);
         let text = BTreeMap::from([("-7".to_string(), 1.5), ("12".to_string(), 0.5)]);
         assert_eq!(decode(&encoded(&text)), Ok(numbers.clone()));
@@ -197,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn fields_may_be_added_where_there_were_none() {
+    fn fields_can_be_added_to_unit_types() {
         for nothing in [&b"\x80"[..], b"\xf6", b"\xf7", b"\xa0"] {
             assert_eq!((decode(nothing), decode(nothing)), (Ok(Unit), Ok(())), "{nothing:02x?}");
         }
@@ -213,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn types_with_a_form_for_people_are_accepted_in_both() {
+    fn compact_and_human_readable_encodings_are_both_accepted() {
         let address = std::net::SocketAddr::from(([10, 0, 0, 7], 80));
         assert_eq!(decode(&encoded(&address)), Ok(address));
         assert_eq!(decode(&encoded(&"10.0.0.7:80")), Ok(address));
@@ -234,7 +235,7 @@ mod tests {
 
     /// Older nodes expect the human-readable encoding inside tagged enums, and nowhere else.
     #[test]
-    fn only_tagged_enums_are_written_for_people() {
+    fn only_tagged_enums_use_the_human_readable_encoding() {
         let ip = IpAddr::from([10, 0, 0, 7]);
         assert_eq!(encoded(&Place { ip }), b"\xa1\x62ip\xa1\x62V4\x84\x0a\x00\x00\x07");
         for (seen, bytes) in [
@@ -263,7 +264,7 @@ mod tests {
 
     /// The declared lengths are far too large to allocate.
     #[test]
-    fn lengths_that_lie_allocate_nothing() {
+    fn bogus_lengths_do_not_allocate() {
         let announced = |kind: u8| [&[kind][..], &[0x7f; 8], &[0; 3]].concat();
         assert!(decode::<Vec<u64>>(&announced(0x9b)).is_err());
         assert!(decode::<BTreeMap<u8, u8>>(&announced(0xbb)).is_err());
@@ -275,11 +276,11 @@ mod tests {
     }
 
     #[test]
-    fn damaged_bytes_never_panic() {
+    fn corrupt_input_never_panics() {
         let sound = encoded(&New { a: 500, b: "x".into(), c: vec![nested(2), nested(0)] });
         let mut refused = 0;
         for at in 0..sound.len() {
-            assert!(decode::<New>(&sound[..at]).is_err(), "cut at {at}");
+            assert!(decode::<New>(&sound[..at]).is_err(), "truncated at {at}");
             for byte in 0..=255 {
                 let mut damaged = sound.clone();
                 damaged[at] = byte;

@@ -300,7 +300,7 @@ mod tests {
 
     /// A message can contain a million nesting levels, which would overflow the stack.
     #[test]
-    fn a_value_that_is_nested_without_end_is_rejected() {
+    fn excessive_nesting_is_rejected() {
         for level in [&[1][..], &[2], &[3, 1], &[4, 1]] {
             let refused = decode::<Tree>(&level.repeat(1 << 20));
             assert_eq!(refused, Err(DecodeError::Serde(CodecError::TooDeep)), "{level:?}");
@@ -314,7 +314,7 @@ mod tests {
     struct Rose(Vec<Rose>);
 
     /// Checks that encoding and decoding have the same depth limit.
-    fn reaches_the_limit<T>(codec: Codec, smallest: T, within: fn(T) -> T)
+    fn assert_same_limit<T>(codec: Codec, smallest: T, within: fn(T) -> T)
     where
         T: Clone + Debug + PartialEq + Serialize + DeserializeOwned,
     {
@@ -338,18 +338,18 @@ mod tests {
     }
 
     #[test]
-    fn the_same_depth_is_encoded_and_decoded() {
+    fn encoding_and_decoding_have_the_same_depth_limit() {
         for codec in [Codec::Postcard, Codec::Cbor] {
-            reaches_the_limit(codec, Tree::Leaf, |tree| Tree::Not(tree.into()));
-            reaches_the_limit(codec, Tree::Leaf, |tree| Tree::Both(tree.into(), 7));
-            reaches_the_limit(codec, Tree::Leaf, |tree| Tree::Named { inner: Some(tree.into()) });
-            reaches_the_limit(codec, Tree::Named { inner: None }, |tree| Tree::Many(vec![tree, Tree::Leaf]));
-            reaches_the_limit(codec, Wrapped(None, ()), |inner| Wrapped(Some(inner.into()), ()));
-            reaches_the_limit(codec, Rose(vec![]), |rose| Rose(vec![rose]));
+            assert_same_limit(codec, Tree::Leaf, |tree| Tree::Not(tree.into()));
+            assert_same_limit(codec, Tree::Leaf, |tree| Tree::Both(tree.into(), 7));
+            assert_same_limit(codec, Tree::Leaf, |tree| Tree::Named { inner: Some(tree.into()) });
+            assert_same_limit(codec, Tree::Named { inner: None }, |tree| Tree::Many(vec![tree, Tree::Leaf]));
+            assert_same_limit(codec, Wrapped(None, ()), |inner| Wrapped(Some(inner.into()), ()));
+            assert_same_limit(codec, Rose(vec![]), |rose| Rose(vec![rose]));
         }
     }
 
-    fn survives<T: Serialize + DeserializeOwned + PartialEq + Debug>(value: T) {
+    fn assert_round_trip<T: Serialize + DeserializeOwned + PartialEq + Debug>(value: T) {
         assert_eq!(decode(&encoded(&value)), Ok(value));
     }
 
@@ -361,9 +361,9 @@ mod tests {
         struct New(f64);
         #[derive(Debug, PartialEq, Serialize, Deserialize)]
         struct Two(char, Option<i128>);
-        survives((Unit, New(0.5), Two('x', None), Two('y', Some(-7))));
-        survives(BTreeMap::from([("a".to_string(), vec![(1u8, true)]), ("b".to_string(), vec![])]));
+        assert_round_trip((Unit, New(0.5), Two('x', None), Two('y', Some(-7))));
+        assert_round_trip(BTreeMap::from([("a".to_string(), vec![(1u8, true)]), ("b".to_string(), vec![])]));
         let tree = Tree::Many(vec![Tree::Both(Tree::Leaf.into(), 3), Tree::Named { inner: None }]);
-        survives((tree.clone(), Tree::Named { inner: Some(tree.into()) }, [(); 3], [1u64; 4]));
+        assert_round_trip((tree.clone(), Tree::Named { inner: Some(tree.into()) }, [(); 3], [1u64; 4]));
     }
 }

@@ -2,7 +2,7 @@
 //! deeply, and `Some(None)`, which CBOR encodes as `None`.
 
 use super::CodecError;
-use super::readable::{is_for_people, note_left_out, note_special};
+use super::readable::{note_skipped_field, note_special, use_human_readable};
 use serde::ser::{
     Error, Serialize, SerializeMap, SerializeSeq, SerializeStruct, SerializeStructVariant, SerializeTuple,
     SerializeTupleStruct, SerializeTupleVariant, Serializer,
@@ -27,12 +27,13 @@ impl From<Lost> for CodecError {
         CodecError::Misread(match lost {
             Lost::Depth => return CodecError::too_deep(),
             Lost::Field { of, name } => format!(
-                "field `{name}` of `{of}` is left out (`skip_serializing_if`), and postcard writes no field names: use \
-                 CBOR (`codec = \"cbor\"`, `devts::Cbor`), or write the field always"
+                "field `{name}` of `{of}` is skipped (`skip_serializing_if`), which postcard cannot \
+                 represent: use CBOR (`codec = \"cbor\"`, `devts::Cbor`), or always serialize the field"
             )
             .into(),
             Lost::Some => {
-                "CBOR writes `Some(None)` as `None`: use an enum of your own instead of the inner `Option`".into()
+                "CBOR writes `Some(None)` as `None`: use an enum of your own instead of the inner `Option`"
+                    .into()
             }
         })
     }
@@ -61,8 +62,8 @@ impl<'a> Context<'a> {
 
     /// Returns whether to use the human-readable encoding. It can be decoded anywhere, but older nodes expect
     /// it only inside tagged enums.
-    fn is_for_people(self) -> bool {
-        self.is_tagged || is_for_people()
+    fn use_human_readable(self) -> bool {
+        self.is_tagged || use_human_readable()
     }
 
     #[cold]
@@ -204,7 +205,7 @@ impl<'a, S: Serializer> Serializer for Checked<'a, S> {
     fn serialize_unit(self) -> Result<S::Ok, S::Error> {
         // `()` and pointers to it remain a unit, which is an empty array in CBOR. Other types use a unit as
         // one of several values, such as `serde_json::Value::Null`, and get `null`.
-        if !self.of.contains("()") || self.context.is_for_people() {
+        if !self.of.contains("()") || self.context.use_human_readable() {
             return self.serialize_none();
         }
         self.inner.serialize_unit()
@@ -212,7 +213,7 @@ impl<'a, S: Serializer> Serializer for Checked<'a, S> {
 
     #[inline]
     fn serialize_unit_struct(self, name: &'static str) -> Result<S::Ok, S::Error> {
-        if self.context.is_for_people() {
+        if self.context.use_human_readable() {
             return self.serialize_none();
         }
         self.inner.serialize_unit_struct(name)
@@ -263,7 +264,7 @@ impl<'a, S: Serializer> Serializer for Checked<'a, S> {
 
     #[inline]
     fn is_human_readable(&self) -> bool {
-        self.context.is_for_people()
+        self.context.use_human_readable()
     }
 }
 
@@ -283,7 +284,7 @@ macro_rules! parts {
             $(
                 #[inline]
                 fn skip_field(&mut self, $skipped: &'static str) -> Result<(), S::Error> {
-                    note_left_out();
+                    note_skipped_field();
                     self.inner.skip_field($skipped)
                 }
             )?

@@ -14,7 +14,7 @@ use std::cell::Cell;
 
 thread_local! {
     /// Whether this thread currently writes CBOR in the human-readable encoding.
-    static FOR_PEOPLE: Cell<bool> = const { Cell::new(false) };
+    static HUMAN_READABLE: Cell<bool> = const { Cell::new(false) };
     /// What the CBOR codec has encountered. A thread-local, because CBOR may be nested inside a message whose
     /// codec cannot carry this.
     static NOTES: Cell<Notes> = const { Cell::new(Notes { is_special: false, left_out: 0, has_inner: false }) };
@@ -69,9 +69,9 @@ pub(super) fn take_refused() -> Option<CodecError> {
 }
 
 /// Returns whether to use the human-readable encoding, and records that the value depends on this choice.
-pub(super) fn is_for_people() -> bool {
+pub(super) fn use_human_readable() -> bool {
     note_special();
-    FOR_PEOPLE.get()
+    HUMAN_READABLE.get()
 }
 
 /// Records that something was written that may not decode correctly in every context.
@@ -82,24 +82,24 @@ pub(super) fn note_special() {
 
 /// Records that a field was skipped in CBOR.
 #[inline]
-pub(super) fn note_left_out() {
+pub(super) fn note_skipped_field() {
     let notes = NOTES.get();
     NOTES.set(Notes { is_special: true, left_out: notes.left_out + 1, ..notes });
 }
 
 /// Enables the human-readable encoding until it is dropped, even if the user's `Serialize` panics.
-struct ForPeople;
+struct HumanReadableGuard;
 
-impl ForPeople {
-    fn begin() -> ForPeople {
-        FOR_PEOPLE.set(true);
-        ForPeople
+impl HumanReadableGuard {
+    fn begin() -> HumanReadableGuard {
+        HUMAN_READABLE.set(true);
+        HumanReadableGuard
     }
 }
 
-impl Drop for ForPeople {
+impl Drop for HumanReadableGuard {
     fn drop(&mut self) {
-        FOR_PEOPLE.set(false);
+        HUMAN_READABLE.set(false);
     }
 }
 
@@ -122,7 +122,7 @@ pub(crate) fn readable<E>(
     if !notes.is_special {
         return Err(error);
     }
-    let _for_people = ForPeople::begin();
+    let _human_readable = HumanReadableGuard::begin();
     let bytes = encode()?;
     read(&bytes, notes).map(|()| bytes).map_err(|_| error)
 }

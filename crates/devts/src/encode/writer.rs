@@ -20,7 +20,8 @@ type Result<T = (), E = Error> = std::result::Result<T, E>;
 #[inline]
 pub(super) fn write<T: Serialize + ?Sized>(value: &T, out: InPlace<'_>) -> Result<usize, CodecError> {
     readable::begin_message();
-    let (depth, mut message) = (out.depth, Message { out, lost: None });
+    let depth = out.depth;
+    let mut message = Message { out, lost: None };
     match value.serialize(Writer { message: &mut message, depth }) {
         Ok(()) => Ok(message.out.over),
         Err(error) => Err(CodecError::lost(message.lost, CodecError::of_postcard(error))),
@@ -43,28 +44,28 @@ impl Message<'_> {
 
     /// Appends a LEB128 varint.
     #[inline]
-    fn number(&mut self, value: u64) {
+    fn varint(&mut self, value: u64) {
         if value >> 56 != 0 {
-            return self.long_number(value.into());
+            return self.long_varint(value.into());
         }
         let groups = spread(value);
         let before_last = (63 - (groups | 1).leading_zeros()) & !7; // in bits
-        let more = MORE & ((1 << before_last) - 1);
+        let more = CONTINUATION & ((1 << before_last) - 1);
         self.out.extend_short((groups | more).to_le_bytes(), before_last as usize / 8 + 1);
     }
 
     /// Appends a varint that may have more than 56 bits.
-    fn long_number(&mut self, mut value: u128) {
+    fn long_varint(&mut self, mut value: u128) {
         while value >> 56 != 0 {
-            self.out.extend(&(spread(value as u64) | MORE).to_le_bytes());
+            self.out.extend(&(spread(value as u64) | CONTINUATION).to_le_bytes());
             value >>= 56;
         }
-        self.number(value as u64);
+        self.varint(value as u64);
     }
 }
 
 /// The continuation bit of each varint byte.
-const MORE: u64 = 0x8080_8080_8080_8080;
+const CONTINUATION: u64 = 0x8080_8080_8080_8080;
 
 /// Spreads the low 56 bits over eight bytes, 7 bits each. It avoids a loop by splitting into halves, then
 /// quarters, then eighths.
@@ -95,14 +96,14 @@ impl<'a, 'b> Writer<'a, 'b> {
     /// Starts an enum variant.
     #[inline]
     fn variant(self, index: u32, name: &'static str) -> Result<Parts<'a, 'b>> {
-        self.message.number(index.into());
+        self.message.varint(index.into());
         self.parts(name)
     }
 
     /// Starts a sequence or map. Its length must be known.
     #[inline]
     fn list(self, len: Option<usize>) -> Result<Parts<'a, 'b>> {
-        self.message.number(len.ok_or(Error::SerializeSeqLengthUnknown)? as u64);
+        self.message.varint(len.ok_or(Error::SerializeSeqLengthUnknown)? as u64);
         self.parts("")
     }
 }
@@ -160,10 +161,10 @@ impl<'a, 'b> Serializer for Writer<'a, 'b> {
     type SerializeStructVariant = Parts<'a, 'b>;
 
     numbers! {
-        serialize_u16(u16) serialize_i16(i16) number
-        serialize_u32(u32) serialize_i32(i32) number
-        serialize_u64(u64) serialize_i64(i64) number
-        serialize_u128(u128) serialize_i128(i128) long_number
+        serialize_u16(u16) serialize_i16(i16) varint
+        serialize_u32(u32) serialize_i32(i32) varint
+        serialize_u64(u64) serialize_i64(i64) varint
+        serialize_u128(u128) serialize_i128(i128) long_varint
     }
 
     bytes! {
@@ -176,7 +177,7 @@ impl<'a, 'b> Serializer for Writer<'a, 'b> {
 
     #[inline]
     fn serialize_bytes(self, value: &[u8]) -> Result {
-        self.message.number(value.len() as u64);
+        self.message.varint(value.len() as u64);
         self.message.out.extend(value);
         Ok(())
     }
@@ -355,7 +356,7 @@ mod tests {
     use std::collections::BTreeMap;
     use std::fmt;
 
-    fn is_as_in_postcard(value: &impl Serialize) {
+    fn assert_matches_postcard(value: &impl Serialize) {
         let mut out = vec![7];
         let len = append(&mut out, [], value, 1 << 20);
         let expected = postcard::to_allocvec(value).unwrap();
@@ -363,12 +364,12 @@ mod tests {
     }
 
     #[test]
-    fn numbers_of_every_length() {
+    fn varints_of_every_length_match_postcard() {
         let around = |bit: u32| [(1u128 << bit) - 1, 1 << bit, (1 << bit) + 1, !(1 << bit), 0x55 << bit >> 3];
         for value in (0..128).flat_map(around) {
-            is_as_in_postcard(&(value, value as u64, value as u32, value as u16, value as u8));
-            is_as_in_postcard(&(value as i128, value as i64, value as i32, value as i16, value as i8));
-            is_as_in_postcard(&(value as usize, value as f64, value as f32, value & 1 == 0));
+            assert_matches_postcard(&(value, value as u64, value as u32, value as u16, value as u8));
+            assert_matches_postcard(&(value as i128, value as i64, value as i32, value as i16, value as i8));
+            assert_matches_postcard(&(value as usize, value as f64, value as f32, value & 1 == 0));
         }
     }
 
@@ -390,12 +391,12 @@ mod tests {
     struct Nothing;
 
     #[test]
-    fn values_of_every_kind() {
+    fn compound_values_match_postcard() {
         let text = "ä".repeat(200);
         let list = vec![Any::Unit, Any::Wrapped(Some('ß')), Any::Wrapped(None), Any::Tuple(Some(()), &text)];
         let map = BTreeMap::from([(3, Wrapped(-1)), (300, Wrapped(1 << 30))]);
-        is_as_in_postcard(&Any::Named { list, map, bytes: vec![1, 2, 3].into() });
-        is_as_in_postcard(&(Pair(Nothing, 5), format_args!("{:?} {}", Some(1), 2)));
+        assert_matches_postcard(&Any::Named { list, map, bytes: vec![1, 2, 3].into() });
+        assert_matches_postcard(&(Pair(Nothing, 5), format_args!("{:?} {}", Some(1), 2)));
     }
 
     #[test]

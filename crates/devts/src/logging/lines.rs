@@ -50,7 +50,8 @@ impl Waiting {
     /// Queues a line that says how many lines were dropped.
     fn note_missing(&mut self) {
         if self.missing > 0 {
-            let text = format!("{} lines are missing here, because the logger took no more", self.missing);
+            let text =
+                format!("{} log lines were dropped because the logger could not keep up", self.missing);
             self.entries.push_back(Entry::Line(Level::Warn, "devts", text));
             self.missing = 0;
         }
@@ -128,20 +129,20 @@ mod tests {
     }
 
     #[test]
-    fn lines_keep_their_order_and_those_left_out_are_counted_in_their_place() {
+    fn dropped_lines_are_replaced_by_a_count_in_order() {
         let mut waiting = Waiting::default();
         (0..WAITING + 3).for_each(|number| waiting.add(line(number)));
         let mut lines = Vec::new();
         let mut take = |waiting: &mut Waiting, count: usize| {
             lines.extend(std::iter::from_fn(|| waiting.next()).take(count).map(|entry| match entry {
                 Entry::Line(_, _, text) => text,
-                Entry::End(_) => unreachable!("nobody stops"),
+                Entry::End(_) => unreachable!("no flush was requested"),
             }));
         };
         take(&mut waiting, 2);
         waiting.add(line(5000));
         take(&mut waiting, usize::MAX);
-        let missing = "3 lines are missing here, because the logger took no more";
+        let missing = "3 log lines were dropped because the logger could not keep up";
         let expected = (0..WAITING).map(|number| number.to_string());
         let expected: Vec<String> = expected.chain([missing.into(), "5000".into()]).collect();
         assert_eq!((lines, waiting.dropped, waiting.has_writer), (expected, 3, false));

@@ -84,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn repeated_problems_take_one_line_an_hour() {
+    fn repeated_problems_are_logged_once_per_hour() {
         let problems = Problems::default();
         let mut lines = Vec::new();
         for second in 0..=3 * 3600 {
@@ -100,11 +100,11 @@ mod tests {
             (7200, "at 3990 (39 more, the last one 53 min ago)"),
         ];
         assert_eq!(lines, expected.map(|(second, line)| (second, line.to_owned())));
-        assert!(problems.add(Duration::from_secs(3 * 3600), kind("a"), ""), "it was forgotten");
+        assert!(problems.add(Duration::from_secs(3 * 3600), kind("a"), ""), "the kind should have expired");
     }
 
     #[test]
-    fn the_kinds_are_bounded() {
+    fn number_of_problem_kinds_is_bounded() {
         let problems = Problems::default();
         let first = (0..10_000).filter(|number| problems.add(Duration::ZERO, kind(number), "")).count();
         assert_eq!(first, MAX_KINDS + 1);

@@ -106,7 +106,9 @@ impl Core {
             self.tasks.spawn(async move {
                 core.runtime.sleep(grace).await;
                 if core.remove_stop_guard(id) {
-                    let text = format!("stops without waiting for work that exceeded its grace of {grace:?}");
+                    let text = format!(
+                        "stopping without waiting for work that exceeded its grace period of {grace:?}"
+                    );
                     core.log_line(Level::Warn, module_path!(), text);
                 }
             });

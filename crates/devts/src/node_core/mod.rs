@@ -287,7 +287,8 @@ impl Core {
         self.driver.queued(is_first);
     }
 
-    /// Applies a new address of the advertised name. Returns `false` if the user has set an address meanwhile.
+    /// Applies a new address of the advertised name. Returns `false` if the user has set an address
+    /// meanwhile.
     pub(crate) fn set_resolved_address(&self, address: SocketAddr) -> bool {
         let mut outbox = self.outbox(); // excludes a concurrent `set_address`
         if lock(&self.advertised_name).is_none() {

@@ -57,14 +57,18 @@ impl Core {
     /// individually. The check runs outside of the lock, because it calls the user's `Deserialize`.
     #[cold]
     fn check(&self, event: &AnyEvent<'_>) -> Result<(MutexGuard<'_, Outbox>, u16, Vec<u8>), Refused> {
-        let AnyEvent { ty: of, named, value } = event;
-        let check = if named.is_some() { Check::EachValue } else { self.check_type(of)? };
-        let bytes = shape::encoded(*value, of.codec, (of.read[0], check)).map_err(Refused::Encode)?;
+        let AnyEvent { ty: event_type, named, value } = event;
+        let check = if named.is_some() { Check::EachValue } else { self.check_type(event_type)? };
+        let bytes =
+            shape::encoded(*value, event_type.codec, (event_type.read[0], check)).map_err(Refused::Encode)?;
         let mut outbox = self.outbox();
         let ty = match *named {
-            None => outbox.types.checked(of.id).map(|(ty, _)| ty).ok_or(Refused::Name(of.name))?,
+            None => {
+                outbox.types.checked(event_type.id).map(|(ty, _)| ty).ok_or(Refused::Name(event_type.name))?
+            }
             Some((name, version)) => {
-                let (ty, added) = outbox.types.named(name, version, of.codec).ok_or(Refused::Name(name))?;
+                let (ty, added) =
+                    outbox.types.named(name, version, event_type.codec).ok_or(Refused::Name(name))?;
                 added.into_iter().for_each(|entry| self.add_own_types(vec![entry]));
                 ty
             }
@@ -85,7 +89,8 @@ impl Core {
         if let Some(fault) = shape.fault {
             return Err(Refused::Encode(CodecError::Misread(fault.into())));
         }
-        let (check, entries) = (shape.checks[0], definitions::entries(ty));
+        let check = shape.checks[0];
+        let entries = definitions::entries(ty);
         let mut outbox = self.outbox();
         let added = outbox.types.add(ty.id, entries, Some(check)).ok_or(Refused::Name(ty.name))?;
         if !added.is_empty() {
@@ -97,7 +102,7 @@ impl Core {
     /// Announces the schema of a subscribed event type, so that conflicts with other nodes are detected.
     pub(crate) fn declare<E: Event>(&self) {
         if let Err(Refused::Name(name)) = self.check_type(&EventType::of::<E>()) {
-            let text = format!("nothing will follow: {name:?} is not a valid event name");
+            let text = format!("the subscription will receive no events: {name:?} is not a valid event name");
             self.log_line(log::Level::Error, "devts::node", text);
         }
     }

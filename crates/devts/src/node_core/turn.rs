@@ -1,4 +1,5 @@
-//! Marks a thread while it polls a turn, catches the turn's panics, and measures how long it blocks the thread.
+//! Marks a thread while it polls a turn, catches the turn's panics, and measures how long it blocks the
+//! thread.
 
 use crate::node_core::Core;
 use crate::sync::scope::Scope;
@@ -87,15 +88,15 @@ pub(crate) fn guard<T>(mark: Mark, part: impl FnOnce() -> T) -> Result<T, String
 pub(crate) fn text(panic: &(dyn Any + Send)) -> String {
     let text = panic.downcast_ref::<&str>().map(ToString::to_string);
     text.or_else(|| panic.downcast_ref::<String>().cloned())
-        .unwrap_or_else(|| "a panic without a text".into())
+        .unwrap_or_else(|| "a panic without a message".into())
 }
 
 /// Yields once to other tasks. With `long`, also lets the runtime poll timers and sockets. Without this,
 /// consecutive turns would starve a single-threaded runtime.
-pub(crate) async fn pause(core: &Core, long: bool) {
-    let mut paused = false;
+pub(crate) async fn yield_now(core: &Core, long: bool) {
+    let mut has_yielded = false;
     poll_fn(|cx| {
-        if std::mem::replace(&mut paused, true) {
+        if std::mem::replace(&mut has_yielded, true) {
             return Poll::Ready(());
         }
         core.driver.release(); // so that the driver runs before us

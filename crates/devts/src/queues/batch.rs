@@ -101,7 +101,10 @@ impl Batch {
 
     /// Swaps the filled buffers with the empty ones in `taken`.
     pub(crate) fn swap(&mut self, taken: &mut Vec<Buffer>) {
-        debug_assert!(taken.iter().all(|buffer| buffer.bytes.is_empty()), "the driver resets what it gives");
+        debug_assert!(
+            taken.iter().all(|buffer| buffer.bytes.is_empty()),
+            "the driver must return empty buffers"
+        );
         self.free.append(taken);
         self.free.truncate(MAX_FREE);
         self.full.push(std::mem::replace(&mut self.last, self.free.pop().unwrap_or_default()));
@@ -124,7 +127,8 @@ mod tests {
             .iter()
             .zip(ends)
             .map(|(mark, end)| {
-                let (mut at, mut run) = (mark.start, Vec::new());
+                let mut at = mark.start;
+                let mut run = Vec::new();
                 while at < end {
                     let (len, ty) = event_at(&bytes[at..end]).unwrap();
                     run.push((ty, len));
@@ -148,8 +152,9 @@ mod tests {
     }
 
     #[test]
-    fn runs_are_cut_at_their_bound_and_a_large_event_is_alone() {
-        let (mut batch, mut taken) = (Batch::default(), Vec::new());
+    fn runs_are_split_at_the_size_limit() {
+        let mut batch = Batch::default();
+        let mut taken = Vec::new();
         let sizes = [20_000, 20_000, 20_000, 20_000, 100_000, 10];
         for size in sizes {
             batch.push(0, &"x".repeat(size), 1 << 20).unwrap();
@@ -162,7 +167,8 @@ mod tests {
 
     #[test]
     fn a_failed_event_leaves_the_batch_unchanged() {
-        let (mut batch, mut taken) = (Batch::default(), Vec::new());
+        let mut batch = Batch::default();
+        let mut taken = Vec::new();
         batch.push(0, &1u8, 100).unwrap();
         assert!(batch.push(0, &"x".repeat(200), 100).is_err());
         batch.push(0, &2u8, 100).unwrap();
@@ -172,8 +178,9 @@ mod tests {
     }
 
     #[test]
-    fn many_events_fill_several_buffers_which_are_used_again() {
-        let (mut batch, mut taken) = (Batch::default(), Vec::new());
+    fn large_batches_span_several_reused_buffers() {
+        let mut batch = Batch::default();
+        let mut taken = Vec::new();
         for _ in 0..3 {
             for number in 0..1000 {
                 batch.push(number, &"x".repeat(990), 1000).unwrap();
@@ -182,7 +189,7 @@ mod tests {
             batch.swap(&mut taken);
             assert!(batch.is_empty() && taken.iter().all(|buffer| buffer.bytes.capacity() <= CAPACITY));
             let types = taken.iter().flat_map(runs).flatten().map(|(ty, _)| ty);
-            assert!(types.eq(0..1000), "in their order");
+            assert!(types.eq(0..1000), "events should keep their order");
             assert_eq!(taken.len(), 6);
             taken.iter_mut().for_each(|buffer| buffer.reset(CAPACITY));
         }

@@ -83,9 +83,9 @@ pub(crate) enum Command {
     },
     /// Announces a key-value pair to all peers, such as the schema of a channel's messages before the first
     /// message.
-    Shape {
-        kind: String,
-        shape: String,
+    Announce {
+        key: String,
+        value: String,
     },
     ChannelClose {
         endpoint: Arc<Endpoint>,
@@ -98,28 +98,28 @@ pub(crate) enum Command {
     SetInfo(Published),
     SetAddress(SocketAddr),
     SetReady,
-    AskState {
+    RequestSnapshot {
         donor: NodeId,
-        ask: u64,
+        request_id: u64,
         vector: Vector,
         merge: bool,
     },
     /// Dispatch has started taking the requested snapshot, so the request's deadline no longer applies.
-    TakeState {
+    SnapshotStarted {
         to: Life,
-        ask: u64,
+        request_id: u64,
     },
-    GiveState {
+    SendSnapshot {
         to: Life,
-        ask: u64,
+        request_id: u64,
         vector: Vector,
         state: Bytes,
         /// The schema of the state.
-        shape: String,
+        schema: String,
     },
-    RefuseState {
+    RefuseSnapshot {
         to: Life,
-        ask: u64,
+        request_id: u64,
         why: StateRefusal,
     },
     Restored(Vector),

@@ -25,7 +25,7 @@ pub(crate) struct Endpoint {
     /// The name of the event that opened the channel.
     event: OnceLock<String>,
     /// Set once the schema of the outgoing messages has been sent.
-    shape_sent: AtomicBool,
+    schema_sent: AtomicBool,
     /// Set once the peer's schema has been verified.
     compared: AtomicBool,
     state: Mutex<State>,
@@ -65,7 +65,7 @@ impl Opening {
 
     /// Marks the channel as open. Returns the operations that were buffered until now.
     pub(crate) fn opened(mut self, id: ChannelId) -> (Arc<Endpoint>, Early) {
-        let endpoint = self.0.take().expect("it is opened once");
+        let endpoint = self.0.take().expect("a channel is opened only once");
         let mut state = lock(&endpoint.state);
         state.id = Some(id);
         let early = std::mem::take(&mut state.early);
@@ -91,7 +91,7 @@ impl Endpoint {
             life,
             is_opener: id.is_none(),
             event: OnceLock::new(),
-            shape_sent: AtomicBool::new(false),
+            schema_sent: AtomicBool::new(false),
             compared: AtomicBool::new(false),
             state: Mutex::new(State { id, ..State::default() }),
         }
@@ -105,11 +105,11 @@ impl Endpoint {
     /// Returns the command that announces the schema of this end's messages, unless the peers already know
     /// it.
     pub(crate) fn shape_of<T: Serialize>(&self, messages: &Messages, message: &T) -> Option<Command> {
-        if self.shape_sent.swap(true, Relaxed) {
+        if self.schema_sent.swap(true, Relaxed) {
             return None;
         }
         let kind = self.kind(self.is_opener)?;
-        messages.write(&kind, message).map(|shape| Command::Shape { kind, shape })
+        messages.write(&kind, message).map(|schema| Command::Announce { key: kind, value: schema })
     }
 
     /// Returns the schema mismatch, if decoding the peer's messages as `T` would give wrong results. The
@@ -260,7 +260,7 @@ mod tests {
     use std::task::{Context, Poll, Waker};
 
     #[test]
-    fn received_messages_are_read_before_the_end() {
+    fn buffered_messages_are_delivered_before_the_close() {
         let endpoint = Endpoint::new(Life { node: NodeId::new(1).unwrap(), boot: 1 }, None);
         let mut cx = Context::from_waker(Waker::noop());
         assert!(endpoint.poll_next(&mut cx).is_pending());
@@ -268,7 +268,11 @@ mod tests {
         endpoint.end(ChannelEnd::Closed);
         assert_eq!(endpoint.poll_next(&mut cx), Poll::Ready(Ok(Bytes::from_static(b"x"))));
         assert_eq!(endpoint.poll_next(&mut cx), Poll::Ready(Err(ChannelEnd::Closed)));
-        assert_eq!(endpoint.poll_room(1, None), Ok(()), "the other side is closed, not this one");
+        assert_eq!(
+            endpoint.poll_room(1, None),
+            Ok(()),
+            "a half-close by the peer should still allow sending"
+        );
         endpoint.end(ChannelEnd::PeerGone);
         assert_eq!(endpoint.poll_room(1, None), Err(Some(ChannelEnd::PeerGone)));
         assert!(endpoint.is_over());
@@ -276,9 +280,10 @@ mod tests {
 
     /// Older releases may send the first message before its schema.
     #[test]
-    fn messages_are_compared_once_their_shape_is_known() {
+    fn messages_are_checked_once_their_schema_is_known() {
         let life = Life { node: NodeId::new(1).unwrap(), boot: 1 };
-        let (here, there) = (Messages::default(), Messages::default());
+        let here = Messages::default();
+        let there = Messages::default();
         let endpoint = Endpoint::new(life, None);
         endpoint.opened_by("numbers");
         assert_eq!(endpoint.misread::<i64>(&here), None);

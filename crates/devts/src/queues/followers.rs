@@ -67,7 +67,7 @@ struct Type {
 
 impl Type {
     fn reads(&self, ty: &TypeEntry, theirs: &Fingerprint) -> bool {
-        let reads = |of: &Definition| of.version == ty.version && of.fingerprint.reads(theirs);
+        let reads = |entry: &Definition| entry.version == ty.version && entry.fingerprint.reads(theirs);
         self.versions.iter().any(reads)
     }
 }
@@ -87,8 +87,9 @@ impl<E: Event> Older<E> for Versions {
 impl Followers {
     /// Adds a subscriber of `E`. Returns its queue, and whether this is the first subscription to the type.
     pub(crate) fn add<E: Event>(&self) -> (Arc<EventQueue>, bool) {
-        let (id, queue) = (TypeId::of::<E>(), Arc::new(FeedQueue::new(BOUND)));
-        let is_known = |followed: &Followed| followed.types.iter().any(|of| of.id == id);
+        let id = TypeId::of::<E>();
+        let queue = Arc::new(FeedQueue::new(BOUND));
+        let is_known = |followed: &Followed| followed.types.iter().any(|entry| entry.id == id);
         let known = is_known(&lock(&self.followed));
         // This runs outside of the lock, because it calls the user's `Deserialize`.
         let mut versions = Versions(Vec::new());
@@ -105,9 +106,9 @@ impl Followers {
             followed.types.push(Type { id, name: E::NAME, versions: versions.0, followers: Vec::new() });
             self.types.store(followed.types.len(), Relaxed);
         }
-        let of = followed.types.iter_mut().find(|of| of.id == id).expect("it is added above");
-        of.followers.retain(|follower| follower.strong_count() > 0);
-        of.followers.push(Arc::downgrade(&queue));
+        let entry = followed.types.iter_mut().find(|entry| entry.id == id).expect("the type was added above");
+        entry.followers.retain(|follower| follower.strong_count() > 0);
+        entry.followers.push(Arc::downgrade(&queue));
         (queue, is_new)
     }
 
@@ -175,13 +176,18 @@ impl Followers {
     }
 
     fn each(&self) -> Vec<Arc<EventQueue>> {
-        lock(&self.followed).types.iter().flat_map(|of| &of.followers).filter_map(Weak::upgrade).collect()
+        lock(&self.followed)
+            .types
+            .iter()
+            .flat_map(|entry| &entry.followers)
+            .filter_map(Weak::upgrade)
+            .collect()
     }
 
     /// Returns the queue statistics.
     pub(crate) fn queue(&self) -> Queue {
         let dropped = lock(&self.followed).dropped;
-        Queue::new("followed", Unit::Bytes, Some(BOUND), self.each().iter().map(|of| of.bytes()))
+        Queue::new("followed", Unit::Bytes, Some(BOUND), self.each().iter().map(|entry| entry.bytes()))
             .dropped(dropped)
     }
 }

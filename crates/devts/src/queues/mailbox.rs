@@ -44,7 +44,7 @@ pub(crate) enum Item {
     /// New event types of this node.
     OwnTypes(Vec<TypeEntry>),
     /// The schema of a peer's state.
-    Shape { of: Life, shape: String },
+    StateSchema { of: Life, schema: String },
     /// The rank of the gaps in a peer's state: see `dispatch::transfer::gaps`.
     Rank { of: NodeId, rank: u64 },
     /// The next events of an origin. `via` is the peer to return the credit to, or `None` if
@@ -69,16 +69,16 @@ pub(crate) enum Item {
     /// A closure to run as a turn: a type-erased `Job<N>` from `api::handle`.
     Job(Box<dyn Any + Send>),
     /// A peer requests a snapshot. The driver refuses the request at `deadline`.
-    StateAsked { from: Life, ask: u64, vector: Vector, merge: bool, deadline: Instant },
+    SnapshotRequested { from: Life, request_id: u64, vector: Vector, merge: bool, deadline: Instant },
     /// More of a donor's snapshot has arrived.
-    StateArriving { from: NodeId, ask: u64, received: usize, len: usize },
+    SnapshotProgress { from: NodeId, request_id: u64, received: usize, len: usize },
     /// The timer of a snapshot request has fired.
-    StateLate { ask: u64 },
+    SnapshotTimeout { request_id: u64 },
     /// A donor's snapshot. `forgotten` lists the origins in its version vector that the cluster has
     /// forgotten.
-    StateGiven { from: NodeId, ask: u64, vector: Vector, forgotten: Vec<Life>, state: Bytes },
+    SnapshotReceived { from: NodeId, request_id: u64, vector: Vector, forgotten: Vec<Life>, state: Bytes },
     /// A donor has refused a snapshot request.
-    StateRefused { from: NodeId, ask: u64, why: StateRefusal },
+    SnapshotRefused { from: NodeId, request_id: u64, why: StateRefusal },
     /// The retry delay after all donors refused has elapsed.
     RetryDonors,
     /// Wakes dispatch at the deadline of a snapshot request. Dispatch checks the requests after every item.
@@ -98,7 +98,7 @@ impl Item {
     pub(crate) fn life(&self) -> Option<Life> {
         match self {
             Item::Types { origin: life, .. }
-            | Item::Shape { of: life, .. }
+            | Item::StateSchema { of: life, .. }
             | Item::Events { origin: life, .. }
             | Item::Gap { origin: life, .. }
             | Item::Forgotten { origin: life }
@@ -207,7 +207,7 @@ impl Mailbox {
     /// Waits for items and moves all of them into `taken`. Returns whether it had to wait. `left` is the size
     /// of dispatch's backlog, for the statistics.
     pub(crate) async fn swap(&self, taken: &mut VecDeque<Item>, left: usize) -> bool {
-        debug_assert!(taken.is_empty(), "dispatch has sorted what it took before");
+        debug_assert!(taken.is_empty(), "dispatch must drain the previous batch first");
         let mut waited = false;
         poll_fn(|cx| {
             self.dispatch.register(cx.waker());
@@ -245,7 +245,8 @@ impl Mailbox {
     /// Returns the peer and the number of bytes that the caller must credit.
     pub(crate) fn prepay(&self, item: &mut Item, bound: usize) -> Option<(NodeId, usize)> {
         let Item::Events { events, via, .. } = item else { return None };
-        let (peer, len) = ((*via)?, events.len());
+        let peer = (*via)?;
+        let len = events.len();
         let add = |held: usize| held.checked_add(len).filter(|sum| *sum <= bound);
         self.held.fetch_update(Relaxed, Relaxed, add).ok()?;
         *via = None;
@@ -276,8 +277,9 @@ mod tests {
     use std::collections::VecDeque;
 
     #[test]
-    fn is_swapped_whole_and_in_order() {
-        let (mailbox, mut taken) = (Mailbox::default(), VecDeque::new());
+    fn swap_takes_all_items_in_order() {
+        let mailbox = Mailbox::default();
+        let mut taken = VecDeque::new();
         assert!(mailbox.swap(&mut taken, 0).now_or_never().is_none());
         mailbox.push_own_event(7, &[1]);
         mailbox.push_own_event(8, &[2]);
@@ -287,7 +289,7 @@ mod tests {
         assert_eq!(mailbox.bytes(), 3);
         mailbox.swap(&mut taken, 0).now_or_never().unwrap();
         mailbox.push_own_event(11, &[4]);
-        assert_eq!(mailbox.bytes(), 4, "dispatch has the others, and is not done");
+        assert_eq!(mailbox.bytes(), 4, "items taken by dispatch should still count");
         assert!(matches!(&taken[0], Item::OwnEvents { first: 7, last: 8, events } if *events == [1, 2]));
         assert!(matches!(&taken[1], Item::OwnEvents { first: 10, last: 10, events } if *events == [3]));
         assert!(matches!(

@@ -56,22 +56,22 @@ impl Messages {
 
     /// Records the schemas that a peer has announced. `is_known` selects the nodes whose entries must not be
     /// evicted.
-    pub(crate) fn learn(&self, peer: Life, kind: String, shape: &str, is_known: impl Fn(&NodeId) -> bool) {
+    pub(crate) fn learn(&self, peer: Life, kind: String, schema: &str, is_known: impl Fn(&NodeId) -> bool) {
         let mut peers = lock(&self.peers);
         make_room(&mut peers, &peer.node, is_known);
-        let (boot, shapes) = peers.entry(peer.node).or_default();
-        if *boot != peer.boot || shapes.len() >= MAX_ENTRIES {
-            (*boot, *shapes) = (peer.boot, BTreeMap::new());
+        let (boot, schemas) = peers.entry(peer.node).or_default();
+        if *boot != peer.boot || schemas.len() >= MAX_ENTRIES {
+            (*boot, *schemas) = (peer.boot, BTreeMap::new());
         }
-        shapes.insert(kind, shape.lines().map(Form::of).collect());
+        schemas.insert(kind, schema.lines().map(Form::of).collect());
     }
 
     /// Checks whether a peer's messages can be decoded as `T`. Returns `None` if the peer's schema is not
     /// known yet.
     pub(crate) fn compare<T: DeserializeOwned>(&self, peer: Life, kind: &str) -> Option<Result<(), String>> {
         let peers = lock(&self.peers);
-        let (_, shapes) = peers.get(&peer.node).filter(|(boot, _)| *boot == peer.boot)?;
-        let written = shapes.get(kind)?.clone();
+        let (_, schemas) = peers.get(&peer.node).filter(|(boot, _)| *boot == peer.boot)?;
+        let written = schemas.get(kind)?.clone();
         drop(peers);
         let key = (kind.to_owned(), type_name::<T>());
         let known = lock(&self.read).get(&key).cloned();
@@ -96,23 +96,24 @@ mod tests {
     use devts_proto::{Life, NodeId};
 
     #[test]
-    fn a_peer_that_writes_another_type_is_noticed() {
-        let (here, there) = (Messages::default(), Messages::default());
+    fn mismatched_message_type_is_detected() {
+        let here = Messages::default();
+        let there = Messages::default();
         let life = |boot| Life { node: NodeId::new(1).unwrap(), boot };
-        let shape = there.write("a", &None::<u32>).unwrap();
-        here.learn(life(1), "a".into(), &shape, |_| true);
+        let schema = there.write("a", &None::<u32>).unwrap();
+        here.learn(life(1), "a".into(), &schema, |_| true);
         assert_eq!(here.compare::<Option<i64>>(life(1), "a"), Some(Ok(())), "only a `None` is known yet");
-        let shape = there.write("a", &Some(1u32)).unwrap();
+        let schema = there.write("a", &Some(1u32)).unwrap();
         assert_eq!(there.write("a", &Some(2u32)), None);
-        here.learn(life(1), "a".into(), &shape, |_| true);
+        here.learn(life(1), "a".into(), &schema, |_| true);
         let misread = here.compare::<Option<i64>>(life(1), "a").unwrap().unwrap_err();
         assert!(misread.starts_with("u32 is read as i64"), "{misread}");
         assert_eq!(here.compare::<Option<u64>>(life(1), "a"), Some(Ok(())));
         assert_eq!(here.compare::<Option<i64>>(life(2), "a"), None, "another process may write another type");
         assert_eq!(here.compare::<Option<i64>>(life(1), "b"), None);
-        let shape = there.write("a", &Some(1i64)).unwrap();
-        here.learn(life(1), "a".into(), &shape, |_| true);
-        assert_eq!(here.compare::<Option<i64>>(life(1), "a"), Some(Ok(())), "it writes both types");
+        let schema = there.write("a", &Some(1i64)).unwrap();
+        here.learn(life(1), "a".into(), &schema, |_| true);
+        assert_eq!(here.compare::<Option<i64>>(life(1), "a"), Some(Ok(())), "the peer sends both types");
         assert!(here.compare::<Option<f32>>(life(1), "a").unwrap().is_err());
     }
 }

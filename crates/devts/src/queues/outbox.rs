@@ -212,7 +212,7 @@ impl Outbox {
         let start = self.queue.bodies.len();
         let len = encode::append(&mut self.queue.bodies, [], event, self.bounds.message)?;
         self.queued.add(to, len + OVERHEAD);
-        let kind = kind.take().expect("a call is queued once");
+        let kind = kind.take().expect("a call is queued only once");
         Ok(self.push(Command::Call { to, ty, body: start..start + len, kind }))
     }
 

@@ -2,7 +2,7 @@
 //! the tree. Types call the same methods as with postcard, so the recorded schema matches the wire format.
 
 use super::named;
-use super::pass::{Refused, Tracer, at_place, enter};
+use super::pass::{Refused, Tracer, at_node, enter};
 use super::tree::{Id, Kind, MAX_FULL_ATTEMPTS};
 use serde::de::value::U32Deserializer;
 use serde::de::{
@@ -60,15 +60,15 @@ fn name_in_option(name: &'static str) -> &'static str {
 /// The deserializer for one node of the tree.
 pub(super) struct Tracing<'a, 't> {
     pub(super) tracer: &'a mut Tracer<'t>,
-    pub(super) place: Option<Id>,
+    pub(super) node_id: Option<Id>,
     pub(super) sample: usize,
 }
 
 impl<'t> Tracing<'_, 't> {
     fn leaf(&mut self, name: &'static str) -> Result<(), Refused> {
         self.tracer.step()?;
-        if let Some(place) = self.place {
-            self.tracer.tree.set_kind(place, Kind::Leaf(name), &[]);
+        if let Some(node_id) = self.node_id {
+            self.tracer.tree.set_kind(node_id, Kind::Leaf(name), &[]);
         }
         Ok(())
     }
@@ -91,9 +91,9 @@ impl<'t> Tracing<'_, 't> {
         visitor: V,
         visit: impl FnOnce(V, Tracing<'_, 't>) -> Result<V::Value, Refused>,
     ) -> Result<V::Value, Refused> {
-        let Tracing { tracer, place, sample } = self;
-        let place = tracer.open(place, type_name::<V::Value>(), true)?;
-        let at = Tracing { tracer: &mut *tracer, place, sample };
+        let Tracing { tracer, node_id, sample } = self;
+        let node_id = tracer.open(node_id, type_name::<V::Value>(), true)?;
+        let at = Tracing { tracer: &mut *tracer, node_id, sample };
         let result = at.content((kind, names), visitor, visit);
         tracer.outer.pop();
         result
@@ -107,12 +107,12 @@ impl<'t> Tracing<'_, 't> {
         visitor: V,
         visit: impl FnOnce(V, Tracing<'_, 't>) -> Result<V::Value, Refused>,
     ) -> Result<V::Value, Refused> {
-        let Tracing { tracer, place, sample } = self;
-        if let Some(id) = place {
+        let Tracing { tracer, node_id, sample } = self;
+        if let Some(id) = node_id {
             tracer.tree.set_kind(id, kind, names);
         }
-        let result = visit(visitor, Tracing { tracer: &mut *tracer, place, sample });
-        if let Some(id) = place {
+        let result = visit(visitor, Tracing { tracer: &mut *tracer, node_id, sample });
+        if let Some(id) = node_id {
             tracer.tree.leave(id, result.is_ok());
         }
         result
@@ -120,15 +120,15 @@ impl<'t> Tracing<'_, 't> {
 
     /// Returns whether to put an element into an option, sequence or map.
     fn fill(&mut self) -> bool {
-        self.place.map_or(self.sample % 2 == 1, |place| self.tracer.tree.fill(place, self.sample))
+        self.node_id.map_or(self.sample % 2 == 1, |node_id| self.tracer.tree.fill(node_id, self.sample))
     }
 
     /// Visits the fields of a struct: all by position, or the required ones by name.
     fn fields<'de, V: Visitor<'de>>(mut self, len: usize, visitor: V) -> Result<V::Value, Refused> {
-        match self.place.filter(|_| self.tracer.named) {
-            Some(place) => named::visit(self.tracer, (place, self.sample), visitor),
-            None => match self.place.filter(|place| self.tracer.tree.goes_by_name(*place)) {
-                Some(place) => named::visit_possible(self.tracer, (place, self.sample), visitor),
+        match self.node_id.filter(|_| self.tracer.named) {
+            Some(node_id) => named::visit(self.tracer, (node_id, self.sample), visitor),
+            None => match self.node_id.filter(|node_id| self.tracer.tree.goes_by_name(*node_id)) {
+                Some(node_id) => named::visit_possible(self.tracer, (node_id, self.sample), visitor),
                 None => visitor.visit_seq(self.items(len, false)),
             },
         }
@@ -137,15 +137,22 @@ impl<'t> Tracing<'_, 't> {
     /// Visits the members of a tuple or array.
     fn members<'de, V: Visitor<'de>>(mut self, len: usize, visitor: V) -> Result<V::Value, Refused> {
         let result = visitor.visit_seq(self.items(len, false));
-        if let (Err(_), Some(place)) = (&result, self.place) {
+        if let (Err(_), Some(node_id)) = (&result, self.node_id) {
             let is_array = type_name::<V::Value>().starts_with('[');
-            self.tracer.tree.add_unreached(place, len, is_array);
+            self.tracer.tree.add_unreached(node_id, len, is_array);
         }
         result
     }
 
     fn items<'b>(&'b mut self, len: usize, same_type: bool) -> Items<'b, 't> {
-        Items { tracer: &mut *self.tracer, place: self.place, sample: self.sample, next: 0, len, same_type }
+        Items {
+            tracer: &mut *self.tracer,
+            node_id: self.node_id,
+            sample: self.sample,
+            next: 0,
+            len,
+            same_type,
+        }
     }
 }
 
@@ -201,8 +208,9 @@ impl<'de> Deserializer<'de> for Tracing<'_, '_> {
             if !at.fill() {
                 return visitor.visit_none();
             }
-            let (place, name) = (at.tracer.child(at.place, 0), name_in_option(type_name::<V::Value>()));
-            at_place(at.tracer, place, at.sample, name, |at| visitor.visit_some(at))
+            let node_id = at.tracer.child(at.node_id, 0);
+            let name = name_in_option(type_name::<V::Value>());
+            at_node(at.tracer, node_id, at.sample, name, |at| visitor.visit_some(at))
         })
     }
 
@@ -211,9 +219,9 @@ impl<'de> Deserializer<'de> for Tracing<'_, '_> {
         _: &'static str,
         visitor: V,
     ) -> Result<V::Value, Refused> {
-        let Tracing { tracer, place, sample } = self;
-        let inner = tracer.open(place, type_name::<V::Value>(), false)?;
-        let result = visitor.visit_newtype_struct(Tracing { tracer: &mut *tracer, place: inner, sample });
+        let Tracing { tracer, node_id, sample } = self;
+        let inner = tracer.open(node_id, type_name::<V::Value>(), false)?;
+        let result = visitor.visit_newtype_struct(Tracing { tracer: &mut *tracer, node_id: inner, sample });
         tracer.outer.pop();
         result
     }
@@ -262,16 +270,16 @@ impl<'de> Deserializer<'de> for Tracing<'_, '_> {
         visitor: V,
     ) -> Result<V::Value, Refused> {
         let name = type_name::<V::Value>();
-        self.compound((Kind::Enum, variants), visitor, |visitor, at| match at.place {
-            Some(place) => recorded_enum(at, place, variants, visitor),
+        self.compound((Kind::Enum, variants), visitor, |visitor, at| match at.node_id {
+            Some(node_id) => recorded_enum(at, node_id, variants, visitor),
             None => small_enum(at, (name, variants.len()), visitor),
         })
     }
 
     /// postcard does not support this method either, so such a type cannot be sent with it.
     fn deserialize_any<V: Visitor<'de>>(self, _: V) -> Result<V::Value, Refused> {
-        self.place.into_iter().for_each(|place| self.tracer.tree.varies(place));
-        Err(Refused::custom("the format does not tell types"))
+        self.node_id.into_iter().for_each(|node_id| self.tracer.tree.varies(node_id));
+        Err(Refused::custom("the format is not self-describing"))
     }
 
     fn deserialize_identifier<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Refused> {
@@ -290,22 +298,22 @@ impl<'de> Deserializer<'de> for Tracing<'_, '_> {
 /// Visits the variant that the tree chooses.
 fn recorded_enum<'de, V: Visitor<'de>>(
     at: Tracing<'_, '_>,
-    place: Id,
+    node_id: Id,
     variants: &[&'static str],
     visitor: V,
 ) -> Result<V::Value, Refused> {
     let Tracing { tracer, sample, .. } = at;
     if variants.is_empty() {
-        return Err(Refused::custom("there is no such value"));
+        return Err(Refused::custom("the enum has no variants"));
     }
     for number in 0..variants.len() {
-        tracer.tree.child(place, number);
+        tracer.tree.child(node_id, number);
     }
-    let index = tracer.tree.variant(place);
-    let by_name = tracer.tree.is_by_name().then(|| (place, variants[index]));
-    let place = tracer.child(Some(place), index);
+    let index = tracer.tree.variant(node_id);
+    let by_name = tracer.tree.is_by_name().then(|| (node_id, variants[index]));
+    let node_id = tracer.child(Some(node_id), index);
     // An enum may refuse a variant itself, such as a Windows string on Unix.
-    at_place(tracer, place, sample, type_name::<V::Value>(), |at| {
+    at_node(tracer, node_id, sample, type_name::<V::Value>(), |at| {
         visitor.visit_enum(Variant { at, index, by_name })
     })
 }
@@ -322,7 +330,7 @@ fn small_enum<'de, V: Visitor<'de>>(
     }
     tracer.small.push((name, variants));
     let index = tracer.choices.get(name).copied().unwrap_or(0);
-    let at = Tracing { tracer: &mut *tracer, place: None, sample: at.sample };
+    let at = Tracing { tracer: &mut *tracer, node_id: None, sample: at.sample };
     let result = visitor.visit_enum(Variant { at, index, by_name: None });
     let result = match result {
         Err(Refused { recorded: false, .. }) => Err(tracer.choose_next()),
@@ -335,7 +343,7 @@ fn small_enum<'de, V: Visitor<'de>>(
 /// The items of a sequence, tuple or struct, or the alternating keys and values of a map.
 struct Items<'a, 't> {
     tracer: &'a mut Tracer<'t>,
-    place: Option<Id>,
+    node_id: Option<Id>,
     sample: usize,
     next: usize,
     len: usize,
@@ -345,9 +353,9 @@ struct Items<'a, 't> {
 
 impl Items<'_, '_> {
     fn item<'de, S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value, Refused> {
-        let place = self.tracer.child(self.place, if self.same_type { 0 } else { self.next });
+        let node_id = self.tracer.child(self.node_id, if self.same_type { 0 } else { self.next });
         self.next += 1;
-        enter(self.tracer, place, self.sample, seed)
+        enter(self.tracer, node_id, self.sample, seed)
     }
 }
 
@@ -384,7 +392,7 @@ impl<'de> MapAccess<'de> for Items<'_, '_> {
             return Ok(None);
         }
         let key = self.item(key);
-        if key.is_err() && !(self.place.is_some() && self.tracer.tree.is_full()) {
+        if key.is_err() && !(self.node_id.is_some() && self.tracer.tree.is_full()) {
             return key.map(|_| None);
         }
         let value = self.item(value)?;
@@ -405,9 +413,9 @@ impl<'de> EnumAccess<'de> for Variant<'_, '_> {
     type Variant = Self;
 
     fn variant_seed<S: DeserializeSeed<'de>>(self, seed: S) -> Result<(S::Value, Self), Refused> {
-        if let Some((place, name)) = self.by_name {
+        if let Some((node_id, name)) = self.by_name {
             let (variant, part) = named::part(seed, name)?;
-            self.at.tracer.tree.set_part(place, self.index, part);
+            self.at.tracer.tree.set_part(node_id, self.index, part);
             return Ok((variant, self));
         }
         let index: U32Deserializer<Refused> =
@@ -424,7 +432,7 @@ impl<'de> VariantAccess<'de> for Variant<'_, '_> {
     }
 
     fn newtype_variant_seed<S: DeserializeSeed<'de>>(self, seed: S) -> Result<S::Value, Refused> {
-        enter(self.at.tracer, self.at.place, self.at.sample, seed)
+        enter(self.at.tracer, self.at.node_id, self.at.sample, seed)
     }
 
     fn tuple_variant<V: Visitor<'de>>(self, len: usize, visitor: V) -> Result<V::Value, Refused> {

@@ -129,9 +129,11 @@ impl<'a> Parser<'a> {
     }
 
     fn tuple(&mut self, depth: usize) -> Option<Form> {
-        let (mut members, mut hides_others) = (Vec::new(), false);
+        let mut members = Vec::new();
+        let mut hides_others = false;
         while !self.take(')') {
-            let (text, before) = (self.rest, self.left);
+            let text = self.rest;
+            let before = self.left;
             let member = self.form(depth)?;
             let times: usize = if self.take('*') { self.until(&[',', ')']).parse().ok()? } else { 1 };
             self.left = before.checked_sub(times.checked_mul(before - self.left)?)?;
@@ -190,7 +192,8 @@ impl fmt::Display for Form {
                 let named = members.first().is_some_and(|(name, _)| !name.is_empty());
                 f.write_str(if named { "{" } else { "(" })?;
                 for (number, (name, member)) in members.iter().enumerate() {
-                    let (comma, colon) = (if number > 0 { "," } else { "" }, if named { ":" } else { "" });
+                    let comma = if number > 0 { "," } else { "" };
+                    let colon = if named { ":" } else { "" };
                     write!(f, "{comma}{name}{colon}{member}")?;
                 }
                 f.write_str(if named { "}" } else { ")" })
@@ -254,7 +257,7 @@ mod tests {
     use super::Form;
 
     #[test]
-    fn a_form_is_written_as_it_is_read() {
+    fn schema_text_round_trips() {
         for text in
             ["{a:u8,b:?i64}", "(u8,[str])", "<A|B:{x:u8}|C:(u8,u8)>", "[(str,<_:_|B:?u8>)]", "()", "?_", "[]"]
         {
@@ -266,14 +269,15 @@ mod tests {
 
     /// The text comes from a peer and cannot be trusted.
     #[test]
-    fn invalid_texts_are_unknown_forms() {
+    fn invalid_schema_text_parses_as_unknown() {
         let deep = "[".repeat(1 << 20);
         let large = format!("{}u8{}", "(".repeat(9), "*4000)".repeat(9));
         for text in ["", "{", "{a", "(u8*x)", "(u8*99999999999)", "<A:u8", "u9", "(u8;u8)", &deep, &large] {
             assert_eq!(Form::of(text), Form::Unknown, "{text:.40}");
         }
         // Repetition copies a member along with its content, so it must count against the size limit.
-        let (names, variants) = ("n".repeat(3000), "|".repeat(3000));
+        let names = "n".repeat(3000);
+        let variants = "|".repeat(3000);
         for text in
             [format!("({{{names}:u8}}*1000)"), format!("(<{names}>*1000)"), format!("(<{variants}>*100)")]
         {

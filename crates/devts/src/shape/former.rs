@@ -27,7 +27,7 @@ use crate::Codec;
 use devts_proto::claim::TypeEntry;
 
 /// Pseudo codec ids. Such an entry is not a type, but carries another hash of the type that follows it.
-const TODAY: u8 = 253;
+const CURRENT: u8 = 253;
 const CUT: u8 = 254;
 const DETAIL: u8 = 255;
 
@@ -44,7 +44,7 @@ pub(super) struct Former {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Source {
     /// The fingerprint's main hash is known to be a current one.
-    Today,
+    Current,
     /// A type table without a codec 253 entry.
     Table,
     /// A lock file line without schema text. It does not say which kind of hash it holds.
@@ -59,7 +59,7 @@ pub(super) fn is_same(ours: &Fingerprint, theirs: &Fingerprint) -> bool {
     // If both hashes of a pair are equal, that side has no `detail` hash.
     let agrees = |of: &[u64; 2]| of[0] == first && (of.contains(&detail) || of[1] == first);
     match (source, other.source) {
-        (Source::Today, Source::Today) => ours.names_fields() && has_cut, // see `Former::of_event`
+        (Source::Current, Source::Current) => ours.names_fields() && has_cut, // see `Former::of_event`
         (_, Source::Lock) => has_cut || marked.as_flattened().contains(&theirs.hash),
         _ if cut.is_some() && other.cut.is_some() => cut == other.cut,
         _ => marked.iter().any(agrees),
@@ -84,19 +84,19 @@ impl Former {
         }
         let unborrowed = [&first, &detail].map(|text| text.replace("<'_>", "").replace("'_, ", ""));
         let marked = [[first, detail], unborrowed].map(|texts| texts.map(|text| fnv1a(text.as_bytes())));
-        Former { source: Source::Today, cut: Some(fnv1a(cut.as_bytes())), marked }
+        Former { source: Source::Current, cut: Some(fnv1a(cut.as_bytes())), marked }
     }
 
     /// Computes the legacy hashes of a state. Lock files only ever held its `cut` hash.
     pub(super) fn of_state(detailed: &Tree) -> Former {
         let cut = fnv1a(detailed.text().as_bytes());
-        Former { source: Source::Today, cut: Some(cut), marked: [[cut; 2]; 2] }
+        Former { source: Source::Current, cut: Some(cut), marked: [[cut; 2]; 2] }
     }
 
     /// Describes the hash in a lock file line. Only current lines include the text that was hashed.
     pub(super) fn of_line(hash: u64, has_text: bool) -> Former {
         Former {
-            source: if has_text { Source::Today } else { Source::Lock },
+            source: if has_text { Source::Current } else { Source::Lock },
             cut: None,
             marked: [[hash; 2]; 2],
         }
@@ -107,14 +107,14 @@ impl Former {
 pub(crate) fn entries(name: &str, version: u16, of: &Fingerprint) -> Vec<TypeEntry> {
     let [first, detail] = of.former.marked[0];
     let entry = |version, (shape, codec)| TypeEntry { name: name.into(), version, shape, codec };
-    let others = [(of.hash, TODAY), (detail, DETAIL)].into_iter().filter(|(hash, _)| *hash != first);
+    let others = [(of.hash, CURRENT), (detail, DETAIL)].into_iter().filter(|(hash, _)| *hash != first);
     others.map(|other| entry(u16::MAX, other)).chain([entry(version, (first, of.codec))]).collect()
 }
 
 /// Reads a type table, collecting the extra hashes that precede each type.
 #[derive(Default)]
 pub(crate) struct TableReader {
-    today: Option<u64>,
+    current: Option<u64>,
     cut: Option<u64>,
     detail: Option<u64>,
 }
@@ -124,7 +124,7 @@ impl TableReader {
     /// next type.
     pub(crate) fn next(&mut self, entry: &TypeEntry) -> Option<Fingerprint> {
         match entry.codec {
-            TODAY => self.today = Some(entry.shape),
+            CURRENT => self.current = Some(entry.shape),
             CUT => self.cut = Some(entry.shape),
             DETAIL => self.detail = Some(entry.shape),
             _ => return Some(std::mem::take(self).of_type(entry)),
@@ -133,11 +133,11 @@ impl TableReader {
     }
 
     fn of_type(self, entry: &TypeEntry) -> Fingerprint {
-        let TableReader { today, cut, detail } = self;
-        let source = if today.is_some() { Source::Today } else { Source::Table };
+        let TableReader { current, cut, detail } = self;
+        let source = if current.is_some() { Source::Current } else { Source::Table };
         let former = Former { source, cut, marked: [[entry.shape, detail.unwrap_or(entry.shape)]; 2] };
         // Old tables with the same `first` but different `detail` hashes must not end up with the same hash.
-        let hash = today.unwrap_or(entry.shape ^ detail.unwrap_or(0));
+        let hash = current.unwrap_or(entry.shape ^ detail.unwrap_or(0));
         Fingerprint { codec: entry.codec, hash, former }
     }
 }
@@ -159,15 +159,15 @@ pub(super) fn state_texts(shape: &str) -> (&str, &str) {
 ///
 /// A state from an older release may match only the legacy text. In that text, most variants with an alias
 /// have left a `!` mark.
-pub(super) fn comparable(given: &str, taken: &str) -> (Form, Form) {
-    let ((given, given_earlier), (taken, earlier)) = (state_texts(given), state_texts(taken));
-    let agree = |(given, taken): &(Form, Form)| given.misread_as(taken).is_none();
+pub(super) fn comparable(written: &str, taken: &str) -> (Form, Form) {
+    let ((written, written_legacy), (taken, earlier)) = (state_texts(written), state_texts(taken));
+    let agree = |(written, taken): &(Form, Form)| written.misread_as(taken).is_none();
     let marks = |shape: &str| shape.matches('!').count();
-    let by_name = (Form::of(given), Form::of(taken));
-    if given != given_earlier || marks(given) < marks(earlier) || agree(&by_name) {
+    let by_name = (Form::of(written), Form::of(taken));
+    if written != written_legacy || marks(written) < marks(earlier) || agree(&by_name) {
         return by_name;
     }
-    Some((Form::of(given), Form::of(earlier))).filter(agree).unwrap_or(by_name)
+    Some((Form::of(written), Form::of(earlier))).filter(agree).unwrap_or(by_name)
 }
 
 #[cfg(test)]

@@ -64,7 +64,8 @@ impl Form {
 
     /// Compares the flattened fields, since struct boundaries do not appear in the encoding.
     fn parts_misread(&self, read: &Form) -> Option<Misread> {
-        let (written, parts) = (self.parts()?, read.parts()?);
+        let written = self.parts()?;
+        let parts = read.parts()?;
         if written.len() == parts.len() {
             return written.iter().zip(parts).find_map(|((_, part), (_, read))| part.misread_as(read));
         }
@@ -83,12 +84,14 @@ impl Form {
     /// that occur exactly once in both layouts.
     fn moved(&self, read: &Form) -> Option<Misread> {
         let (Form::Members(_), Form::Members(_)) = (self, read) else { return None };
-        let (written, parts) = (self.parts()?, read.parts()?);
-        let (from, to) = (places(&written), places(&parts));
-        written.iter().zip(&parts).enumerate().find_map(|(place, ((name, _), (as_name, _)))| {
+        let written = self.parts()?;
+        let parts = read.parts()?;
+        let from = field_indexes(&written);
+        let to = field_indexes(&parts);
+        written.iter().zip(&parts).enumerate().find_map(|(index, ((name, _), (as_name, _)))| {
             let has_moved =
-                |name: &str| from[name] == Some(place) && to.get(name).is_some_and(|to| to.is_some());
-            let moved = !is_one(name, as_name) && names(name).any(has_moved);
+                |name: &str| from[name] == Some(index) && to.get(name).is_some_and(|to| to.is_some());
+            let moved = !share_name(name, as_name) && names(name).any(has_moved);
             moved.then(|| Misread::sure(format!("field `{name}` is read as `{as_name}`")))?
         })
     }
@@ -97,7 +100,7 @@ impl Form {
     /// harmless rename from a change of meaning.
     pub(super) fn renamed<'a>(&'a self, read: &'a Form) -> Option<(&'a str, &'a str)> {
         let changed = |name: &'a str, read: &'a str| {
-            (!is_one(name, read) && !name.is_empty() && !read.is_empty()).then_some((name, read))
+            (!share_name(name, read) && !name.is_empty() && !read.is_empty()).then_some((name, read))
         };
         match (self, read) {
             (Form::Option(content), Form::Option(read)) | (Form::List(content), Form::List(read)) => {
@@ -163,14 +166,14 @@ impl Form {
 }
 
 /// Maps each field name to its index, or to `None` if the name occurs more than once.
-fn places<'a>(parts: &[(&'a str, &Form)]) -> BTreeMap<&'a str, Option<usize>> {
-    let mut places = BTreeMap::new();
-    for (place, &(name, _)) in parts.iter().enumerate() {
+fn field_indexes<'a>(parts: &[(&'a str, &Form)]) -> BTreeMap<&'a str, Option<usize>> {
+    let mut field_indexes = BTreeMap::new();
+    for (index, &(name, _)) in parts.iter().enumerate() {
         for name in names(name) {
-            places.entry(name).and_modify(|place| *place = None).or_insert(Some(place));
+            field_indexes.entry(name).and_modify(|index| *index = None).or_insert(Some(index));
         }
     }
-    places
+    field_indexes
 }
 
 /// Splits the name of a field or variant into its aliases.
@@ -179,7 +182,7 @@ fn names(name: &str) -> impl Iterator<Item = &str> {
 }
 
 /// Returns whether two fields or variants have a name in common.
-fn is_one(one: &str, other: &str) -> bool {
+fn share_name(one: &str, other: &str) -> bool {
     one == other || names(one).any(|name| names(other).any(|other| other == name))
 }
 
@@ -200,7 +203,7 @@ fn is_same(one: &str, other: &str) -> bool {
 fn members_misread(members: &[(String, Form)], read: &[(String, Form)]) -> Option<Misread> {
     let known: BTreeSet<_> = read.iter().flat_map(|(name, _)| names(name)).collect();
     members.iter().zip(read).find_map(|((name, member), (as_name, as_member))| {
-        if !is_one(name, as_name) && names(name).any(|name| known.contains(name)) {
+        if !share_name(name, as_name) && names(name).any(|name| known.contains(name)) {
             return Misread::sure(format!("field `{name}` is read as `{as_name}`"));
         }
         let inside = member.part_misread(as_member)?;
@@ -214,7 +217,8 @@ fn variant_misread(
     known: &BTreeSet<&str>,
 ) -> Option<Misread> {
     let found = read.iter().find(|(other, ..)| other == number);
-    if found.is_none_or(|(_, other, _)| !is_one(name, other)) && names(name).any(|name| known.contains(name))
+    if found.is_none_or(|(_, other, _)| !share_name(name, other))
+        && names(name).any(|name| known.contains(name))
     {
         let other = found.map_or("no variant".into(), |(_, other, _)| format!("`{other}`"));
         return Misread::sure(format!("variant `{name}` is read as {other}"));
@@ -232,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn misread_parts_are_named() {
+    fn mismatches_name_the_affected_field() {
         for (written, read, what) in [
             ("[str=u32]", "[str=i64]", "u32 is read as i64"),
             ("{balance:i64,limit:i64}", "{limit:i64,balance:i64}", "field `balance` is read as `limit`"),
@@ -264,7 +268,7 @@ mod tests {
 
     /// These schemas differ, but never produce a wrong value.
     #[test]
-    fn definitions_with_the_same_encoding_agree() {
+    fn schemas_with_the_same_encoding_are_compatible() {
         for (written, read) in [
             ("{balance:i64,limit:i64}", "{saldo:i64,limit:i64}"),
             ("{a:u32,b:(u8,char)}", "{a:u64,b:{c:u8,d:str}}"),
@@ -288,14 +292,14 @@ mod tests {
     /// Member infos and channel messages are rejected only for certain mismatches, so this one must be
     /// certain.
     #[test]
-    fn whether_a_value_is_optional_is_surely_misread() {
+    fn adding_or_removing_an_option_is_a_certain_mismatch() {
         for (written, read) in [("{weight:?u32}", "{weight:u32}"), ("{weight:u32}", "{weight:?u32}")] {
             assert!(Form::of(written).misread_as(&Form::of(read)).is_some_and(|misread| misread.is_sure));
         }
     }
 
     #[test]
-    fn other_names_are_reported() {
+    fn renamed_fields_and_variants_are_reported() {
         for (written, read, names) in [
             ("{stock:u32,reserved:u32}", "{stock:u32,sold:u32}", Some(("reserved", "sold"))),
             ("[str={a:?{b:u8}}]", "[str={a:?{c:u8}}]", Some(("b", "c"))),

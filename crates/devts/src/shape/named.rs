@@ -14,12 +14,12 @@ use std::mem::discriminant;
 /// Visits a struct with the fields that are known to be required.
 pub(super) fn visit<'de, V: Visitor<'de>>(
     tracer: &mut Tracer<'_>,
-    (place, sample): (Id, usize),
+    (node_id, sample): (Id, usize),
     visitor: V,
 ) -> Result<V::Value, Refused> {
-    let result = visitor.visit_map(&mut Fields::new(tracer, place, sample, Tree::required_field));
+    let result = visitor.visit_map(&mut Fields::new(tracer, node_id, sample, Tree::required_field));
     result.map_err(|refused| match refused.missing {
-        Some(name) if tracer.tree.require(place, name) => Refused::RECORDED,
+        Some(name) if tracer.tree.require(node_id, name) => Refused::RECORDED,
         _ => refused,
     })
 }
@@ -27,17 +27,17 @@ pub(super) fn visit<'de, V: Visitor<'de>>(
 /// Visits the fields of a struct that can be constructed. The struct itself fails if any other field cannot.
 pub(super) fn visit_possible<'de, V: Visitor<'de>>(
     tracer: &mut Tracer<'_>,
-    (place, sample): (Id, usize),
+    (node_id, sample): (Id, usize),
     visitor: V,
 ) -> Result<V::Value, Refused> {
-    let mut fields = Fields::new(tracer, place, sample, Tree::possible_field);
+    let mut fields = Fields::new(tracer, node_id, sample, Tree::possible_field);
     let result = visitor.visit_map(&mut fields);
     let Fields { next, is_useful, .. } = fields;
     match result {
         // A duplicate field means that this name is an alias of an earlier one.
-        Err(refused) if refused.is_duplicate => tracer.tree.skip_alias(place, next),
-        result if tracer.tree.is_by_name() && !tracer.tree.is_broken(place) => return result,
-        _ if !is_useful => tracer.tree.finish(place),
+        Err(refused) if refused.is_duplicate => tracer.tree.skip_alias(node_id, next),
+        result if tracer.tree.is_by_name() && !tracer.tree.is_broken(node_id) => return result,
+        _ if !is_useful => tracer.tree.finish(node_id),
         _ => {}
     }
     Err(Refused::RECORDED)
@@ -64,7 +64,7 @@ type Find = fn(&Tree, Id, usize) -> Option<(usize, &'static str)>;
 /// Supplies the names and values of selected fields.
 struct Fields<'a, 't> {
     tracer: &'a mut Tracer<'t>,
-    place: Id,
+    node_id: Id,
     sample: usize,
     find: Find,
     next: usize,
@@ -73,8 +73,8 @@ struct Fields<'a, 't> {
 }
 
 impl<'a, 't> Fields<'a, 't> {
-    fn new(tracer: &'a mut Tracer<'t>, place: Id, sample: usize, find: Find) -> Fields<'a, 't> {
-        Fields { tracer, place, sample, find, next: 0, is_useful: false }
+    fn new(tracer: &'a mut Tracer<'t>, node_id: Id, sample: usize, find: Find) -> Fields<'a, 't> {
+        Fields { tracer, node_id, sample, find, next: 0, is_useful: false }
     }
 }
 
@@ -82,13 +82,13 @@ impl<'de> MapAccess<'de> for Fields<'_, '_> {
     type Error = Refused;
 
     fn next_key_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, Refused> {
-        let Some((number, name)) = (self.find)(self.tracer.tree, self.place, self.next) else {
+        let Some((number, name)) = (self.find)(self.tracer.tree, self.node_id, self.next) else {
             return Ok(None);
         };
         self.next = number;
         let (key, part) = part(seed, name)?;
-        if self.tracer.tree.is_by_name() && self.tracer.tree.set_part(self.place, number, part) {
-            self.tracer.tree.skip_alias(self.place, number);
+        if self.tracer.tree.is_by_name() && self.tracer.tree.set_part(self.node_id, number, part) {
+            self.tracer.tree.skip_alias(self.node_id, number);
             self.is_useful = true;
             return Err(Refused::RECORDED);
         }
@@ -96,10 +96,10 @@ impl<'de> MapAccess<'de> for Fields<'_, '_> {
     }
 
     fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value, Refused> {
-        let place = self.tracer.child(Some(self.place), self.next);
-        self.is_useful |= place.is_some_and(|place| !self.tracer.tree.is_done(place));
+        let node_id = self.tracer.child(Some(self.node_id), self.next);
+        self.is_useful |= node_id.is_some_and(|node_id| !self.tracer.tree.is_done(node_id));
         self.next += 1;
-        let value = enter(self.tracer, place, self.sample, seed);
+        let value = enter(self.tracer, node_id, self.sample, seed);
         // A missing or duplicate field inside the value belongs to a nested struct, not to this one.
         value.map_err(|refused| Refused { missing: None, is_duplicate: false, ..refused })
     }

@@ -39,8 +39,8 @@ pub(super) fn trace<'a>(ty: Traced<'a>, tree: &mut Tree, named: bool) -> Vec<Box
         if let Some(sample) = unless_panic(pass) {
             samples.extend(sample.into_iter().flatten());
         } else {
-            let (place, name) = tracer.innermost;
-            tracer.tree.refused(place, name);
+            let (node_id, name) = tracer.innermost;
+            tracer.tree.refused(node_id, name);
         }
         if tracer.tree.is_complete() || tracer.steps > tracer.limits.steps {
             break;
@@ -135,7 +135,9 @@ pub(super) struct Tracer<'t> {
 
 impl<'t> Tracer<'t> {
     fn new(tree: &'t mut Tree, name: &'static str, named: bool) -> Tracer<'t> {
-        let (outer, small, choices) = (Vec::new(), Vec::new(), BTreeMap::new());
+        let outer = Vec::new();
+        let small = Vec::new();
+        let choices = BTreeMap::new();
         let limits = if tree.is_full() { FULL_LIMITS } else { LIMITS };
         Tracer { tree, outer, innermost: (ROOT, name), small, choices, steps: 0, limits, named }
     }
@@ -149,12 +151,12 @@ impl<'t> Tracer<'t> {
     /// parts are not recorded.
     pub(super) fn open(
         &mut self,
-        place: Option<Id>,
+        node_id: Option<Id>,
         name: &'static str,
         shows: bool,
     ) -> Result<Option<Id>, Refused> {
         self.step()?;
-        let Some(id) = place else {
+        let Some(id) = node_id else {
             if self.outer.len() >= 2 * MAX_DEPTH {
                 return Err(Refused::custom("too deep"));
             }
@@ -173,7 +175,7 @@ impl<'t> Tracer<'t> {
                 self.tree.set_kind(id, kind, &[]);
                 Ok(None)
             }
-            None => Ok(place),
+            None => Ok(node_id),
         }
     }
 
@@ -195,34 +197,34 @@ impl<'t> Tracer<'t> {
         Refused::custom("no variant is left")
     }
 
-    pub(super) fn child(&mut self, place: Option<Id>, number: usize) -> Option<Id> {
-        self.tree.child(place?, number)
+    pub(super) fn child(&mut self, node_id: Option<Id>, number: usize) -> Option<Id> {
+        self.tree.child(node_id?, number)
     }
 }
 
 /// Deserializes the value of one tree node.
 pub(super) fn enter<'de, S: DeserializeSeed<'de>>(
     tracer: &mut Tracer<'_>,
-    place: Option<Id>,
+    node_id: Option<Id>,
     sample: usize,
     seed: S,
 ) -> Result<S::Value, Refused> {
-    at_place(tracer, place, sample, type_name::<S::Value>(), |at| seed.deserialize(at))
+    at_node(tracer, node_id, sample, type_name::<S::Value>(), |at| seed.deserialize(at))
 }
 
 /// Runs `make` for one tree node. Records a failure on that node, unless an inner node has already recorded
 /// it.
-pub(super) fn at_place<'t, R>(
+pub(super) fn at_node<'t, R>(
     tracer: &mut Tracer<'t>,
-    place: Option<Id>,
+    node_id: Option<Id>,
     sample: usize,
     name: &'static str,
     make: impl FnOnce(Tracing<'_, 't>) -> Result<R, Refused>,
 ) -> Result<R, Refused> {
-    let Some(id) = place else { return make(Tracing { tracer, place, sample }) };
+    let Some(id) = node_id else { return make(Tracing { tracer, node_id, sample }) };
     let outer = std::mem::replace(&mut tracer.innermost, (id, name));
     let sample = tracer.tree.attempts(id).max(sample);
-    let result = make(Tracing { tracer: &mut *tracer, place, sample });
+    let result = make(Tracing { tracer: &mut *tracer, node_id, sample });
     tracer.innermost = outer;
     if result.is_ok() {
         tracer.tree.made(id);

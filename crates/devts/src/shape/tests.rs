@@ -1,6 +1,6 @@
 //! Tests which changes to a type affect its schema, and that schema texts are stable.
 
-#![expect(clippy::disallowed_types, reason = "their shapes are the question")]
+#![expect(clippy::disallowed_types, reason = "their schemas are under test")]
 
 mod aliases;
 
@@ -16,7 +16,7 @@ use std::time::Duration;
 /// Puts each group of types into its own module, so that different definitions can share a name.
 macro_rules! types {
     ($($module:ident { $($item:item)* })*) => {$(
-        #[allow(dead_code, unused_imports, reason = "they are traced, never made")]
+        #[allow(dead_code, unused_imports, reason = "the types are only traced")]
         mod $module { use super::*; $(#[derive(Deserialize)] $item)* }
     )*};
 }
@@ -76,7 +76,7 @@ fn named<T: DeserializeOwned>() -> String {
 }
 
 #[test]
-fn leaves_and_containers() {
+fn primitives_and_containers_are_traced() {
     assert_eq!(text::<(bool, i8, i16, i32, i64, i128)>(), "(bool,i8,i16,i32,i64,i128)");
     assert_eq!(text::<(u8, u16, u32, u64, u128)>(), "(u8,u16,u32,u64,u128)");
     assert_eq!(text::<(f32, f64, char, String)>(), "(f32,f64,char,str)");
@@ -91,7 +91,7 @@ fn leaves_and_containers() {
 }
 
 #[test]
-fn structs() {
+fn structs_are_traced() {
     assert_eq!(text::<plain::Event>(), "{a:i64,b:str}");
     assert_eq!(text::<structs::Unit>(), "()");
     assert_eq!(text::<structs::Newtype>(), "u32");
@@ -101,7 +101,7 @@ fn structs() {
 }
 
 #[test]
-fn every_variant_of_every_enum() {
+fn all_enum_variants_are_traced() {
     let all = "<Unit|Newtype:u8|Tuple:(u8,char)|Struct:{x:f32,y:?f64}>";
     assert_eq!(text::<enums::All>(), all);
     let inner = format!("<A:{all}|B:i8|C>");
@@ -111,7 +111,7 @@ fn every_variant_of_every_enum() {
 }
 
 #[test]
-fn recursive_types_end() {
+fn tracing_terminates_on_recursive_types() {
     assert_eq!(text::<recursive::Tree>(), "{value:i64,children:[^2]}");
     assert_eq!(text::<recursive::Rose>(), "[^1]");
     assert_eq!(text::<recursive::List>(), "<Cons:(i64,^1)|Nil>");
@@ -122,13 +122,13 @@ fn recursive_types_end() {
 }
 
 #[test]
-fn one_generic_type_in_itself_is_no_recursion() {
+fn nested_generic_type_is_not_treated_as_recursive() {
     assert_eq!(text::<recursive::Wrap<recursive::Wrap<u8>>>(), "{it:{it:u8}}");
     assert_eq!(text::<Vec<Vec<u8>>>(), "[[u8]]");
 }
 
 #[test]
-fn different_definitions_have_different_shapes() {
+fn different_definitions_have_different_schemas() {
     let differ = [
         text::<plain::Event>(),
         text::<swapped::Event>(),
@@ -142,7 +142,7 @@ fn different_definitions_have_different_shapes() {
 }
 
 #[test]
-fn renamed_types_have_the_same_shape() {
+fn renamed_types_have_the_same_schema() {
     assert_eq!(text::<plain::Event>(), text::<renamed_type::Happening>());
     assert_eq!(text::<path::Event>(), text::<full_path::Event>());
     assert_eq!(text::<path::Event>(), "{path:str}");
@@ -151,7 +151,7 @@ fn renamed_types_have_the_same_shape() {
 
 /// Optional fields can be added and removed without changing the schema.
 #[test]
-fn a_codec_with_field_names_has_only_required_fields() {
+fn schema_for_named_codecs_has_only_required_fields() {
     assert_eq!(named::<plain::Event>(), "{a:i64,b:str}");
     assert_eq!(named::<swapped::Event>(), "{a:i64,b:str}");
     assert_eq!(named::<tolerant::Event>(), "{a:i64,b:str}");
@@ -184,7 +184,7 @@ impl<'de, const WANTED: usize> Deserialize<'de> for Picky<WANTED> {
 }
 
 #[test]
-fn types_that_refuse_a_sample_get_another() {
+fn rejected_sample_is_followed_by_another() {
     assert_eq!(text::<(NonZeroI8, NonZeroU64)>(), "(i8,u64)");
     assert_eq!(text::<crate::NodeId>(), "u64");
     assert_eq!(text::<(Picky<1>, u8)>(), "(str,u8)");
@@ -192,7 +192,7 @@ fn types_that_refuse_a_sample_get_another() {
 }
 
 #[test]
-fn types_that_refuse_all_samples_are_named() {
+fn types_that_reject_all_samples_are_marked_by_name() {
     #[derive(Deserialize)]
     #[allow(dead_code)]
     struct Event {
@@ -233,18 +233,18 @@ struct Panics;
 impl<'de> Deserialize<'de> for Panics {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let text = String::deserialize(deserializer)?;
-        assert!(text.len() > 100, "a panic that this test asks for");
+        assert!(text.len() > 100, "expected panic");
         Ok(Panics)
     }
 }
 
 #[test]
-fn a_deserialize_that_panics_is_a_refusal() {
+fn panic_in_deserialize_counts_as_a_rejected_sample() {
     assert_eq!(text::<(u8, Panics)>(), "(u8,!Panics:str)");
 }
 
 #[test]
-fn an_os_string_has_the_variant_of_its_system() {
+fn os_string_traces_only_the_native_variant() {
     let os = text::<std::ffi::OsString>();
     if cfg!(unix) {
         assert_eq!(os, "<Unix:[u8]|Windows:!OsString>");
@@ -298,7 +298,7 @@ impl crate::Event for Asked {
 }
 
 #[test]
-fn the_reply_is_part_of_the_shape() {
+fn the_reply_is_part_of_the_schema() {
     let shape = super::shape::<Asked>();
     assert_eq!(shape.text, "u8 -> [str]");
     assert_eq!(shape.fingerprint.hash, fnv1a(shape.text.as_bytes()));
@@ -367,7 +367,7 @@ impl<T: serde::Serialize + DeserializeOwned + Send + 'static, const CBOR: bool> 
 }
 
 #[test]
-fn what_follows_a_type_without_samples_is_compared() {
+fn map_values_are_traced_after_an_untraceable_key() {
     fn shape<T: serde::Serialize + DeserializeOwned + Send + 'static>() -> super::Shape {
         super::shape::<Holds<T>>()
     }
@@ -386,7 +386,7 @@ fn what_follows_a_type_without_samples_is_compared() {
 }
 
 #[test]
-fn definitions_are_compared_behind_hundreds_of_ids() {
+fn fields_are_traced_after_hundreds_of_untraceable_ones() {
     #[derive(Deserialize)]
     #[allow(dead_code)]
     struct Orders<T> {
@@ -414,13 +414,13 @@ impl<'de> Deserialize<'de> for Marker {
 }
 
 #[test]
-fn a_type_that_reads_nothing_hides_nothing() {
+fn type_that_consumes_no_input_does_not_block_tracing() {
     assert_eq!(super::of_restored::<(Marker, Picky<27>)>().hidden, None);
 }
 
 /// Examples are time zones, currency codes and ULIDs.
 #[test]
-fn common_kinds_of_texts_have_a_sample() {
+fn common_string_formats_have_a_sample() {
     assert_eq!(full::<(Picky<3>, u8)>(), "(str,u8)");
     assert_eq!(full::<(Picky<26>, u8)>(), "(str,u8)");
     assert_eq!(full::<(Picky<27>, u8)>(), "(!Picky<27>:str,_)");

@@ -313,7 +313,7 @@ impl Tree {
     /// Returns the first type that rejects every sample and makes one of these nodes unconstructible. A type
     /// inside an option, for example, does not.
     fn refuses_among(&self, list: &[Id]) -> Option<&'static str> {
-        let nodes = places(list).map(|same| &self.nodes[same[0]]);
+        let nodes = distinct_nodes(list).map(|same| &self.nodes[same[0]]);
         nodes
             .filter(|node| node.broken)
             .find_map(|node| node.opaque.or_else(|| self.refuses_among(&node.children)))
@@ -400,7 +400,8 @@ impl Tree {
 
     /// Returns the path of fields and variants to the first node that needs a self-describing codec.
     pub(super) fn varying(&self) -> Option<String> {
-        let (mut id, mut path) = (self.varies?, Vec::new());
+        let mut id = self.varies?;
+        let mut path = Vec::new();
         let outer = |id| self.nodes.iter().find_map(|node| Some((node, node.number_of(id)?)));
         while let Some((node, number)) = outer(id) {
             path.extend(node.names.get(number).copied());
@@ -422,6 +423,6 @@ impl Tree {
 
 /// Groups consecutive identical ids. Array elements can share a node, and visiting each would take
 /// exponential time in nested arrays.
-fn places(list: &[Id]) -> impl Iterator<Item = &[Id]> {
+fn distinct_nodes(list: &[Id]) -> impl Iterator<Item = &[Id]> {
     list.chunk_by(|one, next| one == next)
 }

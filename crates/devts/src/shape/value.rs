@@ -78,13 +78,14 @@ pub(super) struct Traced<'a> {
 impl<'a> Traced<'a> {
     /// Describes a type that is only deserialized.
     pub(super) fn taken<T: DeserializeOwned>() -> Traced<'a> {
-        let make: Make<'a> = |tracer, place| enter(tracer, place, 0, PhantomData::<T>).map(|_| None);
+        let make: Make<'a> = |tracer, node_id| enter(tracer, node_id, 0, PhantomData::<T>).map(|_| None);
         Traced { name: type_name::<T>(), make }
     }
 
     /// Describes a type that is both serialized and deserialized.
     pub(super) fn sent<T: Serialize + DeserializeOwned + 'a>() -> Traced<'a> {
-        let make: Make<'a> = |tracer, place| Ok(Some(Box::new(enter(tracer, place, 0, PhantomData::<T>)?)));
+        let make: Make<'a> =
+            |tracer, node_id| Ok(Some(Box::new(enter(tracer, node_id, 0, PhantomData::<T>)?)));
         Traced { name: type_name::<T>(), make }
     }
 }

@@ -56,7 +56,8 @@ impl<T> FeedQueue<T> {
     /// Appends an item that counts as `bytes` bytes. Returns how many older items were dropped to fit it.
     pub fn push(&self, item: T, bytes: usize) -> u64 {
         let mut waiting = lock(&self.waiting);
-        let (mut dropped, mut missed) = (0, 0);
+        let mut dropped = 0;
+        let mut missed = 0;
         while waiting.bytes + bytes > self.bound
             && let Some(entry) = waiting.pop()
         {

@@ -37,7 +37,7 @@ pub(crate) async fn unblock<T: Send + 'static>(
     let (tx, rx) = oneshot::oneshot();
     let scope = Scope::current();
     runtime.blocking(Box::new(move || tx.send(scope.enter(work)))).await;
-    rx.await.expect("the runtime has run the work, or its future has panicked")
+    rx.await.expect("the blocking task panicked or was dropped")
 }
 
 /// Runs blocking disk I/O. It is never queued behind other blocking work.
@@ -47,5 +47,5 @@ pub(crate) async fn on_disk<T: Send + 'static>(
 ) -> T {
     let (tx, rx) = oneshot::oneshot();
     runtime.blocking_disk(Box::new(move || tx.send(work()))).await;
-    rx.await.expect("the work has run, or has panicked")
+    rx.await.expect("the disk task panicked or was dropped")
 }

@@ -126,7 +126,7 @@ mod tests {
     use futures_util::FutureExt;
 
     #[test]
-    fn a_value_arrives_unless_an_end_is_dropped() {
+    fn value_is_delivered_unless_either_half_is_dropped() {
         let (tx, rx) = oneshot();
         tx.send(3);
         assert_eq!(rx.now_or_never(), Some(Some(3)));

@@ -7,15 +7,16 @@ use std::cell::Cell;
 use tracing::Span;
 
 thread_local! {
-    /// Whether this thread is inside [`untraced`]. `tracing` has no way to leave the current span temporarily.
+    /// Whether this thread is inside [`untraced`]. `tracing` has no way to leave the current span
+    /// temporarily.
     static UNTRACED: Cell<bool> = const { Cell::new(false) };
 }
 
 /// Runs a closure so that the tasks it spawns and the messages it sends are not part of the current trace.
 ///
 /// A task normally runs in the span in which it was spawned, and keeps that span open until it completes. Use
-/// this function for background tasks that outlive the request that starts them, and for work that serves many
-/// requests at once. It has no effect without the feature `tracing`.
+/// this function for background tasks that outlive the request that starts them, and for work that serves
+/// many requests at once. It has no effect without the feature `tracing`.
 ///
 /// ```
 /// # struct Quiet;
@@ -73,8 +74,8 @@ impl Scope {
         true
     }
 
-    /// Runs `work` in the span. Without a span it runs [`untraced`], because the current span, if any, belongs
-    /// to unrelated work.
+    /// Runs `work` in the span. Without a span it runs [`untraced`], because the current span, if any,
+    /// belongs to unrelated work.
     #[inline]
     pub(crate) fn resume<T>(&self, work: impl FnOnce() -> T) -> T {
         let _restore = Restore(UNTRACED.replace(self.is_empty()));

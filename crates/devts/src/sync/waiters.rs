@@ -28,7 +28,7 @@ impl Waiters {
     }
 
     /// Takes all wakers, so that they can be woken after the lock is released.
-    #[must_use = "they wait to be woken"]
+    #[must_use = "the wakers must be woken"]
     pub(crate) fn take(&mut self) -> Woken {
         Woken(std::mem::take(&mut self.list))
     }
@@ -50,8 +50,10 @@ mod tests {
     use std::task::Waker;
 
     #[test]
-    fn a_future_waits_once_however_often_it_is_polled() {
-        let (mut waiters, mut a, mut b) = (Waiters::default(), None, None);
+    fn repeated_polls_register_one_waker() {
+        let mut waiters = Waiters::default();
+        let mut a = None;
+        let mut b = None;
         waiters.register(&mut a, Waker::noop());
         waiters.register(&mut a, Waker::noop());
         waiters.register(&mut b, Waker::noop());

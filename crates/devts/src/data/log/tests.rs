@@ -1,6 +1,6 @@
 //! Tests of the steps that the log passes to the journal writer.
 
-use super::{Log, MAX_WAITING, Step};
+use super::{Log, MAX_BUFFERED, Step};
 use crate::data::record::{Records, StoredState};
 use crate::data::{Found, Recovered};
 use bytes::Bytes;
@@ -14,16 +14,16 @@ use std::task::{Context, Wake, Waker};
 
 fn read(records: &[u8]) -> Recovered {
     let commits = vec![Bytes::copy_from_slice(records)];
-    Recovered::read(Found { state: None, commits }).expect("all records are known")
+    Recovered::read(Found { state: None, commits }).expect("all records should parse")
 }
 
 #[test]
-fn all_is_written_once_the_last_of_two_states_is_stored() {
+fn log_is_idle_only_after_all_checkpoints_complete() {
     let log = Log::after(&Recovered::default());
     for _ in 0..2 {
         log.cut(Records::default());
         log.store(StoredState::default(), true);
-        log.next().now_or_never().expect("there is a state to write");
+        log.next().now_or_never().expect("a checkpoint should be pending");
         log.written(Some(0), false);
     }
     log.stored(true);
@@ -34,31 +34,33 @@ fn all_is_written_once_the_last_of_two_states_is_stored() {
 
 /// Without the wakeup, no turn would run until the disk has free space again.
 #[test]
-fn turns_go_on_after_each_write_that_a_full_disk_refuses() {
+fn dispatch_is_woken_after_each_write_to_a_full_disk() {
     struct Woken(AtomicBool);
     impl Wake for Woken {
         fn wake(self: Arc<Self>) {
             self.0.store(true, Relaxed);
         }
     }
-    let (woken, log) = (Arc::new(Woken(AtomicBool::new(false))), Log::after(&Recovered::default()));
-    let (waker, me) = (Waker::from(woken.clone()), Life { node: NodeId::new(1).unwrap(), boot: 7 });
-    let mut room = pin!(log.room());
-    let mut is_ready = || room.as_mut().poll(&mut Context::from_waker(&waker)).is_ready();
+    let woken = Arc::new(Woken(AtomicBool::new(false)));
+    let log = Log::after(&Recovered::default());
+    let waker = Waker::from(woken.clone());
+    let me = Life { node: NodeId::new(1).unwrap(), boot: 7 };
+    let mut capacity = pin!(log.wait_for_capacity());
+    let mut is_ready = || capacity.as_mut().poll(&mut Context::from_waker(&waker)).is_ready();
     log.joined(me);
-    log.emitted(1, &vec![7; MAX_WAITING], None);
+    log.emitted(1, &vec![7; MAX_BUFFERED], None);
     assert!(!is_ready());
     // Dispatch rechecks the buffer before the journal writer has taken the records.
     log.written(None, true);
     assert!(woken.0.swap(false, Relaxed) && !is_ready());
-    log.next().now_or_never().expect("there is something to write");
+    log.next().now_or_never().expect("records should be pending");
     log.written(None, true);
     assert!(woken.0.load(Relaxed) && is_ready());
 }
 
 /// Thousands of short-lived clients may have connected, and their types would bloat every checkpoint.
 #[test]
-fn a_state_has_no_types_of_lives_without_events() {
+fn checkpoint_omits_types_of_peers_without_events() {
     let life = |node| Life { node: NodeId::new(node).unwrap(), boot: 7 };
     let entry = TypeEntry { name: "a".into(), version: 1, shape: 3, codec: 0 };
     let log = Log::after(&Recovered::default());
@@ -67,17 +69,17 @@ fn a_state_has_no_types_of_lives_without_events() {
     log.cut(Records::default());
     log.store(StoredState::default(), true);
     log.handled((life(7), 1, 1), b"event");
-    let (steps, _) = log.next().now_or_never().expect("there is something to write");
+    let (steps, _) = log.next().now_or_never().expect("records should be pending");
     let [Step::Cut, Step::Records(_), Step::State(state), Step::Records(records)] = &steps[..] else {
         panic!("{steps:?}")
     };
     let state = StoredState::decode(Bytes::copy_from_slice(state));
-    assert_eq!(state.expect("it is whole").contents.listed, [(life(1), 0)].into());
+    assert_eq!(state.expect("the state should decode").contents.listed, [(life(1), 0)].into());
     assert_eq!(read(records).types, [(life(7), vec![entry])].into());
 }
 
 #[test]
-fn types_that_came_while_the_disk_was_full_are_written_after_that() {
+fn types_learned_on_a_full_disk_are_recorded_later() {
     let life = |node| Life { node: NodeId::new(node).unwrap(), boot: 7 };
     let entry = |name: &str| TypeEntry { name: name.into(), version: 1, shape: 3, codec: 0 };
     let log = Log::after(&Recovered::default());
@@ -88,7 +90,7 @@ fn types_that_came_while_the_disk_was_full_are_written_after_that() {
     log.written(Some(0), false);
     log.types(life(2), 2, &[entry("c")]);
     log.handled((life(2), 1, 1), b"event");
-    let (steps, _) = log.next().now_or_never().expect("there is something to write");
+    let (steps, _) = log.next().now_or_never().expect("records should be pending");
     let [Step::Records(bytes)] = &steps[..] else { panic!("{steps:?}") };
     assert_eq!(read(bytes).types, [(life(2), ["a", "b", "c"].map(entry).to_vec())].into());
 }

@@ -55,12 +55,12 @@ impl Process {
     }
 
     /// Handles an event, and sometimes reacts by emitting an event to peers.
-    fn turn(&mut self, of: Event) -> Option<(u64, u64)> {
-        self.state.insert(of);
+    fn turn(&mut self, cause: Event) -> Option<(u64, u64)> {
+        self.state.insert(cause);
         (self.random(3) == 0).then(|| {
             let number = self.emit();
             self.state.insert((self.me, number));
-            self.reactions.insert(of, number);
+            self.reactions.insert(cause, number);
             (number, number)
         })
     }
@@ -72,7 +72,7 @@ impl Process {
         StoredState {
             contents: Contents { listed, gaps, ..Contents::default() },
             types: [(self.me, vec![entry()])].into(),
-            shape: String::new(),
+            schema: String::new(),
             bytes: self
                 .state
                 .iter()
@@ -89,7 +89,7 @@ impl Process {
             0..=3 => {
                 let reaction = self.turn((peer, next));
                 self.contents.advance(peer, next);
-                reaction.into_iter().for_each(|of| self.log.reactions(self.me, of, Some((peer, next))));
+                reaction.into_iter().for_each(|range| self.log.reactions(self.me, range, Some((peer, next))));
                 self.log.events(peer, next, 1, &event());
             }
             4 => {
@@ -103,7 +103,7 @@ impl Process {
             6 | 7 if !self.waiting.is_empty() => {
                 let number = self.waiting.remove(0);
                 let reaction = self.turn((self.me, number));
-                reaction.into_iter().for_each(|of| self.log.reactions(self.me, of, None));
+                reaction.into_iter().for_each(|range| self.log.reactions(self.me, range, None));
             }
             8 => {
                 self.contents.advance(peer, next + 1);
@@ -132,7 +132,7 @@ impl Process {
 }
 
 #[test]
-fn a_start_repeats_each_stored_event_that_the_state_lacks_once() {
+fn recovery_replays_each_unapplied_event_exactly_once() {
     for seed in 0..3000 {
         let mut process = Process {
             random: seed,
@@ -151,27 +151,35 @@ fn a_start_repeats_each_stored_event_that_the_state_lacks_once() {
         let found = Recovered::read(Found { state: process.checkpoint.clone(), commits }).unwrap();
         let state = found.state.as_ref().map(|state| state.bytes.to_vec()).unwrap_or_default();
         let mut state: BTreeSet<Event> =
-            state.chunks(3).map(|of| (life(of[0].into(), of[1].into()), of[2].into())).collect();
+            state.chunks(3).map(|id| (life(id[0].into(), id[1].into()), id[2].into())).collect();
         for run in &found.turns {
             for number in run.first..run.first + u64::from(run.count) {
-                assert!(state.insert((run.origin, number)), "twice: {run:?}, seed {seed}");
+                assert!(state.insert((run.origin, number)), "replayed twice: {run:?}, seed {seed}");
                 let reaction = process.reactions.get(&(run.origin, number));
-                reaction.into_iter().for_each(|own| assert!(state.insert((process.me, *own)), "seed {seed}"));
+                reaction
+                    .into_iter()
+                    .for_each(|seq| assert!(state.insert((process.me, *seq)), "seed {seed}"));
             }
         }
         process.waiting.iter().for_each(|number| _ = process.state.insert((process.me, *number)));
         assert_eq!(state, process.state, "seed {seed}");
         process.contents.advance(process.me, process.emitted);
-        let (here, there) = (&process.contents, &found.contents);
-        assert!(!here.lacks(there) && !there.lacks(here), "{here:?}, {there:?}, seed {seed}");
+        let expected = &process.contents;
+        let recovered = &found.contents;
+        assert!(
+            !expected.is_missing_any_of(recovered) && !recovered.is_missing_any_of(expected),
+            "{expected:?}, {recovered:?}, seed {seed}"
+        );
     }
 }
 
 /// Event 3 was dropped on a full disk. Peers resend it and all later events, so the node will react to event
 /// 4 again.
 #[test]
-fn events_after_missing_ones_are_left_to_others() {
-    let (me, peer, mut log) = (life(1, 1), life(2, 1), Records::default());
+fn recovery_skips_events_after_a_hole() {
+    let me = life(1, 1);
+    let peer = life(2, 1);
+    let mut log = Records::default();
     log.events(peer, 1, 2, &event().repeat(2));
     log.emitted(me, 1, &event());
     log.reactions(me, (1, 1), Some((peer, 4)));
@@ -184,8 +192,10 @@ fn events_after_missing_ones_are_left_to_others() {
 }
 
 #[test]
-fn a_life_that_returned_keeps_its_types() {
-    let (one, other, mut log) = (life(1, 1), life(2, 1), Records::default());
+fn origin_that_returns_after_being_forgotten_keeps_its_types() {
+    let one = life(1, 1);
+    let other = life(2, 1);
+    let mut log = Records::default();
     for origin in [one, other] {
         log.types(origin, 0, &[entry()]);
         log.events(origin, 1, 1, &event());

@@ -22,7 +22,7 @@ fn peer(id: u64, lag: Option<Lag>, change: impl FnOnce(&mut PeerStats)) -> PeerS
 }
 
 #[test]
-fn a_line_a_queue_and_a_line_a_peer() {
+fn display_prints_one_row_per_queue_and_peer() {
     let queues = vec![
         Queue::new("history", Unit::Bytes, Some(16 << 20), [1_300_000]).dropped(12),
         Queue::new("requests", Unit::Items, Some(256), [256, 3]).refused(44),
@@ -52,7 +52,7 @@ mailbox                1    1023 B    1023 B         -        0        0
 gauges of n1
 orders_open                              3  orders without a payment
 
-peers of n1            lacks  in bytes     calls unhandled    silent  link
+peers of n1           behind  in bytes     calls unhandled    silent  link
 n4                        90   6.0 MiB       0 B       0 B         -  none, down, slow: excluded
 n3                        70   5.0 MiB   2.0 KiB       7 B   1.250 s  through n2, n5, holds emitters back for 3.000 s, resent 15 events and 300 B of calls
 n2                         0       0 B       0 B       0 B   0.008 s  stream
@@ -60,12 +60,12 @@ a3f2 (guest)               -         -       0 B       0 B         -  none
 
 nodes whose events arrive directly: 2, through neighbours: 1
 own events go to 120 nodes over at most 2 links";
-    let mut told = stats(queues, peers, &[(2, 2), (3, 3), (4, 2)]);
-    told.gauges = vec![Gauge { name: "orders_open", text: "orders without a payment", value: 3 }];
-    told.guests = vec![n(0xa3f2_0000_0000_0001)];
-    assert_eq!(told.to_string(), expected);
-    assert_eq!(told.queue("requests").map(|queue| (queue.held, queue.fullest)), Some((259, 256)));
-    assert_eq!(told.peer(n(3)).map(|peer| peer.events_resent), Some(15));
+    let mut snapshot = stats(queues, peers, &[(2, 2), (3, 3), (4, 2)]);
+    snapshot.gauges = vec![Gauge { name: "orders_open", text: "orders without a payment", value: 3 }];
+    snapshot.guests = vec![n(0xa3f2_0000_0000_0001)];
+    assert_eq!(snapshot.to_string(), expected);
+    assert_eq!(snapshot.queue("requests").map(|queue| (queue.held, queue.fullest)), Some((259, 256)));
+    assert_eq!(snapshot.peer(n(3)).map(|peer| peer.events_resent), Some(15));
 }
 
 #[test]
@@ -76,12 +76,12 @@ fn the_peers_with_the_largest_lag_are_shown() {
     assert!(lines[3].starts_with("n1000 ") && lines[22].starts_with("n981 "), "{text}");
     assert_eq!(
         lines[23..],
-        ["and 979 more that lag no further", "", "nodes whose events arrive directly: 1"]
+        ["and 979 more with no greater lag", "", "nodes whose events arrive directly: 1"]
     );
 }
 
 #[test]
-fn each_counter_has_a_name_of_its_own() {
+fn every_counter_has_a_unique_name() {
     let counted = Counted::default();
     let mut names: Vec<&str> = counted.named().into_iter().map(|(name, _)| name).collect();
     names.sort_unstable();

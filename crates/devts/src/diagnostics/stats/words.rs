@@ -15,7 +15,7 @@ impl fmt::Display for Stats {
         write!(f, " {:>9} {:>9} {:>9} {:>8} {:>8}", "held", "fullest", "bound", "refused", "dropped")?;
         self.queues.iter().try_for_each(|queue| write_queue(f, queue))?;
         if let Some(arriving) = &self.snapshot {
-            write!(f, "\n\nhandlers wait: received {arriving}")?;
+            write!(f, "\n\nhandlers are waiting: received {arriving}")?;
         }
         if !self.gauges.is_empty() {
             write!(f, "\n\ngauges of {name}")?;
@@ -24,14 +24,14 @@ impl fmt::Display for Stats {
             write!(f, "\n{name:<32} {value:>9}  {text}")?;
         }
         if !self.peers.is_empty() {
-            write!(f, "\n\n{:<18} {:>9} {:>9}", format!("peers of {name}"), "lacks", "in bytes")?;
+            write!(f, "\n\n{:<18} {:>9} {:>9}", format!("peers of {name}"), "behind", "in bytes")?;
             write!(f, " {:>9} {:>9} {:>9}  link", "calls", "unhandled", "silent")?;
         }
         let mut peers: Vec<&PeerStats> = self.peers.iter().collect();
         peers.sort_by_key(|peer| Reverse((peer.lag.map(|lag| lag.bytes), peer.calls)));
         peers.iter().take(SHOWN).try_for_each(|peer| self.write_peer(f, peer))?;
         if peers.len() > SHOWN {
-            write!(f, "\nand {} more that lag no further", peers.len() - SHOWN)?;
+            write!(f, "\nand {} more with no greater lag", peers.len() - SHOWN)?;
         }
         self.write_feeds(f)?;
         let Tree { nodes, depth, .. } = self.tree;
@@ -46,9 +46,10 @@ impl fmt::Display for Stats {
 impl Stats {
     fn write_peer(&self, f: &mut fmt::Formatter<'_>, peer: &PeerStats) -> fmt::Result {
         let lag = |lag: fn(super::Lag) -> String| peer.lag.map_or("-".into(), lag);
-        let (events, lacks) = (lag(|lag| lag.events.to_string()), lag(|lag| bytes(lag.bytes)));
+        let events = lag(|lag| lag.events.to_string());
+        let lag_bytes = lag(|lag| bytes(lag.bytes));
         let mark = if self.guests.contains(&peer.node) { " (guest)" } else { "" };
-        write!(f, "\n{:<18} {events:>9} {lacks:>9}", format!("{}{mark}", self.names.of(peer.node)))?;
+        write!(f, "\n{:<18} {events:>9} {lag_bytes:>9}", format!("{}{mark}", self.names.of(peer.node)))?;
         write!(f, " {:>9} {:>9}", bytes(peer.calls as u64), bytes(peer.unhandled as u64))?;
         write!(f, " {:>9}", peer.silent.map_or("-".into(), seconds))?;
         match &peer.way {
@@ -62,7 +63,7 @@ impl Stats {
             (true, false) => {}
         }
         if peer.snapshot > 0 {
-            write!(f, ", lacks {} of a snapshot", bytes(peer.snapshot as u64))?;
+            write!(f, ", {} of a snapshot outstanding", bytes(peer.snapshot as u64))?;
         }
         if let Some(since) = peer.holds_back {
             write!(f, ", holds emitters back for {}", seconds(since))?;

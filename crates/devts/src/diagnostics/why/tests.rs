@@ -31,7 +31,7 @@ fn why(state: Standing, facts: Vec<(u64, What)>) -> Why {
 }
 
 #[test]
-fn a_failure_line_by_line() {
+fn display_prints_the_history_of_a_failed_node() {
     let facts = vec![
         (3_725_000, What::In),
         (65_100, lost(1, Cause::Silent(Duration::from_millis(2_004)))),
@@ -57,14 +57,14 @@ n4 at 10.0.0.4:7000 has been down for 4.205 s
        6.002 s ago  n1 has lost it: connection closed
        6.002 s ago  n2 has lost it
        6.001 s ago  n3 never reached it
-       6.000 s ago  n5 has it out of its view
-       4.205 s ago  removed, because most observers lost it: lost by n1, n2, n5 (3 of 4 observers), never reached by n3 (1 of 4 observers), heard by nobody
-  It closed its connection or refuses new ones. Usually the process has ended: see the end of its log, and its exit code.";
+       6.000 s ago  n5 has removed it from its view
+       4.205 s ago  removed, because most observers lost it: lost by n1, n2, n5 (3 of 4 observers), never reached by n3 (1 of 4 observers), heard by no member
+  It closed its connection or refuses new ones. Usually the process has exited: check the end of its log and its exit code.";
     assert_eq!(text, expected);
 }
 
 #[test]
-fn each_status_as_text() {
+fn display_describes_every_membership_state() {
     let left =
         why(Standing::Left(Duration::from_secs(2)), vec![(9_000, What::Replaced), (2_000, What::Left)]);
     assert_eq!(
@@ -80,7 +80,7 @@ fn each_status_as_text() {
     assert_eq!(
         why(Standing::Down(Duration::ZERO), vec![]).to_string(),
         "n4 at 10.0.0.4:7000 has been down for 0.000 s\n  no record of its failure: other members reported \
-         it\n  This node had no connection to it: ask one that lost it."
+         it\n  This node had no connection to it: query a member that had one."
     );
     for (state, gone) in [
         (Standing::Down(Duration::ZERO), "was already down"),
@@ -98,10 +98,10 @@ fn each_status_as_text() {
 }
 
 #[test]
-fn votes_and_spans() {
+fn votes_and_durations_are_formatted() {
     let words = |votes: Votes| votes.words(Names::among([]));
-    assert_eq!(words(votes(1, &[], &[2], &[])), "never reached by n2 (1 of 1 observer), heard by nobody");
-    assert_eq!(words(votes(3, &[], &[], &[])), "heard by nobody");
+    assert_eq!(words(votes(1, &[], &[2], &[])), "never reached by n2 (1 of 1 observer), heard by no member");
+    assert_eq!(words(votes(3, &[], &[], &[])), "heard by no member");
     let many: Vec<u64> = (1..=10).collect();
     assert_eq!(
         words(votes(8, &[9], &[], &many)),

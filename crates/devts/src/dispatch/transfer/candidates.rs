@@ -66,8 +66,8 @@ impl Candidates {
 
     /// Returns the members that have announced a lower gap rank than ours and have not been tried since.
     pub(super) fn with_fewer_gaps(&self, view: &View, contents: &Contents) -> Vec<Life> {
-        let own = contents.gaps.rank();
-        let has_fewer = |life: &Life| self.ranks.get(&life.node).is_some_and(|rank| *rank < own);
+        let local_rank = contents.gaps.rank();
+        let has_fewer = |life: &Life| self.ranks.get(&life.node).is_some_and(|rank| *rank < local_rank);
         let donors = self.ready_donors(view).filter(has_fewer);
         donors.filter(|life| !self.mismatches.contains_key(life)).collect()
     }

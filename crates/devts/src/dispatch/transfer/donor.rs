@@ -17,7 +17,7 @@ use devts_proto::{Instant, Life};
 #[derive(Debug)]
 pub(in crate::dispatch) struct StateRequest {
     pub(in crate::dispatch) from: Life,
-    pub(in crate::dispatch) ask: u64,
+    pub(in crate::dispatch) request_id: u64,
     /// The events that the snapshot must contain.
     pub(in crate::dispatch) vector: Vector,
     /// Whether the requester will merge the snapshot. If so, it need not cover `vector`.
@@ -27,7 +27,7 @@ pub(in crate::dispatch) struct StateRequest {
 }
 
 impl Dispatch {
-    pub(in crate::dispatch) async fn state_asked(&mut self, request: StateRequest) {
+    pub(in crate::dispatch) async fn on_snapshot_request(&mut self, request: StateRequest) {
         self.stop_waiting_for(request.from).await;
         self.push_after(request.deadline.since(Instant::from_origin(self.now)), Item::CheckStateRequests);
         self.transfer.incoming.push(request);
@@ -61,14 +61,14 @@ impl Dispatch {
         } else if request.merge {
             // The position must be exact. If the state contained an event beyond it, the requester would
             // apply that event twice.
-            let Some(own) = self.core.outbox().exact_position() else { return Some(request) };
-            self.give_state(&request, own);
+            let Some(own_position) = self.core.outbox().exact_position() else { return Some(request) };
+            self.send_snapshot(&request, own_position);
             return None;
         } else {
             let settled = self.core.outbox().exact_position();
             match settled.filter(|count| self.contains(&request.vector, *count)) {
                 Some(count) => {
-                    self.give_state(&request, count);
+                    self.send_snapshot(&request, count);
                     return None;
                 }
                 // No events are handled while we wait for a snapshot ourselves, so we would never catch up.
@@ -76,36 +76,41 @@ impl Dispatch {
                 None => return Some(request),
             }
         };
-        self.core.command(Command::RefuseState { to: request.from, ask: request.ask, why: refusal });
+        self.core.command(Command::RefuseSnapshot {
+            to: request.from,
+            request_id: request.request_id,
+            why: refusal,
+        });
         None
     }
 
     /// Returns whether the state's positions dominate `vector`, given that it contains this node's own events
     /// up to `own_position`.
-    fn contains(&self, vector: &Vector, own: u64) -> bool {
+    fn contains(&self, vector: &Vector, own_position: u64) -> bool {
         vector.iter().all(|(origin, last)| {
-            let have = if self.life == Some(*origin) { own } else { self.contents.last(*origin) };
+            let have = if self.life == Some(*origin) { own_position } else { self.contents.last(*origin) };
             have >= *last
         })
     }
 
-    fn give_state(&mut self, request: &StateRequest, own: u64) {
-        let (to, ask) = (request.from, request.ask);
-        self.core.command(Command::TakeState { to, ask });
+    fn send_snapshot(&mut self, request: &StateRequest, own_position: u64) {
+        let to = request.from;
+        let request_id = request.request_id;
+        self.core.command(Command::SnapshotStarted { to, request_id });
         let mark = Mark::new(&self.core);
         let result = timed(&self.core, &mut self.now, "snapshot", || guard(mark, || self.node.snapshot()));
         let why = match self.finish_turn(result) {
-            Some(Ok((mut state, shape))) => {
+            Some(Ok((mut state, schema))) => {
                 let mut vector = self.contents.listed.clone();
                 vector.extend(self.contents.forgotten.in_order());
                 if let Some(life) = self.life {
                     // A snapshot that this node restored may contain more of its own events.
                     let known = vector.entry(life).or_default();
-                    *known = own.max(*known);
+                    *known = own_position.max(*known);
                 }
                 self.contents.gaps.append_to(&mut state);
                 let state = state.into();
-                return self.core.command(Command::GiveState { to, ask, vector, state, shape });
+                return self.core.command(Command::SendSnapshot { to, request_id, vector, state, schema });
             }
             Some(Err(error)) => error.line(),
             None => "`snapshot` panicked".to_owned(),
@@ -113,7 +118,7 @@ impl Dispatch {
         let text = format!("cannot take a snapshot: {why}");
         self.core.log_problem(log::Level::Warn, "devts::node", "snapshot", &text);
         // Send the reason first, so that the requester has it when the refusal arrives.
-        self.core.command(Command::Shape { kind: NO_STATE.into(), shape: text });
-        self.core.command(Command::RefuseState { to, ask, why: StateRefusal::NotReady });
+        self.core.command(Command::Announce { key: NO_STATE.into(), value: text });
+        self.core.command(Command::RefuseSnapshot { to, request_id, why: StateRefusal::NotReady });
     }
 }

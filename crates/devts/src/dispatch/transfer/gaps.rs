@@ -27,7 +27,7 @@ impl Dispatch {
         let restores = self.hooks.restore;
         if donors.is_empty() || !(restores || self.hooks.merge) {
             self.report_gap(gap).await;
-            return self.tell_rank();
+            return self.announce_rank();
         }
         // Stop emitting during the search. A snapshot to restore must contain all of our events, so donors
         // would otherwise never catch up. A merge has no such requirement.
@@ -76,21 +76,21 @@ impl Dispatch {
     /// Handles a peer's gap rank, which it announces on each new link and whenever the rank changes.
     pub(in crate::dispatch) fn learn_rank(&mut self, of: NodeId, rank: u64) {
         self.transfer.candidates.set_rank(of, rank);
-        self.heal();
+        self.try_fill_gaps();
     }
 
     /// Announces this node's gap rank. A node without a `restore` hook has no meaningful rank, because it
     /// skips the events before its join without recording a gap.
-    pub(super) fn tell_rank(&self) {
+    pub(super) fn announce_rank(&self) {
         if self.joined && self.hooks.snapshot && self.hooks.restore {
-            let shape = self.contents.gaps.rank().to_string();
-            self.core.command(Command::Shape { kind: GAPS.into(), shape });
+            let value = self.contents.gaps.rank().to_string();
+            self.core.command(Command::Announce { key: GAPS.into(), value });
         }
     }
 
     /// Starts a search if a member may be able to fill a reported gap. With a `merge` hook the search runs in
     /// the background, because a merged state need not be up to date.
-    pub(in crate::dispatch) fn heal(&mut self) {
+    pub(in crate::dispatch) fn try_fill_gaps(&mut self) {
         let Some(gap) = self.contents.gaps.iter().next() else { return };
         let takes_states = self.hooks.restore || self.hooks.merge;
         if !takes_states || !self.joined || self.stopping || self.transfer.search.is_some() {
@@ -100,7 +100,7 @@ impl Dispatch {
         let Some(first) = donors.first().map(|donor| donor.node) else { return };
         let merging = self.hooks.merge;
         self.core.set_gate(Gate::Restoring, !merging);
-        let mut search = Search { gap: Some(gap), donors, merging, heals: true, ..Search::default() };
+        let mut search = Search { gap: Some(gap), donors, merging, is_reported: true, ..Search::default() };
         self.request_state(first, &mut search);
         self.transfer.search = Some(search);
     }
@@ -110,10 +110,10 @@ impl Dispatch {
     ///
     /// The exception is a donor whose position has not reached one of our gaps yet. The missing events may be
     /// in its queue, and handling them will not change its rank.
-    pub(super) fn note_answer(&mut self, donor: NodeId, given: &Contents) {
+    pub(super) fn note_answer(&mut self, donor: NodeId, snapshot: &Contents) {
         let Some(search) = self.transfer.search.as_mut().filter(|_| self.hooks.merge) else { return };
         let mut gaps = self.contents.gaps.iter().filter(|gap| self.contents.is_recent(gap)).chain(search.gap);
-        let is_early = gaps.any(|gap| given.last(gap.origin) < gap.last);
+        let is_early = gaps.any(|gap| snapshot.last(gap.origin) < gap.last);
         if is_early && search.early_answers < MAX_EARLY_ANSWERS {
             search.early_answers += 1;
         } else {

@@ -16,22 +16,23 @@ const LOGGED: usize = 1 << 20;
 
 impl Dispatch {
     /// Starts the timeout for a request. It restarts whenever a part of the snapshot arrives.
-    pub(super) fn await_state(&mut self, ask: u64, donor: NodeId, patience: Duration) {
+    pub(super) fn await_state(&mut self, request_id: u64, donor: NodeId, timeout: Duration) {
         self.core.awaited.begin(donor, self.core.runtime.now());
-        self.push_after(patience, Item::StateLate { ask });
+        self.push_after(timeout, Item::SnapshotTimeout { request_id });
     }
 
-    pub(in crate::dispatch) fn state_arriving(
+    pub(in crate::dispatch) fn on_snapshot_progress(
         &mut self,
         from: NodeId,
-        ask: u64,
+        request_id: u64,
         (received, len): (usize, usize),
     ) {
-        let accepts = |search: &Search| !search.is_in_background() && search.has_asked(ask, from);
+        let accepts = |search: &Search| !search.is_in_background() && search.is_pending(request_id, from);
         if !self.transfer.search.as_ref().is_some_and(accepts) {
             return;
         }
-        let (arriving, now) = (Arriving { from, received, len }, self.core.runtime.now());
+        let arriving = Arriving { from, received, len };
+        let now = self.core.runtime.now();
         self.core.awaited.progress(arriving, now);
         if received < len && len >= LOGGED && now >= self.transfer.next_progress_log {
             self.transfer.next_progress_log = now + LOG_EVERY;
@@ -46,11 +47,14 @@ impl Dispatch {
         // A gap from event 1 is normal: a node that started alone is missing all earlier events of the
         // cluster that it merges with.
         let (level, text) = match first {
-            1 => (Level::Info, format!("restored a snapshot, which holds the earlier events of node {node}")),
+            1 => {
+                (Level::Info, format!("restored a snapshot that contains the earlier events of node {node}"))
+            }
             _ => (
                 Level::Warn,
                 format!(
-                    "restored a snapshot, since no history holds events {first} to {last} of node {node} any more: if this repeats, look for slow turns"
+                    "restored a snapshot because no member retains events {first} to {last} of node {node} \
+                     any more: if this repeats, look for slow turns"
                 ),
             ),
         };
@@ -62,28 +66,28 @@ impl Dispatch {
     /// After `donor_timeout` without progress, the next donor is tried. A late response is still accepted
     /// until nothing has arrived for `join_timeout`. If none of the donors is ready, the search is abandoned
     /// instead.
-    pub(in crate::dispatch) async fn state_late(&mut self, ask: u64) {
+    pub(in crate::dispatch) async fn on_snapshot_timeout(&mut self, request_id: u64) {
         let Some(search) = &self.transfer.search else { return };
-        let Some((donor, is_silent)) = search.requests.get(&ask).copied() else { return };
-        let timeout = if is_silent { self.core.config.join_timeout } else { self.patience(search) };
+        let Some((donor, timed_out)) = search.requests.get(&request_id).copied() else { return };
+        let timeout = if timed_out { self.core.config.join_timeout } else { self.request_timeout(search) };
         let left = self.core.awaited.since().saturating_add(timeout).saturating_sub(self.core.runtime.now());
         if !left.is_zero() {
-            return self.push_after(left, Item::StateLate { ask });
+            return self.push_after(left, Item::SnapshotTimeout { request_id });
         }
-        if self.waits_briefly(search) {
+        if self.uses_short_timeout(search) {
             self.give_up_transfer().await; // releases the held turns
             return;
         }
         let Some(search) = &mut self.transfer.search else { return };
-        if is_silent {
-            search.end(ask);
+        if timed_out {
+            search.end(request_id);
             return self.advance().await;
         }
-        search.requests.insert(ask, (donor, true));
+        search.requests.insert(request_id, (donor, true));
         let text =
-            format!("node {donor} has sent nothing of its snapshot for {timeout:?}: asking another node");
+            format!("the snapshot from node {donor} made no progress for {timeout:?}: trying another node");
         self.core.log_problem(Level::Warn, "devts::node", &text, &text);
-        self.push_after(self.core.config.join_timeout, Item::StateLate { ask });
+        self.push_after(self.core.config.join_timeout, Item::SnapshotTimeout { request_id });
         self.advance().await;
     }
 }

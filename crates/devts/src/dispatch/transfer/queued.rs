@@ -34,17 +34,18 @@ impl Dispatch {
     ///
     /// That is not possible for a gap in the middle of the snapshot. Queued events in such a gap are
     /// returned: to preserve their origin's order, they have to be handled before the snapshot is applied.
-    pub(super) fn spare_queued_events(&self, given: &mut Contents) -> Option<Gap> {
-        given.gaps.iter().next()?;
+    pub(super) fn spare_queued_events(&self, snapshot: &mut Contents) -> Option<Gap> {
+        snapshot.gaps.iter().next()?;
         let queued = self.queued_events();
-        queued.iter().for_each(|events| given.trim_trailing_gap(events));
-        queued.iter().find(|events| given.has_gap_in(*events))
+        queued.iter().for_each(|events| snapshot.trim_trailing_gap(events));
+        queued.iter().find(|events| snapshot.has_gap_in(*events))
     }
 
     /// Declines the snapshot of `donor` for now. It is requested again and merged once the `queued` events
     /// have been handled.
     pub(super) async fn defer_state(&mut self, donor: NodeId, queued: Gap) {
-        let blocking = self.transfer.search.as_ref().filter(|search| !search.heals && !search.has_restored());
+        let blocking =
+            self.transfer.search.as_ref().filter(|search| !search.is_reported && !search.has_restored());
         let is_next_of_origin = queued.first == self.contents.last(queued.origin) + 1;
         match blocking.and_then(|search| search.gap) {
             Some(gap)

@@ -28,9 +28,9 @@ use std::time::Duration;
 /// The retry delay after all donors have refused.
 const RETRY_AFTER: Duration = Duration::from_millis(250);
 /// The initial retry delay of a background search.
-const ASK_AGAIN: Duration = Duration::from_secs(1);
+const BACKGROUND_RETRY: Duration = Duration::from_secs(1);
 /// The timeout for donors that are not ready.
-const AT_ONCE: Duration = Duration::from_millis(500);
+const UNREADY_DONOR_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl Dispatch {
     /// Starts state transfer once the node is a member. A persistent node that expects peers but has no donor
@@ -63,8 +63,8 @@ impl Dispatch {
     /// Announces whether `pick_node` may choose this node. A node with stored data is ready before it is
     /// available.
     pub(in crate::dispatch) fn announce_availability(&self, is_available: bool) {
-        let shape = if is_available { "" } else { "yes" };
-        self.core.command(Command::Shape { kind: UNAVAILABLE.into(), shape: shape.into() });
+        let value = if is_available { "" } else { "yes" };
+        self.core.command(Command::Announce { key: UNAVAILABLE.into(), value: value.into() });
     }
 
     /// Returns whether this node has a state that peers may need, because it has recovered one or has
@@ -108,19 +108,19 @@ impl Dispatch {
             search.mismatch = mismatch;
         }
         let donors = &search.donors;
-        search.requests.retain(|_, (asked, _)| donors.iter().any(|donor| donor.node == *asked));
+        search.requests.retain(|_, (requested, _)| donors.iter().any(|donor| donor.node == *requested));
         let ready = |donor: NodeId| view.member(donor).is_some_and(|member| member.ready);
         let any_ready = search.donors.iter().any(|donor| ready(donor.node));
         self.transfer.join.state_existed |= any_ready;
         let mut next = search.untried(ready);
-        match search.asked() {
+        match search.pending_donor() {
             // Keep waiting for the pending request, unless its donor is still joining and a ready one is
             // available.
             Some(donor) if ready(donor) || next.is_none() => {
                 self.transfer.search = Some(search);
                 return;
             }
-            _ => search.requests.retain(|_, (_, is_silent)| *is_silent),
+            _ => search.requests.retain(|_, (_, timed_out)| *timed_out),
         }
         if !any_ready && !search.has_restored() {
             // All donors are still joining. Send a request anyway, so that they can detect the mutual wait:
@@ -170,28 +170,33 @@ impl Dispatch {
         search.requests.insert(self.transfer.last_request, (donor, false));
         // The donor responds only once its state covers this vector: our events, plus those that we have
         // missed.
-        let mut vector = self.own_contents().listed;
+        let mut vector = self.local_events().listed;
         vector.extend(self.missed_events().chain(search.gap).map(|gap| (gap.origin, gap.last)));
         let merge = search.merging;
-        self.core.command(Command::AskState { donor, ask: self.transfer.last_request, vector, merge });
+        self.core.command(Command::RequestSnapshot {
+            donor,
+            request_id: self.transfer.last_request,
+            vector,
+            merge,
+        });
         if !search.is_in_background() {
             // Each member may block our turns only once. With a `merge` hook, a member that does not respond
             // in time is retried in the background.
             if !self.hooks.merge {
                 self.transfer.candidates.clear_rank(donor);
             }
-            self.await_state(self.transfer.last_request, donor, self.patience(search));
+            self.await_state(self.transfer.last_request, donor, self.request_timeout(search));
         }
     }
 
     /// Returns how long to wait for a donor that sends nothing.
-    pub(super) fn patience(&self, search: &Search) -> Duration {
-        if self.waits_briefly(search) { AT_ONCE } else { self.core.config.donor_timeout }
+    pub(super) fn request_timeout(&self, search: &Search) -> Duration {
+        if self.uses_short_timeout(search) { UNREADY_DONOR_TIMEOUT } else { self.core.config.donor_timeout }
     }
 
     /// Returns whether a running node is blocked only on donors that are not ready, and may never become
     /// ready. A short timeout applies then, since their states can still fill the gap later.
-    pub(super) fn waits_briefly(&self, search: &Search) -> bool {
+    pub(super) fn uses_short_timeout(&self, search: &Search) -> bool {
         let view = self.core.views.view();
         let is_ready = |donor: &Life| view.member(donor.node).is_some_and(|member| member.ready);
         search.gap.is_some() && !search.donors.iter().any(is_ready)
@@ -199,27 +204,36 @@ impl Dispatch {
 
     /// Schedules another request to each donor.
     fn retry_later(&self, search: &mut Search) {
-        if !std::mem::replace(&mut search.paused, true) {
-            let pause =
-                if search.is_in_background() { ASK_AGAIN * (1 << search.early_answers) } else { RETRY_AFTER };
-            self.push_after(pause, Item::RetryDonors);
+        if !std::mem::replace(&mut search.retry_scheduled, true) {
+            let delay = if search.is_in_background() {
+                BACKGROUND_RETRY * (1 << search.early_answers)
+            } else {
+                RETRY_AFTER
+            };
+            self.push_after(delay, Item::RetryDonors);
         }
     }
 
     pub(in crate::dispatch) async fn retry_donors(&mut self) {
         let Some(search) = &mut self.transfer.search else { return };
-        search.paused = false;
+        search.retry_scheduled = false;
         search.tried.clear();
         self.advance().await;
     }
 
-    pub(in crate::dispatch) async fn state_refused(&mut self, from: NodeId, ask: u64, why: StateRefusal) {
-        let Some(search) = self.transfer.search.as_mut().filter(|search| search.has_asked(ask, from)) else {
+    pub(in crate::dispatch) async fn on_snapshot_refused(
+        &mut self,
+        from: NodeId,
+        request_id: u64,
+        why: StateRefusal,
+    ) {
+        let Some(search) = self.transfer.search.as_mut().filter(|search| search.is_pending(request_id, from))
+        else {
             return;
         };
-        let text = format!("node {from} does not send its state: {why:?}");
+        let text = format!("node {from} refused the snapshot request: {why:?}");
         self.core.log_line(Level::Debug, "devts::node", text);
-        search.end(ask);
+        search.end(request_id);
         if why == StateRefusal::NoState
             && let Some(donor) = search.donor(from)
         {
@@ -229,36 +243,39 @@ impl Dispatch {
     }
 
     /// Handles a donor's snapshot: restores it, merges it, or moves on to the next donor.
-    pub(in crate::dispatch) async fn state_given(
+    pub(in crate::dispatch) async fn on_snapshot_received(
         &mut self,
         from: NodeId,
-        ask: u64,
+        request_id: u64,
         vector: Vector,
         forgotten: &[Life],
         encoded: &Bytes,
     ) {
-        let Some(search) = self.transfer.search.as_mut().filter(|search| search.has_asked(ask, from)) else {
+        let Some(search) = self.transfer.search.as_mut().filter(|search| search.is_pending(request_id, from))
+        else {
             return;
         };
-        search.end(ask);
+        search.end(request_id);
         let in_background = search.is_in_background();
-        let (gap, merging, had_state) = (search.gap, search.merging, self.has_state());
-        let Some((mut given, state)) = Contents::split(vector, encoded.clone()) else {
+        let gap = search.gap;
+        let merging = search.merging;
+        let had_state = self.has_state();
+        let Some((mut snapshot, state)) = Contents::split(vector, encoded.clone()) else {
             let text = format!("node {from} sent an invalid snapshot");
             self.core.log_problem(Level::Warn, "devts::node", &text, &text);
             self.transfer.candidates.clear_rank(from);
             return self.advance().await;
         };
-        self.note_answer(from, &given);
+        self.note_answer(from, &snapshot);
         // This may lower the snapshot's positions, so it has to precede the comparison.
-        let endangered = self.spare_queued_events(&mut given);
-        if !merging && had_state && !self.is_better(&given) {
-            return match self.is_complete() && !given.lacks(&self.own_contents()) {
+        let endangered = self.spare_queued_events(&mut snapshot);
+        if !merging && had_state && !self.is_better(&snapshot) {
+            return match self.is_complete() && !snapshot.is_missing_any_of(&self.local_events()) {
                 true => self.finish(gap, false).await, // our state is already as good as the donor's
                 false => self.advance().await,
             };
         }
-        if in_background && !self.contents.is_filled_by(&given) {
+        if in_background && !self.contents.is_filled_by(&snapshot) {
             return self.advance().await;
         }
         // Defer only if we can merge. Once the queued events are handled, this snapshot would be missing them
@@ -269,14 +286,14 @@ impl Dispatch {
         match self.call_state_hook(merging, &state) {
             None if self.ended.is_some() && had_state => return,
             Some(Ok(())) if merging => {
-                self.merged(given, forgotten).await;
+                self.merged(snapshot, forgotten).await;
                 match in_background {
                     // Turns keep running, and their records cannot be replayed without the merged events.
-                    true => self.replace_log(),
+                    true => self.checkpoint(),
                     false => self.transfer.has_unstored_merge = true,
                 }
             }
-            Some(Ok(())) => self.restored(from, given, forgotten, state.len()),
+            Some(Ok(())) => self.restored(from, snapshot, forgotten, state.len()),
             result if had_state => self.refuse(from, result),
             result => return self.fail_join(failure(result)),
         }
@@ -284,26 +301,27 @@ impl Dispatch {
     }
 
     /// Updates the event set after the `restore` hook has succeeded.
-    fn restored(&mut self, from: NodeId, given: Contents, forgotten: &[Life], len: usize) {
-        let before = self.own_contents();
-        self.skip_contained(&given);
-        self.contents.replace(given);
+    fn restored(&mut self, from: NodeId, snapshot: Contents, forgotten: &[Life], len: usize) {
+        let before = self.local_events();
+        self.skip_contained(&snapshot);
+        self.contents.replace(snapshot);
         self.note_restored(forgotten);
         let Some(search) = &mut self.transfer.search else { return };
         // Keep the value from the first restore: `is_better` checks later snapshots against it.
         search.replaced.get_or_insert(before);
         if search.gap.is_none() {
-            let (from, size) = (Names::among([]).of(from), bytes(len as u64));
+            let from = Names::among([]).of(from);
+            let size = bytes(len as u64);
             let text = format!("got the state from {from} ({size})");
             self.core.log_line(Level::Info, "devts::node", text);
         }
     }
 
     /// Updates the event set after the `merge` hook has succeeded.
-    async fn merged(&mut self, mut given: Contents, forgotten: &[Life]) {
-        self.life.iter().for_each(|me| given.gaps.forget(*me)); // we always have our own events
-        self.skip_contained(&given);
-        let gaps = self.contents.merge(given);
+    async fn merged(&mut self, mut snapshot: Contents, forgotten: &[Life]) {
+        self.life.iter().for_each(|me| snapshot.gaps.forget(*me)); // we always have our own events
+        self.skip_contained(&snapshot);
+        let gaps = self.contents.merge(snapshot);
         self.note_restored(forgotten);
         self.report_state_gaps(gaps).await;
     }
@@ -326,7 +344,7 @@ impl Dispatch {
 
     /// Logs that the `restore` or `merge` hook has rejected a snapshot.
     pub(in crate::dispatch) fn refuse(&self, from: NodeId, result: Option<Result<(), Error>>) {
-        let text = format!("cannot take the state of node {from}: {}", failure(result).line());
+        let text = format!("cannot apply the state of node {from}: {}", failure(result).line());
         self.core.log_problem(Level::Warn, "devts::node", "state", text);
     }
 
@@ -350,11 +368,11 @@ impl Dispatch {
         self.transfer.search = None;
         self.core.awaited.end();
         if std::mem::take(&mut self.transfer.has_unstored_merge) {
-            self.replace_log();
+            self.checkpoint();
         }
         self.core.set_gate(Gate::Restoring, false);
         self.release();
-        self.tell_rank();
+        self.announce_rank();
     }
 
     /// Completes the search and releases the held turns. `gap` is `None` for the search of a join.
@@ -366,7 +384,7 @@ impl Dispatch {
         // The journal does not contain the snapshot's events, so take a checkpoint before any turn is
         // recorded on top of them.
         if restored || merged {
-            self.replace_log();
+            self.checkpoint();
         }
         match gap {
             None => {
@@ -374,7 +392,7 @@ impl Dispatch {
                 if self.joined {
                     self.announce_availability(true);
                     if skipped {
-                        self.replace_log(); // recovery would otherwise stop at the hole left by the skipped events
+                        self.checkpoint(); // recovery would otherwise stop at the hole left by the skipped events
                     }
                     self.report_state_gaps(self.contents.gaps.iter().collect()).await;
                 }
@@ -391,8 +409,8 @@ impl Dispatch {
                 self.release();
             }
         }
-        self.tell_rank();
-        self.heal();
+        self.announce_rank();
+        self.try_fill_gaps();
     }
 
     /// Advances past the events before the join, which will never arrive. They are recorded as gaps if a

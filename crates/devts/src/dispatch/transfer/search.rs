@@ -24,11 +24,11 @@ pub(super) struct Search {
     /// Whether the node merges the donors' states instead of restoring one of them.
     pub(super) merging: bool,
     /// Whether the gap has already been reported: see [`super::gaps`].
-    pub(super) heals: bool,
+    pub(super) is_reported: bool,
     /// How many snapshots came from donors that had not reached a gap yet. Each doubles the retry delay.
     pub(super) early_answers: u32,
     /// Whether a retry is scheduled.
-    pub(super) paused: bool,
+    pub(super) retry_scheduled: bool,
     /// Why this node cannot restore a donor's state. Empty if it can.
     pub(super) mismatch: String,
 }
@@ -36,14 +36,14 @@ pub(super) struct Search {
 impl Search {
     /// Returns the first allowed donor that has neither responded nor timed out.
     pub(super) fn untried(&self, allowed: impl Fn(NodeId) -> bool) -> Option<NodeId> {
-        let is_silent = |donor: NodeId| self.requests.values().any(|request| *request == (donor, true));
+        let timed_out = |donor: NodeId| self.requests.values().any(|request| *request == (donor, true));
         let mut donors = self.donors.iter().map(|donor| donor.node);
-        donors.find(|donor| !self.tried.contains(donor) && !is_silent(*donor) && allowed(*donor))
+        donors.find(|donor| !self.tried.contains(donor) && !timed_out(*donor) && allowed(*donor))
     }
 
     /// Returns the donor whose response or timeout the search is waiting for.
-    pub(super) fn asked(&self) -> Option<NodeId> {
-        self.requests.values().find(|(_, is_silent)| !is_silent).map(|(donor, _)| *donor)
+    pub(super) fn pending_donor(&self) -> Option<NodeId> {
+        self.requests.values().find(|(_, timed_out)| !timed_out).map(|(donor, _)| *donor)
     }
 
     pub(super) fn donor(&self, node: NodeId) -> Option<Life> {
@@ -56,17 +56,17 @@ impl Search {
 
     /// Returns whether turns keep running during this search.
     pub(super) fn is_in_background(&self) -> bool {
-        self.heals && self.merging
+        self.is_reported && self.merging
     }
 
     /// Returns whether this request to `donor` is still pending.
-    pub(super) fn has_asked(&self, ask: u64, donor: NodeId) -> bool {
-        self.requests.get(&ask).is_some_and(|(asked, _)| *asked == donor)
+    pub(super) fn is_pending(&self, request_id: u64, donor: NodeId) -> bool {
+        self.requests.get(&request_id).is_some_and(|(requested, _)| *requested == donor)
     }
 
     /// Removes a request that has been answered or abandoned, and marks its donor as tried.
-    pub(super) fn end(&mut self, ask: u64) {
-        self.tried.extend(self.requests.remove(&ask).map(|(donor, _)| donor));
+    pub(super) fn end(&mut self, request_id: u64) {
+        self.tried.extend(self.requests.remove(&request_id).map(|(donor, _)| donor));
     }
 }
 
@@ -80,7 +80,7 @@ impl Dispatch {
             }
             // After a partition heals, the nodes of the other side rejoin one by one, so the list is rebuilt
             // each time.
-            Some(gap) if !search.heals => search.donors = candidates.donors_after_gap(view, gap.origin),
+            Some(gap) if !search.is_reported => search.donors = candidates.donors_after_gap(view, gap.origin),
             _ => search.donors.retain(|life| candidates.may_be_donor(view, *life)),
         }
         if !self.has_state() {

@@ -8,25 +8,28 @@ use log::Level;
 
 impl Dispatch {
     /// Compares the schema of a peer's state with the type that this node restores.
-    pub(in crate::dispatch) async fn learn_shape(&mut self, of: Life, shape: &str) {
-        self.transfer.candidates.clear_mismatch(of);
-        let Some(taken) = &self.hooks.taken else { return };
-        let Some(what) = shape::state_misread(shape, taken) else {
-            return self.note_renamed(shape);
+    pub(in crate::dispatch) async fn learn_state_schema(&mut self, peer: Life, schema: &str) {
+        self.transfer.candidates.clear_mismatch(peer);
+        let Some(expected) = &self.hooks.taken else { return };
+        let Some(what) = shape::state_misread(schema, expected) else {
+            return self.note_renamed(schema);
         };
-        let node = of.node;
+        let node = peer.node;
         let why = format!(
-            "the state of node {node} is `{shape}`, and this node restores `{taken}` ({what}): {KEEP_TYPE}"
+            "the state of node {node} is `{schema}`, but this node restores `{expected}` ({what}): \
+             {KEEP_TYPE}"
         );
-        self.transfer.candidates.set_mismatch(of, why);
+        self.transfer.candidates.set_mismatch(peer, why);
         if self.transfer.search.is_some() {
             self.advance().await;
         }
     }
 
     /// Logs a warning if a field or variant of the state appears to have been renamed.
-    pub(in crate::dispatch) fn note_renamed(&self, shape: &str) {
-        if let Some(text) = self.hooks.taken.as_ref().and_then(|taken| shape::state_renamed(shape, taken)) {
+    pub(in crate::dispatch) fn note_renamed(&self, schema: &str) {
+        if let Some(text) =
+            self.hooks.taken.as_ref().and_then(|expected| shape::state_renamed(schema, expected))
+        {
             self.core.log_problem(Level::Warn, "devts::node", &text, &text);
         }
     }

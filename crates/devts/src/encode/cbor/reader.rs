@@ -71,7 +71,7 @@ impl<'de> Reader<'de> {
                     return Ok((*byte, if_major(*byte)));
                 }
                 Some(_) => _ = types::Tag::tag(self)?,
-                None => return Err(Error::custom("the bytes end inside of a value")),
+                None => return Err(Error::custom("unexpected end of input")),
             }
         }
     }
@@ -97,7 +97,11 @@ impl<'de> Reader<'de> {
         self.within(|reader| {
             let mut items = Items { reader, left };
             let value = read(&mut items)?;
-            if items.next()? { Err(Error::custom("it has more items than its type")) } else { Ok(value) }
+            if items.next()? {
+                Err(Error::custom("the input has more items than the type expects"))
+            } else {
+                Ok(value)
+            }
         })
     }
 
@@ -137,7 +141,8 @@ impl<'de> Reader<'de> {
 
 /// Decodes a half-precision float, as described in RFC 8949.
 fn half(bits: u16) -> f32 {
-    let (exponent, fraction) = (i32::from(bits >> 10 & 0x1f), f32::from(bits & 0x3ff));
+    let exponent = i32::from(bits >> 10 & 0x1f);
+    let fraction = f32::from(bits & 0x3ff);
     let value = match exponent {
         0 => fraction * 2f32.powi(-24),
         31 if fraction == 0.0 => f32::INFINITY,

@@ -14,10 +14,14 @@ fn outside(key: &mut Option<u64>) -> Caller<'_> {
 }
 
 #[test]
-fn outside_callers_wait_at_the_soft_bound_and_turns_get_full_at_the_hard_one() {
-    let (mut outbox, mut key) = (outbox(), None);
+fn callers_wait_at_the_soft_limit_and_turns_fail_at_the_hard_limit() {
+    let mut outbox = outbox();
+    let mut key = None;
     let event = "x".repeat(93);
-    assert!(outbox.emit(0, &event, false, outside(&mut key)).unwrap().0, "the first wakes the driver");
+    assert!(
+        outbox.emit(0, &event, false, outside(&mut key)).unwrap().0,
+        "the first event should wake the driver"
+    );
     assert!(matches!(outbox.emit(0, &event, false, outside(&mut key)), Err(Refused::Wait)));
     assert!(!outbox.emit(0, &event, false, Caller::Turn).unwrap().0);
     assert!(matches!(outbox.emit(0, &event, false, Caller::Turn), Err(Refused::Full)));
@@ -28,7 +32,8 @@ fn outside_callers_wait_at_the_soft_bound_and_turns_get_full_at_the_hard_one() {
 
 #[test]
 fn calls_are_bounded_per_peer() {
-    let (mut outbox, mut key) = (outbox(), None);
+    let mut outbox = outbox();
+    let mut key = None;
     let [a, b] = [1, 2].map(|number| NodeId::new(number).unwrap());
     let event = "x".repeat(120);
     let mut send = |outbox: &mut Outbox, to| {
@@ -40,13 +45,16 @@ fn calls_are_bounded_per_peer() {
     let mut queue = Commands::default();
     outbox.swap(&mut queue, None);
     assert!(matches!(&queue.list[1], Command::Call { body, .. } if *body == (121..242)));
-    assert!(matches!(send(&mut outbox, a), Err(Refused::Wait)), "the engine has not accepted it");
+    assert!(
+        matches!(send(&mut outbox, a), Err(Refused::Wait)),
+        "the engine has not accepted the first call yet"
+    );
     outbox.release([(a, 121 + OVERHEAD)].into_iter());
     assert!(send(&mut outbox, a).unwrap());
 }
 
 #[test]
-fn the_outbox_counts_own_events_in_the_state() {
+fn position_tracks_which_own_events_are_applied() {
     let mut outbox = outbox();
     let emit = |outbox: &mut Outbox, to_self| outbox.emit(0, &1u8, to_self, Caller::Turn).unwrap().2.len();
     let bytes = emit(&mut outbox, true);
@@ -58,7 +66,7 @@ fn the_outbox_counts_own_events_in_the_state() {
     assert_eq!(
         (outbox.least_position(), outbox.exact_position()),
         (1, None),
-        "the third is, the second is not"
+        "event 3 is applied, but event 2 is not"
     );
     outbox.release_own(Own::Events { bytes, last: 2 });
     assert_eq!((outbox.least_position(), outbox.exact_position()), (3, Some(3)));
@@ -66,7 +74,8 @@ fn the_outbox_counts_own_events_in_the_state() {
 
 #[test]
 fn empty_messages_are_bounded_too() {
-    let (mut outbox, mut key) = (outbox(), None);
+    let mut outbox = outbox();
+    let mut key = None;
     let to = NodeId::new(1).unwrap();
     let mut send = || outbox.call((to, 0), &(), &mut Some(CallKind::Send(None)), outside(&mut key));
     assert!((0..3).any(|_| matches!(send(), Err(Refused::Wait))));
@@ -74,8 +83,9 @@ fn empty_messages_are_bounded_too() {
 }
 
 #[test]
-fn only_much_credit_wakes_the_driver() {
-    let (mut outbox, mut consumed) = (outbox(), Consumed::default());
+fn credit_wakes_the_driver_only_above_the_threshold() {
+    let mut outbox = outbox();
+    let mut consumed = Consumed::default();
     let [a, b] = [1, 2].map(|number| NodeId::new(number).unwrap());
     let mut takes = |via, events, calls| {
         consumed.add(via, events, calls);
@@ -90,7 +100,8 @@ fn only_much_credit_wakes_the_driver() {
 
 #[test]
 fn a_gate_blocks_outside_callers_until_the_node_stops() {
-    let (mut outbox, mut key) = (outbox(), None);
+    let mut outbox = outbox();
+    let mut key = None;
     outbox.set_gate(Gate::Restoring, true);
     assert!(matches!(outbox.emit(0, &1u8, false, outside(&mut key)), Err(Refused::Wait)));
     assert!(outbox.emit(0, &1u8, false, Caller::Turn).is_ok());
@@ -103,11 +114,12 @@ fn a_gate_blocks_outside_callers_until_the_node_stops() {
 
 #[test]
 fn messages_to_this_node_itself_are_bounded() {
-    let (mut outbox, mut key) = (outbox(), None);
+    let mut outbox = outbox();
+    let mut key = None;
     let body = outbox.call_self(&"x".repeat(120), false, outside(&mut key)).unwrap();
     assert!(matches!(outbox.call_self(&1u8, false, outside(&mut key)), Err(Refused::Wait)));
     assert!(matches!(outbox.emit(0, &1u8, true, outside(&mut key)), Err(Refused::Wait)));
-    assert_eq!(outbox.exact_position(), Some(0), "only what others get too has a number");
+    assert_eq!(outbox.exact_position(), Some(0), "a call to this node itself has no sequence number");
     outbox.release_own(Own::Call(body.len()));
     assert!(outbox.emit(0, &1u8, false, outside(&mut key)).is_ok());
     assert!(outbox.emit(0, &1u8, true, outside(&mut key)).is_ok());

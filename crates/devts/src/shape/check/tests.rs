@@ -1,6 +1,6 @@
 //! Tests that exactly those types are rejected whose `Serialize` and `Deserialize` disagree.
 
-#![expect(clippy::disallowed_types, reason = "users may have them")]
+#![expect(clippy::disallowed_types, reason = "user types may contain them")]
 
 use crate::shape::value::Traced;
 use crate::shape::{Check, Checked};
@@ -29,7 +29,7 @@ fn fault<T: Serialize + DeserializeOwned>() -> Option<String> {
 
 /// Derives `Serialize` and `Deserialize` for each type.
 macro_rules! types {
-    ($($item:item)*) => {$( #[allow(dead_code, reason = "they are traced")] #[derive(Serialize, Deserialize)] $item )*};
+    ($($item:item)*) => {$( #[allow(dead_code, reason = "the types are only traced")] #[derive(Serialize, Deserialize)] $item )*};
 }
 
 types! {
@@ -59,7 +59,7 @@ fn as_u32<S: Serializer>(count: &i64, serializer: S) -> Result<S::Ok, S::Error> 
 }
 
 #[test]
-fn a_type_that_would_be_misread_is_refused_by_name() {
+fn types_that_would_be_misread_are_rejected_with_their_name() {
     let varies = "its form depends on the value";
     for (fault, words) in [
         (fault::<Step>(), ["`Step`", "variant `C` is read as `D`"]),
@@ -172,7 +172,7 @@ struct Received;
 
 impl Serialize for Received {
     fn serialize<S: Serializer>(&self, _: S) -> Result<S::Ok, S::Error> {
-        panic!("a panic that this test asks for")
+        panic!("expected panic")
     }
 }
 
@@ -190,17 +190,17 @@ impl Serialize for Sent {
 
 impl<'de> Deserialize<'de> for Sent {
     fn deserialize<D: Deserializer<'de>>(_: D) -> Result<Sent, D::Error> {
-        Err(serde::de::Error::custom("it is only sent"))
+        Err(serde::de::Error::custom("this type is serialize-only"))
     }
 }
 
-macro_rules! taken {
+macro_rules! assert_accepted {
     ($($type:ty),* $(,)?) => {$( assert_eq!(fault::<$type>(), None, stringify!($type)); )*};
 }
 
 #[test]
 fn types_of_the_standard_library_are_accepted() {
-    taken! {
+    assert_accepted! {
         (), bool, i8, i16, i32, i64, i128, isize, u8, u16, u32, u64, u128, usize, f32, f64, char, String, Box<str>, Cow<'static, str>,
         Vec<u8>, Box<[u16]>, [u8; 32], [(); 2], VecDeque<i8>, LinkedList<bool>, BinaryHeap<u8>, BTreeSet<String>, HashSet<char>,
         BTreeMap<(u8, String), Vec<Option<f64>>>, HashMap<String, HashMap<i64, ()>>, Option<Option<Option<u8>>>,
@@ -209,12 +209,12 @@ fn types_of_the_standard_library_are_accepted() {
         (u8, (u16, (i8, ((), String)))), Bytes, crate::NodeId,
     }
     #[cfg(feature = "cbor")]
-    taken! { crate::Cbor<Tagged> }
+    assert_accepted! { crate::Cbor<Tagged> }
 }
 
 #[test]
 fn types_that_are_decoded_correctly_are_accepted() {
-    taken! {
+    assert_accepted! {
         Plain, LastSkipped, Skipped, Sometimes, Renamed, TwoNames, TwoVariants, Other, Transparent, Into, Email, With, Generic<Vec<Plain>>,
         Generic<Generic<()>>, Tree, List, Egg, Hen, Never, Option<Never>, Unit, Empty, ByHand, Sent, Received,
     }
@@ -266,7 +266,7 @@ types! {
 
 /// Fields are still compared after one that rejects some or all samples.
 #[test]
-fn fields_after_a_picky_one_are_checked() {
+fn fields_after_a_type_that_rejects_samples_are_checked() {
     assert_eq!(fault::<(Uuid, Code, u8)>(), None);
     assert!(fault::<Paid>().unwrap().contains("variant `C` is read as `D`"));
     assert_eq!(fault::<Defaulted>(), None);
@@ -296,7 +296,7 @@ types! {
 
 /// In CBOR, a struct reports a missing field only after it has decoded all the fields that are present.
 #[test]
-fn a_type_without_samples_hides_the_later_fields_in_cbor() {
+fn untraceable_type_hides_later_fields_in_cbor() {
     fn of<T: Serialize + DeserializeOwned>() -> (String, Option<String>) {
         let Checked { text, hidden, .. } = checked::<T>(Codec::Cbor);
         (text, hidden)
@@ -339,7 +339,7 @@ fn in_cbor<T: Serialize + DeserializeOwned + PartialEq + std::fmt::Debug>(value:
 
 /// serde buffers the content of such types before it knows the target type.
 #[test]
-fn values_of_tagged_enums_are_readable_or_refused() {
+fn tagged_enum_values_round_trip_or_are_rejected() {
     let seen = || Seen::At { ip: [10, 0, 0, 7].into(), by: crate::NodeId::new(42).unwrap(), mark: () };
     assert_eq!(in_cbor(Seen::Count { count: 1 }), Ok(()));
     assert_eq!(in_cbor(seen()), Ok(()));
@@ -366,7 +366,7 @@ fn only_types_that_may_be_misread_are_checked_value_by_value() {
 
 /// The iteration order of a `HashMap` or `HashSet` differs between equal values.
 #[test]
-fn maps_without_an_order_are_accepted_in_cbor() {
+fn unordered_collections_are_accepted_in_cbor() {
     for size in [2, 10, 100] {
         let map: HashMap<u32, (Option<u8>, Vec<u8>)> = (0..size)
             .map(|key| (key, (Some(7).filter(|_| key % 2 == 0), vec![1; key as usize % 3])))

@@ -1,6 +1,6 @@
 //! Compares type tables of the current and of older releases with current schemas.
 
-use super::{CUT, DETAIL, TODAY, TableReader, entries};
+use super::{CURRENT, CUT, DETAIL, TableReader, entries};
 use crate::shape::{Fingerprint, Holds, Picky, fnv1a, shape};
 use devts_proto::claim::TypeEntry;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
@@ -12,7 +12,7 @@ struct Sold<T> {
     by: BTreeMap<Picky<27>, T>,
 }
 
-const TEXT: (u8, &str) = (TODAY, "{id:str,by:[str=u8]}");
+const TEXT: (u8, &str) = (CURRENT, "{id:str,by:[str=u8]}");
 const CUT_TEXT: (u8, &str) = (CUT, "{id:str,by:[str]}");
 const DETAIL_TEXT: (u8, &str) = (DETAIL, "{id:str,by:[!Picky<27>:str]}");
 const FIRST_TEXT: (u8, &str) = (0, "{id:!Picky<16>:str,by:_}");
@@ -23,7 +23,7 @@ fn of<T: Serialize + DeserializeOwned + Send + 'static>() -> Fingerprint {
 
 fn table(texts: &[(u8, &str)]) -> Vec<TypeEntry> {
     let entry = |&(codec, text): &(u8, &str)| {
-        let version = if codec < TODAY { 1 } else { u16::MAX };
+        let version = if codec < CURRENT { 1 } else { u16::MAX };
         TypeEntry { name: "holds".into(), version, shape: fnv1a(format!("{text} -> ()").as_bytes()), codec }
     };
     texts.iter().map(entry).collect()
@@ -35,20 +35,20 @@ fn read(texts: &[(u8, &str)]) -> Fingerprint {
 }
 
 #[test]
-fn tables_are_written_as_the_last_release_does() {
+fn type_table_format_matches_the_previous_release() {
     assert_eq!(entries("holds", 1, &of::<Sold<u8>>()), table(&[TEXT, DETAIL_TEXT, FIRST_TEXT]));
     assert_eq!(entries("holds", 1, &of::<u8>()), table(&[(0, "u8")]));
 }
 
 #[test]
-fn the_newest_hash_that_both_have_decides() {
-    let today = read(&[TEXT, DETAIL_TEXT, FIRST_TEXT]);
-    assert!(of::<Sold<u8>>().reads(&today));
-    assert!(!of::<Sold<i8>>().reads(&today), "their former hashes are equal");
+fn schemas_are_compared_by_the_newest_common_hash() {
+    let current = read(&[TEXT, DETAIL_TEXT, FIRST_TEXT]);
+    assert!(of::<Sold<u8>>().reads(&current));
+    assert!(!of::<Sold<i8>>().reads(&current), "equal legacy hashes must not override the current hash");
     for earlier in
         [&[CUT_TEXT, DETAIL_TEXT, FIRST_TEXT][..], &[DETAIL_TEXT, FIRST_TEXT], &[FIRST_TEXT]].map(read)
     {
-        assert!(of::<Sold<u8>>().reads(&earlier) && today.reads(&earlier) && earlier.reads(&today));
+        assert!(of::<Sold<u8>>().reads(&earlier) && current.reads(&earlier) && earlier.reads(&current));
     }
     let renamed = (0, "{id:!Id:str,by:_}");
     assert!(of::<Sold<u8>>().reads(&read(&[CUT_TEXT, renamed])));
@@ -58,26 +58,27 @@ fn the_newest_hash_that_both_have_decides() {
 }
 
 #[test]
-fn a_list_is_no_map_with_its_hash_as_a_former_one() {
+fn legacy_hash_of_a_map_does_not_match_a_list() {
     let map = of::<BTreeMap<Picky<27>, u8>>();
     assert!(map.reads(&read(&[(CUT, "[str]"), (0, "[!Picky<27>:str]")])));
     assert!(!map.reads(&read(&[(0, "[str]")])));
-    assert!(!map.reads(&read(&[(TODAY, "[str]"), (0, "[!Picky<16>:str]")])));
+    assert!(!map.reads(&read(&[(CURRENT, "[str]"), (0, "[!Picky<16>:str]")])));
 }
 
 /// Comparing two tables, as an emit-only node does, must give the same result as comparing with a handler's
 /// schema.
 #[test]
-fn an_id_and_a_text_are_the_same_in_tables_too() {
-    let (id, text) = (read(&[(TODAY, "str"), (DETAIL, "str"), (0, "!Picky<16>:str")]), read(&[(0, "str")]));
+fn id_and_string_types_are_compatible_in_type_tables() {
+    let id = read(&[(CURRENT, "str"), (DETAIL, "str"), (0, "!Picky<16>:str")]);
+    let text = read(&[(0, "str")]);
     assert!(of::<Picky<16>>().reads(&text) && of::<String>().reads(&id));
     assert!(id.reads(&text) && text.reads(&id));
 }
 
 #[test]
 #[cfg(feature = "cbor")]
-fn with_field_names_an_earlier_hash_ends_at_the_id() {
+fn legacy_cbor_hash_stops_at_the_first_id_field() {
     let ours = shape::<Holds<Sold<u8>, true>>().fingerprint;
-    let is_same = |text| ours.is_same(&read(&[(TODAY, text), (1, "named {id:!Picky<16>:str}")]));
+    let is_same = |text| ours.is_same(&read(&[(CURRENT, text), (1, "named {id:!Picky<16>:str}")]));
     assert!(is_same("named {id:str}") && !is_same("named {id:u8}"));
 }

@@ -8,8 +8,8 @@ use serde::de::DeserializeOwned;
 /// Declares pairs of types: an old version and a new one.
 macro_rules! changed {
     ($($earlier:item $later:item)*) => {$(
-        #[allow(dead_code, reason = "they are traced, never made")] #[derive(Deserialize)] $earlier
-        #[allow(dead_code, reason = "they are traced, never made")] #[derive(Deserialize)] $later
+        #[allow(dead_code, reason = "the types are only traced")] #[derive(Deserialize)] $earlier
+        #[allow(dead_code, reason = "the types are only traced")] #[derive(Deserialize)] $later
     )*};
 }
 
@@ -55,16 +55,16 @@ fn types_with_aliases_are_compared() {
 
 /// Schemas from older releases do not record aliases.
 #[test]
-fn earlier_programs_and_this_one_understand_states_with_aliases() {
+fn state_schemas_with_aliases_are_compatible_with_older_releases() {
     fn check<T: DeserializeOwned>() {
-        let (earlier, taken) =
-            (shape::taken(Traced::taken::<T>()).marked_text(), shape::of_restored::<T>().shape);
+        let earlier = shape::taken(Traced::taken::<T>()).marked_text();
+        let taken = shape::of_restored::<T>().shape;
         assert_eq!(shape::state_misread(&earlier, &taken), None, "{earlier} {taken}");
         assert_eq!(shape::state_renamed(&earlier, &taken), None, "{earlier} {taken}");
         assert_eq!(
             shape::Form::of(&taken),
             shape::Form::of(&earlier),
-            "they compare the form that they know"
+            "older releases should parse the legacy layout"
         );
     }
     let taken = shape::of_restored::<(NewPlan, u64, u64)>().shape;
@@ -72,7 +72,7 @@ fn earlier_programs_and_this_one_understand_states_with_aliases() {
     let is_misread = |earlier| shape::state_misread(earlier, &taken).is_some();
     assert!(!is_misread("(<Basic|Free:u8|Pro:!Plan>,u32,u64)"), "other changes are allowed");
     assert!(is_misread("(<Basic|Free:u8|Pro:!Plan>,i64,u64)"));
-    assert!(is_misread("(<Basic|Free:u8|Pro:u8>,u64,u64)"), "it had three variants");
+    assert!(is_misread("(<Basic|Free:u8|Pro:u8>,u64,u64)"), "the old enum really had three variants");
     let taken = shape::of_restored::<Booked>().shape;
     let merged = shape::state_misread("{plan:<Basic|Free:u8|Pro:u8>,by:!Picky<27>:str}", &taken);
     assert!(merged.is_some(), "{taken}");

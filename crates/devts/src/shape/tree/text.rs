@@ -1,6 +1,6 @@
 //! Formats a tree as schema text.
 
-use super::{Id, Kind, MAX_NODES, Node, Tree, places};
+use super::{Id, Kind, MAX_NODES, Node, Tree, distinct_nodes};
 
 /// The formatter for a tree.
 pub(super) struct Text<'a> {
@@ -44,7 +44,7 @@ impl Text<'_> {
     /// Writes a tuple, collapsing equal neighbours as in `(u8*32)`.
     fn tuple(&self, out: &mut String, node: &Node) {
         let mut runs: Vec<(String, usize)> = Vec::new();
-        for same in places(&node.children) {
+        for same in distinct_nodes(&node.children) {
             let text = self.of(same[0]);
             match runs.last_mut() {
                 Some((last, times)) if *last == text => *times += same.len(),
@@ -76,7 +76,8 @@ impl Text<'_> {
             if number > 0 {
                 out.push_str(between);
             }
-            let (name, child) = (node.names.get(number), node.children.get(number));
+            let name = node.names.get(number);
+            let child = node.children.get(number);
             let is_unit_variant = |&child: &Id| {
                 let child = &self.tree.nodes[child];
                 let is_marked = self.marks && child.opaque.is_some();
@@ -101,8 +102,8 @@ impl Text<'_> {
     }
 }
 
-/// Removes the paths from a type name, since they change when code moves: `alloc::vec::Vec<app::Email>` becomes
-/// `Vec<Email>`.
+/// Removes the paths from a type name, since they change when code moves: `alloc::vec::Vec<app::Email>`
+/// becomes `Vec<Email>`.
 pub(in crate::shape) fn without_paths(name: &str) -> String {
     let mut out = String::new();
     push_without_paths(&mut out, name);
