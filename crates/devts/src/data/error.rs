@@ -59,7 +59,7 @@ pub enum DataError {
         /// The kind of the running node.
         kind: String,
     },
-    /// The directory is a copy of that of a running node, so both have the same node id.
+    /// The directory is a copy of a running node's directory, so both have the same node id.
     Copied {
         /// The address of the running node.
         address: SocketAddr,

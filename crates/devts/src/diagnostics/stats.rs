@@ -69,7 +69,7 @@ impl Stats {
     }
 }
 
-/// A value that a node has set with [`crate::Cluster::set_gauge`].
+/// A custom metric that a node has set with [`crate::Cluster::set_gauge`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Gauge {

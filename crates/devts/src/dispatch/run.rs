@@ -235,7 +235,7 @@ impl Dispatch {
         if !delivery.is_followed {
             target.unfollowed = types;
         }
-        // Events that nothing on this node can read are reported by `no_handler`.
+        // Events that no handler or subscriber can decode are reported by `no_handler`.
         if delivery.is_missed && (delivery.is_readable || target.handler.is_some()) {
             let TypeEntry { name, version, .. } = &target.ty;
             let text = format!(

@@ -291,7 +291,7 @@ impl LinkStream {
         let Some(tls) = &mut self.tls else { return Poll::Pending };
         if tls.unwritten().is_empty() {
             if !tls.is_open() {
-                return Poll::Pending; // until the next read completes the handshake
+                return Poll::Pending; // a later read completes the handshake
             }
             let mut parts = [&[][..]; MAX_SLICES];
             let mut left = ENCRYPT_AT_ONCE;

@@ -25,7 +25,7 @@ pub(crate) enum Cause {
     Panicked(String),
     /// A newer process with this id is in the cluster, at this address.
     DuplicateId(SocketAddr),
-    /// The other members know an earlier process of this node whose clock was ahead.
+    /// The other members remember an earlier process of this node whose clock was ahead.
     ClockSetBack,
     /// This incarnation can no longer refute suspicions.
     Exhausted,

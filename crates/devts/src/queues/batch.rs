@@ -28,7 +28,7 @@ pub(crate) struct Batch {
     full: Vec<Buffer>,
     /// The total size of `full`.
     full_len: usize,
-    /// Empty buffers for reuse.
+    /// The pool of empty buffers.
     free: Vec<Buffer>,
     /// The number of events that this incarnation has emitted, which is also the last sequence number.
     count: u64,

@@ -62,9 +62,9 @@ pub(crate) enum Item {
     Open { from: Life, ty: u16, body: Bytes, endpoint: Arc<Endpoint>, cost: usize },
     /// A send or request from this node to itself.
     OwnCall { ty: u16, body: Bytes, reply: Option<Sender<Replied>> },
-    /// An event for the `peer` hook.
+    /// A membership change or other notification for the `peer` hook.
     Peer(PeerEvent),
-    /// An event for the `rejected` hook.
+    /// A notification for the `rejected` hook.
     Rejected(Rejected),
     /// A closure to run as a turn: a type-erased `Job<N>` from `api::handle`.
     Job(Box<dyn Any + Send>),

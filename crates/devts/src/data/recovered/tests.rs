@@ -156,9 +156,7 @@ fn recovery_replays_each_unapplied_event_exactly_once() {
             for number in run.first..run.first + u64::from(run.count) {
                 assert!(state.insert((run.origin, number)), "replayed twice: {run:?}, seed {seed}");
                 let reaction = process.reactions.get(&(run.origin, number));
-                reaction
-                    .into_iter()
-                    .for_each(|seq| assert!(state.insert((process.me, *seq)), "seed {seed}"));
+                reaction.into_iter().for_each(|seq| assert!(state.insert((process.me, *seq)), "seed {seed}"));
             }
         }
         process.waiting.iter().for_each(|number| _ = process.state.insert((process.me, *number)));
