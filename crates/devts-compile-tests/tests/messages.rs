@@ -1,12 +1,13 @@
-//! Common mistakes do not compile, and the error says how to fix them. The `.stderr` files in `compile_fail/` hold the exact output
-//! of rustc. What is built without a runtime runs, and says which features are missing.
+//! Checks that common mistakes fail to compile with an error that explains the fix, and that a build without
+//! a runtime reports the missing features.
 //!
-//! To update the output: `TRYBUILD=overwrite cargo test -p devts-compile-tests`. Check the difference.
+//! The `.stderr` files in `compile_fail/` hold the exact output of rustc. To update them, run
+//! `TRYBUILD=overwrite cargo test -p devts-compile-tests` and review the diff.
 
 use std::io::Write;
 use std::process::Command;
 
-/// The compiler that printed the expected output. Others word their errors differently.
+/// The compiler version that produced the expected output. Other versions word their errors differently.
 const MADE_WITH: &str = "rustc 1.95.";
 
 #[test]

@@ -7,9 +7,9 @@ use syn::{LitStr, Path, Token};
 
 use crate::errors::Errors;
 
-/// Parses `"name", key .., key ..`. It calls `option` after each key to parse the rest of that option.
+/// Parses `"name", key .., key ..`, calling `option` after each key to parse the rest of that option.
 ///
-/// After an error it continues behind the next comma, so that all mistakes are reported.
+/// After an error, parsing resumes at the next comma, so that one compilation reports all mistakes.
 pub(crate) fn parse(
     input: ParseStream,
     errors: &mut Errors,
@@ -43,7 +43,7 @@ fn separator(input: ParseStream) -> syn::Result<()> {
     input.parse::<Token![,]>().map(drop)
 }
 
-/// Skips everything before the next comma.
+/// Skips all tokens up to the next comma.
 fn skip(input: ParseStream) {
     while !input.is_empty() && !input.peek(Token![,]) {
         if input.parse::<TokenTree>().is_err() {
@@ -52,13 +52,13 @@ fn skip(input: ParseStream) {
     }
 }
 
-/// Parses `= "path"` behind the key `crate`.
+/// Parses the `= "path"` that follows the key `crate`.
 pub(crate) fn crate_path(input: ParseStream) -> syn::Result<Path> {
     input.parse::<Token![=]>()?;
     input.parse::<LitStr>()?.parse_with(Path::parse_mod_style)
 }
 
-/// The path of the crate `devts` without the option `crate`.
+/// Returns the path of the `devts` crate to use when the `crate` option is absent.
 pub(crate) fn default_crate() -> Path {
     syn::parse_quote!(::devts)
 }

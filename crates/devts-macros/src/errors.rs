@@ -1,10 +1,10 @@
-//! Collects all errors of one macro call.
+//! Collects the errors of one macro invocation, so that they can be reported together.
 
 use proc_macro2::TokenStream;
 use quote::ToTokens;
 use std::fmt::Display;
 
-/// The errors so far.
+/// The errors collected so far.
 #[derive(Default)]
 pub(crate) struct Errors(Option<syn::Error>);
 
@@ -16,17 +16,17 @@ impl Errors {
         }
     }
 
-    /// Adds an error at these tokens.
+    /// Adds an error that points at `tokens`.
     pub(crate) fn at(&mut self, tokens: impl ToTokens, text: impl Display) {
         self.push(syn::Error::new_spanned(tokens, text));
     }
 
-    /// Returns the value, or adds its error.
+    /// Returns the value of `result`, or records its error and returns `None`.
     pub(crate) fn keep<T>(&mut self, result: syn::Result<T>) -> Option<T> {
         result.map_err(|error| self.push(error)).ok()
     }
 
-    /// A `compile_error!` for each error.
+    /// Generates a `compile_error!` for each error.
     pub(crate) fn into_tokens(self) -> TokenStream {
         self.0.map(|all| all.to_compile_error()).unwrap_or_default()
     }

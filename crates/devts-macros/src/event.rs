@@ -1,6 +1,7 @@
 //! `#[derive(Event)]`: generates `impl Event` from `#[event("name", ..)]`.
 //!
-//! The fields of an event do not matter here: nodes compare them at run time, by tracing its `Deserialize`.
+//! The macro ignores the event's fields. Nodes compare schemas at run time, by tracing the `Deserialize`
+//! implementation.
 
 use proc_macro2::{Ident, Span, TokenStream};
 use quote::{ToTokens, quote};
@@ -21,18 +22,21 @@ const CBOR_FEATURE: &str =
 const CODECS: &str = "`\"postcard\"` (the default) or `\"cbor\"`";
 const NAME_MAX: usize = 64;
 
-/// The arguments of the attribute, or their defaults.
+/// The arguments of the `#[event(..)]` attribute, with defaults filled in.
 struct Options {
     name: String,
     version: u16,
-    /// Older versions that are accepted too, with their types.
+    /// The older versions that are also accepted, each with its type.
     older: Vec<(u16, Type)>,
     reply: Type,
     cbor: bool,
     krate: Path,
 }
 
-/// Generates `impl Event`, even if there are errors: without it, each use of the type would add another one.
+/// Generates `impl Event`.
+///
+/// The impl is generated even if the input has errors. Otherwise every use of the type would cause a
+/// follow-up error.
 pub(crate) fn derive(input: TokenStream) -> TokenStream {
     let input = match syn::parse2::<DeriveInput>(input) {
         Ok(input) => input,
@@ -83,13 +87,16 @@ fn options(input: &DeriveInput, errors: &mut Errors) -> Options {
     options
 }
 
-/// Suggests the missing attribute. The name is only a proposal, since it becomes part of the protocol between nodes.
+/// Builds the error message for a missing `#[event(..)]` attribute.
+///
+/// The wire name is suggested rather than applied automatically, because it becomes part of the protocol
+/// between nodes.
 fn missing(ident: &Ident) -> String {
     let name = proposal(&ident.to_string());
     format!("`{ident}` has no wire name: add `#[event(\"{name}\")]` below the derive")
 }
 
-/// `ValueChanged` becomes `value_changed`.
+/// Suggests a wire name for a type: `ValueChanged` becomes `value_changed`.
 fn proposal(ident: &str) -> String {
     let mut name = String::new();
     for char in ident.chars() {
@@ -149,7 +156,7 @@ fn option(key: &Ident, input: ParseStream, options: &mut Options) -> syn::Result
     Ok(())
 }
 
-/// `1 = Old`.
+/// Parses one entry of `from(..)`, such as `1 = Old`.
 fn older(input: ParseStream) -> syn::Result<(u16, Type)> {
     let version = number(input)?;
     input.parse::<Token![=]>()?;
@@ -173,7 +180,7 @@ fn number(input: ParseStream) -> syn::Result<u16> {
     }
 }
 
-/// Checks a wire name, and returns the error text.
+/// Validates a wire name. Returns the error message if the name is invalid.
 fn wrong_name(name: &str) -> Option<String> {
     let allowed = |c: char| matches!(c, 'a'..='z' | '0'..='9' | '_' | '.' | '-');
     if let Some(char) = name.chars().find(|&c| !allowed(c)) {
@@ -194,7 +201,8 @@ fn implementation(input: &DeriveInput, options: &Options) -> TokenStream {
     let ident = &input.ident;
     let mut generics = input.generics.clone();
     if !generics.params.is_empty() {
-        // Bounds of the whole type. Those of its parameters do not follow from `Event` (`PhantomData<T>`, `bound = ".."`).
+        // Put the bounds on the whole type. `Event` does not require them of each type parameter, for example
+        // with `PhantomData<T>` or `#[serde(bound = "..")]`.
         generics.make_where_clause().predicates.push(parse_quote!(
             Self: #krate::__private::Serialize + #krate::__private::DeserializeOwned
                 + ::core::marker::Send + 'static

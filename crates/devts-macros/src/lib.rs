@@ -1,8 +1,9 @@
 //! The macros of devts: `#[derive(Event)]`, `#[devts::node("kind")]` and `#[on]`.
 //!
-//! Use them through the crate `devts`, which re-exports and documents them. All code that they generate can also be written by hand.
+//! Use them through the `devts` crate, which re-exports and documents them. All code that they generate can
+//! also be written by hand.
 //!
-//! Each mistake is a compile error of its own, at the token concerned, that says what to write instead.
+//! Each mistake produces a separate compile error that points at the offending token and suggests a fix.
 
 #![allow(missing_docs, reason = "`devts` documents the macros, since the examples need it")]
 

@@ -1,4 +1,5 @@
-//! Tests that need no compiler. `devts-compile-tests` compares the error texts.
+//! Tests of the macros that do not invoke the compiler. The error messages are checked in
+//! `devts-compile-tests`.
 
 use crate::{event, node};
 use proc_macro2::{Delimiter, Group, TokenStream, TokenTree};
@@ -99,7 +100,7 @@ fn several_mistakes_are_told_in_one_go() {
     assert_eq!(output.to_string().matches("compile_error").count(), 6, "{output}");
 }
 
-/// Removes, repeats or replaces one token, at any depth.
+/// Returns every variant of `input` in which one token, at any depth, is removed, duplicated or replaced.
 fn mutations(input: &TokenStream) -> Vec<TokenStream> {
     let tokens: Vec<TokenTree> = input.clone().into_iter().collect();
     let mut all = Vec::new();

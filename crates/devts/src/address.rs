@@ -1,18 +1,22 @@
-//! Parses addresses as people write them: `host:port`, a port of this machine, or a list.
+//! Parses user-supplied addresses: `host:port`, a bare port on localhost, or a list of these.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
-/// Separators of a list. Environment variables and files often leave quotes, line ends and a byte-order mark in the text.
+/// Returns whether `c` separates the items of a list.
+///
+/// Quotes, line breaks and the byte-order mark count as separators, because values from environment variables
+/// and files often contain them.
 fn separates(c: char) -> bool {
     c.is_whitespace() || matches!(c, ',' | ';' | '"' | '\'' | '\u{feff}')
 }
 
-/// The non-empty parts of a list.
+/// Splits a list into its non-empty items.
 pub(crate) fn split(list: &str) -> impl Iterator<Item = &str> {
     list.split(separates).filter(|part| !part.is_empty())
 }
 
-/// Normalises one address to `host:port`, or returns the reason why it is invalid. A port alone is one of this machine.
+/// Normalises an address to `host:port`, or returns the reason why it is invalid. A bare port refers to
+/// `127.0.0.1`.
 pub(crate) fn parse(text: &str) -> Result<String, &'static str> {
     let text = text.trim_matches(separates);
     if text.is_empty() {
@@ -54,7 +58,10 @@ fn is_name(host: &str) -> bool {
     !host.is_empty() && host.chars().all(belongs)
 }
 
-/// Whether resolvers take this for an IPv4 address, although it has another form. They read `010` as 8, and `10.1` as `10.0.0.1`.
+/// Returns whether a resolver would interpret `host` as an IPv4 address in a legacy notation.
+///
+/// Such hosts are rejected because the result is surprising: `010` is read as octal 8, and `10.1` as
+/// `10.0.0.1`.
 fn is_numeric(host: &str) -> bool {
     let is_number = |part: &str| match part.strip_prefix("0x").or_else(|| part.strip_prefix("0X")) {
         Some(digits) => digits.bytes().all(|byte| byte.is_ascii_hexdigit()),
@@ -63,17 +70,19 @@ fn is_numeric(host: &str) -> bool {
     !host.is_empty() && host.split('.').all(is_number)
 }
 
-/// Whether this is a link-local address with its interface, such as `fe80::1%eth0`. The resolver understands it.
+/// Returns whether `host` is an IPv6 address with a zone, such as `fe80::1%eth0`. These are left to the
+/// resolver.
 fn is_scoped(host: &str) -> bool {
     host.split_once('%').is_some_and(|(ip, scope)| ip.parse::<Ipv6Addr>().is_ok() && is_name(scope))
 }
 
-/// Normalises a seed address, or returns the reason why `join` refuses it.
+/// Normalises a seed address, or returns the reason why `join` rejects it.
 pub(crate) fn seed(text: &str) -> Result<String, &'static str> {
     parse(text).ok().filter(|plain| !plain.ends_with(":0")).ok_or_else(|| fault(text))
 }
 
-/// The address as its owner knows it: a listener for both families shows `10.0.0.7` as `::ffff:10.0.0.7`.
+/// Converts an IPv4-mapped IPv6 address back to IPv4. A dual-stack listener reports `10.0.0.7` as
+/// `::ffff:10.0.0.7`.
 pub(crate) fn canonical(address: SocketAddr) -> SocketAddr {
     match address.ip().to_canonical() {
         ip if ip == address.ip() => address, // with its scope
@@ -81,13 +90,13 @@ pub(crate) fn canonical(address: SocketAddr) -> SocketAddr {
     }
 }
 
-/// Whether other nodes could dial this address.
+/// Returns whether other nodes could connect to this address.
 pub(crate) fn can_be_dialled(address: SocketAddr) -> bool {
     let ip = address.ip().to_canonical();
     address.port() != 0 && !ip.is_unspecified() && !ip.is_multicast() && ip != Ipv4Addr::BROADCAST
 }
 
-/// The reason why `join` refuses this address.
+/// Returns the reason why `join` rejects this address.
 pub(crate) fn fault(text: &str) -> &'static str {
     parse(text).err().unwrap_or("is no address that other nodes can dial")
 }

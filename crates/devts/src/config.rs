@@ -1,4 +1,4 @@
-//! The settings of a node, and how it treats panics and unprotected networks.
+//! A node's configuration, and its policies for panics, partitions and unencrypted links.
 
 pub use devts_proto::config::Config as EngineConfig;
 
@@ -6,7 +6,10 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// The settings of a node. Start from a preset and change fields; pass it to [`crate::Builder::config`].
+/// The limits and timeouts of a node.
+///
+/// Start from a preset such as [`Config::lan`], change the fields that you need, and pass the result to
+/// [`Builder::config`](crate::Builder::config).
 ///
 /// ```
 /// let mut config = devts::Config::lan();
@@ -15,42 +18,48 @@ use std::time::Duration;
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Config {
-    /// The settings of the engine: membership, history and sessions.
+    /// The settings of the protocol engine: membership, event history and sessions.
     pub engine: EngineConfig,
-    /// How many bytes of events, or of calls to one peer, may wait to be sent. Default 1 MiB.
+    /// The size in bytes of the outgoing buffer for broadcast events, and of the buffer for each peer.
+    /// Default 1 MiB.
     ///
-    /// Beyond this callers wait. Turns never wait, and get `Full` 1 MiB later. The default is large enough for
-    /// efficient batches and small enough to slow callers early.
+    /// When a buffer is full, callers wait. Turns cannot wait, so they may exceed the limit by 1 MiB before
+    /// they get a `Full` error. The default is large enough for efficient batching, and small enough to apply
+    /// backpressure early.
     pub outgoing: usize,
-    /// How long `join` may take until the node is in the cluster and restored. Default 30 s.
+    /// The time limit for `join`, including the transfer of the state. Default 30 s.
     ///
-    /// While a snapshot arrives, `join` waits for so long after each part of it.
+    /// While a snapshot is being received, the timeout restarts with every chunk.
     pub join_timeout: Duration,
-    /// The timeout of requests that do not set one. Default 5 s.
+    /// The default timeout of requests. Default 5 s.
     pub request_timeout: Duration,
-    /// How long this node may take to begin a snapshot that a joiner requested. Default 10 s.
+    /// The time limit for a donor to start sending a snapshot that a joining node has requested. Default 10
+    /// s.
     ///
-    /// It takes longer if a turn does not end, or if this node lacks events that the joiner has. Then the joiner asks
-    /// another donor. It also does so when nothing has arrived from the first for so long.
+    /// A donor can be delayed by a long turn, or by having to wait for events that the joining node already
+    /// has. After this timeout the joining node tries another donor. It also does so if a transfer stalls for
+    /// this long.
     pub donor_timeout: Duration,
     /// How long `stop` waits for queued and running turns, and for acknowledgements. Default 5 s.
     pub stop_timeout: Duration,
-    /// How long a node with [`OnMinority::Stop`] may be without a majority before it stops. Default 10 s.
+    /// How long a node with [`OnMinority::Stop`] keeps running without a majority. Default 10 s, minimum 1 s.
     ///
-    /// It begins when the missing members are removed from the view, 2 to 4 s after their last frame. Less than a second counts as one.
+    /// The timer starts when the unreachable members are removed from the view, 2 to 4 s after their last
+    /// frame.
     pub minority_timeout: Duration,
-    /// The limit of open connections. Further ones are closed. Default 1024.
+    /// The maximum number of open connections. Further connections are closed. Default 1024.
     pub connections: usize,
-    /// The limit of connections from one IP address before their handshake is complete. Default 128.
+    /// The maximum number of connections per IP address that have not completed their handshake. Default 128.
     ///
-    /// Beyond it the oldest of them is closed. So 128 nodes can start at once on one machine, or behind one router.
+    /// When the limit is exceeded, the oldest of these connections is closed. It therefore also limits how
+    /// many nodes can start simultaneously on one host or behind one NAT.
     pub ungreeted: usize,
 }
 
 impl Config {
-    /// For nodes in one network. The default.
+    /// Returns the preset for nodes on a local network. This is the default.
     ///
-    /// A killed process is detected at once, a silent node 2 to 4 s after its last frame.
+    /// A killed process is detected immediately, and an unresponsive node 2 to 4 s after its last frame.
     pub fn lan() -> Config {
         Config {
             engine: EngineConfig::lan(),
@@ -65,25 +74,27 @@ impl Config {
         }
     }
 
-    /// For nodes on one machine. Restarted nodes are found sooner, because redials are at most 5 s apart.
+    /// Returns the preset for nodes on a single host. Restarted nodes are found sooner, because the reconnect
+    /// backoff is capped at 5 s.
     pub fn local() -> Config {
         Config { engine: EngineConfig::local(), ..Config::lan() }
     }
 
-    /// For nodes in distant networks.
+    /// Returns the preset for nodes that are connected over a wide-area network.
     ///
-    /// A killed process is detected at once, a silent node 5 to 11 s after its last frame. Interruptions of a few
-    /// seconds are tolerated.
+    /// A killed process is detected immediately, and an unresponsive node 5 to 11 s after its last frame.
+    /// Outages of a few seconds are tolerated.
     pub fn wan() -> Config {
         Config { engine: EngineConfig::wan(), ..Config::lan() }
     }
 
-    /// How many bytes of events may wait beside the receive windows, which take the other half of the budget: see `Mailbox::prepay`.
+    /// Returns how many bytes of events may be buffered outside of the receive windows, which use the other
+    /// half of the receive budget.
     pub(crate) fn held(&self) -> usize {
         self.engine.receive_budget / 2
     }
 
-    /// Checks every field against its range.
+    /// Checks that every field is within its valid range.
     pub(crate) fn validate(&self) -> Result<(), ConfigError> {
         let rules: [(bool, &'static str, &'static str); 7] = [
             ((4096..=1 << 30).contains(&self.outgoing), "outgoing", "4 KiB to 1 GiB"),
@@ -115,13 +126,13 @@ impl Default for Config {
     }
 }
 
-/// A setting outside of its range.
+/// A setting has an invalid value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ConfigError {
-    /// The field of [`Config`], or the method of [`crate::Builder`].
+    /// The name of the [`Config`] field or [`Builder`](crate::Builder) method.
     pub field: String,
-    /// The valid range.
+    /// A description of the valid values.
     pub must: String,
 }
 
@@ -133,16 +144,17 @@ impl fmt::Display for ConfigError {
 
 impl std::error::Error for ConfigError {}
 
-/// A preset of [`Config`], chosen by the distance between nodes. Use the same one for the whole cluster.
+/// Selects a preset of [`Config`] by the network between the nodes. Use the same profile for the whole
+/// cluster.
 ///
-/// | | heartbeat | silence until reported lost | time to contradict |
+/// | | heartbeat interval | silence before a node is suspected | time to refute a suspicion |
 /// |---|---|---|---|
 /// | `Local` | 500 ms | 2 s | 1 s |
 /// | `Lan` | 500 ms | 2 s | 1 s |
 /// | `Wan` | 1 s | 5 s | 3 s |
 ///
 /// ```
-/// use devts::{Config, Profile};
+/// use devts::{Config, settings::Profile};
 /// let config = Config::from(Profile::Wan);
 /// assert_eq!(config.engine.heartbeat.as_secs(), 1);
 /// ```
@@ -167,47 +179,51 @@ impl From<Profile> for Config {
     }
 }
 
-/// The reaction to a panic in a handler or hook. The panic is always caught.
+/// What a node does after a handler or hook has panicked. The panic is always caught.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum OnPanic {
-    /// The node leaves and stops, because its state may be half changed.
+    /// The node leaves the cluster and stops, because its state may be inconsistent.
     #[default]
     Stop,
-    /// The node continues with its next turn. The requester, if there is one, gets an error; otherwise the `rejected`
+    /// The node continues with its next turn. A requester receives an error; for other events the `rejected`
     /// hook is called.
     Continue,
 }
 
-/// What a node does without a majority of the nodes of [`crate::Builder::expect`].
+/// What a node does when it cannot reach a majority of the [expected](crate::Builder::expect) nodes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum OnMinority {
-    /// The node continues. Both sides of a partition serve, and merge when they reach each other again.
+    /// The node keeps running. Both sides of a partition stay available, and merge when the partition heals.
     #[default]
     Continue,
-    /// The node stops after `Config::minority_timeout`, with [`crate::StopError::Minority`]. At most one side of a
-    /// partition serves for longer than that; with an even split neither does.
+    /// The node stops with [`StopError::Minority`](crate::errors::StopError::Minority) after
+    /// `Config::minority_timeout`.
+    ///
+    /// At most one side of a partition keeps running beyond that timeout. After an even split, both sides
+    /// stop.
     Stop,
 }
 
-/// The opt-out from protected links, for [`crate::Builder::security`]. A `Keyring` protects them.
+/// An explicit opt-out from encryption and authentication, for
+/// [`Builder::security`](crate::Builder::security).
 #[derive(Clone, Copy, Debug)]
 pub struct Security(());
 
 impl Security {
-    /// Sends plain text on any address. Anybody who reaches the port can read everything, emit events and become a
-    /// member.
+    /// Allows unencrypted links on any address.
     ///
-    /// For networks that are protected by other means.
+    /// Anyone who can reach the port can read all traffic, emit events and become a member. Use this only on
+    /// networks that are secured by other means.
     pub fn plaintext_i_accept_the_risk() -> Security {
         Security(())
     }
 }
 
-/// The address can be reached from other machines, but links are not protected.
+/// The node would listen on a non-loopback address without any security configured.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct NotLoopback {
-    /// The address.
+    /// The non-loopback address.
     pub address: SocketAddr,
 }
 

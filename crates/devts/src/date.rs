@@ -13,7 +13,7 @@ use std::time::Duration;
 /// ```
 pub fn format_utc(since_epoch: Duration) -> String {
     let (days, second) = (since_epoch.as_secs() / 86_400, since_epoch.as_secs() % 86_400);
-    // Years begin in March here, so that a leap day is their last one.
+    // Count years from March, so that the leap day is the last day of a year.
     let days = days + 719_468;
     let (era, day) = (days / 146_097, days % 146_097);
     let year = (day - day / 1460 + day / 36_524 - day / 146_096) / 365;
@@ -30,7 +30,7 @@ mod tests {
     use super::format_utc;
     use std::time::Duration;
 
-    /// Expected values of `date --utc`.
+    /// The expected values come from `date --utc`.
     #[test]
     fn dates_are_those_of_the_calendar() {
         let table = [

@@ -1,13 +1,15 @@
-//! The error type of handlers and `main`. The errors of all verbs convert to it with `?`.
+//! The general-purpose [`Error`] for handlers and `main`, and the messages that several error types share.
 
 use crate::encode::CodecError;
 use std::error::Error as StdError;
 use std::fmt;
 
-/// The result of handlers, hooks and `main`: `devts::Result` is `Result<(), devts::Error>`.
+/// The result type of handlers, hooks and `main`. Plain `devts::Result` is `Result<(), devts::Error>`.
 pub type Result<T = ()> = std::result::Result<T, Error>;
 
-/// Any error, with its causes. Every `std::error::Error` converts to it with `?`.
+/// A type-erased error with its chain of sources. Any `std::error::Error` converts to it with `?`.
+///
+/// The specific error types of devts are in the [`errors`](crate::errors) module.
 ///
 /// ```
 /// fn parse(text: &str) -> devts::Result<i64> {
@@ -21,12 +23,13 @@ pub type Result<T = ()> = std::result::Result<T, Error>;
 pub struct Error(Box<dyn StdError + Send + Sync>);
 
 impl Error {
-    /// Makes an error from a text.
+    /// Creates an error from a message.
     pub fn msg(text: impl fmt::Display) -> Error {
         Error(text.to_string().into())
     }
 
-    /// Wraps an error that `?` cannot convert, such as a boxed error or that of `anyhow`. Its causes are kept.
+    /// Wraps an error that `?` cannot convert, such as a boxed error or an `anyhow::Error`. Its sources are
+    /// preserved.
     ///
     /// ```
     /// fn parse(text: &str) -> Result<i64, Box<dyn std::error::Error + Send + Sync>> {
@@ -39,23 +42,23 @@ impl Error {
         Error(error.into())
     }
 
-    /// The original error, if it has this type.
+    /// Returns the wrapped error if it is of type `T`.
     pub fn downcast_ref<T: StdError + 'static>(&self) -> Option<&T> {
         self.0.downcast_ref()
     }
 
-    /// The error and its causes, outermost first.
+    /// Returns an iterator over the error and its sources, outermost first.
     pub fn chain(&self) -> impl Iterator<Item = &(dyn StdError + 'static)> {
         chain(&*self.0)
     }
 
-    /// The error and its causes on one line. Other nodes get it in this form.
+    /// Formats the error and its sources on one line. This is how errors are sent to other nodes.
     pub(crate) fn line(&self) -> String {
         line(&*self.0)
     }
 }
 
-/// An error and its causes on one line, for the log.
+/// Formats an error and its sources on one line, for logging.
 pub(crate) fn line(error: &(dyn StdError + 'static)) -> String {
     let texts: Vec<String> = chain(error).map(ToString::to_string).collect();
     texts.join(": ")
@@ -75,7 +78,8 @@ impl fmt::Display for Error {
     }
 }
 
-/// Prints the error, then each cause on its own line. This is what a failing `main` shows.
+/// Prints the error, followed by each source on its own line. This is the output when `main` returns an
+/// error.
 impl fmt::Debug for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{self}")?;
@@ -108,14 +112,17 @@ impl From<Error> for anyhow::Error {
     }
 }
 
-// ---- texts that the errors of several calls share
+// Messages that several error types share.
 
 pub(crate) const STOPPED: &str = "this node is stopping or has stopped: to continue, join again";
 pub(crate) const UNSYNCED: &str =
     "this node stopped before its disk had confirmed the events; they may be there after its next start";
 const ENCODE: &str = "cannot encode the event: its `Serialize` failed";
 
-/// Writes why an event cannot be encoded. What no node could decode is the error itself, every other reason its [`cause`].
+/// Writes the message for an encoding error.
+///
+/// Errors from devts' own checks are self-explanatory and are written directly. An error from serde gets a
+/// generic message, and is exposed as the source by [`cause`].
 pub(crate) fn encode(f: &mut fmt::Formatter<'_>, source: &CodecError) -> fmt::Result {
     if cause(source).is_some() { f.write_str(ENCODE) } else { write!(f, "{source}") }
 }

@@ -1,9 +1,10 @@
-//! `Event`: a serde value with a wire name, a version and a reply type.
+//! The [`Event`] trait: a serde type with a wire name, a version and a reply type.
 
 use crate::Codec;
 use serde::{Serialize, de::DeserializeOwned};
 
-/// A typed event. Derive it:
+/// A message that nodes can broadcast, send or use as a request. Implement it with the [derive
+/// macro](macro@crate::Event):
 ///
 /// ```
 /// # use serde::{Serialize, Deserialize};
@@ -12,14 +13,19 @@ use serde::{Serialize, de::DeserializeOwned};
 /// struct Replicate { value: i64 }
 /// ```
 ///
-/// The wire name is explicit, so a type can be renamed, moved or rewritten and stay the same event.
+/// Nodes identify an event by its wire name, so the Rust type can be renamed or moved without breaking
+/// compatibility.
 ///
-/// The default encoding, `postcard`, has no field names: a node with swapped fields would read wrong values. So nodes
-/// compare the *shapes* of their definitions. If two definitions of one name and version differ, both nodes reject
-/// each other's events of that type, and the `peer` hook gets [`crate::PeerEvent::Incompatible`].
+/// # Schema changes
 ///
-/// With `codec = "cbor"` (feature `cbor`) fields are written with their names, so definitions may differ. A new field
-/// needs `#[serde(default)]`. Unknown fields are skipped. Events that cannot be decoded go to the `rejected` hook:
+/// The default encoding, postcard, does not include field names, so a node that declares the fields in a
+/// different order would decode wrong values. To prevent this, nodes compare their schemas. If the schemas
+/// for the same name and version differ, both nodes reject each other's events of that type, and their `peer`
+/// hooks receive [`PeerEvent::Incompatible`](crate::membership::PeerEvent::Incompatible).
+///
+/// With `codec = "cbor"` (requires the `cbor` feature), field names are encoded, which lets the schema
+/// evolve: unknown fields are skipped, and new fields only need `#[serde(default)]`. Events that cannot be
+/// decoded are passed to the `rejected` hook.
 ///
 #[cfg_attr(feature = "cbor", doc = "```")]
 #[cfg_attr(not(feature = "cbor"), doc = "```ignore")]
@@ -35,30 +41,35 @@ use serde::{Serialize, de::DeserializeOwned};
 ///
 /// # Samples
 ///
-/// To find its shape, each start deserializes samples of the type: texts such as `"a"` and `""`, and small numbers. A `Deserialize` that does not
-/// accept them must return an error, as with bytes of a peer. If it panics, the panic is reported at each start, and with `panic = "abort"` it ends the
-/// process. [`crate::testing::assert_events_locked`] finds such types.
+/// To discover the schema, a node deserializes the type from sample values at startup, such as the strings
+/// `"a"` and `""`, and small numbers. A `Deserialize` implementation that does not accept a sample must
+/// return an error, as it would for invalid data from a peer. If it panics instead, the panic is reported on
+/// every start, and aborts the process under `panic = "abort"`.
+/// [`assert_events_locked`](crate::testing::assert_events_locked) detects such types.
 ///
-/// If a type accepts no sample, programs cannot compare what follows it in a tuple, or in CBOR in a struct, and log its name. So make it the last field
-/// of a struct.
+/// If a type accepts none of the samples, nodes log its name, and cannot compare whatever follows it in a
+/// tuple or, with CBOR, in a struct. Make such a type the last field of its struct.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not an event",
     label = "not an event",
     note = "derive it: `#[derive(Serialize, Deserialize, devts::Event)] #[event(\"some.name\")]`"
 )]
 pub trait Event: Serialize + DeserializeOwned + Send + 'static {
-    /// The wire name: 1 to 64 of `[a-z0-9_.-]`, not starting with `devts.`, which is reserved.
+    /// The wire name: 1 to 64 characters from `[a-z0-9_.-]`. The prefix `devts.` is reserved.
     const NAME: &'static str;
-    /// The version of the definition. Raise it when fields change. Default 1.
+    /// The schema version. Increment it when the fields change. Defaults to 1.
     const VERSION: u16 = 1;
-    /// The encoding of the event and its reply. Default `Codec::Postcard`; set by `#[event(.., codec = "cbor")]`.
+    /// The encoding of the event and its reply. Defaults to postcard; set it with
+    /// `#[event(.., codec = "cbor")]`.
     const CODEC: Codec = Codec::Postcard;
-    /// The reply to a `request` with this event. Default `()`; set by `#[event(.., reply = Type)]`.
+    /// The type of the reply when this event is used as a request. Defaults to `()`; set it with
+    /// `#[event(.., reply = Type)]`.
     type Reply: Serialize + DeserializeOwned + Send + 'static;
 
-    /// Names the older versions that handlers of this event accept too, each converted by `From`.
+    /// Lists the older versions that handlers of this event also accept, each converted with `From`.
     ///
-    /// So a cluster can be upgraded node by node. Default: none. `from(1 = Old)` writes it:
+    /// This enables rolling upgrades. By default no older version is accepted. The derive macro generates
+    /// this method from `from(1 = Old)`:
     ///
     /// ```
     /// # use serde::{Serialize, Deserialize};
@@ -72,28 +83,30 @@ pub trait Event: Serialize + DeserializeOwned + Send + 'static {
     /// struct Replicate { value: i64, by: String }
     ///
     /// impl From<Replicate1> for Replicate {
-    ///     fn from(old: Replicate1) -> Replicate { Replicate { value: old.value, by: "somebody".into() } }
+    ///     fn from(old: Replicate1) -> Replicate { Replicate { value: old.value, by: "unknown".into() } }
     /// }
     /// ```
     ///
-    /// Nodes that know only version 1 reject version 2: their `rejected` hook is called, and requests fail with
-    /// `NoHandler`. So emit a new version only when all nodes accept it.
+    /// Nodes that only know version 1 reject version 2: their `rejected` hook is called, and requests fail
+    /// with `NoHandler`. Start emitting a new version only after all nodes accept it.
     ///
-    /// Both versions have one reply type. If the reply changes, write an `#[on]` handler for each version instead.
+    /// All versions must have the same reply type. If the reply changes, write a separate `#[on]` handler for
+    /// each version instead.
     fn older(versions: &mut impl Older<Self>) {
         let _ = versions;
     }
 
-    /// The name and version of an event that has them only at run time: see [`crate::Named`].
+    /// Returns the name and version of an event that has them only at run time. See
+    /// [`Named`](crate::codecs::Named).
     #[doc(hidden)]
     fn named(&self) -> Option<(&'static str, u16)> {
         None
     }
 }
 
-/// Receives the older versions of an event from [`Event::older`].
+/// A visitor to which [`Event::older`] passes the older versions of an event.
 pub trait Older<E: Event> {
-    /// Accepts `O` as an older version. Both versions have the same reply type.
+    /// Registers `O` as an older version of `E`. Both must have the same reply type.
     fn version<O: Event<Reply = E::Reply>>(&mut self)
     where
         E: From<O>;

@@ -1,113 +1,143 @@
-//! A distributed event system: nodes form a cluster and send each other typed events.
+//! A distributed event system: processes form a cluster and exchange typed events, without a broker.
 //!
-//! Implement [`Node`] once. It runs on tokio, on smol and in a simulator. Nodes on tokio and on smol can share a
-//! cluster.
+//! You write a *node*: a struct with handlers for the events that it cares about. devts takes care of
+//! membership, failure detection, ordered delivery, backpressure, and transferring state to nodes that join
+//! later. The same node runs on tokio, on smol, and in a deterministic simulator.
+//!
+//! For a ready-made replicated map, leases and scheduled jobs, see
+//! [`devts-nodes`](https://docs.rs/devts-nodes).
+//!
+//! # Example
+//!
+//! Two nodes replicate a counter. They run in one process here, but would normally run on different hosts.
 //!
 //! ```
-//! use devts::{Context, Event, Node, Result};
+//! use devts::{Event, Node, Result};
 //! use serde::{Deserialize, Serialize};
 //!
-//! #[derive(Clone, Debug, Serialize, Deserialize, Event)]
-//! #[event("register.replicate")]
-//! pub struct Replicate {
-//!     pub value: i64,
-//! }
+//! #[derive(Serialize, Deserialize, Event)]
+//! #[event("counter.add")]
+//! struct Add(i64);
 //!
 //! #[derive(Default)]
-//! pub struct Register {
-//!     value: i64,
+//! struct Counter {
+//!     total: i64,
 //! }
 //!
-//! #[devts::node("register")]
-//! impl Node for Register {
+//! #[devts::node("counter")]
+//! impl Node for Counter {
 //!     #[on]
-//!     fn replicate(&mut self, event: Replicate) {
-//!         self.value = event.value;
+//!     fn add(&mut self, Add(amount): Add) {
+//!         self.total += amount;
 //!     }
+//!
+//!     // A node that joins later restores a snapshot from an existing member.
 //!     #[snapshot]
 //!     fn snapshot(&self) -> i64 {
-//!         self.value
+//!         self.total
 //!     }
+//!
 //!     #[restore]
-//!     fn restore(&mut self, value: i64) {
-//!         self.value = value;
+//!     fn restore(&mut self, total: i64) {
+//!         self.total = total;
 //!     }
 //! }
 //!
 //! fn main() -> Result {
 //!     devts::block_on(async {
-//!         let node = devts::join((), Register::default()).await?;
-//!         node.with(|register, cx| {
-//!             cx.emit(Replicate { value: 7 })?;
-//!             register.value = 7;
-//!             devts::Result::Ok(())
-//!         })
-//!         .await??;
-//!         let late = devts::join(node.address(), Register::default()).await?;
-//!         assert_eq!(late.with(|register, _| register.value).await?, 7);
-//!         late.stop().await?;
-//!         Ok(node.stop().await?)
+//!         // Without seed addresses, a node starts a new cluster.
+//!         let first = devts::join((), Counter::default()).await?;
+//!         first.emit(Add(7)).include_self().await?;
+//!         assert_eq!(first.with(|counter, _| counter.total).await?, 7);
+//!
+//!         // The second node joins through the first, and receives its state.
+//!         let second = devts::join(first.address(), Counter::default()).await?;
+//!         assert_eq!(second.with(|counter, _| counter.total).await?, 7);
+//!
+//!         second.stop().await?;
+//!         first.stop().await?;
+//!         Ok(())
 //!     })
 //! }
 //! ```
 //!
-//! # The verbs
+//! # Where to start
 //!
-//! | verb | receivers | promise |
+//! | To | Use |
+//! |---|---|
+//! | define an event | [`#[derive(Event)]`](macro@Event) |
+//! | define a node and its handlers | [`#[devts::node]`](macro@node), [`Node`], [`Context`] |
+//! | start a node and join a cluster | [`join`], [`Builder`] |
+//! | run across several hosts | [`Builder::bind`], [`Builder::advertise`], [`security`] |
+//! | send events and list members | [`Cluster`] |
+//! | read or change the node's state from a task | [`NodeHandle::with`] |
+//! | subscribe to events from a task | [`Cluster::follow`] |
+//! | keep the state across restarts | [`Builder::data`] |
+//! | shut down gracefully | [`NodeHandle::run_until`], [`ctrl_c`] |
+//! | write a reusable node | [`toolkit`], [`data`] |
+//!
+//! # Delivery guarantees
+//!
+//! | Method | Receivers | Guarantee |
 //! |---|---|---|
-//! | [`Cluster::emit`] | every other node | exactly once, in the order of its emitter; lost events are reported as a [`Gap`] |
-//! | [`Cluster::send`] | one node | at most once, in order; a failed delivery is reported |
-//! | [`Cluster::request`] | one node | the handler runs at most once; a reply or a typed error within the timeout |
-//! | [`Cluster::open`] | one node | a two-way channel, in order, with flow control |
+//! | [`Cluster::emit`] | all other nodes | Exactly once, in order per emitter. Lost events are reported as a [`Gap`]. |
+//! | [`Cluster::send`] | one node | At most once, in order. A failed delivery is reported. |
+//! | [`Cluster::request`] | one node | The handler runs at most once. The caller gets a reply or an error within the timeout. |
+//! | [`Cluster::open`] | one node | A bidirectional, ordered channel with flow control. |
 //!
-//! `Ok` means that the event was accepted and will not be dropped silently. All queues are bounded. Every wait ends
-//! or can be cancelled by dropping its future.
-//!
-//! devts does not promise an order between events of different emitters, nor that a delivered event was processed. It
-//! does not protect against members that lie. If an emitter dies before it has sent the first byte of an event, that
-//! event is lost.
+//! `Ok` from `emit` or `send` means that the event was accepted and will not be dropped silently, not that it
+//! has been handled. An event is lost if its emitter crashes before sending it, unless it was persisted with
+//! [`Builder::data`]. Events from different emitters are not ordered relative to each other. All queues are
+//! bounded. Members are trusted: devts does not tolerate Byzantine faults.
 //!
 //! # Turns
 //!
-//! A *turn* is one run of a handler, of a hook, or of a closure given to [`NodeHandle::with`]. A node runs one turn
-//! at a time. [`Context::emit`] and [`Context::send`] never wait. Use [`Context::then`] or [`Context::spawn`] to wait
-//! for other nodes. An event's `Serialize` runs under a lock, so it must not emit.
+//! A *turn* is one uninterrupted execution of a handler, a hook, or a closure passed to [`NodeHandle::with`].
+//! A node runs one turn at a time, so a turn has exclusive access to the node's state.
 //!
-//! A turn must not block its thread, because the node's heartbeats may wait behind it. After 2 s other members begin
-//! to suspect the node. Use [`Context::unblock`] for files and long computations. `snapshot`, `restore` and `merge`
-//! cannot use it, so keep them short.
+//! * While a turn awaits something, no other turn runs. Use [`Context::then`] or [`Context::spawn`] to wait
+//!   for other nodes. [`Context::emit`] and [`Context::send`] never wait.
+//! * A turn must not block its thread, because that can delay the node's heartbeats, and other members
+//!   suspect a node after 2 s of silence. Use [`Context::unblock`] for file I/O and long computations.
+//!   `snapshot`, `restore` and `merge` are synchronous, so keep them short.
+//! * An event's `Serialize` implementation runs under a lock, so it must not emit events.
 //!
-//! # Dropped futures
+//! # Cancel safety
 //!
-//! A future can be dropped before it is ready, as `select!` does:
+//! This table shows what happens if a future is dropped before it completes, for example in `select!`.
 //!
-//! | future | effect |
+//! | Future | Effect of dropping it |
 //! |---|---|
-//! | `emit`, `send`, `open`, `Channel::send` | nothing was sent, and the event is gone with the future. To continue later, `pin!` the future and select on `&mut future`. With `Builder::data` an `emit` may have sent its event |
-//! | `send(..).delivered()`, `request` | the handler may run or have run |
-//! | `with`, `call` | the closure does not run, unless its turn has begun: then the turn runs to its end |
-//! | `Context::unblock` | the closure still runs if the future was polled; its result is dropped |
-//! | `stop` | the node still stops; wait with `stopped` |
-//! | `run_until` | the node keeps running, unless it was stopping already |
-//! | `join` | the node stops, and its port is free again |
-//! | all others, such as `Channel::recv` | nothing is lost |
-//!
-//! # Reusable nodes
-//!
-//! The module [`toolkit`] has what a library of nodes needs beyond the verbs: non-blocking logging, feeds for
-//! subscribers, disk I/O and checked encoding. The module [`data`] has a write-ahead log.
+//! | `emit`, `send`, `open`, `Channel::send` | Nothing is sent, and the event is dropped. To keep it, `pin!` the future and select on `&mut future`. With `Builder::data`, an `emit` may already have taken effect. |
+//! | `request`, `send(..).delivered()` | The handler may still run. |
+//! | `with`, `call` | The closure does not run, unless its turn has started, in which case it runs to completion. |
+//! | `Context::unblock` | The closure still runs if the future has been polled. Its result is discarded. |
+//! | `stop` | The node still stops if the future has been polled. Wait for it with `stopped`. |
+//! | `run_until` | The node keeps running, unless it is already stopping. |
+//! | `join` | The node stops and releases its port. |
+//! | all others, such as `Feed::next` and `Channel::recv` | Nothing is lost. |
 //!
 //! # Runtimes
 //!
-//! The features `tokio` (the default) and `smol` each add a runtime; both can be enabled. A node uses the runtime
-//! given to [`Builder::runtime`]. Without one it uses tokio inside a tokio context, and smol elsewhere.
+//! By default, a node runs on the tokio runtime in which [`join`] is awaited, such as that of
+//! `#[tokio::main]` or [`block_on`]. Outside of a tokio runtime, it runs on smol if the `smol` feature is
+//! enabled; otherwise `join` fails. [`Builder::runtime`] selects a runtime explicitly. Nodes on different
+//! runtimes can be members of the same cluster.
 //!
-//! The feature `sim` adds the module `sim`, which tests your node in simulated clusters with crashes and partitions.
-//! The feature `cbor` adds an encoding for events whose definitions may differ between nodes: see [`Event`].
-//! The feature `tls`, also a default, adds `Keyring` and `Certificates`, which encrypt links between machines.
-//! With the feature `anyhow`, `?` turns [`Error`] into that of `anyhow`.
-//! With the feature `metrics` nodes publish their counters through the crate `metrics`, and with `tracing` handlers
-//! and requests run in spans of that crate, whose traces can go on at other nodes.
+//! # Feature flags
+//!
+//! | Feature | Enables |
+//! |---|---|
+//! | `tokio` (default) | The tokio runtime. |
+//! | `tls` (default) | Encrypted and authenticated links. See [`security`]. |
+//! | `smol` | The smol runtime. |
+//! | `sim` | The `sim` module, which tests nodes in simulated clusters with crashes and partitions. |
+//! | `cbor` | An encoding that lets schemas evolve without new versions. See [`codecs`]. |
+//! | `metrics` | Export of each node's counters and gauges through the `metrics` crate. |
+//! | `tracing` | Spans for handlers and requests, and distributed traces. See [`traces`]. |
+//! | `anyhow` | Conversion of [`Error`] into `anyhow::Error` with `?`. |
+
+#![cfg_attr(docsrs, feature(doc_cfg))]
 
 mod address;
 mod api;
@@ -144,70 +174,222 @@ mod sync;
 pub mod testing;
 mod text;
 pub mod toolkit;
-mod traces;
+pub mod traces;
 
-pub use api::channel::{Channel, ChannelError, Open};
+pub use api::channel::Channel;
 pub use api::cluster::Cluster;
-pub use api::context::{Context, Task};
-pub use api::emit::{Emit, EmitError, Unsent};
-pub use api::events::Events;
+pub use api::context::Context;
 pub use api::feed::Feed;
-pub use api::handle::{NodeHandle, StopError, TurnError};
-pub use api::node::{Answer, Deferred, Handler, IntoReply, Node};
-pub use api::reply::Reply;
-pub use api::request::{Request, RequestError};
+pub use api::handle::NodeHandle;
+pub use api::node::Node;
 pub use api::run::{run_until, try_run_until};
-pub use api::send::{Delivered, SendError, SendEvent};
-pub use api::shutdown::StopGuard;
-pub use config::{Config, ConfigError, EngineConfig, NotLoopback, OnMinority, OnPanic, Profile, Security};
-pub use contents::Gap;
-pub use devts_proto::claim::GUEST;
-pub use devts_proto::engine::{Counters, Refusal, Undeliverable};
-pub use devts_proto::{Life, NodeId};
-pub use diagnostics::stats::{Counted, Stats, StatsError};
-pub use diagnostics::why::{Why, WhyError};
+pub use config::Config;
+pub use devts_proto::NodeId;
 pub use diagnostics::{remote, stats, why};
-pub use encode::{Codec, CodecError, DecodeError};
 pub use error::{Error, Result};
-pub use event::{Event, Older};
-pub use joining::error::{JoinError, TableError};
+pub use event::Event;
 pub use macros::{Event, node, on};
-pub use members::info::InfoError;
-pub use members::member::{Incompatible, Member, PeerEvent};
-pub use members::views::{Membership, MembershipEvent, View};
+pub use members::member::Member;
 pub use message::bytes::Bytes;
-#[cfg(feature = "cbor")]
-pub use message::cbor::Cbor;
-pub use message::named::Named;
-pub use message::rejected::Rejected;
-pub use runtimes::{NoRuntime, block_on, ctrl_c};
-pub use secure::Protection;
-#[cfg(feature = "tls")]
-pub use secure::{CertificateError, Certificates, KeyError, Keyring};
-pub use start::admission::Peer;
-pub use start::app::{App, AppNode, Cx, NewApp, app};
+pub use runtimes::{block_on, ctrl_c};
 pub use start::builder::{Builder, join};
-pub use start::seeds::ToSeeds;
-pub use start::state_slot::State;
 pub use sync::feed::Fed;
-pub use sync::scope::untraced;
-#[cfg(feature = "tracing")]
-pub use traces::{propagate_trace_context, propagate_traces};
 
+#[doc(inline)]
 pub use devts_rt as rt;
-pub use devts_rt::{Runtime, Transport};
 #[cfg(feature = "smol")]
 pub use devts_smol::Smol;
 #[cfg(feature = "tokio")]
 pub use devts_tokio::Tokio;
 
-/// For generated code. Not part of the public interface.
+// The modules below only group re-exports. Their names avoid those of popular crates, such as `futures` and
+// `config`, because `use devts::*` would make paths into those crates ambiguous.
+
+/// Nodes built from closures, for small programs that do not need a [`Node`] type.
+///
+/// Start with [`app`].
+pub mod closures {
+    pub use crate::start::app::{App, AppNode, Cx, NewApp, app};
+    pub use crate::start::state_slot::State;
+}
+
+/// Encodings of events and state, and support for schema evolution.
+///
+/// Events use the compact postcard format by default, in which any change to the fields requires a new
+/// version. With the `cbor` feature, events and state can use CBOR instead, which allows fields to be added
+/// and removed. See [`Event`](trait@Event#schema-changes).
+pub mod codecs {
+    pub use crate::encode::Codec;
+    pub use crate::event::Older;
+    #[cfg(feature = "cbor")]
+    pub use crate::message::cbor::Cbor;
+    pub use crate::message::named::Named;
+}
+
+/// The error types of individual operations.
+///
+/// They all convert to [`Error`] with `?`, so you only need them to handle specific failures. The errors of
+/// `join`, `emit`, `send`, `request` and channels have an `is_retryable` method.
+pub mod errors {
+    pub use crate::api::channel::ChannelError;
+    pub use crate::api::emit::{EmitError, Unsent};
+    pub use crate::api::handle::{StopError, TurnError};
+    pub use crate::api::request::RequestError;
+    pub use crate::api::send::SendError;
+    pub use crate::config::{ConfigError, NotLoopback};
+    pub use crate::encode::{CodecError, DecodeError};
+    pub use crate::joining::error::{JoinError, TableError};
+    pub use crate::members::info::InfoError;
+    pub use crate::runtimes::NoRuntime;
+    pub use devts_proto::engine::{Refusal, Undeliverable};
+}
+
+/// Types used by handlers and hooks.
+///
+/// [`Reply`] and [`Deferred`] let a handler respond after its turn. [`Gap`] and [`Rejected`] are passed to
+/// the hooks of [`Node`]. The remaining items are only needed to implement `Node` without the
+/// [`node`](macro@node) macro.
+pub mod handlers {
+    pub use crate::api::events::Events;
+    pub use crate::api::node::{Answer, Deferred, Handler, IntoReply};
+    pub use crate::api::reply::Reply;
+    pub use crate::contents::Gap;
+    pub use crate::message::rejected::Rejected;
+}
+
+/// Views of the cluster's members, and notifications of membership changes.
+///
+/// [`Cluster::view`] returns the current members. To react to changes, implement the [`Node::peer`] hook, or
+/// subscribe from a task with [`Cluster::membership`].
+pub mod membership {
+    pub use crate::members::member::{Incompatible, PeerEvent};
+    pub use crate::members::views::{Membership, MembershipEvent, View};
+    pub use devts_proto::Life;
+    pub use devts_proto::claim::GUEST;
+}
+
+/// Futures and handles returned by the methods of [`Cluster`] and [`Context`].
+///
+/// You rarely need to name these types. Some of the futures have options, such as [`Emit::include_self`] and
+/// [`Request::timeout`].
+pub mod operations {
+    pub use crate::api::channel::Open;
+    pub use crate::api::context::Task;
+    pub use crate::api::emit::Emit;
+    pub use crate::api::request::Request;
+    pub use crate::api::send::{Delivered, SendEvent};
+    pub use crate::api::shutdown::StopGuard;
+}
+
+/// Encryption and authentication of the links between nodes.
+///
+/// To listen on a non-loopback address, a node must pass one of these to [`Builder::security`]:
+///
+/// * a `Keyring`, with a secret key that all nodes share;
+/// * `Certificates`, with a separate certificate for each node;
+/// * [`Security`], on a network that is secured by other means.
+///
+/// The first two use TLS 1.3 and require the `tls` feature. [`Builder::admit`] can further restrict which
+/// nodes may connect.
+pub mod security {
+    pub use crate::config::Security;
+    pub use crate::secure::Protection;
+    #[cfg(feature = "tls")]
+    pub use crate::secure::{CertificateError, Certificates, KeyError, Keyring};
+    pub use crate::start::admission::Peer;
+}
+
+/// Configuration types for the options of [`Builder`] and [`Config`].
+pub mod settings {
+    pub use crate::config::{EngineConfig, OnMinority, OnPanic, Profile};
+    pub use crate::start::seeds::ToSeeds;
+}
+
+// Every item of the modules above can also be imported from the crate root. These paths are part of the
+// stable API, and are hidden only to keep the front page of the documentation short.
+#[doc(hidden)]
+pub use api::channel::{ChannelError, Open};
+#[doc(hidden)]
+pub use api::context::Task;
+#[doc(hidden)]
+pub use api::emit::{Emit, EmitError, Unsent};
+#[doc(hidden)]
+pub use api::events::Events;
+#[doc(hidden)]
+pub use api::handle::{StopError, TurnError};
+#[doc(hidden)]
+pub use api::node::{Answer, Deferred, Handler, IntoReply};
+#[doc(hidden)]
+pub use api::reply::Reply;
+#[doc(hidden)]
+pub use api::request::{Request, RequestError};
+#[doc(hidden)]
+pub use api::send::{Delivered, SendError, SendEvent};
+#[doc(hidden)]
+pub use api::shutdown::StopGuard;
+#[doc(hidden)]
+pub use config::{ConfigError, EngineConfig, NotLoopback, OnMinority, OnPanic, Profile, Security};
+#[doc(hidden)]
+pub use contents::Gap;
+#[doc(hidden)]
+pub use devts_proto::Life;
+#[doc(hidden)]
+pub use devts_proto::claim::GUEST;
+#[doc(hidden)]
+pub use devts_proto::engine::{Counters, Refusal, Undeliverable};
+#[doc(hidden)]
+pub use devts_rt::{Runtime, Transport};
+#[doc(hidden)]
+pub use diagnostics::stats::{Counted, Stats, StatsError};
+#[doc(hidden)]
+pub use diagnostics::why::{Why, WhyError};
+#[doc(hidden)]
+pub use encode::{Codec, CodecError, DecodeError};
+#[doc(hidden)]
+pub use event::Older;
+#[doc(hidden)]
+pub use joining::error::{JoinError, TableError};
+#[doc(hidden)]
+pub use members::info::InfoError;
+#[doc(hidden)]
+pub use members::member::{Incompatible, PeerEvent};
+#[doc(hidden)]
+pub use members::views::{Membership, MembershipEvent, View};
+#[cfg(feature = "cbor")]
+#[doc(hidden)]
+pub use message::cbor::Cbor;
+#[doc(hidden)]
+pub use message::named::Named;
+#[doc(hidden)]
+pub use message::rejected::Rejected;
+#[doc(hidden)]
+pub use runtimes::NoRuntime;
+#[doc(hidden)]
+pub use secure::Protection;
+#[cfg(feature = "tls")]
+#[doc(hidden)]
+pub use secure::{CertificateError, Certificates, KeyError, Keyring};
+#[doc(hidden)]
+pub use start::admission::Peer;
+#[doc(hidden)]
+pub use start::app::{App, AppNode, Cx, NewApp, app};
+#[doc(hidden)]
+pub use start::seeds::ToSeeds;
+#[doc(hidden)]
+pub use start::state_slot::State;
+#[doc(hidden)]
+pub use sync::scope::untraced;
+#[cfg(feature = "tracing")]
+#[doc(hidden)]
+pub use traces::{propagate_trace_context, propagate_traces};
+
+/// Support for the code that the macros generate. Not part of the public API.
 #[doc(hidden)]
 pub mod __private {
     pub use crate::api::returned::{Fallible, Other, Returned};
     pub use serde::{Serialize, de::DeserializeOwned};
 
-    /// Whether two names are equal, at compile time.
+    /// Compares two strings in a const context.
     pub const fn is_same(one: &str, other: &str) -> bool {
         let (one, other) = (one.as_bytes(), other.as_bytes());
         let mut at = 0;

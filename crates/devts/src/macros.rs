@@ -1,6 +1,7 @@
-//! The macros, with their documentation. Its examples need `devts`, so they are here and not in `devts-macros`.
+//! Re-exports and documents the macros. The documentation is here rather than in `devts-macros` because its
+//! examples depend on `devts`.
 
-/// Makes a serde type an event.
+/// Derives [`Event`](trait@crate::Event) for a serde type.
 ///
 /// ```
 /// use devts::Event;
@@ -27,17 +28,17 @@
 ///
 /// | argument | default | meaning |
 /// |---|---|---|
-/// | `"register.set"` | none: required, first | the wire name, by which nodes know the event. 1 to 64 characters of `a-z 0-9 _ . -`. Names that start with `devts.` are reserved |
-/// | `version = 2` | 1 | the version of the event's fields. Raise it when they change |
-/// | `from(1 = Old, 2 = Later)` | none | older versions that this node also accepts. Each is an event type with the same wire name, and converts into this one by `From`. So a cluster can be upgraded node by node |
-/// | `reply = Type` | `()` | the type of the reply to a request |
-/// | `codec = "cbor"` | `"postcard"` | the encoding of the event and its reply. CBOR contains field names, so adding a field with `#[serde(default)]` needs no new version. Needs the feature `cbor` of `devts` |
-/// | `crate = "path"` | `"::devts"` | the path of the crate `devts`, for macros and crates that re-export it |
+/// | `"register.set"` | required, must come first | The wire name that identifies the event: 1 to 64 characters from `a-z 0-9 _ . -`. The prefix `devts.` is reserved. |
+/// | `version = 2` | 1 | The schema version. Increment it when the fields change. |
+/// | `from(1 = Old, 2 = Later)` | none | Older versions to accept during a rolling upgrade. Each is an event type with the same wire name, and is converted to this type with `From`. |
+/// | `reply = Type` | `()` | The type of the reply when the event is used as a request. |
+/// | `codec = "cbor"` | `"postcard"` | The encoding of the event and its reply. CBOR includes field names, so a field with `#[serde(default)]` can be added without a new version. Requires the `cbor` feature. |
+/// | `crate = "path"` | `"::devts"` | The path of the `devts` crate, for macros and crates that re-export it. |
 ///
 /// # Generic events
 ///
-/// serde's derives add bounds to every type parameter. If yours has the same bounds already, rustc rejects the type as
-/// ambiguous. `#[serde(bound = "")]` keeps only your bounds:
+/// serde's derive macros add bounds to every type parameter. If the parameter already has equivalent bounds,
+/// rustc rejects the type as ambiguous. Use `#[serde(bound = "")]` to keep only your own bounds:
 ///
 /// ```
 /// use devts::Event;
@@ -56,13 +57,13 @@
 /// assert_eq!(Set::<i64>::NAME, "register.set");
 /// ```
 ///
-/// `Set<i64>` and `Set<String>` share a wire name but differ in their fields. Nodes that use both in one cluster get an error, as
-/// for any two definitions of an event that differ.
+/// `Set<i64>` and `Set<String>` share a wire name but have different schemas. Using both in one cluster is
+/// reported like any other schema mismatch.
 ///
 /// # Bytes
 ///
-/// Use `devts::Bytes`, or `#[serde(with = "serde_bytes")]`, for long byte fields. serde encodes a `Vec<u8>` one byte at a time:
-/// about 60 µs for 64 KiB, instead of 2 µs.
+/// Use [`Bytes`](crate::Bytes) or `#[serde(with = "serde_bytes")]` for large binary fields. serde encodes a
+/// `Vec<u8>` one byte at a time, which takes about 60 µs for 64 KiB instead of 2 µs.
 pub use devts_macros::Event;
 /// Implements `Node` for a type, with an event handler for each method marked `#[on]`.
 ///
@@ -93,14 +94,14 @@ pub use devts_macros::Event;
 ///         self.value = event.value;
 ///     }
 ///
-///     /// The returned value is the reply to a request. A handler can return a `Result`, and can be `async`.
+///     /// The return value is the reply to a request. Handlers may be `async` and may return a `Result`.
 ///     #[on]
 ///     async fn get(&mut self, _: Get, cx: &mut Context<Self>) -> Result<i64> {
 ///         let _ = cx;
 ///         Ok(self.value)
 ///     }
 ///
-///     /// The state for a node that joins or has missed events.
+///     /// Returns the state to send to a node that joins or has missed events.
 ///     #[snapshot]
 ///     fn snapshot(&self) -> i64 {
 ///         self.value
@@ -128,18 +129,20 @@ pub use devts_macros::Event;
 ///
 /// | attribute | signature | use |
 /// |---|---|---|
-/// | `#[on]` | `fn` or `async fn (&mut self, E [, cx: &mut Context<Self>])` | handles events of the type `E`. Returns `()`, the event's reply, `Deferred`, or a `Result` of these |
-/// | `#[snapshot]` | `fn (&self) -> S`, or `Result<S>` | returns the node's state for another node of its kind. Wrap it in `devts::Cbor` if older and newer programs must read it |
-/// | `#[restore]` | `fn (&mut self, S)`, or `-> Result` | replaces the node's state by a snapshot |
-/// | `#[merge]` | `fn (&mut self, S)`, or `-> Result` | merges a snapshot into the state, after a partition |
+/// | `#[on]` | `fn` or `async fn (&mut self, E [, cx: &mut Context<Self>])` | Handles events of type `E`. Returns `()`, the event's reply, `Deferred`, or a `Result` of one of these. |
+/// | `#[snapshot]` | `fn (&self) -> S`, or `Result<S>` | Returns the node's state, for transfer to another node of the same kind. Wrap it in `devts::codecs::Cbor` if different versions of your application must read it. |
+/// | `#[restore]` | `fn (&mut self, S)`, or `-> Result` | Replaces the node's state with a snapshot. |
+/// | `#[merge]` | `fn (&mut self, S)`, or `-> Result` | Merges a snapshot into the state after a partition. |
 ///
-/// Methods without an attribute stay in the trait's impl, so a misspelt hook does not compile. The impl can be generic. If the
-/// crate `devts` is not at `::devts`, name its path: `#[devts::node("kind", crate = "path")]`.
+/// Methods without an attribute stay in the trait impl, so a misspelt hook is a compile error. The impl can
+/// be generic. If the `devts` crate is not available as `::devts`, specify its path with
+/// `#[devts::node("kind", crate = "path")]`.
 ///
 /// # Generated code
 ///
 /// ```
-/// # use devts::{Answer, Context, Event, Events, Handler, IntoReply, Node, Result};
+/// # use devts::{Context, Event, Node, Result};
+/// # use devts::handlers::{Answer, Events, Handler, IntoReply};
 /// # use serde::{Deserialize, Serialize};
 /// # #[derive(Serialize, Deserialize, Event)]
 /// # #[event("register.replicate")]
@@ -167,5 +170,6 @@ pub use devts_macros::Event;
 /// }
 /// ```
 pub use devts_macros::node;
-/// Marks an event handler inside of [`#[devts::node("kind")] impl Node for ..`](macro@node). An error anywhere else.
+/// Marks a method as an event handler inside a [`#[devts::node]`](macro@node) impl. Using it anywhere else is
+/// a compile error.
 pub use devts_macros::on;

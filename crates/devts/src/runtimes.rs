@@ -1,4 +1,4 @@
-//! Chooses the runtime of a node, and has two functions for `main`: `block_on` and `ctrl_c`.
+//! Selects a node's runtime, and provides two helpers for `main`: `block_on` and `ctrl_c`.
 
 #[cfg(all(unix, any(feature = "tokio", feature = "smol")))]
 mod hangup;
@@ -14,7 +14,7 @@ use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 
-/// There is no runtime for the node.
+/// No async runtime is available for the node.
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct NoRuntime {
@@ -54,8 +54,10 @@ impl std::error::Error for NoRuntime {
     }
 }
 
-/// The default runtime: tokio inside a tokio context, else smol, as far as they are built in. Never a tokio of its own, which would run a second
-/// reactor beside the application's.
+/// Returns the default runtime: the current tokio runtime if there is one, and otherwise smol. Each requires
+/// its feature.
+///
+/// This never starts a tokio runtime, which would run a second reactor next to the application's.
 pub(crate) fn choose() -> std::result::Result<Arc<dyn Runtime>, NoRuntime> {
     #[cfg(all(feature = "tokio", feature = "smol"))]
     return tokio().or_else(|_| smol());
@@ -86,13 +88,15 @@ fn smol() -> std::result::Result<Arc<dyn Runtime>, NoRuntime> {
     }
 }
 
-/// Runs the future of a `main` on a new runtime: tokio, or smol if only that is built in.
+/// Runs a future to completion on a new runtime. Intended for `main`.
 ///
-/// Do not call it inside a runtime: use `.await` there.
+/// The runtime is tokio, or smol if only the `smol` feature is enabled. Do not call this from inside a
+/// runtime.
 ///
 /// # Errors
 ///
-/// The error of the future. Or there is no runtime, or it cannot start.
+/// Returns the future's error. Also fails if no runtime feature is enabled, or if the runtime cannot be
+/// started.
 pub fn block_on<T>(future: impl Future<Output = Result<T>>) -> Result<T> {
     #[cfg(feature = "tokio")]
     {
@@ -111,11 +115,14 @@ pub fn block_on<T>(future: impl Future<Output = Result<T>>) -> Result<T> {
     }
 }
 
-/// Completes on ctrl-c, and on `SIGTERM` where it exists. For [`crate::NodeHandle::run_until`].
+/// Returns a future that completes on ctrl-c or, on Unix, `SIGTERM`. Pass it to
+/// [`run_until`](crate::NodeHandle::run_until).
 ///
-/// Signals count from the call on, so call it before `join`. On Unix the next signal ends the process at once, with
-/// status 130 or 143, unless `ctrl_c` was called again in between. Signals within 100 ms count as one. If signals cannot be registered, this logs an
-/// error and never completes, and signals end the process.
+/// The signal handlers are installed by this call, not by the first poll, so call it before `join`.
+///
+/// On Unix, a second signal terminates the process immediately with status 130 or 143, unless `ctrl_c` has
+/// been called again in between. Signals within 100 ms of each other count as one. If the handlers cannot be
+/// installed, an error is logged, the future never completes, and signals terminate the process.
 ///
 /// # `SIGHUP`
 ///
@@ -150,7 +157,7 @@ pub fn ctrl_c() -> impl Future<Output = ()> + Send + 'static {
     }
 }
 
-/// Records that a node of this process has joined, so there is a cluster to leave on `SIGHUP`.
+/// Records that a node in this process has joined, which means that there is a cluster to leave on `SIGHUP`.
 pub(crate) fn node_joined() {
     #[cfg(all(unix, any(feature = "tokio", feature = "smol")))]
     hangup::reached(hangup::Milestone::NodeJoined);

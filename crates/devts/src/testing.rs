@@ -1,4 +1,4 @@
-//! For tests of programs that use devts: event definitions must not change by accident.
+//! Test helpers that catch accidental changes to the schemas of events and state.
 
 use crate::shape::{Fingerprint, Shape};
 use crate::{Events, Node, shape, text};
@@ -8,41 +8,47 @@ use std::io::ErrorKind;
 use std::path::Path;
 use std::time::Duration;
 
-/// The name of a state without the kind of its node, as earlier releases wrote it. No event can have it.
+/// The key under which earlier releases recorded the state, without the node's kind. It is not a valid event
+/// name.
 const STATE: &str = "(state)";
-/// The lines of a lock by name and version. Earlier locks lack the text.
+/// The entries of a lock file: the schema and fingerprint for each name and version. In files from earlier
+/// releases, the schema is empty.
 type Lines = BTreeMap<(String, u16), (String, Fingerprint)>;
 
-/// How often a test asks for the lock, and the pause in between.
+/// The number of attempts to acquire the file lock, and the delay between them.
 const TRIES: (usize, Duration) = (1000, Duration::from_millis(10));
 
 const HEAD: &str = "# The events that other programs know, by devts::testing::assert_events_locked. Commit this file.\n\
                     # name version hash shape\n";
 
-/// Fails if the definition of an event has changed but its version has not, or if a type panics for [samples](trait@crate::Event#samples).
+/// Asserts that the events and the state of node `N` still match the schemas recorded in a lock file.
 ///
-/// The file records the events that node `N` handles, with the version and the fields of each. New events are added to it.
-/// If the environment variable `CI` is set, they fail the test instead, because the committed file must be complete.
-/// In `cargo test` the path is relative to the package. Several nodes can share a file.
+/// The file records the version and the fields of each event that `N` handles, and the assertion fails if the
+/// fields change without a new version. New events are added to the file automatically, unless the `CI`
+/// environment variable is set, in which case they fail the test. Commit the file. Under `cargo test` the
+/// path is relative to the package, and several node types can share one file.
 ///
-/// For events in CBOR only fields without a default count. Others may come and go without a new version.
+/// For CBOR events, only fields without a default are recorded. Other fields can be added or removed freely.
 ///
-/// The state is recorded too, with the kind of the node: as `(state:register)`. It has no versions: nodes and directories with another type
-/// cannot be read. A state in `devts::Cbor` may change.
+/// The state is recorded under the node's kind, for example `(state:register)`. It is not versioned, so after
+/// a change, snapshots and data directories with the old type become unreadable. A state wrapped in
+/// `devts::codecs::Cbor` is allowed to change.
+///
+/// # Examples
 ///
 /// ```no_run
-/// # use devts::{Events, Node};
 /// # struct Register;
-/// # impl Node for Register { fn kind() -> &'static str { "register" } fn events(_: &mut Events<Self>) {} }
+/// # #[devts::node("register")] impl devts::Node for Register {}
 /// #[test]
-/// fn events_are_what_other_programs_know() {
+/// fn event_schemas_are_unchanged() {
 ///     devts::testing::assert_events_locked::<Register>("events.lock");
 /// }
 /// ```
 ///
 /// # Panics
 ///
-/// If an event has changed without a new version, a type has panicked, or the file cannot be read or written.
+/// Panics if a schema has changed without a new version, if a type panics while deserializing
+/// [samples](trait@crate::Event#samples), or if the file cannot be read or written.
 pub fn assert_events_locked<N: Node>(path: impl AsRef<Path>) {
     check::<N>(path.as_ref(), std::env::var_os("CI").is_some());
 }
@@ -64,8 +70,8 @@ fn check<N: Node>(path: &Path, must_be_complete: bool) {
     }
 }
 
-/// Keeps all other tests with such a file out, in this process and in others, so that none overwrites the events of another. `None` if this
-/// machine has no place for the lock.
+/// Acquires a lock that serialises these checks across threads and processes, so that tests which share a
+/// file do not overwrite each other's entries. Returns `None` if the lock is unavailable.
 fn lock() -> Option<devts_rt::Lock> {
     let directory = devts_rt::directory(&std::env::temp_dir()).ok()?;
     for _ in 0..TRIES.0 {
@@ -83,7 +89,7 @@ fn lock() -> Option<devts_rt::Lock> {
     None
 }
 
-/// The text of the file. Empty if it does not exist.
+/// Reads the lock file. A missing file is treated as empty.
 fn read(path: &Path) -> String {
     match std::fs::read(path) {
         Ok(bytes) => text::decode(&bytes).unwrap_or_else(|| panic!("{}: save it as UTF-8", path.display())),
@@ -107,7 +113,10 @@ fn parse(text: &str) -> Result<Lines, String> {
     lines.map(|line| entry(line).ok_or_else(|| format!("no event: {line:?}"))).collect()
 }
 
-/// The text with the new events added, if there are any. As error, the events that have changed. `updates`: also replaces hashes of earlier programs.
+/// Compares the schemas of `N` with the lock file `text`.
+///
+/// Returns the new contents if the file needs to be rewritten, or an error that describes the changed
+/// schemas. With `updates`, fingerprints written by earlier releases are upgraded.
 fn compare<N: Node>(text: &str, updates: bool) -> Result<Option<String>, String> {
     let mut locked = parse(text)?;
     let mut events = Events::<N>::new();
@@ -142,7 +151,7 @@ fn compare<N: Node>(text: &str, updates: bool) -> Result<Option<String>, String>
     if !changed.is_empty() {
         return Err(changed);
     }
-    // A missing text is no reason to write the file.
+    // Compare only the fingerprints: a missing schema text alone does not justify rewriting the file.
     let hashes = |lines: &Lines| Vec::from_iter(lines.iter().map(|(key, (_, of))| (key.clone(), of.hash)));
     Ok((hashes(&locked) != hashes(&before)).then(|| print(&locked)))
 }
@@ -154,16 +163,19 @@ fn print(locked: &Lines) -> String {
     HEAD.to_owned() + &lines.collect::<String>()
 }
 
-/// `None` if the line has our definition. Else both texts, or nothing if the line has none.
+/// Returns `None` if the recorded entry matches the current schema. Otherwise returns both schemas for the
+/// error message, or an empty string if the entry has no schema text.
 fn difference((now, ours): &(String, Fingerprint), (was, line): &(String, Fingerprint)) -> Option<String> {
     let texts = || if was.is_empty() { String::new() } else { format!(" (`{was}`, now `{now}`)") };
-    // A former hash may end before a new field. The text does not.
+    // A legacy fingerprint may not cover trailing fields, so also compare the schema texts, which do.
     let has_other_fields = line.is_of(was) && was.trim_end_matches('+') != now.trim_end_matches('+');
     (has_other_fields || !ours.is_same(line)).then(texts)
 }
 
-/// Compares the state of this kind of node, or records it. Returns the error, or nothing. Locks of earlier releases lack the kind, or the state,
-/// and are complete.
+/// Compares the state of this node kind with its entry, or records it. Returns the error message, which is
+/// empty on success.
+///
+/// Files from earlier releases may omit the kind or the whole entry, and still count as complete.
 fn compare_state(kind: &str, ours: &(String, Fingerprint), locked: &mut Lines, updates: bool) -> String {
     let word = kind.split_whitespace().collect::<Vec<_>>().join("_").to_ascii_lowercase();
     let (named, unnamed) = ((format!("(state:{word})"), 1), (STATE.to_owned(), 1));
@@ -246,7 +258,7 @@ mod tests {
         }
     }
 
-    /// A node of another kind with another state.
+    /// A node with a different kind and state type than `Counter`.
     struct Named;
 
     impl Node for Named {
@@ -279,7 +291,7 @@ mod tests {
         }
     }
 
-    /// It had `(state)` without the kind.
+    /// Earlier releases wrote `(state)` without the kind.
     #[test]
     fn the_state_in_an_earlier_lock_gets_its_kind() {
         let locked = compare::<Counter<u32>>("", true).expect("nothing is locked").expect("it is missing");
@@ -302,7 +314,7 @@ mod tests {
     type ById = Takes<Holds<BTreeMap<Picky<27>, u32>>>;
     type SignedById = Takes<Holds<BTreeMap<Picky<27>, i64>>>;
 
-    /// Locks of earlier releases have another hash of such types, which is replaced.
+    /// Earlier releases computed a different fingerprint for these types. It is accepted, and upgraded.
     #[test]
     fn map_values_are_compared_behind_keys_without_samples() {
         fn check<N: Node, Other: Node>(earlier: String) {
@@ -317,12 +329,13 @@ mod tests {
         check::<State<u32>, State<i64>>(earlier_line("(state:counter)", "[str]"));
     }
 
-    /// It has only the hash of the text.
+    /// Formats an entry as earlier releases did, with the hash of the schema but not the schema itself.
     fn earlier_line(name: &str, text: &str) -> String {
         format!("{name} 1 {:016x}\n", crate::shape::fnv1a(text.as_bytes()))
     }
 
-    /// The former hash of the map is today's hash of the list.
+    /// The legacy fingerprint of the map equals the current fingerprint of the list, which must not count as
+    /// a match.
     #[test]
     fn a_line_with_a_text_has_no_former_hash() {
         let locked = compare::<Takes<Holds<Vec<String>>>>("", true)
@@ -428,7 +441,7 @@ mod tests {
         type TakesBy = Takes<Holds<AlsoBy, true>>;
         type TakesAt = Takes<Holds<AlsoAt, true>>;
 
-        /// Locks of earlier releases end at the id.
+        /// In earlier releases, the fingerprint covered the fields only up to the id.
         #[test]
         fn required_fields_behind_an_id_are_compared() {
             let lock = |earlier: &str| compare::<TakesBy>(earlier, true).expect("it is the same");

@@ -1,18 +1,24 @@
-//! W3C trace context on the wire.
+//! Integration with the `tracing` crate, including distributed traces.
 //!
-//! In a process that has installed a propagator, each message is preceded by a `devts.traceparent` event. It is
-//! sent even if it is empty: it then replaces the context of a previous message that was refused or had no
-//! handler, and keeps the message from sharing a turn, and so a span, with the previous one.
-//!
-//! A `tracestate` travels in one more event of the same type, ahead of the `traceparent`. A node that does not
-//! know `tracestate` cannot decode that event and uses the last one before the message, so it still continues
-//! the trace and reports no unknown event.
+//! With the `tracing` feature, handlers and requests run in spans. To continue a trace on the receiving node,
+//! install a propagator with `propagate_trace_context`. To keep background work out of the current trace, use
+//! [`untraced`].
+
+// Wire format: in a process that has installed a propagator, each message is preceded by a
+// `devts.traceparent` event. That event is sent even if the context is empty. It then replaces the context of
+// a previous message that was refused or had no handler, and keeps the message from sharing a turn, and
+// therefore a span, with the previous one.
+//
+// A `tracestate` is sent in an additional event of the same type, ahead of the `traceparent`. A node that does
+// not support `tracestate` cannot decode that event and uses the last one before the message, so it still
+// continues the trace and reports no unknown event.
 
 #[cfg(feature = "tracing")]
 mod propagator;
 #[cfg(feature = "tracing")]
 mod spans;
 
+pub use crate::sync::scope::untraced;
 #[cfg(feature = "tracing")]
 pub use propagator::{propagate_trace_context, propagate_traces};
 #[cfg(feature = "tracing")]
@@ -31,7 +37,7 @@ use crate::shape::{AnyValue, ToSend};
 pub(crate) const TRACEPARENT: &str = "devts.traceparent";
 /// The longest `traceparent` that is accepted, in bytes. Version 0 has 55.
 const MAX_TRACEPARENT: usize = 127;
-/// The longest `tracestate` that is passed on, in bytes. W3C requires at least 512.
+/// The longest `tracestate` that is propagated, in bytes. W3C requires support for at least 512.
 const MAX_TRACESTATE: usize = 2048;
 
 /// The W3C trace context of a message. Both fields are empty for a message outside of any trace.
@@ -42,7 +48,7 @@ pub(crate) struct TraceContext {
 }
 
 impl TraceContext {
-    /// The bodies of the events that precede the message.
+    /// Encodes the bodies of the events that precede the message.
     ///
     /// Context that does not fit into `max_message` is left out, so that tracing cannot make a message fail.
     pub(crate) fn encode(&self, max_message: usize) -> impl Iterator<Item = ToSend<'static, dyn AnyValue>> {
@@ -70,7 +76,7 @@ impl TraceContext {
     }
 }
 
-/// Without the feature `tracing` a node sends no context and creates no spans.
+/// Stubs for builds without the `tracing` feature, in which a node sends no context and creates no spans.
 #[cfg(not(feature = "tracing"))]
 mod disabled {
     use super::TraceContext;

@@ -1,4 +1,4 @@
-//! An async closure is given to `with`, which takes a plain one; futures go to `call`.
+//! Passing an async closure to `with` fails, and the error points to `call`.
 
 use devts::{Node, NodeHandle};
 

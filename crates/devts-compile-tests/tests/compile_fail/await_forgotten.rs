@@ -1,4 +1,4 @@
-//! `.await` is forgotten on what does nothing without it.
+//! Forgetting to `.await` a join or an emit triggers the `unused_must_use` lint.
 
 #![deny(unused_must_use)]
 

@@ -1,4 +1,4 @@
-//! An event that borrows.
+//! An event type must not have lifetime parameters.
 
 use devts::Event;
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! The codec `cbor` where the feature of that name is not built in.
+//! `codec = "cbor"` requires the `cbor` feature.
 
 use devts::Event;
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! Names and options of `#[event(..)]` that are wrong, each told at its token, several in one call.
+//! Each invalid name or option in `#[event(..)]` is reported at its own token.
 
 use devts::Event;
 use serde::{Deserialize, Serialize};

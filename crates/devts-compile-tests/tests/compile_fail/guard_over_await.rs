@@ -1,4 +1,4 @@
-//! A std guard is held over `.await` in a handler: a turn may move between threads.
+//! A handler must not hold a std mutex guard across `.await`, because a turn may move between threads.
 
 use devts::{Context, Event, Node, Result};
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! Marked methods whose signatures are wrong: each text says what to write.
+//! Each invalid signature of an annotated method produces an error that shows the correct form.
 
 use devts::{Context, Event, Node};
 use serde::{Deserialize, Serialize};

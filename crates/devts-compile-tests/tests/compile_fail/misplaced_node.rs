@@ -1,4 +1,4 @@
-//! `#[devts::node]` on a struct, on an inherent impl, on another trait, without a kind.
+//! `#[devts::node]` is rejected on a struct, an inherent impl or another trait, and without a kind.
 
 use devts::Node;
 

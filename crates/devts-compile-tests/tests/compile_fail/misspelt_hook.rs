@@ -1,4 +1,4 @@
-//! A hook's name is misspelt: rustc names the similar one.
+//! For a misspelt hook, rustc suggests the correct name.
 
 use devts::{Context, Node, Result};
 

@@ -1,4 +1,4 @@
-//! The event's type lacks the derive: the text says the line to write.
+//! If an event type does not derive `Event`, the error shows the attributes to add.
 
 use devts::{Node, Result};
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! No `#[event("..")]`: the text says the whole line.
+//! If `#[event("..")]` is missing, the error suggests a complete attribute.
 
 use devts::Event;
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! What `#[snapshot]` gives is what `#[restore]` and `#[merge]` take; one without the other is no state transfer.
+//! `#[snapshot]` requires `#[restore]`, and must return the type that `#[restore]` and `#[merge]` accept.
 
 use devts::{Node, Result};
 

@@ -1,4 +1,4 @@
-//! `#[on]` where no `#[devts::node]` stands: the impl of the trait, and one of the type's own.
+//! `#[on]` without `#[devts::node]` is rejected, in both a trait impl and an inherent impl.
 
 use devts::{Event, Node, on};
 use serde::{Deserialize, Serialize};

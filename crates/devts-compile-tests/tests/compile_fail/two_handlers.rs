@@ -1,4 +1,4 @@
-//! Two handlers for one event: refused at the second, which names the first.
+//! A second handler for the same event is rejected, and the error names the first handler.
 
 use devts::{Event, Node};
 use serde::{Deserialize, Serialize};

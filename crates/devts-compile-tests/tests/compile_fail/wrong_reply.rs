@@ -1,4 +1,5 @@
-//! A handler returns what the event's `reply` does not say: by `fn`, by `async fn`, in a `Result`, or not at all.
+//! A handler's return type must match the event's `reply`, whether it is sync, async, fallible or returns
+//! `()`.
 
 use devts::{Context, Event, Node, Result};
 use serde::{Deserialize, Serialize};

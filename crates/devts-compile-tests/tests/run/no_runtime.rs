@@ -1,4 +1,4 @@
-//! Without a runtime feature devts compiles, and its errors name the features.
+//! Without a runtime feature, devts still compiles, and its errors name the features to enable.
 
 use futures_util::FutureExt;
 use std::pin::pin;
@@ -8,7 +8,7 @@ struct Empty;
 #[devts::node("empty")]
 impl devts::Node for Empty {}
 
-/// The error and its causes name both features.
+/// Asserts that the error or one of its sources mentions both runtime features.
 fn names_the_features(error: impl Into<devts::Error>) {
     let error = error.into();
     let text: Vec<String> = error.chain().map(ToString::to_string).collect();

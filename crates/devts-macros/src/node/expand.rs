@@ -1,4 +1,7 @@
-//! Generates the code of `#[devts::node]`. Tokens that rustc may report errors about get the spans of the user's code.
+//! Code generation for `#[devts::node]`.
+//!
+//! Generated tokens that can cause compile errors are given spans in the user's code, so that rustc reports
+//! the errors there.
 
 use proc_macro2::{Group, Ident, Span, TokenStream, TokenTree};
 use quote::{quote, quote_spanned};
@@ -15,7 +18,7 @@ pub(super) fn expand(parts: &Parts) -> TokenStream {
     quote!(#methods #node #(#handlers)*)
 }
 
-/// An inherent impl with the marked methods, so that user code can call them.
+/// Generates an inherent impl with the annotated methods, so that user code can call them directly.
 fn methods(parts: &Parts) -> TokenStream {
     if parts.methods.is_empty() {
         return TokenStream::new();
@@ -30,7 +33,7 @@ fn methods(parts: &Parts) -> TokenStream {
     }
 }
 
-/// The user's `impl Node` with its hooks, and the generated `kind` and `events`.
+/// Generates `impl Node` from the user's hooks, adding the `kind` and `events` methods.
 fn node(parts: &Parts) -> TokenStream {
     let (krate, kind) = (&parts.krate, &parts.kind);
     let table = Ident::new("on", Span::mixed_site());
@@ -103,7 +106,7 @@ fn handler_impl(parts: &Parts, handler: &Handler) -> TokenStream {
     let (krate, this, attributes) = (&parts.krate, &parts.node.self_ty, outer(parts));
     let Handler { cfgs, event, context, .. } = handler;
     let (parameters, _, conditions) = parts.node.generics.split_for_impl();
-    // If the type is no event, rustc reports it at its name.
+    // If the type does not implement `Event`, rustc should point at the type's name.
     let handles = written(quote!(#krate::Handler<#event>), event.span());
     let (taken, cx) = (Ident::new("event", Span::mixed_site()), Ident::new("cx", Span::mixed_site()));
     let unused = context.is_none().then(|| quote!(let _ = #cx;));
@@ -122,7 +125,9 @@ fn handler_impl(parts: &Parts, handler: &Handler) -> TokenStream {
     }
 }
 
-/// This signature requires that the future is `Send`. Its span makes rustc report the user's method.
+/// Generates the signature of `Handler::handle`.
+///
+/// The trait requires the future to be `Send`. The span makes rustc report a violation at the user's method.
 fn signature(krate: &Path, handler: &Handler, taken: &Ident, cx: &Ident) -> TokenStream {
     let Handler { name, event, .. } = handler;
     let fails = written(quote!(#krate::Result), name.span());
@@ -133,7 +138,9 @@ fn signature(krate: &Path, handler: &Handler, taken: &Ident, cx: &Ident) -> Toke
     }
 }
 
-/// Calls the method and converts its result into an answer. If the type is wrong, rustc reports the method's return type.
+/// Generates the handler's body, which calls the user's method and converts its result into an `Answer`.
+///
+/// Type errors are reported at the method's return type.
 fn body(krate: &Path, handler: &Handler, event: &Ident, cx: &Ident) -> TokenStream {
     let Handler { name, is_async, context, output, .. } = handler;
     let reply = reply(krate, &handler.event);
@@ -154,7 +161,8 @@ fn body(krate: &Path, handler: &Handler, event: &Ident, cx: &Ident) -> TokenStre
     }
 }
 
-/// Converts an error that is no `std::error::Error`, such as that of `anyhow`. `wanted` stands for the type of the reply.
+/// Wraps `value` in code that converts errors which do not implement `std::error::Error`, such as
+/// `anyhow::Error`. `wanted` is a `PhantomData` that carries the reply type.
 fn accepted(krate: &Path, wanted: &TokenStream, value: &TokenStream) -> TokenStream {
     quote! {{
         #[allow(unused_imports)]
@@ -167,12 +175,15 @@ fn reply(krate: &Path, event: &Type) -> TokenStream {
     written(quote!(<#event as #krate::Event>::Reply), event.span())
 }
 
-/// Makes tokens look as if the user had written them at `span`. Only for types, which no lint or suggestion concerns.
+/// Makes `tokens` look as if the user had written them at `span`.
+///
+/// Use this only for types, since other tokens could trigger lints or suggestions.
 fn written(tokens: TokenStream, span: Span) -> TokenStream {
     respan(tokens, &|_| span)
 }
 
-/// Makes rustc report errors of these tokens at `span`. They still count as generated, so lints and suggestions ignore them.
+/// Makes rustc report errors in `tokens` at `span`. The tokens still count as macro-generated, so lints and
+/// suggestions ignore them.
 fn place(tokens: TokenStream, span: Span) -> TokenStream {
     respan(tokens, &|own| own.located_at(span))
 }
@@ -191,8 +202,10 @@ fn respan(tokens: TokenStream, span: &dyn Fn(Span) -> Span) -> TokenStream {
     moved.collect()
 }
 
-/// Attributes of the user's impl that the generated impls need too: conditions and lint levels. An expected lint arises in only one of these
-/// impls, so all of them allow it.
+/// Returns the attributes of the user's impl that must be copied to the generated impls: `#[cfg]` and lint
+/// levels.
+///
+/// `#[expect]` becomes `#[allow]`, because an expected lint fires in only one of the impls.
 fn outer(parts: &Parts) -> Vec<Attribute> {
     let lint = |attribute: &&Attribute| {
         ["allow", "warn", "deny", "forbid"].iter().any(|level| attribute.path().is_ident(level))

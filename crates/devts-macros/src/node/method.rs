@@ -1,4 +1,4 @@
-//! Checks one marked method, and collects what the generated code needs of it.
+//! Validates an annotated method and extracts what code generation needs from it.
 
 use proc_macro2::{Ident, Span};
 use quote::{ToTokens, quote};
@@ -10,7 +10,7 @@ use syn::{
 use super::{HOOKS, readable};
 use crate::errors::Errors;
 
-/// The role of a method, by its attribute.
+/// The role of a method, as given by its attribute.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Role {
     On,
@@ -36,7 +36,7 @@ impl Role {
         }
     }
 
-    /// An example of the right signature.
+    /// Returns an example of a valid signature, for error messages.
     fn example(self) -> &'static str {
         match self {
             Role::On => "#[on] fn name(&mut self, event: Event, cx: &mut Context<Self>)",
@@ -53,7 +53,7 @@ pub(super) struct Handler {
     pub(super) cfgs: Vec<Attribute>,
     pub(super) is_async: bool,
     pub(super) event: Type,
-    /// The type of its parameter `cx`, if it has one.
+    /// The type of the `cx` parameter, if the method has one.
     pub(super) context: Option<Type>,
     pub(super) output: ReturnType,
 }
@@ -81,9 +81,11 @@ impl Handler {
         Ok(handler)
     }
 
-    /// Finds a second handler for one event, since rustc's own error (E0119) would point at the macro.
+    /// Rejects a second handler for the same event, because rustc's own error (E0119) would point at the
+    /// macro.
     ///
-    /// rustc still reports aliases of one type. Methods under `#[cfg]` are skipped, since they can exclude each other.
+    /// Types are compared by their tokens, so duplicates through a type alias are left to rustc. Methods with
+    /// `#[cfg]` are skipped, because they may be mutually exclusive.
     fn refuse_second(&self, others: &[Handler]) -> syn::Result<()> {
         let tokens = self.event.to_token_stream().to_string();
         let same = |other: &&Handler| {
@@ -98,23 +100,23 @@ impl Handler {
     }
 }
 
-/// A method that returns or takes the node's state.
+/// A `#[snapshot]`, `#[restore]` or `#[merge]` method.
 pub(super) struct State {
     pub(super) role: Role,
     pub(super) name: Ident,
     pub(super) cfgs: Vec<Attribute>,
     /// The type of the state.
     pub(super) state: Type,
-    /// Whether it returns a `Result`.
+    /// Whether the method returns a `Result`.
     pub(super) fallible: bool,
-    /// The place for errors about the returned type.
+    /// The span at which errors about the return type are reported.
     pub(super) output: Span,
 }
 
 impl State {
     pub(super) fn read(role: Role, method: &ImplItemFn, others: &[State]) -> syn::Result<State> {
         let signature = &method.sig;
-        // Methods under `#[cfg]` can exclude each other.
+        // Methods with `#[cfg]` may be mutually exclusive, so they do not count as duplicates.
         let certain = cfgs(&method.attrs).is_empty();
         let same = |other: &&State| other.role == role && certain && other.cfgs.is_empty();
         if let Some(first) = others.iter().find(same) {
@@ -147,7 +149,8 @@ impl State {
     }
 }
 
-/// A snapshot needs a method that takes it, and the reverse.
+/// Checks that `#[snapshot]` comes with `#[restore]`, and that `#[restore]` and `#[merge]` come with
+/// `#[snapshot]`.
 pub(super) fn check_pairs(states: &[State], errors: &mut Errors) {
     let find = |role: Role| states.iter().find(|state| state.role == role);
     let mut need = |state: Option<&State>, other: Role| {
@@ -279,12 +282,12 @@ fn returned(output: &ReturnType) -> Option<&Type> {
     }
 }
 
-/// Decides by the name of the type.
+/// Returns whether the type is named `Result`. A macro cannot resolve aliases.
 fn is_result(ty: &Type) -> bool {
     matches!(ty, Type::Path(path) if path.path.segments.last().is_some_and(|last| last.ident == "Result"))
 }
 
-/// The conditions of a method, which the code generated for it needs too.
+/// Returns the `#[cfg]` attributes, which must also be applied to the code generated for the item.
 pub(super) fn cfgs(attributes: &[Attribute]) -> Vec<Attribute> {
     attributes.iter().filter(|attribute| attribute.path().is_ident("cfg")).cloned().collect()
 }

@@ -1,4 +1,5 @@
-//! `#[devts::node("kind")]`. This file parses the impl, `method` checks each marked method, `expand` generates the code.
+//! The `#[devts::node("kind")]` attribute. This module parses the impl block, `method` validates each
+//! annotated method, and `expand` generates the code.
 
 mod expand;
 mod method;
@@ -16,19 +17,20 @@ const USAGE: &str = r#"#[devts::node("kind")]"#;
 const KIND_MAX: usize = 255;
 const HOOKS: [&str; 5] = ["joined", "peer", "gap", "rejected", "stopping"];
 
-/// The parts of one `impl Node`.
+/// A parsed `impl Node` block.
 struct Parts {
     krate: Path,
     kind: Expr,
-    /// The user's impl with the hooks only.
+    /// The user's impl block, reduced to its hooks.
     node: ItemImpl,
-    /// The marked methods without their attributes.
+    /// The annotated methods, with the devts attributes removed.
     methods: Vec<ImplItemFn>,
     handlers: Vec<Handler>,
     states: Vec<State>,
 }
 
-/// Generates the code. Wrong methods are kept as plain methods, so that their uses cause no further errors.
+/// Expands the attribute. Invalid methods are kept as plain methods, so that calls to them cause no follow-up
+/// errors.
 pub(crate) fn node(arguments: TokenStream, input: TokenStream) -> TokenStream {
     let mut errors = Errors::default();
     let (krate, kind) = head(arguments, &mut errors);
@@ -102,9 +104,10 @@ fn target(input: &TokenStream) -> syn::Result<ItemImpl> {
     }
 }
 
-/// The error for `#[on]` outside of `#[devts::node]`.
+/// Generates the error for an `#[on]` outside of `#[devts::node]`.
 ///
-/// The method is dropped. Otherwise rustc would only report that the trait has no such method.
+/// The method is removed from the output. Otherwise rustc would only report that the trait has no such
+/// method.
 pub(crate) fn stray(input: TokenStream) -> TokenStream {
     let text = format!(
         "`#[on]` works only inside of `{USAGE} impl Node for YourType {{ .. }}`: add `{USAGE}` to the impl"
@@ -118,7 +121,10 @@ fn misplaced(ident: &Ident) -> String {
     format!("`{USAGE}` must be placed on the impl, not on the type: `{USAGE} impl Node for {ident} {{ .. }}`")
 }
 
-/// Sorts the items of the impl. Unmarked methods stay in it, so that rustc reports a misspelt hook and suggests the right one.
+/// Separates the annotated methods from the other items of the impl block.
+///
+/// Methods without an attribute stay in the trait impl, so that rustc reports a misspelt hook and suggests
+/// the correct name.
 fn split(krate: Path, kind: Expr, mut node: ItemImpl, errors: &mut Errors) -> Parts {
     let items = std::mem::take(&mut node.items);
     let mut parts =
@@ -152,7 +158,8 @@ fn sort(mut method: ImplItemFn, parts: &mut Parts, errors: &mut Errors) {
     parts.methods.push(method);
 }
 
-/// Keeps an unmarked method, unless the macro generates it.
+/// Keeps a method without an attribute in the trait impl, or reports an error if the macro generates a method
+/// of that name.
 fn keep(method: ImplItemFn, parts: &mut Parts, errors: &mut Errors) {
     let name = &method.sig.ident;
     if name == "kind" || name == "events" {
@@ -162,7 +169,8 @@ fn keep(method: ImplItemFn, parts: &mut Parts, errors: &mut Errors) {
     parts.node.items.push(ImplItem::Fn(method));
 }
 
-/// Removes our attributes from a method: `#[on]` or `#[devts::on]`, and the others likewise.
+/// Removes the devts attributes from a method and returns them. Both `#[on]` and `#[devts::on]` are
+/// recognised.
 fn take_marks(attributes: &mut Vec<Attribute>) -> Vec<(Role, Attribute)> {
     let mut marks = Vec::new();
     attributes.retain(|attribute| match Role::of(attribute.path()) {

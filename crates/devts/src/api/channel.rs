@@ -1,4 +1,5 @@
-//! `open` and [`Channel`]: a two-way stream of typed messages, in order, with flow control.
+//! [`Channel`], an ordered, bidirectional stream of typed messages with flow control, and the future that
+//! opens one.
 
 use crate::Event;
 use crate::api::send;
@@ -22,7 +23,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
-/// Why a channel did not open, or did not send or receive a message.
+/// An error from opening a channel, or from sending or receiving on it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ChannelError {
@@ -33,43 +34,43 @@ pub enum ChannelError {
     },
     /// A node cannot open a channel to itself.
     Oneself,
-    /// The event of this turn did not open a channel, or the channel was accepted already.
+    /// The event being handled did not open a channel, or the channel has already been accepted.
     NotOpened,
-    /// This end is closed.
+    /// This end of the channel has been closed.
     Closed,
-    /// The other node has no handler for the event, or its handler did not accept the channel.
+    /// The peer has no handler for the event, or its handler did not accept the channel.
     NoHandler {
-        /// The other node.
+        /// The node at the other end.
         peer: NodeId,
     },
-    /// The other end was dropped, or its node failed, left or was restarted.
+    /// The other end was dropped, or its node failed, left or restarted.
     PeerGone {
-        /// The other node.
+        /// The node at the other end.
         peer: NodeId,
     },
-    /// This node has 1 024 open channels at the other one, or that node is stopping.
+    /// This node already has 1024 open channels to the peer, or the peer is stopping.
     Busy {
-        /// The other node.
+        /// The node at the other end.
         peer: NodeId,
     },
-    /// The outgoing buffer is full. Only turns get this error; other callers wait.
+    /// The outgoing buffer is full. Only returned inside a turn; other callers wait for capacity.
     Full,
-    /// The message is longer than the limit.
+    /// The encoded message exceeds the size limit.
     TooLarge {
-        /// Its encoded length.
+        /// The encoded length in bytes.
         len: usize,
-        /// `Config::engine.max_message`.
+        /// The limit, `Config::engine.max_message`.
         max: usize,
     },
-    /// The message's `Serialize` failed.
+    /// The message could not be serialized.
     Encode(CodecError),
     /// The event's `NAME` is not a valid wire name.
     Name(&'static str),
-    /// A message cannot be decoded: the two ends have different types.
+    /// A received message could not be decoded, because the two ends use different types.
     Decode {
-        /// The other node.
+        /// The node at the other end.
         peer: NodeId,
-        /// The error of the decoder.
+        /// The decoding error.
         source: DecodeError,
     },
     /// This node is stopping or has stopped.
@@ -97,17 +98,17 @@ impl ChannelError {
         }
     }
 
-    /// Always `false`: channels have no timeout.
+    /// Always returns `false`, because channel operations have no timeout.
     pub fn is_timeout(&self) -> bool {
         false
     }
 
-    /// Whether the same call may succeed later.
+    /// Returns `true` if retrying the same call may succeed.
     pub fn is_retryable(&self) -> bool {
         matches!(self, ChannelError::Full | ChannelError::Busy { .. } | ChannelError::NotMember { .. })
     }
 
-    /// The other node, if the error concerns it.
+    /// Returns the peer that the error relates to, if any.
     pub fn peer(&self) -> Option<NodeId> {
         match self {
             ChannelError::NotMember { to: peer }
@@ -171,10 +172,12 @@ impl StdError for ChannelError {
     }
 }
 
-/// One end of a two-way channel. It sends `Up` and receives `Down`, each in order.
+/// One end of a bidirectional channel. It sends messages of type `Up` and receives messages of type `Down`,
+/// both in order.
 ///
-/// Each direction buffers up to `Config::engine.channel_window` (256 KiB). Dropping one end closes the channel for
-/// both; messages that were sent still arrive.
+/// Created by [`Cluster::open`](crate::Cluster::open) and [`Context::accept`](crate::Context::accept). Each
+/// direction buffers up to `Config::engine.channel_window` (256 KiB). Dropping either end closes the channel
+/// in both directions, but messages that were already sent are still delivered.
 pub struct Channel<Up, Down> {
     core: Arc<Core>,
     endpoint: Arc<Endpoint>,
@@ -186,18 +189,23 @@ impl<Up: Serialize, Down: DeserializeOwned> Channel<Up, Down> {
         Channel { core, endpoint, types: PhantomData }
     }
 
-    /// The node at the other end.
+    /// Returns the id of the node at the other end.
     pub fn peer(&self) -> NodeId {
         self.endpoint.peer
     }
 
-    /// Sends a message. Waits while the window is full.
+    /// Sends a message, waiting while the flow control window is full.
     ///
-    /// `Ok` means accepted: the message arrives unless the channel ends with an error.
+    /// `Ok` means that the message was queued. It is delivered unless the channel fails.
     ///
     /// # Errors
     ///
-    /// If the channel has ended, this end is closed, or the message cannot be encoded.
+    /// Fails if the channel is broken, this end is closed, or the message is too large or cannot be encoded.
+    /// Inside a turn, a full window returns [`ChannelError::Full`] instead of waiting.
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped before it completes, the message has not been sent, and is dropped with it.
     pub async fn send(&self, message: Up) -> Result<(), ChannelError> {
         let mut waiting = Waiting { endpoint: &self.endpoint, key: None };
         poll_fn(|cx| self.poll_send(&message, (&mut waiting.key, cx.waker()))).await
@@ -207,7 +215,8 @@ impl<Up: Serialize, Down: DeserializeOwned> Channel<Up, Down> {
         match self.endpoint.poll_room(self.core.config.engine.channel_window, Some(wait)) {
             Ok(()) => Poll::Ready(self.queue(message)),
             Err(Some(end)) => Poll::Ready(Err(self.over(end))),
-            // Turns of a `.concurrent` app may wait: others run beside them, and room depends on the peer alone.
+            // An exclusive turn must not wait for the window, because it would block the node. Turns of a
+            // `.concurrent` app may wait: other turns keep running, and only the peer frees up the window.
             Err(None) if turn::current(&self.core).is_some_and(|mark| !mark.concurrent) => {
                 self.core.counted().channels_full += 1;
                 Poll::Ready(Err(ChannelError::Full))
@@ -224,7 +233,7 @@ impl<Up: Serialize, Down: DeserializeOwned> Channel<Up, Down> {
         let body =
             outbox.encode(message).map_err(|error| ChannelError::new(error.into(), self.endpoint.peer))?;
         self.endpoint.queued(body.len() + OVERHEAD).map_err(|end| self.over(end))?;
-        // Derived under the lock, so that no message of another task overtakes its shape.
+        // Compute the schema under the outbox lock, so that another task's message cannot overtake it.
         let shape = self.endpoint.shape_of(&self.core.messages, message);
         let mut is_first = shape.is_some_and(|shape| outbox.push(shape));
         is_first |= outbox.push(Command::ChannelSend { endpoint: self.endpoint.clone(), body });
@@ -241,14 +250,19 @@ impl<Up: Serialize, Down: DeserializeOwned> Channel<Up, Down> {
         }
     }
 
-    /// Receives the next message. `None` when the other end has closed and everything was received.
+    /// Receives the next message. Returns `None` once the other end has closed and all messages have been
+    /// received.
     ///
-    /// Only one task may wait at a time. Use a task of its own, not a turn: channel messages of a node wait behind
-    /// its calls, and these wait for the turn.
+    /// Only one task may wait in `recv` at a time. Call it from a task rather than a turn: a peer's channel
+    /// messages are queued behind its sends and requests, which cannot be handled until the turn finishes.
     ///
     /// # Errors
     ///
-    /// If the other end was lost without closing, or a message cannot be decoded.
+    /// Fails if the other end was lost without being closed, or if a message cannot be decoded.
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is cancel safe. No message is lost if the future is dropped.
     pub async fn recv(&self) -> Result<Option<Down>, ChannelError> {
         let next = poll_fn(|cx| {
             let next = self.endpoint.poll_next(cx);
@@ -271,7 +285,7 @@ impl<Up: Serialize, Down: DeserializeOwned> Channel<Up, Down> {
         }
     }
 
-    /// Closes the sending side. Messages that were sent still arrive, then the other end receives `None`.
+    /// Closes the sending half. The other end receives all messages sent so far, followed by `None`.
     pub fn close(&self) {
         let mut outbox = self.core.outbox(); // so that no message of another task follows
         let close = Command::ChannelClose { endpoint: self.endpoint.clone(), why: ChannelEnd::Closed };
@@ -299,7 +313,7 @@ impl<Up, Down> fmt::Debug for Channel<Up, Down> {
     }
 }
 
-/// Removes the waker of a sender that is dropped while it waits.
+/// Deregisters the waker of a `send` future that is dropped while it waits.
 struct Waiting<'a> {
     endpoint: &'a Endpoint,
     key: Option<u64>,
@@ -313,7 +327,7 @@ impl Drop for Waiting<'_> {
     }
 }
 
-/// The future of [`crate::Cluster::open`].
+/// The future returned by [`Cluster::open`](crate::Cluster::open).
 #[must_use = "nothing is opened until this is awaited"]
 #[derive(Debug)]
 pub struct Open<'a, E, Up, Down> {
@@ -324,7 +338,7 @@ pub struct Open<'a, E, Up, Down> {
     types: PhantomData<fn(Up) -> Down>,
 }
 
-/// The event is never pinned.
+/// The future never pins the event.
 impl<E, Up, Down> Unpin for Open<'_, E, Up, Down> {}
 
 impl<'a, E: Event, Up, Down> Open<'a, E, Up, Down> {

@@ -1,4 +1,4 @@
-//! `Cluster`: access to the cluster from anywhere in the program, whatever the node's type.
+//! [`Cluster`], the part of a node's API that does not depend on the node's type.
 
 use crate::Event;
 use crate::api::channel::Open;
@@ -26,7 +26,13 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-/// Access to a node's cluster: members, events, requests, diagnostics. Cheap to clone.
+/// A node's view of, and connection to, its cluster.
+///
+/// Use it to emit events, send requests, list members and read diagnostics. [`NodeHandle`](crate::NodeHandle)
+/// and [`Context`](crate::Context) both dereference to `Cluster`, so its methods can be called on either.
+/// Cloning is cheap.
+///
+/// # Examples
 ///
 /// ```
 /// # struct Quiet;
@@ -45,35 +51,39 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// This node's id.
+    /// Returns this node's id.
     pub fn id(&self) -> NodeId {
         self.core.node
     }
 
-    /// The address at which other members reach this node.
+    /// Returns the address that this node advertises to other members.
     pub fn address(&self) -> SocketAddr {
         *lock(&self.core.address)
     }
 
-    /// The member to which the seed addresses led when this node joined. `None` if it founded its cluster.
+    /// Returns the member that this node reached through its seed addresses when it joined, or `None` if this
+    /// node founded the cluster.
     ///
-    /// Its address can differ from the one that was dialled, for instance behind a tunnel.
+    /// That member's advertised address can differ from the seed address, for example behind a tunnel.
     pub fn joined_through(&self) -> Option<NodeId> {
         self.core.joined_through.get().copied()
     }
 
-    /// All live members, this node and [guests](Member::is_guest) included. Read from memory.
+    /// Returns all live members, including this node and [guests](Member::is_guest). This does no I/O.
     pub fn view(&self) -> View {
         self.core.views.view()
     }
 
-    /// The first member, by id, that matches the predicate: always the same one, while [`Cluster::pick_node`] takes turns. [Guests](Member::is_guest) are members too. Read from memory.
+    /// Returns the member with the lowest id that matches the predicate. [Guests](Member::is_guest) are
+    /// included. This does no I/O.
+    ///
+    /// To spread load over all matching members, use [`Cluster::pick_node`] instead.
     pub fn find_node(&self, mut predicate: impl FnMut(&Member) -> bool) -> Option<Member> {
         self.view().iter().find(|member| predicate(member)).cloned()
     }
 
     /// Picks one of the members that match the predicate, round-robin, to spread requests over them. Returns
-    /// `None` if no member matches. Read from memory.
+    /// `None` if no member matches. This does no I/O.
     ///
     /// Each call site rotates through each set of matching members independently of all other calls.
     ///
@@ -106,12 +116,13 @@ impl Cluster {
         core.picks.next(core.node, Location::caller(), &candidates).cloned()
     }
 
-    /// The members as a stream: the current view, then every change. [Guests](Member::is_guest) are members too.
+    /// Returns a stream that yields the current view, followed by every membership change.
+    /// [Guests](Member::is_guest) are included.
     ///
-    /// Writes to a `Kv` are not membership changes, although they update the digest in its [`Member::info`].
+    /// Writes to a `Kv` are not reported, although they update the digest in its [`Member::info`].
     ///
     /// ```
-    /// # use devts::MembershipEvent;
+    /// # use devts::membership::MembershipEvent;
     /// # struct Quiet;
     /// # #[devts::node("quiet")] impl devts::Node for Quiet {}
     /// # fn main() -> devts::Result { devts::block_on(async {
@@ -127,7 +138,7 @@ impl Cluster {
         self.core.views.watch()
     }
 
-    /// Publishes information about this node to all members: see [`Member::info`].
+    /// Publishes metadata about this node, which all members can read with [`Member::info`].
     ///
     /// ```
     /// # struct Quiet;
@@ -144,7 +155,7 @@ impl Cluster {
     ///
     /// # Errors
     ///
-    /// If the encoded info is longer than 4 KiB, its `Serialize` fails, or the node is stopping.
+    /// Fails if the encoded value exceeds 4 KiB, if it cannot be serialized, or if the node is stopping.
     pub fn set_info(&self, info: &impl Serialize) -> Result<(), InfoError> {
         if self.core.is_stopping() {
             return Err(InfoError::Stopped);
@@ -153,12 +164,13 @@ impl Cluster {
         Ok(())
     }
 
-    /// Changes the address at which other members reach this node.
+    /// Changes the address that this node advertises to other members.
     ///
-    /// Call it when the machine has a new address, or when its port is forwarded from elsewhere. The node keeps
-    /// listening where it did; on `0.0.0.0` that includes addresses that the machine gets later. Open links stay in
-    /// use while they work. The seed addresses given to other nodes do not change, so use host names for seeds if
-    /// addresses can change.
+    /// Call this when the host gets a new address, or when its port is forwarded from elsewhere. The
+    /// listening socket does not change; if it is bound to `0.0.0.0`, it also accepts connections on
+    /// addresses that the host gets later. Existing links stay in use for as long as they work.
+    ///
+    /// The seed addresses of other nodes are not updated, so use host names as seeds if addresses can change.
     ///
     /// ```
     /// # struct Quiet;
@@ -172,7 +184,8 @@ impl Cluster {
     ///
     /// # Errors
     ///
-    /// If no other node can dial the address (`0.0.0.0`, `::` or port 0), or the node is stopping.
+    /// Fails if the address is not connectable (such as `0.0.0.0`, `::` or port 0), or if the node is
+    /// stopping.
     pub fn set_address(&self, address: SocketAddr) -> Result<(), InfoError> {
         if !crate::address::can_be_dialled(address) {
             return Err(InfoError::Address(address));
@@ -184,16 +197,39 @@ impl Cluster {
         Ok(())
     }
 
-    /// Emits an event to every other node.
+    /// Broadcasts an event to all other nodes.
     ///
-    /// Each node gets it exactly once, in the order in which this node emits, through reconnects and healed
-    /// partitions, as long as a living node has the event in its history.
+    /// Each node receives the event exactly once, in the order in which this node emitted it. This holds
+    /// across reconnects and healed partitions, as long as some live node still has the event in its event
+    /// history.
     ///
-    /// Later joiners see the event only through the snapshot that they restore. So a node with a state either emits
-    /// to itself too ([`Emit::include_self`]) or changes its state in the same turn. A node without `restore` starts
-    /// with the events that are emitted after it joined.
+    /// `Ok` means that the event was accepted for delivery, not that it was delivered. With
+    /// [`Builder::data`](crate::Builder::data), a call outside of a turn also waits until the event is
+    /// persisted. If the outgoing buffer is full, the call waits for capacity.
     ///
-    /// `Ok` means accepted. If the outgoing buffer is full, this waits; in a turn it returns `Full` instead.
+    /// Nodes that join later see the event only through the snapshot that they restore. A stateful node must
+    /// therefore apply its own events too: either with [`Emit::include_self`], or by changing its state in
+    /// the turn that emits. A node without a `restore` method only sees events emitted after it joined.
+    ///
+    /// # Errors
+    ///
+    /// Every [`EmitError`](crate::errors::EmitError) gives the event back.
+    ///
+    /// * `TooLarge`, `Encode` or `Name` if the event exceeds the size limit, cannot be serialized, or has an
+    ///   invalid wire name.
+    /// * `Full` if the outgoing buffer is full and the caller is a turn, which must not wait.
+    /// * `StorageFull` if the node persists its state and the disk is full.
+    /// * `Stopped` if the node is stopping.
+    /// * `Unacknowledged` if the node stopped before it could confirm that the event was persisted. This is
+    ///   the only error after which the event may still be delivered.
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped before it completes, the event is not emitted, and is dropped with it. The
+    /// exception is a node with `Builder::data`, where the future may have been waiting only for the fsync,
+    /// so the event may be delivered anyway.
+    ///
+    /// # Examples
     ///
     /// ```
     /// # #[derive(serde::Serialize, serde::Deserialize, devts::Event)]
@@ -212,20 +248,31 @@ impl Cluster {
         Emit::new(&self.core, event)
     }
 
-    /// The events of type `E` that reach this node, as a stream for any task: with a handler for them or without one.
+    /// Subscribes to the events of type `E` that this node receives. The node does not need a handler for
+    /// `E`.
     ///
-    /// The stream has what a handler of `E` gets, in the same order, and each event once its handler has run. So it has events that this node emits only
-    /// with [`Emit::include_self`], and none from before this call. Requests and channels still need a handler. Called in a turn of
-    /// [`with`](crate::NodeHandle::with), it begins exactly after the state that the turn sees.
+    /// The stream yields the events that a handler for `E` would receive, in the same order. If there is a
+    /// handler, each event is yielded after the handler has run. The node's own events are included only if
+    /// they were emitted with [`Emit::include_self`]. Requests and channels still require a handler.
     ///
-    /// [`Fed::Lagged`](crate::Fed::Lagged) counts every event that the subscriber misses:
+    /// The stream starts with the next event, and ends when the node has stopped. If you subscribe inside
+    /// [`with`](crate::NodeHandle::with), it starts exactly after the state that the closure sees.
+    ///
+    /// # Errors
+    ///
+    /// Subscribing cannot fail. Instead, [`Fed::Lagged`](crate::Fed::Lagged) reports the number of events
+    /// that the subscriber has missed:
     ///
     /// * the oldest events, once 4 MiB are queued for a slow subscriber;
-    /// * events that this node is missing, or has only received as part of a state;
-    /// * events named like `E` that have an unknown version or a different schema, or cannot be decoded.
-    ///   These are logged, too.
+    /// * events that this node is missing, or has received only as part of a snapshot;
+    /// * events with the name of `E` that have an unknown version or a different schema, or cannot be
+    ///   decoded. These are also logged.
     ///
-    /// The stream ends when the node has stopped.
+    /// # Cancel safety
+    ///
+    /// [`Feed::next`] is cancel safe. Dropping the feed unsubscribes.
+    ///
+    /// # Examples
     ///
     /// ```
     /// # use devts::{Event, Node, Result};
@@ -249,11 +296,31 @@ impl Cluster {
         feed::follow(self)
     }
 
-    /// Sends an event to one node, at most once.
+    /// Sends an event to one node, with at-most-once delivery.
     ///
-    /// Sends, requests and openings to one node arrive in order. `Ok` means accepted. If the event cannot be
-    /// delivered later, this node's `rejected` hook is called. [`SendEvent::delivered`] waits for the peer's
-    /// acknowledgement.
+    /// Sends, requests and channel openings to the same node arrive in order. If the outgoing buffer is full,
+    /// the call waits for capacity.
+    ///
+    /// `Ok` means that the event was accepted for delivery. If delivery fails later, this node's
+    /// [`rejected`](crate::Node::rejected) hook is called. To wait for the peer's acknowledgement, use
+    /// [`SendEvent::delivered`].
+    ///
+    /// # Errors
+    ///
+    /// Returns a [`SendError`](crate::errors::SendError). In all of these cases the event was not sent, and
+    /// the error gives it back:
+    ///
+    /// * `NotMember` if no live member has the id `to`.
+    /// * `TooLarge`, `Encode` or `Name` if the event exceeds the size limit, cannot be serialized, or has an
+    ///   invalid wire name.
+    /// * `Full` if the outgoing buffer is full and the caller is a turn, which must not wait.
+    /// * `Stopped` if the node is stopping.
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped before it completes, the event is not sent, and is dropped with it.
+    ///
+    /// # Examples
     ///
     /// ```
     /// # #[derive(serde::Serialize, serde::Deserialize, devts::Event)]
@@ -273,12 +340,31 @@ impl Cluster {
         SendEvent::new(&self.core, to, event)
     }
 
-    /// Sends an event to one node and waits for the reply.
+    /// Sends a request to one node and waits for the reply.
     ///
-    /// The handler runs at most once. The timeout is 5 s unless [`Request::timeout`] sets another.
+    /// The handler runs at most once: devts never retries a request. The default timeout is 5 s, and
+    /// [`Request::timeout`] overrides it.
     ///
-    /// If a turn awaits a request, its node runs no other turn meanwhile. If turns of several nodes wait for each
-    /// other, the request fails with `Deadlock`. [`crate::Context::then`] never blocks the node.
+    /// While a turn awaits a request, its node runs no other turn. Use
+    /// [`Context::then`](crate::Context::then) to wait for the reply without blocking the node.
+    ///
+    /// # Errors
+    ///
+    /// Returns a [`RequestError`](crate::errors::RequestError). Before you retry a request that is not
+    /// idempotent, check [`may_have_run`](crate::errors::RequestError::may_have_run). The most common errors
+    /// are:
+    ///
+    /// * `Remote` if the handler returned an error.
+    /// * `Timeout`, `PeerDown` or `PeerRestarted` if no reply arrived. The handler may have run.
+    /// * `NotMember`, `Unreachable`, `Busy` or `NoHandler` if the request did not reach a handler.
+    /// * `Deadlock` if a turn sends a request to its own node, or turns of several nodes wait for each other.
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is not cancel safe. Once the future has been polled, the handler may run even if the
+    /// future is dropped. Its reply is then discarded.
+    ///
+    /// # Examples
     ///
     /// ```
     /// # use devts::{Event, Node, Result};
@@ -306,10 +392,22 @@ impl Cluster {
         Request::new(&self.core, to, event)
     }
 
-    /// Opens a two-way channel to one node. This end sends `Up` and receives `Down`.
+    /// Opens a bidirectional channel to another node. This end sends `Up` and receives `Down`.
     ///
-    /// The event goes to the other node's handler, in order with sends. The handler takes the other end with
-    /// [`crate::Context::accept`].
+    /// The event is delivered to the peer's handler, in order with sends and requests. The handler obtains
+    /// the other end with [`Context::accept`](crate::Context::accept).
+    ///
+    /// # Errors
+    ///
+    /// Fails for the same reasons as [`Cluster::send`], and if `to` is this node. The call does not wait for
+    /// the peer, so a peer that does not accept the channel is reported by a later
+    /// [`send`](crate::Channel::send) or [`recv`](crate::Channel::recv).
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped before it completes, no channel is opened.
+    ///
+    /// # Examples
     ///
     /// ```
     /// # use devts::{Channel, Context, Event, Node, Result};
@@ -344,17 +442,19 @@ impl Cluster {
         Open::new(&self.core, to, event)
     }
 
-    /// Waits on the node's runtime: for futures outside of turns that run on every runtime and in simulations.
+    /// Sleeps on the node's runtime. Code that uses this works unchanged on tokio, on smol and in the
+    /// simulator.
     pub fn sleep(&self, duration: Duration) -> impl Future<Output = ()> + Send + 'static {
         self.core.runtime.sleep(duration)
     }
 
-    /// Monotonic time since a fixed point that the runtime chooses. Simulated in a simulator.
+    /// Returns the monotonic time since an arbitrary starting point. In the simulator this is virtual time.
     pub fn now(&self) -> Duration {
         self.core.runtime.now()
     }
 
-    /// Runs a future beside the node's turns, until it ends or the node stops.
+    /// Spawns a background task that runs concurrently with the node's turns. The task is aborted when the
+    /// node stops.
     ///
     /// ```
     /// # use devts::{Node, Result};
@@ -376,25 +476,27 @@ impl Cluster {
         Task::new(self.core.spawn(future))
     }
 
-    /// The number of nodes of [`crate::Builder::expect`]. 0 if the node expects none.
+    /// Returns the cluster size set with [`Builder::expect`](crate::Builder::expect), or 0 if none was set.
     pub fn expected(&self) -> usize {
         self.core.config.engine.expect
     }
 
-    /// The machine's wall clock, as time since the Unix epoch. Simulated in a simulator.
+    /// Returns the wall-clock time since the Unix epoch. In the simulator this is virtual time.
     ///
-    /// Use it for timestamps only: it may stand still, jump or go back, and it differs between machines. Use
-    /// [`crate::Context::now`] to measure time.
+    /// Use it only for timestamps: the wall clock can stall or jump in either direction, and it differs
+    /// between hosts. To measure durations, use [`Cluster::now`].
     pub fn wall(&self) -> Duration {
         self.core.runtime.wall()
     }
 
-    /// Explains why a node is in this node's view or not.
+    /// Explains why `node` is, or is not, in this node's view.
     ///
-    /// The answer says which observers lost the node and when, whether it refuted that, and which rule removed it.
-    /// `Display` prints it for people; [`crate::why`] has it as data. The log line of a failure is its short form.
+    /// The result lists which observers lost contact with the node and when, whether the node refuted the
+    /// suspicion, and which rule removed it. It implements `Display`, and the [`why`](crate::why) module
+    /// describes its fields. The log line for a failed member is a summary of the same information.
     ///
-    /// Nodes keep their own records, so another member may answer differently. A turn can await this too.
+    /// Each node keeps its own records, so other members may give a different explanation. This method may be
+    /// awaited inside a turn.
     ///
     /// ```
     /// # use devts::{Node, Result};
@@ -424,33 +526,36 @@ impl Cluster {
     ///
     /// # Errors
     ///
-    /// If this node is stopping or has stopped.
+    /// Fails if this node is stopping or has stopped.
     pub async fn why(&self, node: NodeId) -> Result<Why, WhyError> {
         let (tx, answer) = oneshot();
         self.core.ask(Command::Why { node, tx });
         answer.await.ok_or(WhyError::Stopped)
     }
 
-    /// This node's queues, the lag of each peer, and its counters.
+    /// Returns this node's queue lengths, the lag of each peer, and its counters.
     ///
-    /// `Display` prints tables; [`crate::stats`] has the data. A turn can await this too.
+    /// The result implements `Display`, and the [`stats`](crate::stats) module describes its fields. This
+    /// method may be awaited inside a turn.
     ///
     /// # Errors
     ///
-    /// If this node is stopping or has stopped.
+    /// Fails if this node is stopping or has stopped.
     pub async fn stats(&self) -> Result<Stats, StatsError> {
         let (tx, answer) = oneshot();
         self.core.ask(Command::Stats(tx));
         answer.await.ok_or(StatsError::Stopped)
     }
 
-    /// This node's counters. Read from memory, also after the node has stopped.
+    /// Returns this node's counters. This does no I/O, and also works after the node has stopped.
     pub fn counted(&self) -> Counted {
         *self.core.counted()
     }
 
-    /// Sets a figure of this node, such as the number of open orders. [`Cluster::stats`] and `devts stats` show it, and with the feature
-    /// `metrics` it is a gauge with the label `node`.
+    /// Sets an application-defined gauge, such as the number of open orders. `text` describes the gauge.
+    ///
+    /// The gauge appears in [`Cluster::stats`] and `devts stats`. With the `metrics` feature it is also
+    /// exported, with the label `node`.
     ///
     /// ```
     /// # struct Quiet;

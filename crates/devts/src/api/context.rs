@@ -1,4 +1,4 @@
-//! `Context`: the interface of a turn. Only methods that return a future wait.
+//! [`Context`], the API available inside a turn, and the per-turn state behind it.
 
 use crate::api::channel::{Channel, ChannelError};
 use crate::api::cluster::Cluster;
@@ -31,7 +31,12 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-/// The context of a handler or hook. Dereferences to the node's [`Cluster`].
+/// The context passed to a handler or hook. It dereferences to the node's [`Cluster`].
+///
+/// Its own [`emit`](Context::emit) and [`send`](Context::send) are synchronous: they queue the event and
+/// never wait.
+///
+/// # Examples
 ///
 /// ```
 /// # #[derive(serde::Serialize, serde::Deserialize, devts::Event)]
@@ -43,11 +48,11 @@ use std::time::Duration;
 /// let node = devts::join((), Clock { ticks: 0 }).await?;
 /// node.with(|clock, cx| {
 ///     clock.ticks += 1;
-///     cx.emit(Tick(1))?; // in one turn with the change, so that a state never has the one without the other
+///     cx.emit(Tick(1))?; // in the same turn, so a snapshot includes both or neither
 ///     cx.send(cx.id(), Tick(1))?;
 ///     let cluster = cx.handle();
 ///     cx.spawn(async move {
-///         let _ = cluster.emit(Tick(1)).include_self().await; // waits for room, if it must
+///         let _ = cluster.emit(Tick(1)).include_self().await; // a task may wait for capacity
 ///     });
 ///     devts::Result::Ok(())
 /// })
@@ -63,25 +68,28 @@ pub struct Context<N> {
 /// The state of the running turn.
 pub(crate) struct Turn {
     pub(crate) from: Life,
-    /// The codec of the events.
+    /// The codec of the turn's events.
     pub(crate) codec: Codec,
     pub(crate) reader: EventReader,
-    /// When it began, and when it must end, although it has more events.
+    /// When the turn started.
     pub(crate) began: Duration,
+    /// When the turn must yield, even if it has more events.
     pub(crate) until: Duration,
     pub(crate) replier: Option<Replier>,
-    /// How replies are read back.
+    /// How replies are checked to be decodable before they are sent.
     pub(crate) reply: (ReadBack, Check),
-    /// The calls after this one.
+    /// Further calls of the same type, which this turn may handle as a batch.
     pub(crate) calls: VecDeque<PeerCall>,
-    /// No task followed such calls when tasks followed so many types.
+    /// The number of subscribed event types at the time when this type was found to have no subscriber. If
+    /// the number has changed since, the type may have gained one.
     pub(crate) unfollowed: usize,
-    /// The request whose reply token was taken.
+    /// The request whose reply the handler has deferred.
     pub(crate) deferred: Option<(Life, RequestId)>,
     pub(crate) opened: Option<Arc<Endpoint>>,
-    /// Why the first event that could not be decoded was not.
+    /// The error of the first event in this turn that could not be decoded.
     pub(crate) undecodable: Option<String>,
-    /// The hook `rejected` gets something that needs no warning.
+    /// Whether the rejection passed to the `rejected` hook is expected, and should not be logged as a
+    /// warning.
     pub(crate) as_usual: bool,
 }
 
@@ -104,13 +112,14 @@ impl Turn {
         }
     }
 
-    /// Sets how replies are read back.
+    /// Sets how replies are checked to be decodable, including the reply to the current call.
     pub(crate) fn set_reply(&mut self, reply: (ReadBack, Check)) {
         self.reply = reply;
         self.replier.iter_mut().for_each(|replier| replier.read = reply);
     }
 
-    /// Goes on to a call. Returns `false`, and refuses it, if its requester no longer waits.
+    /// Makes `call` the current call. If its deadline has passed, responds with an error instead and returns
+    /// `false`.
     pub(crate) fn begin_call(&mut self, core: &Arc<Core>, call: PeerCall) -> bool {
         let PeerCall { request, body, .. } = call;
         if let Some((request, deadline)) = request {
@@ -127,8 +136,10 @@ impl Turn {
         true
     }
 
-    /// Goes on to the next call, if there is one. Each call that tasks follow has a turn of its own, after which they get it, and so has each call of a
-    /// node with a log, which holds back what a turn emits until its end.
+    /// Advances to the next call of the batch. Returns `false` if the turn should finish.
+    ///
+    /// Calls are not batched if their type has subscribers, who receive each call when its turn finishes. Nor
+    /// are they batched on a node with a journal, which holds back a turn's output until the turn finishes.
     pub(crate) fn next_call(&mut self, core: &Arc<Core>) -> bool {
         while core.log.is_none()
             && self.unfollowed == core.followers.types()
@@ -142,7 +153,10 @@ impl Turn {
         false
     }
 
-    /// The handler of a request has ended. If its reply comes later, the requester's turn no longer waits for this node's turns.
+    /// Finishes the current call.
+    ///
+    /// If the reply was deferred, this notifies the engine that the requester no longer depends on this
+    /// node's turns, which deadlock detection needs to know.
     pub(crate) fn end_call(&mut self, core: &Core) {
         if let Some((to, request)) = self.deferred.take() {
             core.command(Command::Deferred { to, request });
@@ -167,7 +181,8 @@ impl<N> Context<N> {
         &self.handle.core
     }
 
-    /// Whether this turn must end before its next event: the log needs the last one, or other tasks have waited for long enough.
+    /// Returns whether the turn must finish before its next event, either because the journal has to record
+    /// the previous event, or because the turn's time slice is used up.
     #[inline]
     pub(crate) fn must_yield(&self) -> bool {
         let core = self.core();
@@ -176,11 +191,11 @@ impl<N> Context<N> {
                 && core.runtime.now() >= self.turn.until)
     }
 
-    /// The next event of this turn: of its run, or that of the next call.
+    /// Returns the next event of this turn, from the current batch of events or from the next call.
     #[inline]
     pub(crate) fn next<T>(&mut self, read: impl Fn(&mut EventReader) -> Option<T>) -> Option<T> {
         loop {
-            // One call of `read`, so that the compiler puts it into the handler's loop.
+            // Keep a single call site for `read`, so that the compiler inlines it into the handler's loop.
             let event = read(&mut self.turn.reader);
             if event.is_some() || !self.turn.next_call(&self.handle.core) {
                 return event;
@@ -188,46 +203,52 @@ impl<N> Context<N> {
         }
     }
 
-    /// The node that sent the event. In hooks and the node's own turns, this node itself.
+    /// Returns the id of the node that sent the event. In hooks and closures, this is the node's own id.
     pub fn from(&self) -> NodeId {
         self.turn.from.node
     }
 
-    /// The same as [`Context::from`], with the boot number of the sender's process.
+    /// Like [`Context::from`], but also returns the boot number, which identifies the sender's process.
     pub fn origin(&self) -> Life {
         self.turn.from
     }
 
-    /// The node's handle, for use after the turn.
+    /// Returns a handle to this node that can outlive the turn.
     pub fn handle(&self) -> NodeHandle<N> {
         self.handle.clone()
     }
 
-    /// Emits an event to every other node, without waiting.
+    /// Broadcasts an event to all other nodes without waiting. See [`Cluster::emit`] for the delivery
+    /// guarantees.
     ///
     /// # Errors
     ///
-    /// `Full` if the outgoing buffer is full. A turn never waits for room, because nodes whose turns wait for each
-    /// other would wait forever.
+    /// Returns [`EmitError::Full`] if the outgoing buffer is full. A turn never waits for capacity, because
+    /// two nodes whose turns wait for each other would deadlock. Also fails if the event is too large or
+    /// cannot be encoded, if the disk is full, or if the node has stopped.
     pub fn emit<E: Event>(&mut self, event: E) -> Result<(), EmitError<E>> {
         emit::now(self.core(), event)
     }
 
-    /// Sends an event to one node, without waiting.
+    /// Sends an event to one node without waiting. See [`Cluster::send`] for the delivery guarantees.
     ///
     /// # Errors
     ///
-    /// The same as [`Context::emit`], or `NotMember` if no live member has this id.
+    /// Returns [`SendError::Full`] if the outgoing buffer is full, and [`SendError::NotMember`] if no live
+    /// member has the id `to`. Also fails if the event is too large or cannot be encoded, or if the node has
+    /// stopped.
     pub fn send<E: Event>(&mut self, to: NodeId, event: E) -> Result<(), SendError<E>> {
         send::now(self.core(), to, event)
     }
 
-    /// Takes the token to answer this turn's request later. The handler returns the second value.
+    /// Defers the reply to the current request, so that it can be sent after the turn.
     ///
-    /// Take it after everything that can fail: an error that the handler returns afterwards does not reach the requester.
+    /// Returns a [`Reply`] token to send the reply with, and a [`Deferred`] marker that the handler must
+    /// return. Call this after everything that can fail: an error that the handler returns afterwards does
+    /// not reach the requester.
     ///
     /// ```
-    /// # use devts::{Context, Deferred, Event, Node, Result};
+    /// # use devts::{Context, Event, Node, Result, handlers::Deferred};
     /// # use serde::{Deserialize, Serialize};
     /// #[derive(Serialize, Deserialize, Event)]
     /// #[event("add", reply = u32)]
@@ -256,13 +277,14 @@ impl<N> Context<N> {
         (Reply::new(replier), Deferred(PhantomData))
     }
 
-    /// Takes this node's end of the channel that the event opens.
+    /// Accepts the channel that the current event opens, and returns this node's end of it.
     ///
-    /// The types are those of the opener: it sends `Up`, so this end receives `Up` and sends `Down`.
+    /// The type parameters are named from the opener's side: the opener sends `Up`, so this end receives `Up`
+    /// and sends `Down`.
     ///
     /// # Errors
     ///
-    /// If the event was not given to `open`, or the channel was taken already.
+    /// Fails if the event was not sent with [`Cluster::open`], or if the channel has already been accepted.
     pub fn accept<Up, Down>(&mut self) -> Result<Channel<Down, Up>, ChannelError>
     where
         Up: DeserializeOwned,
@@ -272,14 +294,25 @@ impl<N> Context<N> {
         Ok(Channel::new(self.core().clone(), endpoint))
     }
 
-    /// Runs a future beside the node's turns, until it ends or the node stops. It may wait for other nodes.
+    /// Spawns a background task that runs concurrently with the node's turns, and may therefore wait for
+    /// other nodes. The task is aborted when the node stops.
     ///
     /// The future runs in the current `tracing` span, unless it is spawned inside [`untraced`].
     pub fn spawn(&self, future: impl Future<Output = ()> + Send + 'static) -> Task {
         Task(self.core().spawn(future))
     }
 
-    /// Runs blocking work on a thread for such work. A panic of the work continues where the result is awaited.
+    /// Runs blocking work on the runtime's blocking thread pool, and returns its result.
+    ///
+    /// # Panics
+    ///
+    /// If `work` panics, the panic resumes where the result is awaited.
+    ///
+    /// # Cancel safety
+    ///
+    /// Once the future has been polled, dropping it does not cancel `work`. Only the result is discarded.
+    ///
+    /// # Examples
     ///
     /// ```
     /// # struct Adder { sum: u64 }
@@ -301,44 +334,50 @@ impl<N> Context<N> {
         unblock(self.core().runtime.clone(), work)
     }
 
-    /// Whether the turn repeats one of an earlier process, to bring the node to the state on its disk ([`crate::Builder::data`]).
+    /// Returns `true` if this turn is being replayed from the journal after a restart. See
+    /// [`Builder::data`](crate::Builder::data).
     ///
-    /// `emit`, `send`, `spawn` and `stop` do nothing then, since they had their effect. Only handlers with other effects need to ask, such as those
-    /// that print or call a web service.
+    /// During replay, `emit`, `send`, `spawn` and `stop` do nothing, because they already took effect the
+    /// first time. Check this only in handlers with other side effects, such as printing or calling a web
+    /// service.
     pub fn is_replay(&self) -> bool {
         self.core().is_replay()
     }
 
-    /// Declares that every change of this node's state follows from an event. Call it in the hook `joined`.
+    /// Declares that this node's state changes only in response to events. Call this in the `joined` hook.
     ///
-    /// Then the state on disk ([`crate::Builder::data`]) is written at checkpoints only, and not a second after a turn that may have changed it
-    /// without an event.
+    /// By default, a node with [`Builder::data`](crate::Builder::data) persists its state one second after
+    /// any turn that may have changed it without an event. With this declaration, the state is written only
+    /// at checkpoints.
     pub fn set_event_sourced(&self) {
         self.core().event_sourced.store(true, Relaxed);
     }
 
-    /// Monotonic time since a fixed point that the runtime chooses. Simulated in a simulator.
+    /// Returns the monotonic time since an arbitrary starting point. In the simulator this is virtual time.
     ///
-    /// It means nothing to other nodes, nor to the next process of this one. Send and store [`wall`](crate::Cluster::wall).
+    /// The value is meaningless on other nodes and after a restart. For timestamps that are sent or stored,
+    /// use [`wall`](crate::Cluster::wall).
     pub fn now(&self) -> Duration {
         self.core().runtime.now()
     }
 
-    /// 64 random bits. Not for secrets: they follow from a random seed of the runtime.
+    /// Returns 64 random bits from a generator that the runtime seeds. They are not cryptographically secure.
     pub fn random(&mut self) -> u64 {
         self.rng.next_u64()
     }
 
-    /// Asks the node to stop after its queued turns. See [`NodeHandle::stop`].
+    /// Requests the node to stop after its queued turns, without waiting. See [`NodeHandle::stop`].
     pub fn stop(&self) {
         self.core().request_stop();
     }
 }
 
 impl<N: Send + 'static> Context<N> {
-    /// Runs a future beside the node's turns, then a new turn with its output.
+    /// Runs `future` in the background, then passes its output to `turn`, which runs as a new turn.
     ///
-    /// This is how to wait for other nodes without blocking this one.
+    /// Use this to wait for other nodes without blocking this one.
+    ///
+    /// # Examples
     ///
     /// ```
     /// # struct Adder { sum: u64 }
@@ -373,9 +412,12 @@ impl<N: Send + 'static> Context<N> {
         }))
     }
 
-    /// Runs a turn periodically, until the task is cancelled or the node stops.
+    /// Runs `turn` once every `period`, until the returned task is cancelled or the node stops.
     ///
-    /// A late turn runs once, not once for each missed period. The turns are not part of the current trace.
+    /// Missed ticks are skipped: a late turn runs once, not once per missed period. The turns are not part of
+    /// the current trace.
+    ///
+    /// # Examples
     ///
     /// ```
     /// # use std::time::Duration;
@@ -434,7 +476,7 @@ impl<N> fmt::Debug for Context<N> {
     }
 }
 
-/// A future or timer that runs beside the node's turns. Dropping the handle does not stop it.
+/// A handle to a background task or timer of a node. Dropping the handle detaches the task.
 #[derive(Clone, Debug)]
 pub struct Task(AbortHandle);
 
@@ -443,7 +485,7 @@ impl Task {
         Task(handle)
     }
 
-    /// Cancels the task: its future is dropped, and a turn that it has queued does not run.
+    /// Cancels the task. Its future is dropped, and a turn that it has already queued does not run.
     pub fn cancel(&self) {
         self.0.abort();
     }

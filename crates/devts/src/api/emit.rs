@@ -1,4 +1,4 @@
-//! `emit`: one event to every other node, and its errors.
+//! The future and the errors of `emit`, which broadcasts an event to all other nodes.
 
 use crate::Event;
 use crate::api::unaccepted::Unaccepted;
@@ -13,9 +13,9 @@ use std::pin::Pin;
 use std::sync::{Mutex, PoisonError};
 use std::task::{Context, Poll, ready};
 
-/// An event that was not accepted or not confirmed, returned inside the error.
+/// An event that an error gives back to the caller, because it was not accepted or not confirmed.
 ///
-/// It is `Sync` for every event type, so that `?` works on every verb.
+/// The wrapper is `Sync` even if the event is not, so that the error can always be propagated with `?`.
 pub struct Unsent<E>(Mutex<E>);
 
 impl<E> Unsent<E> {
@@ -35,40 +35,43 @@ impl<E> fmt::Debug for Unsent<E> {
     }
 }
 
-/// Why an event was not emitted. The error contains the event.
+/// An error from [`Cluster::emit`](crate::Cluster::emit). Every variant gives the event back.
 #[non_exhaustive]
 pub enum EmitError<E> {
-    /// The outgoing buffer is full. Only turns get this error; other callers wait.
+    /// The outgoing buffer is full. Only returned inside a turn; other callers wait for capacity.
     Full(Unsent<E>),
-    /// The event is longer than the limit.
+    /// The encoded event exceeds the size limit.
     TooLarge {
-        /// Its encoded length.
+        /// The encoded length in bytes.
         len: usize,
-        /// `Config::engine.max_message`.
+        /// The limit, `Config::engine.max_message`.
         max: usize,
         /// The event.
         event: Unsent<E>,
     },
-    /// The event's `Serialize` failed.
+    /// The event could not be serialized.
     Encode {
-        /// The error of `Serialize`.
+        /// The serialization error.
         source: CodecError,
         /// The event.
         event: Unsent<E>,
     },
     /// The event's `NAME` is not a valid wire name.
     Name {
-        /// The name.
+        /// The invalid name.
         name: &'static str,
         /// The event.
         event: Unsent<E>,
     },
-    /// The node keeps data (`Builder::data`), and its disk is full.
+    /// The node persists its state (see [`Builder::data`](crate::Builder::data)), and its disk is full.
     StorageFull(Unsent<E>),
     /// The node is stopping or has stopped.
     Stopped(Unsent<E>),
-    /// The event was accepted, but the node stopped before its disk had confirmed it ([`crate::Builder::data`]). The disk may have it: then it goes out
-    /// after the next start. So emit it again only if handling it twice does no harm.
+    /// The event was accepted, but the node stopped before the fsync was confirmed (see
+    /// [`Builder::data`](crate::Builder::data)).
+    ///
+    /// If the event did reach the disk, it is delivered after the next start. Emit it again only if its
+    /// handlers are idempotent.
     Unacknowledged(Unsent<E>),
 }
 
@@ -98,17 +101,17 @@ impl<E> EmitError<E> {
         }
     }
 
-    /// Always `false`: emitting has no timeout.
+    /// Always returns `false`, because `emit` has no timeout.
     pub fn is_timeout(&self) -> bool {
         false
     }
 
-    /// Whether the same call may succeed later.
+    /// Returns `true` if retrying the same call may succeed.
     pub fn is_retryable(&self) -> bool {
         matches!(self, EmitError::Full(_) | EmitError::StorageFull(_))
     }
 
-    /// Always `None`: an event goes to every node.
+    /// Always returns `None`, because a broadcast has no single receiver.
     pub fn peer(&self) -> Option<devts_proto::NodeId> {
         None
     }
@@ -130,7 +133,7 @@ impl<E> fmt::Display for EmitError<E> {
     }
 }
 
-/// Does not need `E: Debug`.
+/// Implemented by hand, so that `E` does not have to implement `Debug`.
 impl<E> fmt::Debug for EmitError<E> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "EmitError({self})")
@@ -146,18 +149,18 @@ impl<E> StdError for EmitError<E> {
     }
 }
 
-/// The future of [`crate::Cluster::emit`].
+/// The future returned by [`Cluster::emit`](crate::Cluster::emit).
 #[must_use = "nothing is emitted until this is awaited"]
 pub struct Emit<'a, E> {
     event: Unaccepted<'a, E>,
     to_self: bool,
-    /// The wait until the accepted event is on the disk.
+    /// Completes once the accepted event has been persisted.
     synced: Option<Synced<'a>>,
 }
 
 type Synced<'a> = Pin<Box<dyn Future<Output = bool> + Send + 'a>>;
 
-/// The event is moved out and never pinned.
+/// The future never pins the event, which it moves out on completion.
 impl<E> Unpin for Emit<'_, E> {}
 
 impl<'a, E: Event> Emit<'a, E> {
@@ -165,7 +168,8 @@ impl<'a, E: Event> Emit<'a, E> {
         Emit { event: Unaccepted::new(core, event), to_self: false, synced: None }
     }
 
-    /// Delivers the event to this node too, in the order in which it emits.
+    /// Also delivers the event to this node. The node handles its own events in the order in which it emitted
+    /// them.
     pub fn include_self(mut self) -> Emit<'a, E> {
         self.to_self = true;
         self
@@ -185,6 +189,7 @@ impl<E: Event> Future for Emit<'_, E> {
                 return Poll::Ready(Err(EmitError::new(refused, this.event.take())));
             }
             let core = this.event.core();
+            // A turn must not wait for the fsync: the journal holds back the turn's events until it finishes.
             if core.log.is_none() || core.in_turn() {
                 drop(this.event.take());
                 return Poll::Ready(Ok(()));
@@ -203,7 +208,7 @@ impl<E> fmt::Debug for Emit<'_, E> {
     }
 }
 
-/// Emits from a turn, without waiting.
+/// Emits an event from inside a turn, without waiting for capacity.
 pub(crate) fn now<E: Event>(core: &Core, event: E) -> Result<(), EmitError<E>> {
     core.emit(&event, false, Caller::Turn).map_err(|refused| EmitError::new(refused, event))
 }

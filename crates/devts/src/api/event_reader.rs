@@ -1,4 +1,4 @@
-//! The position of a turn in its events: consecutive ones of one type, or a single body.
+//! Iterates over the encoded events of one turn.
 
 use crate::Event;
 use crate::encode::DecodeError;
@@ -7,37 +7,42 @@ use bytes::Bytes;
 use devts_proto::claim::{EVENT_HEADER, event_at};
 use devts_proto::config::MAX_RUN;
 
-/// The position of a turn in its events.
+/// A cursor over the input of a turn: either consecutive events of one type, or the body of a single call.
 #[derive(Debug, Default)]
 pub(crate) struct EventReader {
     bytes: Bytes,
-    /// Where the turn began.
+    /// The offset of the turn's first event.
     start: usize,
+    /// The offset of the next event, or `usize::MAX` once a single body has been read.
     at: usize,
+    /// The type id of the events, or `None` for a single body.
     ty: Option<u16>,
+    /// The number of events read from `bytes`, including by earlier turns.
     passed: u32,
 }
 
-/// The most events between two looks at the clock. Each look takes as long as a small event.
+/// The maximum number of events between two clock checks. Reading the clock costs about as much as handling a
+/// small event.
 const LOOK_EVERY: u32 = 16;
 
 impl EventReader {
-    /// Starts at the event at `at`, and ends before the first one of another type. `passed` events of the same item came before.
+    /// Creates a reader that starts at offset `at` and stops at the first event whose type is not `ty`.
+    /// `passed` is the number of events that precede `at`.
     pub(crate) fn run(bytes: Bytes, at: usize, ty: u16, passed: u32) -> EventReader {
         EventReader { bytes, start: at, at, ty: Some(ty), passed }
     }
 
-    /// Starts at one body without a header.
+    /// Creates a reader for a single body that has no event header.
     pub(crate) fn single(body: Bytes) -> EventReader {
         EventReader { bytes: body, start: 0, at: 0, ty: None, passed: 0 }
     }
 
-    /// Whether these are emitted events, and not one that was sent to this node.
+    /// Returns `true` for broadcast events, and `false` for an event that was sent only to this node.
     pub(crate) fn is_run(&self) -> bool {
         self.ty.is_some()
     }
 
-    /// Returns the next body and passes it.
+    /// Returns the next body and advances past it.
     #[inline]
     pub(crate) fn body(&mut self) -> Option<&[u8]> {
         match self.ty {
@@ -63,28 +68,32 @@ impl EventReader {
     #[inline]
     pub(crate) fn next<E: Event>(&mut self) -> Option<Result<E, DecodeError>> {
         if self.bytes.len() > MAX_RUN {
-            // This is one long event, or a message of this node to itself.
+            // Only a single large event, or a message from this node to itself, can exceed `MAX_RUN`. Let
+            // `Bytes` fields share the buffer instead of copying it.
             let source = self.bytes.clone();
             return self.body().map(|body| sharing(&source, || E::CODEC.decode(body)));
         }
         self.body().map(|body| E::CODEC.decode(body))
     }
 
-    /// Returns the next body, sharing memory.
+    /// Returns the next body without copying it.
     pub(crate) fn shared(&mut self) -> Option<Bytes> {
         let len = self.body()?.len();
         let end = if self.ty.is_some() { self.at } else { self.bytes.len() };
         Some(self.bytes.slice(end - len..end))
     }
 
-    /// Whether more events follow, and it is time to look at the clock: soon at first, since each event may take long.
+    /// Returns whether more events follow and the clock should be checked.
+    ///
+    /// The first checks come after 1, 2, 4 and 8 events, so that slow handlers are noticed early.
     #[inline]
     pub(crate) fn may_yield(&self) -> bool {
         self.at < self.bytes.len()
             && (self.passed.is_multiple_of(LOOK_EVERY) || self.passed.is_power_of_two())
     }
 
-    /// The bodies that the turn has passed. Short ones are copied, so that they do not keep the others.
+    /// Returns the bodies that this turn has read. Small bodies are copied, so that they do not keep the
+    /// whole buffer alive.
     pub(crate) fn handled(&self) -> impl Iterator<Item = Bytes> + use<> {
         let mut again = EventReader { bytes: self.bytes.clone(), at: self.start, ..*self };
         let end = self.at;
@@ -94,7 +103,7 @@ impl EventReader {
         })
     }
 
-    /// The position of the next event, and the number of events before it.
+    /// Returns the offset of the next event, and the number of events before it.
     pub(crate) fn place(&self) -> (usize, u32) {
         (self.at, self.passed)
     }

@@ -1,4 +1,4 @@
-//! `Events`: the events that a node handles, and how each handler is run.
+//! [`Events`], a node's table of handlers and state hooks, and the loop that runs a handler.
 
 use crate::api::context::Context;
 use crate::api::event_reader::EventReader;
@@ -19,17 +19,17 @@ use std::fmt;
 use std::marker::PhantomData;
 use std::sync::{Arc, OnceLock};
 
-/// Runs the handler for the next events of a reader: one boxed future for consecutive events of one type.
+/// Runs a handler for all events of the current turn. Batching them needs only one boxed future per turn.
 pub(crate) trait Runner<N>: Send + Sync {
     fn run<'a>(&'a self, node: &'a mut N, cx: &'a mut Context<N>) -> BoxTurn<'a>;
 }
 
-/// One event that the node handles.
+/// An entry of the handler table.
 pub(crate) struct Entry {
     pub(crate) name: Cow<'static, str>,
-    /// `None` accepts any event of this name, as bytes.
+    /// The event's definition, or `None` if the handler accepts any event of this name as raw bytes.
     pub(crate) typed: Option<Definition>,
-    /// What the node publishes of it, so that peers can compare definitions.
+    /// The type that the node announces, so that peers can compare schemas.
     pub(crate) ty: Option<EventType>,
 }
 
@@ -38,7 +38,7 @@ impl Entry {
         Entry { name: Cow::Borrowed(ty.name), typed: Some(Definition::of(&ty)), ty: Some(ty) }
     }
 
-    /// Why it cannot follow the others.
+    /// Returns the reason why this entry cannot be added to a table that contains `others`.
     fn fault(&self, others: &[Entry]) -> Option<TableError> {
         let same = |other: &Entry| {
             let version = |entry: &Entry| entry.typed.map(|typed| typed.version);
@@ -54,38 +54,42 @@ impl Entry {
     }
 }
 
-/// Returns the encoded state and its shape.
+/// Takes a snapshot, and returns the encoded state and its schema.
 type Snapshot<N> = Box<dyn Fn(&N) -> Result<(Vec<u8>, String)> + Send + Sync>;
 type Restore<N> = Box<dyn Fn(&mut N, &[u8]) -> Result + Send + Sync>;
 
-/// The table of events that a node handles, filled in [`Node::events`]. `#[devts::node]` writes it.
+/// A node's table of event handlers and state hooks.
+///
+/// It is filled in by [`Node::events`], which `#[devts::node]` generates.
 pub struct Events<N> {
     pub(crate) entries: Vec<Entry>,
-    /// One for each entry.
+    /// The runner of each entry, at the same index.
     pub(crate) runners: Vec<Box<dyn Runner<N>>>,
     pub(crate) snapshot: Option<Snapshot<N>>,
     pub(crate) restore: Option<Restore<N>>,
     pub(crate) merge: Option<Restore<N>>,
-    /// The type that `restore` and `merge` take.
+    /// The state type that `restore` and `merge` accept.
     pub(crate) state: Arc<OnceLock<StateType>>,
     error: Option<TableError>,
 }
 
-/// A longer state is read back only if its type or its value leaves doubts, because turns wait meanwhile.
+/// The size above which a snapshot is no longer test-decoded, unless its type or value is suspect. Turns are
+/// blocked during that check.
 const LONG_STATE: usize = 1 << 20;
 
-/// The type of a state.
+/// Describes the type of a node's state.
 pub(crate) struct StateType {
     pub(crate) shape: String,
-    /// What [`crate::testing`] records of it.
+    /// The schema and fingerprint that [`crate::testing`] records in the lock file.
     pub(crate) locked: (String, Fingerprint),
-    /// Why nodes could not restore it.
+    /// The reason why values of this type cannot be restored, if any.
     fault: Option<String>,
-    /// Decodes a state, to check it.
+    /// Decodes a snapshot, to check that it can be restored.
     read: ReadBack,
-    /// Also compares it. `None` if snapshots may have another type.
+    /// Decodes a snapshot and compares it with the original. `None` if `snapshot` may return a different type
+    /// than `restore` accepts.
     compare: Option<ReadBack>,
-    /// Whether values of this type are known to be readable, unless CBOR notes something unusual.
+    /// Whether all values of this type are known to decode, unless the CBOR encoder flags a special case.
     is_known: bool,
 }
 
@@ -99,7 +103,7 @@ impl StateType {
         StateType { shape, locked, fault, read, compare: None, is_known: false }
     }
 
-    /// Encodes a state that this node can restore.
+    /// Encodes a state, and fails if this node could not restore the result.
     fn encode(&self, state: &dyn AnyValue) -> std::result::Result<Vec<u8>, CodecError> {
         if self.compare.is_none()
             && let Some(what) = shape::own_state_misread(state, &self.shape)
@@ -131,7 +135,7 @@ impl<N> Events<N> {
         }
     }
 
-    /// Registers `E`, which the node's [`Handler`] takes.
+    /// Registers the node's [`Handler`] for `E`, including the older versions that `E` accepts.
     pub fn event<E: Event>(&mut self)
     where
         N: Handler<E>,
@@ -155,10 +159,12 @@ impl<N> Events<N> {
         }
     }
 
-    /// Names the type that `snapshot` gives and `restore` takes, before both are set. `#[devts::node]` does.
+    /// Declares that `snapshot` returns the same type `S` that `restore` accepts. Call this before
+    /// registering either; `#[devts::node]` does so.
     ///
-    /// Then `join` refuses a type whose values nodes would misread, as `emit` does for events. Without it also long states are read back each time,
-    /// which takes longer than to encode them.
+    /// `join` then rejects a state type that would not survive a round trip, as `emit` does for events.
+    /// Without the declaration, even large snapshots are test-decoded every time, which takes longer than
+    /// encoding them.
     pub fn state_type<S: Serialize + DeserializeOwned>(&mut self) {
         self.state.get_or_init(|| {
             let (fault, is_known) = shape::check_state::<S>();
@@ -166,10 +172,12 @@ impl<N> Events<N> {
         });
     }
 
-    /// Sets how the node's state is taken: for a node that joins or missed events, and for the disk.
+    /// Registers the function that takes a snapshot of the node's state. Snapshots are sent to nodes that
+    /// join or have missed events, and are written to disk.
     ///
-    /// It runs between turns, which wait meanwhile. A state that this node could not restore is logged, and neither sent nor stored. Wrap it in
-    /// `devts::Cbor` if programs of different versions exchange it.
+    /// The function runs between turns and blocks them. If this node could not restore the snapshot, an error
+    /// is logged and the snapshot is neither sent nor stored. Wrap the state in `devts::codecs::Cbor` if
+    /// different versions of your application exchange it.
     pub fn snapshot<S: Serialize>(&mut self, take: impl Fn(&N) -> Result<S> + Send + Sync + 'static) {
         let taken = self.state.clone();
         self.snapshot = Some(Box::new(move |node| {
@@ -184,7 +192,7 @@ impl<N> Events<N> {
         }));
     }
 
-    /// Sets how the state of another node replaces this node's own.
+    /// Registers the function that replaces the node's state with a snapshot.
     pub fn restore<S: DeserializeOwned>(
         &mut self,
         put: impl Fn(&mut N, S) -> Result + Send + Sync + 'static,
@@ -193,23 +201,23 @@ impl<N> Events<N> {
         self.restore = Some(Box::new(move |node, bytes| put(node, encode::decode(bytes)?)));
     }
 
-    /// Sets how the state of another node is merged into this node's own, if each contains events that the other
-    /// lacks.
+    /// Registers the function that merges another node's snapshot into this node's state. It is used when
+    /// each state contains events that the other is missing.
     ///
-    /// Merging the same state twice must change nothing.
+    /// Merging must be idempotent.
     pub fn merge<S: DeserializeOwned>(&mut self, put: impl Fn(&mut N, S) -> Result + Send + Sync + 'static) {
         self.state.get_or_init(StateType::of::<S>);
         self.merge = Some(Box::new(move |node, bytes| put(node, encode::decode(bytes)?)));
     }
 
-    /// Why no node can have this table.
+    /// Returns the first error in this table, which makes `join` fail.
     pub(crate) fn fault(&self) -> Option<TableError> {
         let state = self.state.get().filter(|_| self.restore.is_some() || self.merge.is_some());
         let fault = || Some(TableError::State { fault: state?.fault.clone()? });
         self.error.clone().or_else(fault)
     }
 
-    /// What the table says of the node's state.
+    /// Returns which state hooks are registered.
     pub(crate) fn state_hooks(&self) -> StateHooks {
         StateHooks {
             snapshot: self.snapshot.is_some(),
@@ -220,12 +228,12 @@ impl<N> Events<N> {
     }
 }
 
-/// Which hooks for states the node has.
+/// The state hooks that a node has registered.
 pub(crate) struct StateHooks {
     pub(crate) snapshot: bool,
     pub(crate) restore: bool,
     pub(crate) merge: bool,
-    /// The shape of the state that `restore` and `merge` take.
+    /// The schema of the state that `restore` and `merge` accept.
     pub(crate) taken: Option<String>,
 }
 
@@ -247,7 +255,7 @@ impl<E: Event, N: Handler<E>> Older<E> for Handled<'_, N> {
     }
 }
 
-/// Runs a [`Handler`] for events of type `O`, the same or an older version.
+/// Runs the [`Handler`] of `E` for events of type `O`, which is `E` itself or an older version of it.
 struct Typed<E, O>(PhantomData<fn(O) -> E>);
 
 impl<E: Event + From<O>, O: Event, N: Handler<E>> Runner<N> for Typed<E, O> {
@@ -270,13 +278,14 @@ impl<E: Event + From<O>, O: Event, N: Handler<E>> Runner<N> for Typed<E, O> {
     }
 }
 
-/// Why a turn did not handle its event.
+/// The reason why an event was not handled successfully.
 pub(crate) enum Failure {
     Decode(DecodeError),
     Handler(Error),
 }
 
-/// Answers the requester. Without one, returns the failure for the `rejected` hook.
+/// Sends the handler's result to the requester. If there is no requester, a failure is returned for the
+/// `rejected` hook.
 #[inline]
 pub(crate) fn settle<N, R: Serialize>(
     result: std::result::Result<Answer<R>, Failure>,
@@ -345,7 +354,8 @@ mod tests {
     use serde::de::DeserializeOwned;
     use serde::{Deserialize, Serialize};
 
-    /// The table of a node that is its own state. `is_named`: the table knows that both types are the same.
+    /// Builds the table of a node whose state is the node itself. `is_named` selects whether `state_type` is
+    /// called.
     fn table<S: Clone + Serialize + DeserializeOwned + 'static>(is_named: bool) -> Events<S> {
         let mut events = Events::new();
         if is_named {
@@ -356,12 +366,12 @@ mod tests {
         events
     }
 
-    /// Why `join` refuses a state of this type.
+    /// Returns the error with which `join` rejects this state type.
     fn fault<S: Clone + Serialize + DeserializeOwned + 'static>(is_named: bool) -> Option<String> {
         table::<S>(is_named).fault().map(|error| error.to_string())
     }
 
-    /// Why there is no snapshot of this state.
+    /// Returns the error from taking a snapshot of `state`.
     fn refusal<S: Clone + Serialize + DeserializeOwned + 'static>(
         is_named: bool,
         state: S,
@@ -430,7 +440,7 @@ mod tests {
         assert!(refusal(false, Step::Walk).is_some_and(|why| why.contains("`Walk` is read as `Run`")));
     }
 
-    /// That would take long, and turns wait meanwhile.
+    /// Decoding a large state would block turns for too long.
     #[test]
     fn a_long_state_of_a_known_type_is_not_read_back() {
         let state = (vec![0u8; 2 * super::LONG_STATE], Odd(4));

@@ -1,4 +1,5 @@
-//! `Feed`: what a node passes on to any task of the program, such as the events of [`Cluster::follow`](crate::Cluster::follow).
+//! [`Feed`], a stream from a node to a subscriber, and its use by
+//! [`Cluster::follow`](crate::Cluster::follow).
 
 use crate::api::cluster::Cluster;
 use crate::encode::DecodeError;
@@ -13,29 +14,34 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::task::{Context, Poll, ready};
 
-/// A stream of events, changes or notices from a node. It ends when the node has stopped.
+/// A stream of events or changes from a node, such as the one returned by [`Cluster::follow`]. It ends when
+/// the node has stopped.
 ///
-/// The node never waits for its reader: a slow one loses the oldest items, and [`Fed::Lagged`] has their number.
+/// A feed applies no backpressure to the node. A slow subscriber loses the oldest items, and [`Fed::Lagged`]
+/// reports how many.
 ///
-/// If the node keeps data, an item follows once the disk has the node's own writes before it. If the disk fails, the feed ends without the items that
-/// wait for it.
+/// With [`Builder::data`](crate::Builder::data), an item is yielded only after the node's preceding writes
+/// have been persisted. If the disk fails, the feed ends without yielding the items that were still held
+/// back.
 pub struct Feed<T> {
     source: Source<T>,
-    /// Once it is set, items wait for the disk of this node.
+    /// Once this is set, items are held back until that node has persisted its preceding writes.
     cluster: Arc<OnceLock<Cluster>>,
-    /// The number of the last item that a power loss cannot take back.
+    /// The number of the last item that is known to be durable.
     synced: u64,
-    /// Waits for the disk, up to an item. Nothing locks it: the mutex only keeps the feed `Sync`.
+    /// The pending wait for an fsync, and the last item that it covers. The mutex is never locked; it only
+    /// makes the feed `Sync`.
     syncing: Mutex<Option<(u64, Synced)>>,
 }
 
 type Synced = Pin<Box<dyn Future<Output = bool> + Send>>;
 
-/// Where the items come from. See [`FeedQueue::poll_next`].
+/// Polls for the next item. See [`FeedQueue::poll_next`].
 type Source<T> = Box<dyn Fn(u64, &Context<'_>) -> Poll<Result<Option<Fed<T>>, u64>> + Send + Sync>;
 
 impl<T> Feed<T> {
-    /// The items of a queue. They wait for the disk of `cluster`, once that is set.
+    /// Creates a feed that reads from `queue`. Once `cluster` is set, items wait until its writes are
+    /// persisted.
     pub(crate) fn of_queue(queue: Arc<FeedQueue<T>>, cluster: Arc<OnceLock<Cluster>>) -> Feed<T>
     where
         T: Send + 'static,
@@ -47,7 +53,14 @@ impl<T> Feed<T> {
         Feed { source, cluster, synced: 0, syncing: Mutex::default() }
     }
 
-    /// Waits for the next item. Returns `None` once the node has stopped and all items were read, or its disk has failed. Cancel-safe.
+    /// Waits for the next item.
+    ///
+    /// Returns `None` once the node has stopped and all items have been read, or if the node's disk has
+    /// failed.
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is cancel safe. No item is lost if the future is dropped.
     pub async fn next(&mut self) -> Option<Fed<T>> {
         std::future::poll_fn(|cx| self.poll(cx)).await
     }
@@ -62,7 +75,7 @@ impl<T> Feed<T> {
         }
     }
 
-    /// Waits until the disk has the writes up to an item.
+    /// Waits until the writes that precede item `last` are persisted. Returns `false` if the disk has failed.
     fn poll_synced(&mut self, last: u64, cx: &mut Context<'_>) -> Poll<bool> {
         let syncing = self.syncing.get_mut().unwrap_or_else(PoisonError::into_inner);
         if syncing.is_none() {
@@ -80,7 +93,8 @@ impl<T> Feed<T> {
     }
 }
 
-/// Waits until the disk has everything that this node has emitted. `false` if it never gets that. `None` if the node keeps no data.
+/// Returns a future that resolves to `true` once everything this node has emitted is persisted, or to `false`
+/// if that fails. Returns `None` if the node has no journal.
 fn synced(cluster: &Cluster) -> Option<Synced> {
     cluster.core.log.as_ref()?;
     let core = cluster.core.clone();
@@ -101,7 +115,8 @@ impl<T> fmt::Debug for Feed<T> {
     }
 }
 
-/// Follows the events of a type. They are decoded when they are read, and not by the node.
+/// Subscribes to events of type `E`. The subscriber decodes them as it reads, which keeps that work out of
+/// the node's turns.
 pub(crate) fn follow<E: Event>(cluster: &Cluster) -> Feed<E> {
     let core = cluster.core.clone();
     let (queue, is_new) = core.followers.add::<E>();
@@ -144,7 +159,7 @@ fn decode<E: Event>(core: &Core, event: &Encoded) -> Fed<E> {
     }
 }
 
-/// Decodes an event in its version.
+/// Decodes an event with the type that matches its version, and converts it to `E`.
 struct Decoding<'a, E> {
     event: &'a Encoded,
     decoded: Option<Result<E, DecodeError>>,

@@ -1,4 +1,4 @@
-//! `NodeHandle`: access to a running node from outside its turns: closures as turns, and stopping.
+//! [`NodeHandle`], through which other tasks run closures on a node and stop it.
 
 use crate::api::cluster::Cluster;
 use crate::api::run::run_until;
@@ -25,12 +25,13 @@ use std::task::Poll;
 /// The future of one turn.
 pub(crate) type BoxTurn<'a, T = ()> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
-/// A turn requested through a handle. [`Item::Job`] holds it.
+/// A turn submitted through a handle. It is queued as an [`Item::Job`].
 pub(crate) type Job<N> = Box<dyn for<'a> FnOnce(&'a mut N, &'a mut Context<N>) -> BoxTurn<'a> + Send>;
 
-/// The job of a caller that waits for its turn. It is dropped with the caller.
+/// Owns the job of a waiting caller, so that dropping the caller's future also drops a job that has not
+/// started.
 ///
-/// The mutex also keeps the futures of `with` and `call` `Sync`, which a bare [`Job`] is not.
+/// The mutex also makes the futures of `with` and `call` `Sync`, which a bare [`Job`] is not.
 struct Waiting<N>(Arc<Mutex<Option<Job<N>>>>);
 
 impl<N> Drop for Waiting<N> {
@@ -40,11 +41,11 @@ impl<N> Drop for Waiting<N> {
     }
 }
 
-/// The place of a turn among the messages of the node to itself.
+/// A reserved slot in the node's local queue, released on drop.
 struct Place(Arc<Core>);
 
 impl Place {
-    /// Waits while too many turns and messages wait.
+    /// Reserves a slot, waiting while the local queue is full.
     async fn take(core: &Arc<Core>) -> std::result::Result<Place, TurnError> {
         let mut caller = WaitingCaller::new(core);
         let taken = poll_fn(|cx| match core.outbox().call_turn(caller.caller(cx)) {
@@ -62,9 +63,10 @@ impl Drop for Place {
     }
 }
 
-/// A running node. Clone and share it; it dereferences to the node's [`Cluster`].
+/// A handle to a running node, returned by [`join`](crate::join).
 ///
-/// Dropping the last handle does not stop the node. [`NodeHandle::stop`] does.
+/// The handle is cheap to clone, and dereferences to the node's [`Cluster`], which has `emit`, `send` and
+/// `request`. Dropping the last handle does not stop the node; call [`NodeHandle::stop`] for that.
 pub struct NodeHandle<N> {
     cluster: Cluster,
     node: PhantomData<fn(&mut N)>,
@@ -95,35 +97,62 @@ impl<N> NodeHandle<N> {
         NodeHandle { cluster: Cluster { core }, node: PhantomData }
     }
 
-    /// Stops the node and waits until nothing of it is running.
+    /// Stops the node gracefully, and waits until all of its tasks have finished.
     ///
-    /// The node first waits for its [stop guards](Cluster::delay_stop), if it has any.
+    /// The node first waits for its [stop guards](Cluster::delay_stop), if there are any. It then responds to
+    /// the requests that it has accepted, runs its queued turns and the `stopping` hook, waits for
+    /// acknowledgements, and leaves the cluster. These steps are limited to `Config::stop_timeout`, plus one
+    /// second for every 8 MiB of state that has to be [persisted](crate::Builder::data).
     ///
-    /// Then it answers the requests that it has accepted, runs its queued turns and the `stopping` hook, waits for
-    /// acknowledgements, and leaves the cluster. Waiting is limited to `Config::stop_timeout`, and a second more for each 8 MiB of a state that
-    /// goes to the disk ([`crate::Builder::data`]). This can be called repeatedly, and from several tasks.
-    ///
-    /// The stop ends the tasks that the node has spawned, except those that call this: they continue afterwards, and may end the process.
+    /// Tasks spawned by the node are aborted, except for those that call this method. They continue
+    /// afterwards, for example to exit the process. The method can be called repeatedly and from several
+    /// tasks.
     ///
     /// # Errors
     ///
-    /// If the node stopped for another reason: a panic, a newer process with its id, or the end of its runtime.
+    /// Returns a [`StopError`] if the node had already failed, for example after a panic, or if it could not
+    /// stop cleanly: `TurnsDropped` if turns exceeded the timeout, or `Data` if its last changes could not be
+    /// persisted. Inside one of the node's own turns, this requests the stop and returns `InTurn`.
+    ///
+    /// # Cancel safety
+    ///
+    /// Once the future has been polled, the node stops even if the future is dropped. Use
+    /// [`stopped`](NodeHandle::stopped) to wait for it again.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn example<N>(node: devts::NodeHandle<N>) -> devts::Result {
+    /// if let Err(error) = node.stop().await {
+    ///     eprintln!("unclean shutdown: {error}");
+    /// }
+    /// # Ok(()) }
+    /// ```
     pub async fn stop(&self) -> std::result::Result<(), StopError> {
         stop(&self.cluster.core).await
     }
 
-    /// Waits until the node has stopped, for whatever reason. A task that the node has spawned ends before that.
+    /// Waits until the node has stopped, for any reason, without requesting a stop.
+    ///
+    /// In a task spawned by the node this never returns, because the task is aborted first.
     ///
     /// # Errors
     ///
-    /// If it stopped for another reason than a request. See [`NodeHandle::stop`].
+    /// Returns a [`StopError`] if the node failed or did not stop cleanly. See [`NodeHandle::stop`].
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is cancel safe.
     pub async fn stopped(&self) -> std::result::Result<(), StopError> {
         stopped(&self.cluster.core).await
     }
 
-    /// Waits until the future ends, then stops the node. Returns early if the node stops by itself. [`run_until`] does so for several nodes.
+    /// Runs the node until `future` completes, then stops it. Returns early if the node stops by itself.
     ///
-    /// The future's output is discarded. If it is a `Result`, use [`try_run_until`](NodeHandle::try_run_until).
+    /// The future's output is discarded. If it is a `Result`, use
+    /// [`try_run_until`](NodeHandle::try_run_until). To run several nodes, use the function [`run_until`].
+    ///
+    /// # Examples
     ///
     /// ```no_run
     /// # struct Quiet;
@@ -137,7 +166,12 @@ impl<N> NodeHandle<N> {
     ///
     /// # Errors
     ///
-    /// The same as [`NodeHandle::stop`].
+    /// Returns the [`StopError`] if the node failed or did not stop cleanly. See [`NodeHandle::stop`].
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the returned future also drops `future`. The node keeps running, unless its shutdown has
+    /// already started.
     pub async fn run_until(&self, future: impl Future) -> Result {
         run_until(future, [&self.cluster]).await
     }
@@ -174,7 +208,8 @@ async fn stopped(core: &Core) -> std::result::Result<(), StopError> {
 }
 
 impl<N: Send + 'static> NodeHandle<N> {
-    /// Queues a job that runs in the current span. Returns `false`, and drops the job, if dispatch has ended.
+    /// Queues a job that runs in the current span. If the dispatch task has exited, drops the job and returns
+    /// `false`.
     pub(crate) fn push(&self, job: Job<N>) -> bool {
         let scope = Scope::current();
         let job: Job<N> =
@@ -182,9 +217,14 @@ impl<N: Send + 'static> NodeHandle<N> {
         self.cluster.core.mailbox.push(Item::Job(Box::new(job)))
     }
 
-    /// Runs a closure as a turn of the node, with exclusive access to it.
+    /// Runs a closure as a turn of the node, with exclusive access to its state, and returns the closure's
+    /// result.
     ///
-    /// If the future is dropped before the turn begins, the closure is dropped too, and does not run. A turn that has begun runs to its end.
+    /// Use this both to read the state and to change it. With [`Builder::data`](crate::Builder::data), the
+    /// call returns once the events emitted so far are persisted. To `.await` inside the turn, use
+    /// [`call`](NodeHandle::call).
+    ///
+    /// # Examples
     ///
     /// ```
     /// # use devts::{Events, Node, Result};
@@ -199,8 +239,18 @@ impl<N: Send + 'static> NodeHandle<N> {
     ///
     /// # Errors
     ///
-    /// If the node is stopping (a late answer to a request can still use [`Context::then`]), the closure panics, or a turn of this node awaits it
-    /// (`Deadlock`). After a panic the node stops, unless it has `OnPanic::Continue`.
+    /// * [`TurnError::Stopped`] if the node is stopping. To finish a deferred request during shutdown, use
+    ///   [`Context::then`] instead.
+    /// * [`TurnError::Panicked`] if the closure panics. The node then stops, unless it uses
+    ///   `OnPanic::Continue`.
+    /// * [`TurnError::Deadlock`] if called from one of this node's own turns.
+    /// * [`TurnError::Unacknowledged`] if the closure ran, but the node stopped before it could confirm that
+    ///   the events were persisted.
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped before the turn starts, the closure is dropped and never runs. A turn that
+    /// has started always runs to completion, and its result is discarded.
     pub fn with<R, F>(
         &self,
         turn: F,
@@ -220,7 +270,12 @@ impl<N: Send + 'static> NodeHandle<N> {
         self.run(job, returned)
     }
 
-    /// Runs a future as a turn of the node. The closure returns it boxed, because it borrows the node:
+    /// Like [`with`](NodeHandle::with), but for asynchronous code. No other turn runs until the future
+    /// completes.
+    ///
+    /// The closure must box the future, because the future borrows the node.
+    ///
+    /// # Examples
     ///
     /// ```
     /// # use devts::{Events, Node, Result};
@@ -238,7 +293,11 @@ impl<N: Send + 'static> NodeHandle<N> {
     ///
     /// # Errors
     ///
-    /// The same as [`NodeHandle::with`].
+    /// See [`NodeHandle::with`].
+    ///
+    /// # Cancel safety
+    ///
+    /// See [`NodeHandle::with`].
     pub fn call<R, F>(
         &self,
         turn: F,
@@ -260,7 +319,7 @@ impl<N: Send + 'static> NodeHandle<N> {
         self.run(job, returned)
     }
 
-    /// Runs a job, and returns the value that it has put there.
+    /// Runs a job, and returns the value that the job stores in `returned`.
     fn run<R: Send + 'static>(
         &self,
         job: Job<N>,
@@ -273,7 +332,8 @@ impl<N: Send + 'static> NodeHandle<N> {
         }
     }
 
-    /// Runs a job as a turn, and waits for its end. This is compiled once for each type of node, and not for each closure.
+    /// Runs a job as a turn and waits for it to finish. This is not generic over the closure, so it is
+    /// compiled only once per node type.
     async fn wait_for_turn(self, waiting: Waiting<N>) -> std::result::Result<(), TurnError> {
         self.may_wait()?;
         let place = Place::take(&self.cluster.core).await?;
@@ -305,21 +365,23 @@ impl<N: Send + 'static> NodeHandle<N> {
     }
 }
 
-/// Why a turn of [`NodeHandle::with`] or [`NodeHandle::call`] has no result.
+/// An error from [`NodeHandle::with`] or [`NodeHandle::call`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum TurnError {
-    /// The node is stopping or has stopped. The turn did not run to its end.
+    /// The node is stopping or has stopped. The turn did not run to completion.
     Stopped,
-    /// The turn ran, but the node stopped before its disk had confirmed what the turn emitted ([`crate::Builder::data`]). The disk may have it: then the
-    /// node has it again after its next start, and so do the others.
+    /// The turn ran, but the node stopped before the fsync of its events was confirmed (see
+    /// [`Builder::data`](crate::Builder::data)).
+    ///
+    /// If the events did reach the disk, they are recovered and delivered after the next start.
     Unacknowledged,
     /// The turn panicked.
     Panicked {
-        /// The panic's text.
+        /// The panic message.
         text: String,
     },
-    /// A turn of this node awaited another turn of it.
+    /// A turn awaited another turn of the same node.
     Deadlock,
 }
 
@@ -339,62 +401,68 @@ impl fmt::Display for TurnError {
 
 impl std::error::Error for TurnError {}
 
-/// Why a node stopped without being asked to, or why a caller cannot wait for its end.
+/// The reason why a node stopped unexpectedly or did not stop cleanly.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum StopError {
-    /// A handler or hook panicked, and the node does not have [`crate::OnPanic::Continue`].
+    /// A handler or hook panicked, and the node does not use
+    /// [`OnPanic::Continue`](crate::settings::OnPanic::Continue).
     Panicked {
-        /// The panic's text.
+        /// The panic message.
         text: String,
     },
-    /// A newer process with the same node id is in the cluster. It gets [`crate::PeerEvent::DuplicateId`].
+    /// A newer process with the same node id is in the cluster. That process receives
+    /// [`PeerEvent::DuplicateId`](crate::membership::PeerEvent::DuplicateId).
     ///
-    /// Two clusters have merged, the two processes cannot reach each other, or the newer one runs an older version of
-    /// devts. Otherwise a new process waits for the end of this one.
+    /// Normally a new process waits until the old one has exited. This error occurs if two clusters have
+    /// merged, if the two processes cannot reach each other, or if the newer process runs an older release of
+    /// devts.
     DuplicateId {
         /// The address of the newer process.
         address: SocketAddr,
     },
-    /// The other members know a newer process with this node's id and address.
+    /// Other members know of a process with this node's id and address, but a higher boot number.
     ///
-    /// Most likely that was an earlier process whose clock was ahead. A node that finds its cluster at start corrects
-    /// its boot number; this one started alone. Started again, it is the newer one. If the clocks are right, another
-    /// process has replaced this one: do not start it again.
+    /// Most likely that is a previous process whose clock was ahead. A node corrects its boot number if it
+    /// finds the cluster at startup, but this node started alone. Restarting it fixes the problem. If the
+    /// clocks are correct, however, another process has replaced this one, which should not be restarted.
     ClockSetBack,
-    /// The node cannot refute suspicions any more: its incarnation has reached the maximum, 4 294 967 295.
+    /// The node can no longer refute suspicions, because its incarnation number has reached `u32::MAX`.
     ///
-    /// Another member sends false reports, because a node raises its incarnation at most once in `grace`. A restarted
-    /// node begins at zero.
+    /// A node increments this number at most once per `grace` period, so this indicates that another member
+    /// sends false reports. A restart resets the number to zero.
     Exhausted,
-    /// Turns did not end within `Config::stop_timeout`. They were dropped, with everything queued.
+    /// Turns did not finish within `Config::stop_timeout`. They were dropped, along with all queued work.
     TurnsDropped,
-    /// The runtime ended before the node had left. The other members see it fail.
+    /// The runtime shut down before the node had left the cluster. Other members consider the node failed.
     HostGone,
-    /// The node reached no majority of the expected nodes for `Config::minority_timeout`, and has
-    /// [`crate::OnMinority::Stop`]. Started again, it joins once it reaches one.
+    /// The node uses [`OnMinority::Stop`](crate::settings::OnMinority::Stop), and could not reach a majority
+    /// of the expected nodes for `Config::minority_timeout`. After a restart, it joins as soon as it reaches
+    /// a majority.
     Minority {
-        /// How many members of its kind it had in its view, itself included.
+        /// The number of members of the node's kind in its view, including itself.
         members: usize,
-        /// The number of [`crate::Builder::expect`].
+        /// The cluster size set with [`Builder::expect`](crate::Builder::expect).
         expected: usize,
     },
-    /// The disk of [`crate::Builder::data`] failed or had no room for the last changes, or `snapshot` did not give the state that has them.
-    /// Started again, the node has everything that it has acknowledged.
+    /// The node's latest changes could not be [persisted](crate::Builder::data), because the disk failed or
+    /// was full, or because `snapshot` failed.
+    ///
+    /// Everything that the node has acknowledged is recovered after a restart.
     Data {
-        /// The error of the operating system, or why there is no state.
+        /// The I/O error, or the reason why no snapshot could be taken.
         text: String,
     },
-    /// A turn awaited `stop` of its own node. The node stops after the turn.
+    /// A turn awaited `stop` on its own node. The node stops after that turn.
     InTurn,
-    /// A bug in devts: please report it.
+    /// A bug in devts. Please report it.
     Internal {
-        /// What happened.
+        /// A description of the failure.
         text: String,
     },
     /// The node called [`Cluster::stop_with_error`].
     Failed {
-        /// The error that it reported.
+        /// The error message that was passed.
         text: String,
     },
 }

@@ -1,4 +1,5 @@
-//! What nodes and callers use: the trait `Node`, its context and handle, and the verbs. They fill the [`queues`](crate::queues).
+//! The user-facing API: the `Node` trait, its context and handle, and the messaging operations. These submit
+//! work to the node's tasks through the [`queues`](crate::queues).
 
 pub(crate) mod channel;
 pub(crate) mod cluster;

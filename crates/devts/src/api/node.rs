@@ -4,38 +4,48 @@ use crate::{Context, Event, Gap, PeerEvent, Rejected, Result};
 use log::Level;
 use std::future::Future;
 
-/// One member of a cluster, implemented by you. Use `#[devts::node("kind")]` on the trait impl, or write the impl by
-/// hand.
+/// The state and behaviour of a cluster member.
 ///
-/// A node runs one *turn* at a time: a handler or a hook. By default [`Node::gap`] and [`Node::rejected`] log a
-/// warning, and the other hooks do nothing.
+/// Implement this trait with the [`#[devts::node("kind")]`](macro@crate::node) attribute, which generates
+/// `kind` and `events`, or write the impl by hand. The other methods are optional *hooks*. By default,
+/// [`Node::gap`] and [`Node::rejected`] log a warning, and the rest do nothing.
+///
+/// Handlers and hooks run one at a time, as [turns](crate#turns).
 pub trait Node: Sized + Send + 'static {
-    /// The node's kind, visible to all members: 1 to 255 bytes. Nodes get their state from nodes of the same kind.
+    /// Returns the name of this type of node, 1 to 255 bytes long. It is visible to all members, and nodes
+    /// only exchange snapshots with nodes of the same kind.
     fn kind() -> &'static str;
 
-    /// Registers the events that this node handles. Called once, at start.
+    /// Registers the node's event handlers and state hooks. Called once, at startup.
     fn events(on: &mut crate::Events<Self>);
 
-    /// Called when the node is in the cluster and restored, before its first event. `join` returns an error of this
-    /// hook, and the node stops.
+    /// Called once the node has joined the cluster and restored its state, before it handles new events.
     ///
-    /// With [`crate::Builder::data`] it follows the events that bring the state up to date: those on the node's disk, and those that only the disks
-    /// of others have.
+    /// With [`Builder::data`](crate::Builder::data), this runs after the node has caught up, by replaying the
+    /// events on its own disk and those that only other nodes have persisted.
+    ///
+    /// # Errors
+    ///
+    /// If this hook fails, the node stops and `join` returns the error.
     fn joined(&mut self, cx: &mut Context<Self>) -> impl Future<Output = Result> + Send {
         let _ = cx;
         async { Ok(()) }
     }
 
-    /// Called when a member joined, changed, left, failed or returned, or defines an event differently. The end of a member comes after its last
-    /// events, so it may come later than the change of the view. [Guests](crate::Member::is_guest) are members too.
+    /// Called when another member joins, changes, leaves, fails or rejoins, or turns out to have an
+    /// incompatible event schema. [Guests](crate::Member::is_guest) are included.
+    ///
+    /// A member's departure is reported after its last events have been handled, so the view may reflect it
+    /// earlier.
     fn peer(&mut self, event: PeerEvent, cx: &mut Context<Self>) -> impl Future<Output = ()> + Send {
         let _ = (event, cx);
         async {}
     }
 
-    /// Called when events can no longer be obtained, and no state replaces them now. That of a member which appears later may.
+    /// Called when events are missing, and no member can provide either the events or a snapshot that
+    /// contains them. A member that appears later may still close the gap.
     ///
-    /// Runs in order: before the later events of the same emitter.
+    /// The hook runs before any later events from the same emitter are handled.
     fn gap(&mut self, gap: Gap, cx: &mut Context<Self>) -> impl Future<Output = ()> + Send {
         let Gap { origin, first, last } = gap;
         let (core, node) = (cx.core(), origin.node);
@@ -44,34 +54,38 @@ pub trait Node: Sized + Send + 'static {
         async {}
     }
 
-    /// Called when an event is unknown, cannot be decoded or fails in its handler, or when an accepted `send` cannot
-    /// be delivered.
+    /// Called when an event has no handler, cannot be decoded or fails in its handler, and when an accepted
+    /// `send` cannot be delivered.
     ///
-    /// By default it logs a warning. An unknown event that was emitted to all causes none if this node handles no other event of the same area, such as
-    /// `chat` in `chat.said`: most nodes of a cluster handle only some of its events.
+    /// The default implementation logs a warning. Most nodes handle only some of a cluster's events, so it
+    /// stays silent about an unknown broadcast event unless the node handles another event with the same
+    /// prefix, such as `chat` in `chat.said`.
     fn rejected(&mut self, rejected: Rejected, cx: &mut Context<Self>) -> impl Future<Output = ()> + Send {
-        // The driver logs undelivered calls.
+        // The driver has already logged undeliverable calls.
         if !cx.turn.as_usual && !matches!(rejected, Rejected::Undeliverable { .. }) {
             cx.core().log_problem(Level::Warn, "devts::node", &rejected.kind(), &rejected);
         }
         async {}
     }
 
-    /// Called last, after all queued turns. The node is still connected.
+    /// Called during shutdown, after all queued turns. The node is still connected to the cluster.
     fn stopping(&mut self, cx: &mut Context<Self>) -> impl Future<Output = ()> + Send {
         let _ = cx;
         async {}
     }
 }
 
-/// Handles one event. `#[devts::node]` writes the impl from a method marked `#[on]`.
+/// A node's handler for events of type `E`. `#[devts::node]` generates an impl for each `#[on]` method.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` has no handler for `{E}`",
     label = "no handler for `{E}`",
     note = "in the `#[devts::node]` impl of `{Self}`: `#[on] fn name(&mut self, event: {E}) {{ .. }}`"
 )]
 pub trait Handler<E: Event>: Node {
-    /// Runs as a turn. The requester gets an error as text; without a requester it goes to [`Node::rejected`].
+    /// Handles an event, as a turn of the node.
+    ///
+    /// If the event is a request, an error is sent to the requester as text. Otherwise it is passed to
+    /// [`Node::rejected`].
     fn handle(
         &mut self,
         event: E,
@@ -79,14 +93,14 @@ pub trait Handler<E: Event>: Node {
     ) -> impl Future<Output = Result<Answer<E::Reply>>> + Send;
 }
 
-/// A handler's answer to a request: now, or later through the token of [`Context::defer`].
+/// The result of a handler: either the reply, or a marker that the reply was [deferred](Context::defer).
 ///
-/// Answers to emitted or sent events are dropped.
+/// It is discarded if the event is not a request.
 #[derive(Debug)]
 pub enum Answer<R> {
     /// The reply.
     Now(R),
-    /// The reply follows through the [`crate::Reply`] token, after the turn.
+    /// The reply will be sent after the turn, through a [`Reply`](crate::handlers::Reply) token.
     Later(Deferred<R>),
 }
 
@@ -96,22 +110,23 @@ impl<R> From<R> for Answer<R> {
     }
 }
 
-/// Returned by a handler that took the reply token: see [`Context::defer`].
+/// The marker that a handler returns after deferring its reply with [`Context::defer`].
 #[derive(Debug)]
 pub struct Deferred<R>(pub(crate) std::marker::PhantomData<fn() -> R>);
 
-/// Return types of an `#[on]` method: nothing, the event's reply, [`Deferred`], or a `Result` of one of these.
+/// The types that an `#[on]` method may return: `()`, the event's reply, [`Deferred`], or a `Result` of one
+/// of these.
 #[diagnostic::on_unimplemented(
     message = "this handler returns `{Self}`, but the event's reply is `{R}`",
     label = "returns `{Self}`",
     note = "return `{R}`, `devts::Result<{R}>` or `devts::Deferred<{R}>`, or change `reply = ..` in the event's `#[event(..)]`"
 )]
 pub trait IntoReply<R> {
-    /// Converts the result into an answer, or into the error for the requester.
+    /// Converts the return value into an [`Answer`], or into the error to send to the requester.
     fn into_reply(self) -> Result<Answer<R>>;
 }
 
-// Without this the compiler lists the impls and hides the note above.
+// Without this attribute, the compiler lists all impls instead of showing the note above.
 #[diagnostic::do_not_recommend]
 impl<R> IntoReply<R> for R {
     fn into_reply(self) -> Result<Answer<R>> {

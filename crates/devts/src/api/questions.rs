@@ -1,4 +1,4 @@
-//! Questions to a member: which nodes it knows, why one is down, what is waiting in it. The members' drivers answer.
+//! Diagnostic queries to other members. The member's driver responds to them without running a turn.
 
 use crate::api::cluster::Cluster;
 use crate::api::request::RequestError;
@@ -11,7 +11,8 @@ use crate::{Bytes, Event};
 use devts_proto::NodeId;
 
 impl Cluster {
-    /// All nodes that a member knows, itself included: its view, and nodes that failed or left.
+    /// Returns all nodes that `member` knows of: the members of its view, including itself, and nodes that
+    /// have failed or left.
     ///
     /// ```
     /// # use devts::{Node, Result};
@@ -27,44 +28,47 @@ impl Cluster {
     ///
     /// # Errors
     ///
-    /// As [`Cluster::request`]. `NoHandler` means that the member runs a release of devts without these answers, and `Busy` that it gets too
-    /// many questions.
+    /// Fails for the same reasons as [`Cluster::request`]. `NoHandler` means that the member runs a release
+    /// of devts that does not support this query, and `Busy` that it is receiving too many queries.
     pub async fn nodes_of(&self, member: NodeId) -> Result<Vec<KnownNode>, RequestError> {
         self.ask(member, Topic::Nodes, AskNodes {}).await
     }
 
-    /// Explains why a node is in a member's view or not. [`Cluster::why`] is the same for this node.
+    /// Explains why `node` is, or is not, in the view of `member`. This is the remote version of
+    /// [`Cluster::why`].
     ///
     /// # Errors
     ///
-    /// As [`Cluster::nodes_of`].
+    /// See [`Cluster::nodes_of`].
     pub async fn why_from(&self, member: NodeId, node: NodeId) -> Result<WhyFrom, RequestError> {
         self.ask(member, Topic::Why, AskWhy { node }).await
     }
 
-    /// The queues, peers and counters of a member. [`Cluster::stats`] is the same for this node.
+    /// Returns the queue lengths, peers and counters of `member`. This is the remote version of
+    /// [`Cluster::stats`].
     ///
     /// # Errors
     ///
-    /// As [`Cluster::nodes_of`].
+    /// See [`Cluster::nodes_of`].
     pub async fn stats_of(&self, member: NodeId) -> Result<StatsFrom, RequestError> {
         self.ask(member, Topic::Stats, AskStats {}).await
     }
 
-    /// The events that a member handles.
+    /// Returns the events that `member` has handlers for.
     ///
     /// # Errors
     ///
-    /// As [`Cluster::nodes_of`].
+    /// See [`Cluster::nodes_of`].
     pub async fn events_of(&self, member: NodeId) -> Result<Vec<HandledEvent>, RequestError> {
         self.ask(member, Topic::Events, AskEvents {}).await
     }
 
-    /// Sends data to a member, which answers at once and runs no handler. To measure links.
+    /// Sends `data` to `member`, which responds immediately without running a handler. Use this to measure a
+    /// link's latency or throughput.
     ///
     /// # Errors
     ///
-    /// As [`Cluster::nodes_of`].
+    /// See [`Cluster::nodes_of`].
     pub async fn echo(&self, member: NodeId, data: Bytes) -> Result<(), RequestError> {
         self.ask(member, Topic::Echo, AskEcho { data }).await
     }

@@ -1,5 +1,6 @@
-//! Answers to requests: in the turn, or later through a token. A dropped token answers with an error, so no requester
-//! waits in vain.
+//! Sends the responses to requests, either during the turn or later through a [`Reply`] token.
+//!
+//! Dropping a token responds with an error, so that the requester does not have to wait for its timeout.
 
 use crate::Error;
 use crate::encode::{self, Codec, Encode, EncodeError};
@@ -16,17 +17,17 @@ use std::fmt;
 use std::marker::PhantomData;
 use std::sync::Arc;
 
-/// Of a handler that does not name the type of its replies: they are not read back.
+/// The reply check for handlers without a declared reply type. It accepts every reply.
 pub(crate) const UNTYPED: (ReadBack, Check) = (|_, _, _| Ok(true), Check::Passed);
 
-/// The duty to answer one request.
+/// Responds to one request exactly once. If it is dropped first, it responds with an error.
 pub(crate) struct Replier {
     core: Arc<Core>,
-    /// The encoding of the request, used for the reply too.
+    /// The codec of the request, which is also used for the reply.
     codec: Codec,
-    /// When the requester stops waiting, if it is another node.
+    /// The deadline of a remote requester. `Instant::NEVER` for a local one.
     deadline: Instant,
-    /// How the reply is read back, and whether it always is.
+    /// The function that test-decodes the reply, and whether every reply must be checked.
     pub(crate) read: (ReadBack, Check),
     to: Option<To>,
 }
@@ -50,7 +51,7 @@ impl Replier {
         Replier { core, codec, read: UNTYPED, deadline: Instant::NEVER, to: Some(To::Own(tx)) }
     }
 
-    /// Whether the requester still waits, as far as this node can know.
+    /// Returns whether the requester is still waiting, as far as this node can tell.
     fn is_awaited(&self) -> bool {
         match &self.to {
             Some(To::Peer(peer, _)) => {
@@ -63,7 +64,7 @@ impl Replier {
         }
     }
 
-    /// The request of a peer, if it came from one.
+    /// Returns the requester and the request id, if the request came from another node.
     pub(crate) fn request(&self) -> Option<(Life, RequestId)> {
         match self.to {
             Some(To::Peer(peer, request)) => Some((peer, request)),
@@ -74,10 +75,11 @@ impl Replier {
     /// Sends the reply.
     pub(crate) fn answer(mut self, reply: &dyn AnyValue) {
         let (codec, read) = (self.codec, self.read);
-        // Encoding may fail or panic; dropping `self` then answers with an error.
+        // If encoding panics, `self` is dropped, which responds with an error.
         let in_place = (read.1 == Check::Passed).then(|| self.put(&ToSend::InPlace(codec, reply)));
         let answered = match in_place {
-            // It may lack a field in CBOR, and is read back then.
+            // Encoding in place also fails if CBOR skips a field. The slow path encodes into a buffer and
+            // checks whether the result can be decoded.
             None | Some(Err(EncodeError::Serde(_))) => {
                 let reply = shape::encoded(reply, codec, read).map_err(EncodeError::Serde);
                 reply.and_then(|reply| self.put(&ToSend::Encoded(reply)))
@@ -116,7 +118,10 @@ impl Replier {
         Ok(())
     }
 
-    /// Passes a reply to a caller of this node: at once, or with those to other nodes if they wait for the disk.
+    /// Delivers a reply to a local requester.
+    ///
+    /// With a journal, the reply goes through the driver, so that it waits for the fsync like replies to
+    /// other nodes.
     fn tell_own(&self, tx: Sender<Replied>, reply: Replied) {
         match self.core.log {
             Some(_) => self.core.command(Command::ReplyOwn { tx, reply }),
@@ -124,7 +129,7 @@ impl Replier {
         }
     }
 
-    /// Answers with an error.
+    /// Responds with an error.
     pub(crate) fn refuse(mut self, outcome: Outcome, text: &str) {
         self.refuse_now(outcome, text);
     }
@@ -178,14 +183,15 @@ impl fmt::Debug for Replier {
     }
 }
 
-/// The token to answer a request after its turn: see [`crate::Context::defer`].
+/// A token for responding to a request after its turn has finished. Created by
+/// [`Context::defer`](crate::Context::defer).
 ///
-/// Dropping it answers with an error.
+/// Dropping the token responds with an error.
 #[derive(Debug)]
 #[must_use = "dropping it answers the request with an error"]
 pub struct Reply<R> {
     replier: Option<Replier>,
-    /// Keeps the handler's span open until the request is answered.
+    /// Keeps the handler's span open until the response is sent.
     scope: Scope,
     reply: PhantomData<fn(R)>,
 }
@@ -199,7 +205,7 @@ impl<R: Serialize> Reply<R> {
     /// request's trace. Use it for requests that wait in a queue and are served by a later turn.
     ///
     /// ```
-    /// # use devts::{Context, Event, Reply};
+    /// # use devts::{Context, Event, handlers::Reply};
     /// # #[derive(serde::Serialize, serde::Deserialize, Event)]
     /// # #[event("shop.shipped")]
     /// # struct Shipped(u64);
@@ -215,8 +221,10 @@ impl<R: Serialize> Reply<R> {
         self.scope.resume(work)
     }
 
-    /// Whether a requester waits. `false` for emitted and sent events, and after the requester's timeout. A node that keeps tokens for long
-    /// can drop those that nobody waits for.
+    /// Returns whether a requester is still waiting for the reply.
+    ///
+    /// This is `false` if the event was not a request, or if the request has timed out. A node that holds
+    /// tokens for a long time can use it to discard stale ones.
     pub fn is_awaited(&self) -> bool {
         self.replier.as_ref().is_some_and(Replier::is_awaited)
     }
@@ -228,7 +236,7 @@ impl<R: Serialize> Reply<R> {
         }
     }
 
-    /// Answers with an error, which the requester gets as text.
+    /// Responds with an error, which the requester receives as text.
     pub fn fail(self, error: impl Into<Error>) {
         if let Some(replier) = self.replier {
             self.scope.enter(|| replier.refuse(Outcome::Remote, &error.into().line()));

@@ -1,4 +1,4 @@
-//! `request`: one event to one node, and its reply.
+//! The future and the errors of `request`, which sends an event to one node and waits for the reply.
 
 use crate::Event;
 use crate::api::send;
@@ -28,11 +28,13 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-/// Why a request has no reply.
+/// An error from [`Cluster::request`](crate::Cluster::request).
+///
+/// Use [`may_have_run`](RequestError::may_have_run) to decide whether it is safe to retry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum RequestError {
-    /// No reply came within the timeout. The handler may have run.
+    /// No reply arrived within the timeout. The handler may have run.
     Timeout {
         /// The receiver.
         to: NodeId,
@@ -41,8 +43,10 @@ pub enum RequestError {
         /// The timeout.
         after: Duration,
     },
-    /// The request could not be sent within the timeout: there was no connection to the peer, it took no more calls, or
-    /// earlier events still waited for this node's disk. The handler did not run and will not.
+    /// The request could not be sent within the timeout. The handler did not run, and will not.
+    ///
+    /// Either there was no connection to the peer, the peer applied backpressure, or earlier events were
+    /// still waiting for this node's disk.
     Unreachable {
         /// The receiver.
         to: NodeId,
@@ -56,7 +60,7 @@ pub enum RequestError {
         /// The receiver.
         to: NodeId,
     },
-    /// A new process of the peer replaced the one that was asked. The handler may have run.
+    /// The peer restarted before it responded. The handler may have run.
     PeerRestarted {
         /// The receiver.
         to: NodeId,
@@ -68,12 +72,13 @@ pub enum RequestError {
         /// The event's wire name.
         name: &'static str,
     },
-    /// The peer has too many requests of this node, or is stopping. The handler did not run.
+    /// The peer has too many pending requests from this node, or is stopping. The handler did not run.
     Busy {
         /// The receiver.
         to: NodeId,
     },
-    /// This turn would have waited forever: for itself, or in a cycle of turns. The handler may still run.
+    /// The calling turn would wait forever, either for its own node or in a cycle with turns of other nodes.
+    /// The handler may still run.
     Deadlock {
         /// The receiver.
         to: NodeId,
@@ -92,27 +97,28 @@ pub enum RequestError {
         /// The receiver.
         to: NodeId,
     },
-    /// The outgoing buffer for this peer is full. Only turns get this error; other callers wait.
+    /// The outgoing buffer for this peer is full. Only returned inside a turn; other callers wait for
+    /// capacity.
     Full {
         /// The receiver.
         to: NodeId,
     },
-    /// The event is longer than the limit.
+    /// The encoded event exceeds the size limit.
     TooLarge {
-        /// Its encoded length.
+        /// The encoded length in bytes.
         len: usize,
-        /// `Config::engine.max_message`.
+        /// The limit, `Config::engine.max_message`.
         max: usize,
     },
-    /// The event's `Serialize` failed.
+    /// The event could not be serialized.
     Encode(CodecError),
     /// The event's `NAME` is not a valid wire name.
     Name(&'static str),
-    /// The reply cannot be decoded: the two nodes define the event differently.
+    /// The reply could not be decoded, because the two nodes define it differently.
     Decode {
         /// The receiver.
         to: NodeId,
-        /// The error of the decoder.
+        /// The decoding error.
         source: DecodeError,
     },
     /// This node is stopping or has stopped.
@@ -131,16 +137,18 @@ impl RequestError {
         }
     }
 
-    /// Whether the timeout passed.
+    /// Returns `true` if the request timed out.
     pub fn is_timeout(&self) -> bool {
         matches!(self, RequestError::Timeout { .. } | RequestError::Unreachable { .. })
     }
 
-    /// Whether the handler may have run, or may still run. If not, the same request can be sent again, or to another
-    /// node, without running twice.
+    /// Returns `true` if the handler may have run, or may still run.
+    ///
+    /// If this is `false`, the request can be retried, on the same or another node, without the risk of
+    /// running twice.
     ///
     /// ```
-    /// # use devts::{NodeId, RequestError};
+    /// # use devts::{NodeId, errors::RequestError};
     /// let to = NodeId::new(7).expect("not zero");
     /// assert!(RequestError::PeerDown { to }.may_have_run());
     /// assert!(!RequestError::Busy { to }.may_have_run());
@@ -165,13 +173,13 @@ impl RequestError {
         }
     }
 
-    /// Whether the same call may succeed later. The handler did not run.
+    /// Returns `true` if the handler did not run, and retrying the same call may succeed.
     pub fn is_retryable(&self) -> bool {
         use RequestError::{Busy, Full, NotMember, Unreachable};
         matches!(self, Busy { .. } | Full { .. } | NotMember { .. } | Unreachable { .. })
     }
 
-    /// The receiver, if the error concerns it.
+    /// Returns the peer that the error relates to, if any.
     pub fn peer(&self) -> Option<NodeId> {
         use RequestError::{Encode, Name, Stopped, TooLarge};
         match self {
@@ -258,15 +266,15 @@ impl StdError for RequestError {
     }
 }
 
-/// The future of [`crate::Cluster::request`].
+/// The future returned by [`Cluster::request`](crate::Cluster::request).
 #[must_use = "nothing is asked until this is awaited"]
 pub struct Request<'a, E: Event> {
-    /// Until it is accepted.
+    /// The event, until the outbox has accepted it.
     event: Option<E>,
     question: Question<'a>,
 }
 
-/// The event is moved out and never pinned.
+/// The future never pins the event.
 impl<E: Event> Unpin for Request<'_, E> {}
 
 impl<'a, E: Event> Request<'a, E> {
@@ -275,7 +283,7 @@ impl<'a, E: Event> Request<'a, E> {
         Request { event: Some(event), question: Question::new(core, to, name) }
     }
 
-    /// Sets the timeout. Default `Config::request_timeout` (5 s).
+    /// Sets the timeout of this request. The default is `Config::request_timeout` (5 s).
     pub fn timeout(mut self, timeout: Duration) -> Request<'a, E> {
         self.question.timeout = timeout;
         self
@@ -304,7 +312,7 @@ impl<E: Event> fmt::Debug for Request<'_, E> {
     }
 }
 
-/// A request without its type.
+/// The part of a request that does not depend on the event type, so that it is compiled only once.
 struct Question<'a> {
     core: &'a Arc<Core>,
     to: NodeId,
@@ -312,11 +320,12 @@ struct Question<'a> {
     timeout: Duration,
     state: State,
     caller: WaitingCaller<'a>,
-    /// Measures the timeout until the engine has the request, and for requests to this node itself.
+    /// Enforces the timeout until the engine takes over the request, and for requests to this node itself.
     timer: Option<BoxFuture<()>>,
-    /// The end of the timeout, once that has begun.
+    /// The deadline, which is set on the first poll.
     deadline: Option<Instant>,
-    /// The span `request`. It is created by the first poll, so that `request(..).instrument(span)` sets its parent.
+    /// The `request` span. It is created on the first poll, so that `request(..).instrument(span)` sets its
+    /// parent.
     scope: Option<Scope>,
 }
 
@@ -354,7 +363,7 @@ impl<'a> Question<'a> {
         RequestError::Unreachable { to: self.to, name: self.name, after: self.timeout }
     }
 
-    /// Asks, and waits for the encoded reply. `event` is the question until it is accepted.
+    /// Sends the request and waits for the encoded reply. `event` is `Some` until the outbox has accepted it.
     fn poll(
         &mut self,
         event: Option<AnyEvent<'_>>,
@@ -369,7 +378,7 @@ impl<'a> Question<'a> {
         reply
     }
 
-    /// Queues the request. `Pending` while there is no room.
+    /// Queues the request. Returns `Pending` while the outbox is full.
     fn poll_accepted(
         &mut self,
         event: &AnyEvent<'_>,
@@ -410,7 +419,8 @@ impl<'a> Question<'a> {
         let State::Waiting(_, rx, own) = &mut self.state else {
             panic!("a request is polled after it was answered")
         };
-        // The engine measures the timeout once it has the request. Before that the request may wait for this node's disk.
+        // The engine enforces the timeout once it has the request. With a journal, the request may first wait
+        // for an fsync, and our own timer has to cover that time.
         let is_own = own.is_some();
         let is_measured = !is_own && (self.core.log.is_none() || rx.has_begun());
         match rx.poll_unpin(cx) {
@@ -426,6 +436,8 @@ impl<'a> Question<'a> {
                 ready!(self.timer().poll_unpin(cx));
                 match &self.state {
                     _ if is_own => Poll::Ready(Err(self.late())),
+                    // Report `Unreachable` only if the request can still be withdrawn. If the engine has
+                    // taken it in the meantime, the handler may run, and the engine reports the outcome.
                     State::Waiting(_, rx, _) if rx.give_up() => Poll::Ready(Err(self.unreachable())),
                     _ => Poll::Pending,
                 }

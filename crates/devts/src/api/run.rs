@@ -1,4 +1,4 @@
-//! `run_until` and `try_run_until`: the main task of a program with one or more nodes.
+//! `run_until` and `try_run_until`, which keep an application's nodes running until it is time to shut down.
 
 use crate::api::cluster::Cluster;
 use crate::api::handle::NodeHandle;
@@ -12,7 +12,9 @@ use std::pin::pin;
 /// The nodes first wait together for their [stop guards](Cluster::delay_stop), so work that is still running can
 /// use any of them. Then they stop in the given order: list a node before the nodes that it uses.
 ///
-/// The future's output is discarded. If it is a `Result`, as that of a server, use [`try_run_until`].
+/// The future's output is discarded. If it is a `Result`, for example from a server, use [`try_run_until`].
+///
+/// # Examples
 ///
 /// ```
 /// # use devts::{Node, Result};
@@ -23,14 +25,20 @@ use std::pin::pin;
 /// # fn main() -> Result { devts::block_on(async {
 /// let stock = devts::join((), Stock).await?;
 /// let shop = devts::join(stock.address(), Shop).must_join().await?;
-/// let soon = std::future::ready(()); // most often `devts::ctrl_c()`
+/// let soon = std::future::ready(()); // usually `devts::ctrl_c()`
 /// devts::run_until(soon, [&shop, &stock]).await?;
 /// # Ok(()) }) }
 /// ```
 ///
 /// # Errors
 ///
-/// Returns the error of the first node that did not stop on request. See [`NodeHandle::stop`].
+/// Returns the error of the first node in the list that failed or did not stop cleanly. See
+/// [`NodeHandle::stop`].
+///
+/// # Cancel safety
+///
+/// If the returned future is dropped while it waits for `future`, the nodes keep running. If it is dropped
+/// during the shutdown, nodes that have not been stopped yet keep running.
 pub async fn run_until<const COUNT: usize>(future: impl Future, nodes: [&Cluster; COUNT]) -> Result {
     const { assert!(COUNT > 0, "there is no node to run") };
     output_unless_stopped(future, &nodes).await;
@@ -52,8 +60,12 @@ pub async fn run_until<const COUNT: usize>(future: impl Future, nodes: [&Cluster
 ///
 /// # Errors
 ///
-/// Returns the future's error once all nodes have stopped. If the future did not fail, returns the error of the
-/// first node that did not stop on request.
+/// Returns the future's error once all nodes have stopped. If the future did not fail, returns the error of
+/// the first node that failed or did not stop cleanly.
+///
+/// # Cancel safety
+///
+/// See [`run_until`].
 pub async fn try_run_until<T, E, const COUNT: usize>(
     future: impl IntoFuture<Output = std::result::Result<T, E>>,
     nodes: [&Cluster; COUNT],
@@ -87,7 +99,7 @@ impl<N> NodeHandle<N> {
     }
 }
 
-/// The future's output, or `None` if one of the nodes stops first.
+/// Returns the future's output, or `None` if one of the nodes stops first.
 async fn output_unless_stopped<F: Future>(future: F, nodes: &[&Cluster]) -> Option<F::Output> {
     let ends = select_all(nodes.iter().map(|node| Box::pin(node.core.wait_for_end())));
     match select(ends, pin!(future)).await {

@@ -1,4 +1,4 @@
-//! `send`: one event to one node, and its errors.
+//! The futures and the errors of `send`, which sends an event to one node.
 
 use crate::api::emit::Unsent;
 use crate::api::unaccepted::Unaccepted;
@@ -19,10 +19,11 @@ use std::future::Future;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
-/// Why an event was not sent.
+/// An error from [`Cluster::send`](crate::Cluster::send).
 #[non_exhaustive]
 pub enum SendError<E> {
-    /// The outgoing buffer for this peer is full. Only turns get this error; other callers wait.
+    /// The outgoing buffer for this peer is full. Only returned inside a turn; other callers wait for
+    /// capacity.
     Full {
         /// The receiver.
         to: NodeId,
@@ -36,25 +37,25 @@ pub enum SendError<E> {
         /// The event.
         event: Unsent<E>,
     },
-    /// The event is longer than the limit.
+    /// The encoded event exceeds the size limit.
     TooLarge {
-        /// Its encoded length.
+        /// The encoded length in bytes.
         len: usize,
-        /// `Config::engine.max_message`.
+        /// The limit, `Config::engine.max_message`.
         max: usize,
         /// The event.
         event: Unsent<E>,
     },
-    /// The event's `Serialize` failed.
+    /// The event could not be serialized.
     Encode {
-        /// The error of `Serialize`.
+        /// The serialization error.
         source: CodecError,
         /// The event.
         event: Unsent<E>,
     },
     /// The event's `NAME` is not a valid wire name.
     Name {
-        /// The name.
+        /// The invalid name.
         name: &'static str,
         /// The event.
         event: Unsent<E>,
@@ -67,7 +68,7 @@ pub enum SendError<E> {
     Undeliverable {
         /// The receiver.
         to: NodeId,
-        /// Why it cannot be delivered.
+        /// The reason why delivery failed.
         why: Undeliverable,
     },
     /// The event was accepted, but this node stopped before the peer acknowledged it.
@@ -90,7 +91,7 @@ impl<E> SendError<E> {
         }
     }
 
-    /// Returns the event, unless it had been accepted.
+    /// Returns the event, or `None` if it had already been accepted for delivery.
     pub fn into_event(self) -> Option<E> {
         match self {
             SendError::Full { event, .. }
@@ -103,17 +104,17 @@ impl<E> SendError<E> {
         }
     }
 
-    /// Always `false`: sending has no timeout.
+    /// Always returns `false`, because `send` has no timeout.
     pub fn is_timeout(&self) -> bool {
         false
     }
 
-    /// Whether the same call may succeed later.
+    /// Returns `true` if retrying the same call may succeed.
     pub fn is_retryable(&self) -> bool {
         matches!(self, SendError::Full { .. } | SendError::NotMember { .. })
     }
 
-    /// The receiver, if the error concerns it.
+    /// Returns the peer that the error relates to, if any.
     pub fn peer(&self) -> Option<NodeId> {
         match self {
             SendError::Full { to, .. }
@@ -152,7 +153,7 @@ impl<E> fmt::Display for SendError<E> {
     }
 }
 
-/// Does not need `E: Debug`.
+/// Implemented by hand, so that `E` does not have to implement `Debug`.
 impl<E> fmt::Debug for SendError<E> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "SendError({self})")
@@ -172,7 +173,7 @@ pub(crate) fn not_member(f: &mut fmt::Formatter<'_>, to: NodeId) -> fmt::Result 
     write!(f, "no live member has the id {to}: choose one from `view()`")
 }
 
-/// The future of [`crate::Cluster::send`].
+/// The future returned by [`Cluster::send`](crate::Cluster::send).
 #[must_use = "nothing is sent until this is awaited"]
 #[derive(Debug)]
 pub struct SendEvent<'a, E> {
@@ -185,10 +186,22 @@ impl<'a, E: Event> SendEvent<'a, E> {
         SendEvent { event: Unaccepted::new(core, event), to }
     }
 
-    /// Waits until the peer has acknowledged the event. Its handler then runs, or has run, if it has one for this version: only a request tells
-    /// whether it has.
+    /// Also waits until the peer has acknowledged receipt of the event.
     ///
-    /// Do not await this in a turn if the peer waits for the end of that turn.
+    /// An acknowledgement does not mean that the handler has run, or even that the peer has a handler for
+    /// this event. Use a request to find that out. Do not await this inside a turn that the peer is waiting
+    /// for.
+    ///
+    /// # Errors
+    ///
+    /// In addition to the errors of `send`, returns [`SendError::Undeliverable`] if the peer is gone, and
+    /// [`SendError::Unacknowledged`] if this node stops first. In both cases the peer may have handled the
+    /// event.
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is not cancel safe. Once the future has been polled, the event may be delivered even if
+    /// the future is dropped.
     pub fn delivered(self) -> Delivered<'a, E> {
         Delivered { send: self, receipt: None }
     }
@@ -212,7 +225,7 @@ impl<E: Event> Future for SendEvent<'_, E> {
     }
 }
 
-/// The future of [`SendEvent::delivered`].
+/// The future returned by [`SendEvent::delivered`].
 #[must_use = "nothing is sent until this is awaited"]
 #[derive(Debug)]
 pub struct Delivered<'a, E> {
@@ -241,7 +254,7 @@ impl<E: Event> Future for Delivered<'_, E> {
     }
 }
 
-/// Sends from a turn, without waiting.
+/// Sends an event from inside a turn, without waiting for capacity.
 pub(crate) fn now<E: Event>(core: &Core, to: NodeId, event: E) -> Result<(), SendError<E>> {
     let result = core.call(to, &AnyEvent::new(&event), &mut Some(CallKind::Send(None)), Caller::Turn);
     result.map_err(|refused| SendError::new(refused, to, event))

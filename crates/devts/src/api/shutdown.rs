@@ -1,4 +1,4 @@
-//! Taking part in a node's shutdown: delaying a requested stop, and stopping with an error.
+//! Lets application code delay a requested stop, or stop the node with an error.
 
 use crate::api::cluster::Cluster;
 use crate::node_core::{Cause, Core};
@@ -7,7 +7,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Delays a requested stop of a node until it is dropped. Created by [`Cluster::delay_stop`].
+/// Delays a requested stop of the node until this guard is dropped. Created by [`Cluster::delay_stop`].
 #[must_use = "the guard delays the stop only while it is alive"]
 pub struct StopGuard {
     core: Arc<Core>,
@@ -29,9 +29,10 @@ impl fmt::Debug for StopGuard {
 impl Cluster {
     /// Makes a requested stop wait for the returned guard, for at most `grace` after the request.
     ///
-    /// While it waits, the node works normally: it handles events, answers requests and runs its tasks. Use
-    /// this for work that should finish before a deployment replaces the process. A node that fails does not
-    /// wait. Neither does a stop wait for a guard that the stopping task itself has created.
+    /// In the meantime the node works normally: it handles events, responds to requests and runs its tasks.
+    /// Use this for work that should finish before a deployment replaces the process.
+    ///
+    /// Guards are ignored when the node fails, and so are guards created by the task that requests the stop.
     ///
     /// Returns `None` if a stop has already been requested, in which case new work should not start.
     ///

@@ -1,11 +1,12 @@
-//! Waiting for room in the outgoing buffer: what the futures of `emit`, `send`, `request` and `open` share.
+//! Waiting for capacity in the outgoing buffer, shared by the futures of `emit`, `send`, `request` and
+//! `open`.
 
 use crate::node_core::Core;
 use crate::node_core::turn;
 use crate::queues::outbox::{Caller, Refused};
 use std::task::{Context, Poll};
 
-/// A caller that may have to wait for room. Dropping it gives up its place among the others.
+/// A caller that may have to wait for capacity. Dropping it removes it from the wait queue.
 #[derive(Debug)]
 pub(crate) struct WaitingCaller<'a> {
     core: &'a Core,
@@ -17,7 +18,8 @@ impl<'a> WaitingCaller<'a> {
         WaitingCaller { core, key: None }
     }
 
-    /// Whether the future is polled in a turn, or by a caller that may wait.
+    /// Classifies the caller by where the future is being polled: in a turn, which must not wait, in one of
+    /// the node's tasks, or outside of the node.
     #[inline]
     pub(crate) fn caller<'b>(&'b mut self, cx: &'b Context<'_>) -> Caller<'b> {
         let (key, waker) = (&mut self.key, cx.waker());
@@ -28,7 +30,8 @@ impl<'a> WaitingCaller<'a> {
         }
     }
 
-    /// Apart from `drop`, which the compiler then puts into the loop of a caller that never waits.
+    /// Kept out of line, so that `drop` is small enough to be inlined on the fast path, where the caller
+    /// never waits.
     #[cold]
     fn give_up(&self, key: u64) {
         self.core.outbox().forget(key);
@@ -44,14 +47,14 @@ impl Drop for WaitingCaller<'_> {
     }
 }
 
-/// An event that is not accepted yet.
+/// An event that the outbox has not accepted yet.
 #[derive(Debug)]
 pub(crate) struct Unaccepted<'a, E> {
     event: Option<E>,
     caller: WaitingCaller<'a>,
 }
 
-/// The event is moved out and never pinned.
+/// The event is never pinned; it is moved out on completion.
 impl<E> Unpin for Unaccepted<'_, E> {}
 
 impl<'a, E> Unaccepted<'a, E> {
@@ -63,7 +66,8 @@ impl<'a, E> Unaccepted<'a, E> {
         self.caller.core
     }
 
-    /// Passes the event to `accept`, and waits while that returns [`Refused::Wait`]. Afterwards the event must be [taken](Unaccepted::take).
+    /// Passes the event to `accept`, and returns `Pending` while that returns [`Refused::Wait`]. Once this is
+    /// ready, the caller must [take](Unaccepted::take) the event.
     #[inline]
     pub(crate) fn poll(
         &mut self,
@@ -80,7 +84,7 @@ impl<'a, E> Unaccepted<'a, E> {
         }
     }
 
-    /// Takes the event out, once.
+    /// Moves the event out. Panics if called twice.
     #[inline]
     pub(crate) fn take(&mut self) -> E {
         self.event.take().expect("not polled after its end")

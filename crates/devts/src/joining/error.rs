@@ -1,4 +1,4 @@
-//! Why a node did not join.
+//! The errors of `join`.
 
 use crate::Error;
 use crate::config::{ConfigError, NotLoopback};
@@ -15,48 +15,52 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// Why a node did not join. Nothing of it keeps running, and its port is free again.
+/// An error from [`join`](crate::join). After a failed join, none of the node's tasks are running and its
+/// port is released.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum JoinError {
     /// No runtime is available.
     NoRuntime(NoRuntime),
-    /// A setting is outside its range.
+    /// A setting has an invalid value.
     Config(ConfigError),
     /// The node's kind is empty or longer than 255 bytes.
     Kind {
         /// The kind.
         kind: String,
     },
-    /// The node's table of events is invalid.
+    /// The node's handler table is invalid.
     Events(TableError),
-    /// The info of [`crate::Builder::info`] is invalid.
+    /// The value passed to [`Builder::info`](crate::Builder::info) is invalid.
     Info(InfoError),
     /// An address is malformed, or did not resolve within the join timeout.
     Address {
-        /// `seeds`, `bind` or `advertise`.
+        /// The option that contains the address: `seeds`, `bind` or `advertise`.
         what: &'static str,
         /// The address.
         address: String,
-        /// The last error of the resolver, if there was a lookup.
+        /// The resolver's last error, or `None` if the address is malformed.
         source: Option<io::Error>,
     },
-    /// Addresses other than loopback need [`crate::Builder::security`].
+    /// The node would listen on a non-loopback address without
+    /// [`Builder::security`](crate::Builder::security).
     NotLoopback(NotLoopback),
-    /// The node cannot listen on its address: the port is in use, or the address belongs to another machine.
+    /// The node cannot listen on its address, for example because the port is in use or the address is not
+    /// local.
     Bind {
         /// The address.
         address: SocketAddr,
-        /// The error of the operating system.
+        /// The I/O error.
         source: io::Error,
     },
     /// The runtime has no source of random numbers.
     Random(io::Error),
-    /// Members do not reach this node at the address of [`crate::Builder::advertise`], and it has [`crate::Builder::must_join`].
+    /// Members cannot connect to this node's [advertised](crate::Builder::advertise) address. This is only an
+    /// error with [`Builder::must_join`](crate::Builder::must_join).
     Unreachable {
-        /// The address.
+        /// The advertised address.
         address: SocketAddr,
-        /// What happened when a member dialled it.
+        /// The reason why a member's connection attempt failed.
         why: String,
     },
     /// A member refused this node.
@@ -66,84 +70,89 @@ pub enum JoinError {
         /// The member's explanation.
         text: String,
     },
-    /// This node refused the one at a seed address, by its rule of [`crate::Builder::admit`] or for its node id, and no other seed address
-    /// helped.
+    /// This node refused the node at a seed address, because of its [admission rule](crate::Builder::admit)
+    /// or that node's id, and no other seed address led to a member.
     SeedRefused {
         /// The reason.
         refusal: Refusal,
-        /// The rule's text, or the ids.
+        /// The admission rule's message, or the conflicting ids.
         text: String,
     },
-    /// The seed addresses lead to nodes with another cluster key or no valid certificate, or to nodes that refuse those of this node.
+    /// Authentication with the seed nodes failed: they have a different cluster key or no valid certificate,
+    /// or they reject this node's credentials.
     Untrusted {
-        /// One of the nodes.
+        /// The address of one of these nodes.
         address: SocketAddr,
-        /// What is wrong with it.
+        /// The reason why authentication failed.
         why: String,
     },
-    /// Another node with this id runs, and did not stop in time.
+    /// Another process with this node id is running, and did not stop within the join timeout.
     IdInUse {
         /// The id.
         id: NodeId,
-        /// Where the other process is.
+        /// The address of the other process.
         address: SocketAddr,
         /// How long this node waited.
         after: Duration,
     },
-    /// No member answered at a seed address within the join timeout, and the node has [`crate::Builder::must_join`].
+    /// No member responded at any seed address within the join timeout. This is only an error with
+    /// [`Builder::must_join`](crate::Builder::must_join).
     NobodyAnswered {
-        /// The seed addresses. The reason follows in parentheses where one does not resolve, or leads to no member.
+        /// The seed addresses. An address that does not resolve, or does not belong to a member, is followed
+        /// by the reason in parentheses.
         seeds: Vec<String>,
         /// The join timeout.
         after: Duration,
     },
-    /// No cluster was found, and too few of the nodes of [`crate::Builder::expect`] to found one.
+    /// No existing cluster was found, and too few of the [expected](crate::Builder::expect) nodes are running
+    /// to form a new one.
     NoMajority {
-        /// The number of nodes of [`crate::Builder::expect`].
+        /// The expected number of nodes.
         expected: usize,
-        /// The other expected nodes that this one has met.
+        /// The other expected nodes that this node has reached.
         met: Vec<SocketAddr>,
-        /// The seed addresses, each with the reason why it led to no member.
+        /// The seed addresses, each with the reason why no member was found there.
         seeds: Vec<String>,
         /// The join timeout.
         after: Duration,
     },
-    /// A donor fell silent before its snapshot had arrived, and no other member gave one.
+    /// A snapshot transfer stalled, and no other member provided a snapshot.
     Snapshot {
-        /// The donor, and how much has arrived.
+        /// The donor, and how much of the snapshot was received.
         arriving: Arriving,
-        /// The time without progress.
+        /// How long the transfer made no progress.
         after: Duration,
     },
-    /// Each member that was asked for its state refused, until the join timeout.
+    /// Every member that was asked for a snapshot refused, until the join timeout expired.
     NoState {
-        /// The members, each with its reason.
+        /// The members, each with its reason for refusing.
         why: Vec<String>,
         /// The join timeout.
         after: Duration,
     },
-    /// The node did not get its state, or its `joined` hook did not end, within the join timeout.
+    /// The node did not receive its state, or its `joined` hook did not finish, within the join timeout.
     Timeout {
         /// The join timeout.
         after: Duration,
     },
-    /// The data in the directory of [`crate::Builder::data`] cannot be used.
+    /// The [data directory](crate::Builder::data) cannot be used.
     Data {
         /// The directory.
         directory: PathBuf,
-        /// What is wrong with it.
+        /// The underlying error.
         source: DataError,
     },
-    /// The node's `restore` failed, or the node cannot repeat the events on its disk.
+    /// The node's `restore` method failed, or the events in its journal cannot be replayed.
     Restore(Error),
-    /// The node's `joined` hook failed. If its error is a `JoinError`, that one tells whether the join can succeed later.
+    /// The node's `joined` hook failed. If the hook's error is itself a `JoinError`, that error determines
+    /// whether the join is retryable.
     Hook(Error),
     /// The node was stopped before it had joined.
     Stopped,
 }
 
 impl JoinError {
-    /// Whether the join timeout passed.
+    /// Returns `true` if the join timed out.
     pub fn is_timeout(&self) -> bool {
         matches!(
             self,
@@ -155,7 +164,7 @@ impl JoinError {
         )
     }
 
-    /// Whether the same join can succeed later.
+    /// Returns `true` if retrying the same join may succeed.
     pub fn is_retryable(&self) -> bool {
         let refused = |refusal: &Refusal| matches!(refusal, Refusal::ClusterFull | Refusal::Leaving);
         match self {
@@ -169,7 +178,7 @@ impl JoinError {
         }
     }
 
-    /// Always `None`: no single member is responsible for a failed join.
+    /// Always returns `None`, because no single member is responsible for a failed join.
     pub fn peer(&self) -> Option<NodeId> {
         None
     }
@@ -291,23 +300,23 @@ impl StdError for JoinError {
     }
 }
 
-/// A mistake in a node's event table.
+/// An error in a node's handler table.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum TableError {
     /// An event's name is not a valid wire name.
     Name {
-        /// The name.
+        /// The invalid name.
         name: String,
     },
-    /// Two handlers take the same event name and version.
+    /// Two handlers are registered for the same event name and version.
     Twice {
-        /// The name.
+        /// The event's wire name.
         name: String,
     },
-    /// A node could not restore the state that it gives, or would misread it.
+    /// The state type does not survive a round trip, so snapshots could not be restored correctly.
     State {
-        /// The type, the part that is misread, and what to do.
+        /// A message that names the type and the affected part, and suggests a fix.
         fault: String,
     },
 }

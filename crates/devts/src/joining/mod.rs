@@ -1,4 +1,4 @@
-//! Why a join fails. The join itself is in [`crate::start`].
+//! The reasons why a join can fail. Joining itself is implemented in [`crate::start`].
 
 pub(crate) mod error;
 pub(crate) mod seed_fault;

@@ -1,19 +1,19 @@
-//! Why a seed address led to no member.
+//! Describes failed connection attempts to seed addresses.
 
 use std::fmt;
 
-/// See the module. `Display` has the words for logs and errors.
+/// The reason why no member was found at a seed address. `Display` formats it for logs and errors.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum SeedFault {
-    /// The name does not resolve, for this reason.
+    /// The host name does not resolve. Contains the resolver's error.
     Unresolved(String),
-    /// Nobody accepts connections there.
+    /// The connection was refused.
     Refused,
-    /// There is no connection.
+    /// No connection could be established.
     NoConnection,
-    /// It is this node's own address.
+    /// The address is this node's own.
     Itself,
-    /// Somebody accepted the connection, and it ended for this reason.
+    /// The connection was accepted and then closed. Contains the reason.
     Ended(String),
 }
 

@@ -1,4 +1,5 @@
-//! The info that a node publishes about itself.
+//! Encodes the metadata ("info") that a node publishes about itself, and checks its schema before it is
+//! decoded.
 
 use crate::encode::{self, CodecError, EncodeError};
 use crate::error;
@@ -15,21 +16,21 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::sync::Mutex;
 
-/// The limit of nodes, and of results: twice the size of a cluster.
+/// The maximum size of each per-node map and cache: twice the largest supported cluster.
 const MAX_ENTRIES: usize = 4096;
 
 /// The kind of `devts_nodes::Kv`, and the schema of its `KvInfo`.
 const KV_KIND: &str = "kv";
 const KV_DIGEST_SHAPE: &str = "{entries:u64,digest:u64}";
 
-/// An encoded info and its shape.
+/// An encoded info and its schema.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Published {
     pub(crate) info: Bytes,
     pub(crate) shape: String,
 }
 
-/// Encodes a node's info and checks its length.
+/// Encodes a node's info, and checks it against the size limit.
 pub(crate) fn encode_info(info: &impl Serialize) -> Result<Published, InfoError> {
     let mut body = Vec::new();
     match encode::append(&mut body, [], info, MAX_INFO) {
@@ -39,19 +40,21 @@ pub(crate) fn encode_info(info: &impl Serialize) -> Result<Published, InfoError>
     }
 }
 
-/// How members encode their infos, so that none is read as another type.
+/// The schemas of the members' infos, used to prevent an info from being decoded as the wrong type.
 #[derive(Debug, Default)]
 pub(crate) struct Infos(Mutex<Known>);
 
 #[derive(Debug, Default)]
 struct Known {
-    /// The checksum and the shape of each node's info.
+    /// For each node, the checksum of its info and the schema of that info.
     shapes: BTreeMap<NodeId, (u32, String)>,
-    /// What would be misread, by shape and Rust type. Programs look at the infos of all members again and again.
+    /// Caches the result of comparing a schema with a Rust type, because applications read the infos of all
+    /// members frequently.
     misread: BTreeMap<(String, &'static str), Option<String>>,
 }
 
-/// Makes room for an entry. If there are too many, those that are not `needed` any more are removed first.
+/// Evicts entries so that `key` can be inserted without exceeding [`MAX_ENTRIES`]. Entries that are no longer
+/// `needed` are evicted first.
 pub(crate) fn make_room<K: Ord, V>(map: &mut BTreeMap<K, V>, key: &K, needed: impl Fn(&K) -> bool) {
     if map.len() < MAX_ENTRIES || map.contains_key(key) {
         return;
@@ -63,7 +66,8 @@ pub(crate) fn make_room<K: Ord, V>(map: &mut BTreeMap<K, V>, key: &K, needed: im
 }
 
 impl Infos {
-    /// `is_known`: whether a node is a member, or may return.
+    /// Records the schema of a node's info, which is identified by its checksum. `is_known` returns whether a
+    /// node is a member or may rejoin.
     pub(crate) fn learn(&self, of: NodeId, info: u32, shape: String, is_known: impl Fn(&NodeId) -> bool) {
         let shapes = &mut lock(&self.0).shapes;
         make_room(shapes, &of, is_known);
@@ -75,10 +79,10 @@ impl Infos {
         lock(&self.0).shapes.insert(node, (crc32c::crc32c(info), shape.to_owned()));
     }
 
-    /// Whether a member's info is the digest of a `Kv`, which changes with every write.
+    /// Returns whether a member's info is the digest of a `Kv`, which changes with every write.
     ///
-    /// Programs read that digest with `Member::info`, so it has to travel as info, and a claim has no flag to
-    /// mark it. It is recognised by kind and schema instead, whichever release has published it.
+    /// Applications read that digest with `Member::info`, so it has to be published as info, and a claim has
+    /// no flag to mark it. It is recognised by kind and schema instead, which also works for older releases.
     pub(crate) fn is_kv_digest(&self, claim: &Claim) -> bool {
         let is_digest = |(checksum, shape): &(u32, String)| {
             shape == KV_DIGEST_SHAPE && *checksum == crc32c::crc32c(&claim.info)
@@ -86,7 +90,7 @@ impl Infos {
         claim.kind == KV_KIND && lock(&self.0).shapes.get(&claim.life.node).is_some_and(is_digest)
     }
 
-    /// Describes what would be misread if this info of a node was decoded as `T`.
+    /// Returns a description of the mismatch if decoding this node's info as `T` would produce wrong values.
     pub(crate) fn misread<T: DeserializeOwned>(&self, of: NodeId, info: &[u8]) -> Option<String> {
         let known = lock(&self.0);
         let (_, shape) = known.shapes.get(&of).filter(|(sum, _)| *sum == crc32c::crc32c(info))?;
@@ -109,20 +113,20 @@ impl Infos {
     }
 }
 
-/// Why a node's info or address was not changed.
+/// An error from setting a node's info or advertised address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum InfoError {
-    /// The info is longer than 4 KiB. Every member stores it.
+    /// The encoded info exceeds 4 KiB. The limit is small because every member stores a copy.
     TooLarge {
-        /// Its encoded length.
+        /// The encoded length in bytes.
         len: usize,
         /// The limit.
         max: usize,
     },
-    /// The info's `Serialize` failed.
+    /// The info could not be serialized.
     Encode(CodecError),
-    /// No other node could dial this address.
+    /// Other nodes could not connect to this address.
     Address(SocketAddr),
     /// This node is stopping or has stopped.
     Stopped,
@@ -167,7 +171,7 @@ mod tests {
     use serde::{Deserialize, Serialize};
     use std::collections::BTreeMap;
 
-    /// The permanent nodes of a cluster often have the lowest ids.
+    /// Evicting only by key would hit the long-lived nodes of a cluster, which often have the lowest ids.
     #[test]
     fn entries_of_unknown_nodes_are_removed_first() {
         let mut map = BTreeMap::new();
@@ -187,7 +191,7 @@ mod tests {
         Unknown,
     }
 
-    /// serde lists the alias among the variants.
+    /// serde reports an alias as an additional variant, which must not shift the variant indices.
     #[test]
     fn an_info_with_an_alias_is_read() {
         let (node, infos) = (NodeId::new(1).unwrap(), Infos::default());

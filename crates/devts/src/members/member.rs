@@ -1,4 +1,4 @@
-//! A member of the cluster, and what can change about it.
+//! Cluster members, and the events that report changes to them.
 
 use crate::encode::{CodecError, DecodeError, decode};
 use crate::members::info::Infos;
@@ -11,24 +11,24 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-/// A member of the cluster, as this node sees it.
+/// A member of the cluster, as seen by this node.
 #[derive(Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Member {
     /// The node id. It stays the same when the address changes.
     pub id: NodeId,
-    /// The boot number: greater after each restart.
+    /// The boot number, which increases with every restart.
     pub boot: u64,
-    /// The node kind.
+    /// The node's [kind](crate::Node::kind).
     pub kind: String,
-    /// The address at which the node can be reached.
+    /// The node's advertised address.
     pub address: SocketAddr,
-    /// Whether the node has its state and can give it to joiners of its kind.
+    /// Whether the node has restored its state, and can provide snapshots to joining nodes of its kind.
     pub ready: bool,
     info: Info,
 }
 
-/// The info of a member, and how to read it.
+/// A member's encoded info, and the schemas needed to decode it safely.
 #[derive(Clone)]
 struct Info {
     bytes: Bytes,
@@ -61,29 +61,30 @@ impl Member {
         }
     }
 
-    /// Whether this differs from `previous` in nothing but the digest of a `Kv`.
+    /// Returns whether the only difference from `previous` is the digest of a `Kv`.
     pub(crate) fn is_digest_update_of(&self, previous: &Member) -> bool {
         self.info.is_kv_digest
             && previous.info.is_kv_digest
             && (self.life(), self.address, self.ready) == (previous.life(), previous.address, previous.ready)
     }
 
-    /// The node id and boot number: the origin of the node's events.
+    /// Returns the node id and boot number, which together identify the member's current process.
     pub fn life(&self) -> Life {
         Life { node: self.id, boot: self.boot }
     }
 
-    /// Whether the member only looks at the cluster, as each call of the command `devts` does: see [`crate::Builder::guest`]. Leave guests out where
-    /// you share out work.
+    /// Returns `true` if the member is a [guest](crate::Builder::guest), such as a running `devts` command.
+    /// Exclude guests when you distribute work.
     pub fn is_guest(&self) -> bool {
         self.kind == GUEST
     }
 
-    /// The info that the node publishes with [`crate::Builder::info`] or [`crate::Cluster::set_info`].
+    /// Decodes the metadata that the member has published with [`Builder::info`](crate::Builder::info) or
+    /// [`Cluster::set_info`](crate::Cluster::set_info).
     ///
     /// # Errors
     ///
-    /// If the node publishes nothing, or something that is not a `T`.
+    /// Fails if the member has published nothing, or a value that is not a `T`.
     pub fn info<T: DeserializeOwned>(&self) -> Result<T, DecodeError> {
         let Info { bytes, infos, .. } = &self.info;
         let info = decode(bytes)?;
@@ -101,29 +102,32 @@ impl fmt::Debug for Member {
     }
 }
 
-/// A change of another member, as the `peer` hook and [`Membership`](crate::Membership) report it.
+/// A change to another member, as reported to the [`peer`](crate::Node::peer) hook and by
+/// [`Membership`](crate::membership::Membership).
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum PeerEvent {
-    /// A node joined. The members that were there before this node are in its first view.
+    /// A node joined. Members that joined before this node are not reported; they are part of its initial
+    /// view.
     Joined(Member),
     /// The member became ready, or its info or address changed. A new digest of a `Kv` is not reported.
     Updated(Member),
     /// The member left the cluster.
     Left(Member),
-    /// The member failed: its process ended, or no observer can reach it.
+    /// The member failed: its process exited, or none of its observers can reach it.
     Failed(Member),
-    /// A failed member returned. It is the same process, so only the connection had failed.
+    /// A member that was considered failed is back. It is the same process, so only the connection was lost.
     Rejoined(Member),
-    /// The member defines an event differently. Neither handles the other's events of that type.
+    /// The member has a different schema for an event. The two nodes reject each other's events of that type.
     Incompatible(Incompatible),
-    /// An older process with this node's id was found, and stops with [`crate::StopError::DuplicateId`].
+    /// An older process with this node's id was found. That process stops with
+    /// [`StopError::DuplicateId`](crate::errors::StopError::DuplicateId).
     ///
-    /// Two clusters have merged, and each had a node with this id.
+    /// This happens when two clusters merge that each have a node with this id.
     DuplicateId {
         /// The older process.
         older: Life,
-        /// Its address.
+        /// The address of the older process.
         address: SocketAddr,
     },
 }
@@ -139,7 +143,7 @@ impl PeerEvent {
         }
     }
 
-    /// The node that the change concerns.
+    /// Returns the id of the node that changed.
     pub fn id(&self) -> NodeId {
         self.life().node
     }
@@ -157,7 +161,7 @@ impl PeerEvent {
     }
 }
 
-/// Two different definitions of one event name and version.
+/// A schema mismatch: two nodes define the same event name and version differently.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Incompatible {
@@ -165,11 +169,11 @@ pub struct Incompatible {
     pub origin: Life,
     /// The event's wire name.
     pub name: String,
-    /// The version that both use.
+    /// The version that both nodes declare.
     pub version: u16,
-    /// The shape of this node's definition.
+    /// This node's schema fingerprint.
     pub ours: u64,
-    /// The shape of the other node's definition.
+    /// The other node's schema fingerprint.
     pub theirs: u64,
 }
 
@@ -177,7 +181,7 @@ impl fmt::Display for Incompatible {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Incompatible { origin, name, version, ours, theirs } = self;
         if *theirs == 0 {
-            // Sent by its name, as the command `devts` does.
+            // A fingerprint of 0 marks a `Named` event, such as those that the `devts` command sends.
             return write!(
                 f,
                 "event `{name}` version {version} came in CBOR from node {origin}, and is in postcard here: give it `codec = \"cbor\"`"
@@ -198,7 +202,7 @@ pub(super) mod tests {
     use devts_proto::NodeId;
     use std::sync::Arc;
 
-    /// A member with the info 5.
+    /// Creates a member whose info is the single byte 5.
     pub(in crate::members) fn member(number: u64) -> Member {
         let id = NodeId::new(number).unwrap();
         let address = ([127, 0, 0, 1], 1).into();

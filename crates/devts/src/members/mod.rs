@@ -1,4 +1,4 @@
-//! The members as the user sees them: views of the cluster, published info, and load balancing.
+//! The user-facing side of membership: views of the cluster, published info, and load balancing.
 
 pub(crate) mod info;
 pub(crate) mod member;

@@ -9,20 +9,23 @@ use std::panic::Location;
 use std::sync::Mutex;
 use std::time::Duration;
 
-/// The hint with which a node tells its neighbours that it does not serve requests. An empty value withdraws
-/// it.
+/// The hint with which a node notifies its neighbours that it does not serve requests. An empty value
+/// withdraws the hint.
 ///
 /// [`Member::ready`] alone does not cover this: a node with a stored state is ready as a donor before its
 /// `joined` hook has run, and a stopping node stays ready until it leaves.
 pub(crate) const UNAVAILABLE: &str = "unavailable";
 
-/// How long that hint is honoured. Its withdrawal is lost if the two nodes are no longer neighbours by then.
+/// How long an [`UNAVAILABLE`] hint is honoured. Hints expire because the withdrawal is lost if the two nodes
+/// are no longer neighbours by then.
 const HINT_TTL: Duration = Duration::from_secs(120);
-/// The maximum number of cursors. When it is reached, all rotations start afresh.
+/// The maximum number of round-robin cursors. When it is reached, all cursors are reset.
 const MAX_CURSORS: usize = 1024;
 
-/// A call site and a checksum of its candidates. Calls that differ in either must not share a cursor: two of
-/// them made alternately would each advance it by two, and never reach every other member.
+/// The key of a cursor: a call site and a checksum of its candidates.
+///
+/// Calls that differ in either must not share a cursor. If two such calls alternated, each would see the
+/// cursor advance by two, and could skip half of the members forever.
 type Rotation = (&'static Location<'static>, u32);
 
 /// The state of `pick_node`.
@@ -49,14 +52,14 @@ impl Picks {
         }
     }
 
-    /// Whether another member serves requests, as far as this node knows.
+    /// Returns whether another member serves requests, as far as this node knows.
     pub(crate) fn is_available(&self, member: &Member, now: Duration) -> bool {
         let hint = lock(&self.0).unavailable.get(&member.id).copied();
         member.ready && hint.is_none_or(|(boot, expiry)| boot != member.boot || now >= expiry)
     }
 
-    /// The next of `candidates` for this call site. The `picker`'s id offsets the rotation, so that
-    /// short-lived clients do not all start with the same member.
+    /// Returns the next of the `candidates` for this call site. The rotation is offset by the `picker`'s id,
+    /// so that short-lived clients do not all start with the same member.
     pub(crate) fn next<'a>(
         &self,
         picker: NodeId,
@@ -76,7 +79,8 @@ impl State {
     fn advance(&mut self, rotation: Rotation) -> u64 {
         if self.cursors.len() >= MAX_CURSORS && !self.cursors.contains_key(&rotation) {
             self.cursors.clear();
-            // A caller that cycles through more rotations than fit must not get the same starts in each cycle.
+            // Rehash the start position. Otherwise a caller that cycles through more than `MAX_CURSORS`
+            // rotations could pick the same members in every cycle.
             self.next_start = crc32c::crc32c(&self.next_start.to_le_bytes()).into();
         }
         let cursor = self.cursors.entry(rotation).or_insert_with(|| {

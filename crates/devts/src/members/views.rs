@@ -1,4 +1,4 @@
-//! The members as this node sees them: views, their versions, and streams of changes.
+//! Versioned views of the cluster's members, and streams of membership changes.
 
 use crate::members::member::{Member, PeerEvent};
 use crate::sync::feed::{Fed, FeedQueue};
@@ -12,11 +12,11 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::task::{Context, Poll, ready};
 
-/// The longest queue of changes for one reader of [`Membership`]. Beyond it the reader gets
-/// [`MembershipEvent::Lagged`].
+/// The maximum number of changes queued for one [`Membership`] subscriber. A subscriber that falls further
+/// behind receives [`MembershipEvent::Lagged`].
 const LAG: usize = 1024;
 
-/// All live members at one moment, this node included, ordered by id. Cheap to clone.
+/// An immutable list of all live members, including this node, ordered by id. Cloning is cheap.
 #[derive(Clone)]
 pub struct View(Arc<(u64, Vec<Member>)>);
 
@@ -25,7 +25,8 @@ impl View {
         View(Arc::new((version, members)))
     }
 
-    /// Applies a change. The first view may contain it already, so changes of an older life are ignored.
+    /// Applies a change. The initial view may already be ahead of the change, so changes to an older
+    /// incarnation of a member are ignored.
     fn apply(&mut self, event: &PeerEvent) {
         let (member, stays) = match event {
             PeerEvent::Joined(member) | PeerEvent::Updated(member) | PeerEvent::Rejoined(member) => {
@@ -48,19 +49,19 @@ impl View {
         Arc::make_mut(&mut self.0).0 = version;
     }
 
-    /// Whether this event changes nothing in the view but the digest of a `Kv`.
+    /// Returns whether this event changes only the digest of a `Kv`.
     fn is_digest_update(&self, event: &PeerEvent) -> bool {
         let PeerEvent::Updated(member) = event else { return false };
         self.member(member.id).is_some_and(|previous| member.is_digest_update_of(previous))
     }
 
-    /// The version of this view. Each change that [`Membership`] reports raises it by one. Other nodes count
-    /// differently.
+    /// Returns the version of this view, which increases by one with each change that [`Membership`] reports.
+    /// Versions are not comparable between nodes.
     pub fn version(&self) -> u64 {
         self.0.0
     }
 
-    /// The member with this id.
+    /// Returns the member with this id, if it is in the view.
     pub fn member(&self, id: NodeId) -> Option<&Member> {
         self.binary_search_by_key(&id, |member| member.id).ok().map(|index| &self[index])
     }
@@ -81,38 +82,45 @@ impl fmt::Debug for View {
     }
 }
 
-/// An item of the stream [`Membership`].
+/// An item of the [`Membership`] stream.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub enum MembershipEvent {
     /// The current view. Always the first item.
     Snapshot(View),
-    /// One change.
+    /// A membership change.
     Changed {
         /// The change.
         event: PeerEvent,
-        /// The version of the view that contains it.
+        /// The version of the view after this change.
         version: u64,
     },
-    /// The reader was too slow: more than 1 024 changes waited and were dropped. Later changes follow this view.
+    /// The subscriber fell more than 1024 changes behind, and these were dropped. Contains the current view,
+    /// to which later changes apply.
     Lagged(View),
 }
 
-/// A stream of the members and their changes: see [`crate::Cluster::membership`]. Ends when the node stops.
+/// A stream of membership changes, returned by [`Cluster::membership`](crate::Cluster::membership). It ends
+/// when the node stops.
 #[derive(Debug)]
 pub struct Membership {
     first: Option<View>,
     changes: Arc<Changes>,
-    /// The version of the view in the last [`MembershipEvent::Lagged`]. A change that it contains can still arrive.
+    /// The version of the view in the last [`MembershipEvent::Lagged`]. Changes up to this version may still
+    /// arrive in the queue, and are skipped.
     contained: u64,
     views: Arc<Views>,
 }
 
-/// The changes that wait for one reader, each with its version.
+/// The changes queued for one subscriber, each with its version.
 type Changes = FeedQueue<(PeerEvent, u64)>;
 
 impl Membership {
-    /// The next item. `None` when the node has stopped.
+    /// Waits for the next item. Returns `None` once the node has stopped.
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is cancel safe.
     pub async fn next(&mut self) -> Option<MembershipEvent> {
         std::future::poll_fn(|cx| self.poll(cx)).await
     }
@@ -130,7 +138,7 @@ impl Membership {
                     return Poll::Ready(Some(MembershipEvent::Changed { event, version }));
                 }
                 Some(Fed::Lagged(_)) => {
-                    // The view contains all changes that wait now.
+                    // The current view already includes all queued changes, so discard them.
                     let mut dropped = 0;
                     while let Poll::Ready(Ok(Some(change))) = self.changes.poll_next(u64::MAX, cx) {
                         dropped += u64::from(matches!(change, Fed::Item(_)));
@@ -154,7 +162,7 @@ impl Stream for Membership {
     }
 }
 
-/// The current view and its readers.
+/// The current view and its subscribers.
 #[derive(Debug)]
 pub(crate) struct Views(Mutex<Shown>);
 
@@ -162,9 +170,10 @@ pub(crate) struct Views(Mutex<Shown>);
 struct Shown {
     view: View,
     readers: Vec<Weak<Changes>>,
-    /// The number of changes that slow readers have lost.
+    /// The number of changes dropped because subscribers were too slow.
     dropped: u64,
-    /// The number of digest updates. The engine's versions count them, but those that readers see do not.
+    /// The number of digest updates so far. The engine's versions include them, so they are subtracted to
+    /// keep the versions that subscribers see consecutive.
     unreported: u64,
     closed: bool,
 }
@@ -187,12 +196,12 @@ impl Views {
         })))
     }
 
-    /// The current view.
+    /// Returns the current view.
     pub(crate) fn view(&self) -> View {
         lock(&self.0).view.clone()
     }
 
-    /// A stream that starts with the current view.
+    /// Subscribes to changes. The stream starts with the current view.
     pub(crate) fn watch(self: &Arc<Views>) -> Membership {
         let changes = Arc::new(Changes::new(LAG));
         let mut shown = lock(&self.0);
@@ -206,7 +215,7 @@ impl Views {
         Membership { first: Some(view), changes, contained: 0, views: self.clone() }
     }
 
-    /// Publishes the first view, and the changes for its readers.
+    /// Publishes the initial view, and passes `changes` to the subscribers.
     pub(crate) fn begin(&self, view: View, changes: &[(PeerEvent, u64)]) {
         let mut shown = lock(&self.0);
         shown.view = view;
@@ -214,7 +223,8 @@ impl Views {
         self.notify(shown, changes);
     }
 
-    /// Applies changes to the view and publishes each with its version. Digest updates only change the view.
+    /// Applies changes to the view and publishes each with its version. Digest updates are applied, but not
+    /// published.
     pub(crate) fn change(&self, version: u64, changes: &[(PeerEvent, u64)]) {
         let mut shown = lock(&self.0);
         let mut reported = Vec::new();
@@ -230,7 +240,7 @@ impl Views {
         self.notify(shown, &reported);
     }
 
-    /// Whether the last of these changes, none of which is published yet, is only a digest update.
+    /// Returns whether the last of these unpublished changes is only a digest update.
     pub(crate) fn ends_with_digest_update(&self, pending: &[(PeerEvent, u64)]) -> bool {
         let Some(((last @ PeerEvent::Updated(member), _), earlier)) = pending.split_last() else {
             return false;
@@ -245,7 +255,8 @@ impl Views {
         }
     }
 
-    /// Queues changes for all readers. Releases the lock first, since a waker may run its reader at once.
+    /// Queues changes for all subscribers. The lock is released first, because a waker may poll its
+    /// subscriber immediately.
     fn notify(&self, shown: MutexGuard<'_, Shown>, changes: &[(PeerEvent, u64)]) {
         let readers = shown.readers();
         drop(shown);
@@ -255,7 +266,7 @@ impl Views {
         lock(&self.0).dropped += dropped;
     }
 
-    /// The queue lengths of all readers, for the statistics.
+    /// Returns statistics about the subscribers' queues.
     pub(crate) fn queue(&self) -> Queue {
         let shown = lock(&self.0);
         let (readers, dropped) = (shown.readers(), shown.dropped);
@@ -264,7 +275,7 @@ impl Views {
             .dropped(dropped)
     }
 
-    /// Ends the streams once they are read, because the node has stopped.
+    /// Closes all streams when the node has stopped. Subscribers still receive the changes that are queued.
     pub(crate) fn close(&self) {
         let mut shown = lock(&self.0);
         shown.closed = true;
@@ -344,7 +355,8 @@ mod tests {
         assert!(matches!(next(), Some(MembershipEvent::Snapshot(_))));
         assert!(matches!(next(), Some(MembershipEvent::Lagged(view)) if view.version() == last));
         assert_eq!((views.queue().held, views.queue().dropped), (0, last));
-        // A change is queued after the view has it, so a reader can get the view in between.
+        // A change is applied to the view before it is queued, so it can arrive after a `Lagged` view that
+        // already includes it.
         changes.push((PeerEvent::Joined(member(1)), last), 1);
         change(&views, 1, last + 1);
         assert!(matches!(next(), Some(MembershipEvent::Changed { version, .. }) if version == last + 1));

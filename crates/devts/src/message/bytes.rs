@@ -1,4 +1,5 @@
-//! `Bytes`: a byte string that is copied as a whole, not number by number.
+//! [`Bytes`], a byte buffer that is serialized in one piece and, if it is large, deserialized without
+//! copying.
 
 use serde::Serialize;
 use serde::de::{Deserialize, Deserializer, SeqAccess, Visitor};
@@ -6,13 +7,14 @@ use std::cell::RefCell;
 use std::fmt;
 use std::ops::Deref;
 
-/// Bytes in an event. Cheap to clone.
+/// A cheaply cloneable byte buffer for use in events.
 ///
-/// Use it instead of `Vec<u8>`: serde writes and reads a vector number by number, which takes about 60 µs for 64 KiB.
-/// This type is copied whole, in about 2 µs.
+/// Prefer it to `Vec<u8>`, which serde encodes and decodes one byte at a time. For 64 KiB that takes about 60
+/// µs, compared with about 2 µs for this type.
 ///
-/// If the bytes are most of an event longer than 64 KiB, the receiver does not copy them, but shares the memory of
-/// the received event. Shorter ones are copied, so that they do not keep a larger buffer alive.
+/// If the buffer makes up at least half of an event larger than 64 KiB, the receiver shares the event's
+/// memory instead of copying it. Smaller buffers are copied, so that they do not keep a large allocation
+/// alive.
 ///
 /// ```
 /// # use serde::{Serialize, Deserialize};
@@ -28,7 +30,7 @@ use std::ops::Deref;
 pub struct Bytes(bytes::Bytes);
 
 impl Bytes {
-    /// Refers to static bytes, without copying.
+    /// Creates a buffer from a static slice, without copying.
     pub const fn from_static(bytes: &'static [u8]) -> Bytes {
         Bytes(bytes::Bytes::from_static(bytes))
     }
@@ -90,13 +92,13 @@ impl fmt::Debug for Bytes {
 }
 
 thread_local! {
-    /// The event that is being decoded on this thread, if its memory may be shared.
+    /// The buffer that is being decoded on this thread, if decoded values may share its memory.
     static SOURCE: RefCell<bytes::Bytes> = const { RefCell::new(bytes::Bytes::new()) };
 }
 
-/// Decodes `source`. Long bytes in the result share its memory.
+/// Runs `decode`, letting large [`Bytes`] in the result share the memory of `source`.
 pub(crate) fn sharing<T>(source: &bytes::Bytes, decode: impl FnOnce() -> T) -> T {
-    /// Restores the earlier source, also if `decode` panics.
+    /// Restores the previous source on drop, even if `decode` panics.
     struct Before(bytes::Bytes);
     impl Drop for Before {
         fn drop(&mut self) {
@@ -107,7 +109,8 @@ pub(crate) fn sharing<T>(source: &bytes::Bytes, decode: impl FnOnce() -> T) -> T
     decode()
 }
 
-/// Refers to these bytes inside the event that is being decoded, if they are most of it.
+/// Returns a zero-copy slice for `bytes`, if they lie within the buffer being decoded and cover at least half
+/// of it.
 fn shared(bytes: &[u8]) -> Option<bytes::Bytes> {
     SOURCE.with_borrow(|source| {
         let (all, part) = (source.as_ptr_range(), bytes.as_ptr_range());
@@ -143,7 +146,7 @@ impl<'de> Visitor<'de> for Whole {
         Ok(text.as_bytes().into())
     }
 
-    /// For formats without a type for bytes.
+    /// Supports formats that have no native byte string type.
     fn visit_seq<A: SeqAccess<'de>>(self, mut numbers: A) -> Result<Bytes, A::Error> {
         let mut bytes = Vec::new();
         while let Some(byte) = numbers.next_element()? {

@@ -1,24 +1,25 @@
-//! `Cbor`: a value in CBOR inside of a message in postcard.
+//! [`Cbor`], which embeds a CBOR value in a postcard message.
 
 use crate::encode;
 use serde::de::{DeserializeOwned, Deserializer, Error as _};
 use serde::{Deserialize, Serialize, Serializer, ser::Error as _};
 
-/// Encodes a state, or a message of a channel, with the names of its fields.
+/// Encodes a state or a channel message in CBOR, so that its schema can evolve.
 ///
-/// So nodes can exchange states although one program is newer. A new field needs `#[serde(default)]`; unknown fields
-/// are skipped. Without this wrapper the encoding is postcard, which has no names. For whole events use `codec =
-/// "cbor"`.
+/// The default encoding, postcard, has no field names. CBOR includes them, which lets old and new versions of
+/// an application exchange snapshots: unknown fields are skipped, and new fields only need
+/// `#[serde(default)]`. For events, use `codec = "cbor"` instead of this wrapper.
 ///
-/// A field with a new name is another field, and the value of the old one is lost. So rename it in two steps:
+/// Simply renaming a field loses its stored value. Rename it in two deployments instead:
 ///
 /// 1. `#[serde(rename = "old", alias = "new")] new: u32` writes the old name and reads both.
-/// 2. Once all nodes run this program, `#[serde(alias = "old")] new: u32` writes the new name. Keep the alias while a disk may have the old one.
+/// 2. Once all nodes run that version, `#[serde(alias = "old")] new: u32` writes the new name. Keep the alias
+///    for as long as stored data may contain the old name.
 ///
-/// Wrap a state from the start: one that was written without `Cbor` cannot be read with it.
+/// Use the wrapper from the start: a state that was written without `Cbor` cannot be read with it.
 ///
 /// ```
-/// use devts::{Cbor, Node};
+/// use devts::{Node, codecs::Cbor};
 /// use serde::{Deserialize, Serialize};
 ///
 /// #[derive(Clone, Default, Serialize, Deserialize)]

@@ -1,11 +1,12 @@
-//! This node's event types: their short ids on the wire, and their published definitions.
+//! The node's table of event types, which assigns each type a short wire id and holds the definitions
+//! announced to peers.
 
 use crate::shape::{self, Check, Fingerprint, ReadBack, Shape, TableReader, read};
 use crate::{Codec, Event};
 use devts_proto::claim::TypeEntry;
 use std::any::TypeId;
 
-/// An event's type as a value, for code that is compiled once and not for each type.
+/// A type-erased description of an event type, for code that should not be monomorphised per event.
 #[derive(Clone, Copy)]
 pub(crate) struct EventType {
     pub(crate) id: TypeId,
@@ -13,7 +14,7 @@ pub(crate) struct EventType {
     pub(crate) version: u16,
     pub(crate) codec: Codec,
     pub(crate) shape: fn() -> Shape,
-    /// How events and replies are read back.
+    /// The functions that test-decode an event and a reply, in that order.
     pub(crate) read: [ReadBack; 2],
 }
 
@@ -30,29 +31,32 @@ impl EventType {
     }
 }
 
-/// The types that this node sends or handles. The index is the short id on the wire.
+/// The event types that this node sends or handles. A type's wire id is its index in `names`.
 #[derive(Debug, Default)]
 pub(crate) struct Types {
-    /// The type, its short id, and whether its values have to be checked. `None` if this is not known yet.
+    /// For each Rust type, its wire id and whether its values need a round-trip check (`None` until that is
+    /// determined).
     ids: Vec<(TypeId, u16, Option<Check>)>,
+    /// The index in `ids` of the most recent lookup.
     last: usize,
-    /// The short ids of types that are known by name and version only.
+    /// The name, version and wire id of each type that has no Rust type, such as `Named` events.
     named: Vec<(&'static str, u16, u16)>,
     names: Vec<String>,
-    /// The name and version of those that this node could not decode once.
+    /// The name and version of each type for which decoding has failed at least once.
     undecodable: Vec<(String, u16)>,
-    /// New types that the engine does not know yet.
+    /// New entries that have not been passed to the engine yet.
     fresh: Vec<TypeEntry>,
 }
 
 impl Types {
-    /// The short id of `E`, if no value has to be checked.
+    /// Returns the wire id of `E`, if it is registered and its values need no round-trip check.
     #[inline]
     pub(crate) fn get<E: Event>(&mut self) -> Option<u16> {
         self.checked(TypeId::of::<E>()).filter(|(_, check)| *check == Some(Check::Passed)).map(|(id, _)| id)
     }
 
-    /// The short id of a type, and whether its values have to be checked, if this is known. The last result is tried first.
+    /// Returns the wire id of a type, and whether its values need a round-trip check. Repeated lookups of the
+    /// same type skip the search.
     #[inline]
     pub(crate) fn checked(&mut self, wanted: TypeId) -> Option<(u16, Option<Check>)> {
         if self.ids.get(self.last).is_none_or(|(ty, ..)| *ty != wanted) {
@@ -62,14 +66,16 @@ impl Types {
         Some((id, check))
     }
 
-    /// Notes that values of a type may lack a field in CBOR.
+    /// Records that values of this type may omit a field in CBOR, and must be checked from now on.
     pub(crate) fn set_incomplete(&mut self, ty: TypeId) {
         if let Some((_, Some(Check::Passed))) = self.checked(ty) {
             self.ids[self.last].2 = Some(Check::Incomplete);
         }
     }
 
-    /// Adds a type, or the result of its check. Returns its entries if it is new, and `None` if the table is full.
+    /// Registers a type, or updates the check of a type that is already registered.
+    ///
+    /// Returns the entries that were added, or `None` if the table is full.
     pub(crate) fn add(
         &mut self,
         ty: TypeId,
@@ -85,7 +91,8 @@ impl Types {
         Some(entries)
     }
 
-    /// The short id of a type that is known by name and version only, and its entry if it is new. `None` if the table is full.
+    /// Returns the wire id for a name and version, along with the table entry if it was just added. Returns
+    /// `None` if the table is full.
     pub(crate) fn named(
         &mut self,
         name: &'static str,
@@ -101,12 +108,14 @@ impl Types {
         Some((id, Some(entry)))
     }
 
-    /// The types until now are those that this node handles. Its journal says so.
+    /// Appends the [`HANDLED`] marker, which records in the journal that the node has handlers for all types
+    /// added so far.
     pub(crate) fn end_handled(&mut self) {
         self.push(TypeEntry { name: "-".into(), version: u16::MAX, shape: 0, codec: HANDLED });
     }
 
-    /// This node could not decode an event of this type. Returns the entry that tells it, the first time.
+    /// Records that an event of this type could not be decoded. Returns the [`UNDECODABLE`] marker for the
+    /// journal, but only the first time.
     pub(crate) fn set_undecodable(&mut self, name: &str, version: u16) -> Option<TypeEntry> {
         if self.undecodable.iter().any(|(known, of)| (known.as_str(), *of) == (name, version)) {
             return None;
@@ -124,49 +133,54 @@ impl Types {
         Some(id)
     }
 
-    /// The new types.
+    /// Returns the entries that have not been passed to the engine yet.
     pub(crate) fn fresh(&self) -> &[TypeEntry] {
         &self.fresh
     }
 
-    /// Takes the new types. The engine must learn them before it gets messages of these types.
+    /// Takes the new entries. The engine must receive them before any message of these types.
     pub(crate) fn take_fresh(&mut self) -> Vec<TypeEntry> {
         std::mem::take(&mut self.fresh)
     }
 
-    /// The name of a type of this node.
+    /// Returns the name of the type with this wire id.
     pub(crate) fn name(&self, id: u16) -> &str {
         self.names.get(usize::from(id)).map_or("?", String::as_str)
     }
 }
 
-/// In place of a codec, in an entry that is no type. Only a journal needs these two. The types before this entry are those that the node handles.
+/// A pseudo-codec that marks the end of the handled types in a table. Like [`UNDECODABLE`], it is only needed
+/// in the journal, and its entry does not describe a type.
 const HANDLED: u8 = 252;
-/// The node could not decode an event with this name, and with the version that is in place of the hash.
+/// A pseudo-codec that marks an event which the node could not decode. The entry holds the event's name, and
+/// its version in place of the fingerprint.
 const UNDECODABLE: u8 = 251;
 
-/// The definition of an event as peers and journals get it. The last entry is the type.
+/// Returns the table entries that describe an event type to peers and in the journal. The last entry is the
+/// type itself.
 pub(crate) fn entries(ty: &EventType) -> Vec<TypeEntry> {
     shape::entries(ty.name, ty.version, &(ty.shape)().fingerprint)
 }
 
-/// The fingerprint of the next entry of a table. `None` if it is no type.
+/// Feeds the next table entry to `reader`. Returns the fingerprint, or `None` if the entry does not describe
+/// a type.
 pub(crate) fn next_type(reader: &mut TableReader, entry: &TypeEntry) -> Option<Fingerprint> {
     if matches!(entry.codec, HANDLED | UNDECODABLE) { None } else { reader.next(entry) }
 }
 
-/// The types in a table.
+/// Iterates over the types in a table, with their fingerprints.
 pub(crate) fn types_in(table: &[TypeEntry]) -> impl Iterator<Item = (&TypeEntry, Fingerprint)> {
     let mut reader = TableReader::default();
     table.iter().filter_map(move |entry| Some((entry, next_type(&mut reader, entry)?)))
 }
 
-/// The part of a node's own table with the types that it handles, if the table tells it.
+/// Returns the prefix of a node's own table that lists the handled types, or `None` if the table has no
+/// [`HANDLED`] marker.
 pub(crate) fn handled(types: &[TypeEntry]) -> Option<&[TypeEntry]> {
     types.iter().position(|entry| entry.codec == HANDLED).map(|end| &types[..end])
 }
 
-/// Whether a node could not decode some events of this type, according to its own table.
+/// Returns whether a node's own table records a decoding failure for this type.
 pub(crate) fn was_undecodable(types: &[TypeEntry], name: &str, version: u16) -> bool {
     let is_told = |entry: &TypeEntry| {
         entry.codec == UNDECODABLE && entry.name == name && entry.shape == u64::from(version)
@@ -180,12 +194,16 @@ pub(crate) struct Definition {
     pub(crate) version: u16,
     pub(crate) fingerprint: Fingerprint,
     pub(crate) codec: Codec,
-    /// How to read replies back, and whether each is before it is sent.
+    /// The function that test-decodes a reply, and whether every reply must be checked before it is sent.
     pub(crate) reply: (ReadBack, Check),
 }
 
 impl Definition {
-    /// Logs a type that nodes misread, or cannot compare. Senders of the first get an error, but a receiver would not notice.
+    /// Computes the definition, and logs a warning if the type would be decoded incorrectly or its schema
+    /// cannot be compared.
+    ///
+    /// Senders of such an undecodable type get an error, but without the warning the receiver would not
+    /// notice.
     pub(crate) fn of(ty: &EventType) -> Definition {
         let shape = (ty.shape)();
         if let Some(fault) = shape.fault {
@@ -202,7 +220,8 @@ impl Definition {
     }
 }
 
-/// Whether this is a valid wire name: 1 to 64 of `[a-z0-9_.-]`, without the reserved prefix `devts.`.
+/// Returns whether `name` is a valid wire name: 1 to 64 characters from `[a-z0-9_.-]`, without the reserved
+/// prefix `devts.`.
 pub(crate) fn is_name(name: &str) -> bool {
     let allowed = |byte: u8| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'_' | b'.' | b'-');
     (1..=64).contains(&name.len()) && name.bytes().all(allowed) && !name.starts_with("devts.")

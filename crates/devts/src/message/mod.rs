@@ -1,4 +1,4 @@
-//! The types of events and calls: their definitions on the wire, wrappers for payloads, and rejections.
+//! Event type definitions on the wire, wrappers for payloads, and reports of rejected events.
 
 pub(crate) mod bytes;
 #[cfg(feature = "cbor")]

@@ -10,18 +10,19 @@ use std::fmt;
 use std::marker::PhantomData;
 use std::sync::Mutex;
 
-/// The limit of names in a process, the same as for the event types of a node.
+/// The maximum number of interned names per process. It matches the limit on a node's event types.
 const MAX_NAMES: usize = 65_535;
 
-/// Each name once, for the whole life of the process. So names of errors are the same type for all events.
+/// The interned names. They are leaked so that errors can hold a `&'static str`, as they do for typed events.
 static NAMES: Mutex<BTreeSet<&'static str>> = Mutex::new(BTreeSet::new());
 
-/// An event without a type of its own: a wire name and a value in CBOR. For tools that get both from their user.
+/// An event whose wire name is chosen at run time, with a payload encoded in CBOR.
 ///
-/// The receivers need a handler for an event of this name and version with `codec = "cbor"`. `R` is the reply.
+/// This is intended for tools that get both from user input. Receivers need a handler for an event with this
+/// name and version that uses `codec = "cbor"`. `R` is the reply type.
 ///
 /// ```
-/// use devts::{Named, Result};
+/// use devts::{Result, codecs::Named};
 ///
 /// # fn main() -> Result { devts::block_on(async {
 /// let node = devts::join((), Shop).await?;
@@ -35,7 +36,7 @@ static NAMES: Mutex<BTreeSet<&'static str>> = Mutex::new(BTreeSet::new());
 /// # struct Price { what: u32 }
 /// # impl devts::Event for Price {
 /// #     const NAME: &'static str = "order.price";
-/// #     const CODEC: devts::Codec = devts::Codec::Cbor;
+/// #     const CODEC: devts::codecs::Codec = devts::codecs::Codec::Cbor;
 /// #     type Reply = u32;
 /// # }
 /// # struct Shop;
@@ -52,18 +53,18 @@ pub struct Named<T, R = ()> {
 }
 
 impl<T, R> Named<T, R> {
-    /// An event with this wire name, in version 1.
+    /// Creates an event with the given wire name, and version 1.
     ///
     /// # Errors
     ///
-    /// If the name is not valid, or the process has used 65 535 names.
+    /// Fails if the name is invalid, or if the process has already used 65,535 distinct names.
     pub fn new(name: &str, value: T) -> Result<Named<T, R>> {
         let known = definitions::is_name(name).then(|| intern(name)).flatten();
         let name = known.ok_or_else(|| Error::msg(BadName(name)))?;
         Ok(Named { name, version: 1, value, reply: PhantomData })
     }
 
-    /// Sets the version of the event's definition.
+    /// Sets the event's schema version.
     pub fn version(mut self, version: u16) -> Named<T, R> {
         self.version = version;
         self
@@ -107,7 +108,8 @@ impl<T: Serialize, R> Serialize for Named<T, R> {
     }
 }
 
-/// Only for the check that other nodes can read the value. Handlers take events of other types, or bytes: see [`crate::App::on_named`].
+/// Only used to check that receivers can decode the value. Handlers receive a typed event, or raw bytes
+/// through [`App::on_named`](crate::closures::App::on_named).
 impl<'de, T: Deserialize<'de>, R> Deserialize<'de> for Named<T, R> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> std::result::Result<Named<T, R>, D::Error> {
         let value = T::deserialize(deserializer)?;

@@ -1,18 +1,18 @@
-//! The reports to the hook `rejected`: events that failed.
+//! The reports that are passed to the `rejected` hook.
 
 use crate::encode::DecodeError;
 use crate::{Error, Undeliverable};
 use devts_proto::{Life, NodeId};
 use std::fmt;
 
-/// An event that was not handled, here or at its receiver.
+/// An event that could not be handled or delivered, as reported to [`Node::rejected`](crate::Node::rejected).
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum Rejected {
-    /// This node has no handler for the event. Reported once for each origin and type. Requests fail with
-    /// `NoHandler`.
+    /// This node has no handler for the event. This is reported once per sender and event type. Requests fail
+    /// with `NoHandler`.
     Unknown {
-        /// The process that emitted or sent it.
+        /// The process that sent the event.
         from: Life,
         /// The event's wire name.
         name: String,
@@ -21,44 +21,44 @@ pub enum Rejected {
     },
     /// The event cannot be decoded.
     Undecodable {
-        /// The process that emitted or sent it.
+        /// The process that sent the event.
         from: Life,
         /// The event's wire name.
         name: String,
-        /// The error of the decoder.
+        /// The decoding error.
         error: DecodeError,
     },
-    /// The handler returned an error, and no requester gets it.
+    /// The handler returned an error, and there is no requester to receive it.
     Failed {
-        /// The process that emitted or sent it.
+        /// The process that sent the event.
         from: Life,
         /// The event's wire name.
         name: String,
         /// The handler's error.
         error: Error,
     },
-    /// The handler panicked, and the node continues ([`crate::OnPanic::Continue`]).
+    /// The handler panicked, and the node uses [`OnPanic::Continue`](crate::settings::OnPanic::Continue).
     Panicked {
-        /// The process that emitted or sent it.
+        /// The process that sent the event.
         from: Life,
         /// The event's wire name.
         name: String,
-        /// The panic's text.
+        /// The panic message.
         text: String,
     },
-    /// An accepted send of this node, or a channel that it has opened, cannot be delivered.
+    /// An event that this node sent, or a channel that it opened, was accepted but could not be delivered.
     Undeliverable {
         /// The receiver.
         to: NodeId,
         /// The event's wire name.
         name: String,
-        /// Why it cannot be delivered.
+        /// The reason why delivery failed.
         why: Undeliverable,
     },
 }
 
 impl Rejected {
-    /// What rejected events have in common that are logged together.
+    /// Returns the key by which log lines about similar rejections are rate-limited together.
     pub(crate) fn kind(&self) -> String {
         match self {
             Rejected::Unknown { name, version, .. } => format!("unknown {name} {version}"),
@@ -74,7 +74,7 @@ impl fmt::Display for Rejected {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Rejected::Unknown { from, name, version } => {
-                // An unknown name is a peer's text. It must not add lines to the log.
+                // The name comes from a peer. Escape it to prevent log injection.
                 let name = name.escape_debug();
                 write!(
                     f,
@@ -99,7 +99,7 @@ impl fmt::Display for Rejected {
     }
 }
 
-/// Why an accepted call cannot be delivered.
+/// Describes why an accepted call could not be delivered.
 pub(crate) fn reason(why: Undeliverable) -> &'static str {
     match why {
         Undeliverable::PeerDown => "the node failed or left",

@@ -15,9 +15,9 @@ use std::os::unix::net::UnixStream;
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Duration;
 
-/// The time for tasks that the program has just spawned to install their own handler.
+/// How long to wait for recently spawned tasks to install their own `SIGHUP` handler.
 const GRACE: Duration = Duration::from_millis(200);
-/// The same in a terminal, where a hangup is far more likely than a reload.
+/// The shorter wait when attached to a terminal, where a hangup is far more likely than a reload.
 const GRACE_IN_TERMINAL: Duration = Duration::from_millis(10);
 
 /// The steps that complete a program's startup, in any order.
@@ -63,7 +63,7 @@ fn watch() -> io::Result<()> {
     }
 }
 
-/// Whether `SIGHUP` is neither ignored nor handled. `None` if the system does not report it.
+/// Returns whether `SIGHUP` is neither ignored nor handled, or `None` if the system does not report this.
 fn has_default_action() -> Option<bool> {
     let status = std::fs::read("/proc/self/status").ok()?;
     let status = String::from_utf8_lossy(&status); // the process name can be any bytes

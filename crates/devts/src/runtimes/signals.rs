@@ -17,13 +17,14 @@ static SIGNALS: OnceLock<Signals> = OnceLock::new();
 
 #[derive(Clone, Default)]
 struct Signals {
-    /// A signal has arrived since the last call of [`super::ctrl_c`].
+    /// Whether a signal has arrived since the last call to [`super::ctrl_c`].
     received: Arc<AtomicBool>,
-    /// The next signal terminates the process.
+    /// Whether the next signal terminates the process.
     exit_on_next: Arc<AtomicBool>,
 }
 
-/// Sets whether the next signal terminates the process. Shortly after each signal this becomes true.
+/// Sets whether the next signal terminates the process. The flag is also set automatically shortly after each
+/// signal.
 pub(super) fn exit_on_next_signal(exit: bool) {
     let signals = SIGNALS.get_or_init(|| {
         let signals = Signals::default();
@@ -36,7 +37,7 @@ pub(super) fn exit_on_next_signal(exit: bool) {
     signals.exit_on_next.store(exit, Ordering::SeqCst);
 }
 
-/// Whether a signal has already requested a graceful stop.
+/// Returns whether a signal has already requested a graceful stop.
 pub(super) fn is_stopping() -> bool {
     SIGNALS.get().is_some_and(|signals| signals.received.load(Ordering::SeqCst))
 }

@@ -1,4 +1,4 @@
-//! Checks certificates against the authorities (CAs) of the cluster.
+//! Verifies certificate chains against the cluster's certificate authorities (CAs).
 
 use super::verify::{Shown, Trust};
 use crate::sync::lock;
@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use webpki::{EndEntityCert, KeyUsage, anchor_from_trusted_cert};
 
-/// The authorities whose certificates are valid.
+/// A set of trusted root CAs.
 #[derive(Debug)]
 pub(super) struct Authorities {
     anchors: Vec<TrustAnchor<'static>>,
@@ -20,7 +20,7 @@ pub(super) struct Authorities {
 }
 
 impl Authorities {
-    /// The error is why a certificate cannot be one of an authority.
+    /// Parses the root certificates. Fails if one of them cannot be used as a trust anchor.
     pub(super) fn new(roots: &[CertificateDer<'static>]) -> Result<Authorities, webpki::Error> {
         let anchors = roots.iter().map(|root| Ok(anchor_from_trusted_cert(root)?.to_owned()));
         let anchors = anchors.collect::<Result<_, _>>()?;
@@ -32,7 +32,8 @@ impl Authorities {
         self.path(peer, now).map(drop)
     }
 
-    /// The intermediate certificates on the path from the peer's own one to a root.
+    /// Verifies the peer's chain, and returns the intermediate certificates on the path from its leaf to a
+    /// root.
     fn path<'a>(
         &self,
         peer: &Shown<'a>,
@@ -46,7 +47,8 @@ impl Authorities {
         Ok(between.iter().filter(|certificate| used.contains(certificate)).collect())
     }
 
-    /// Checks a chain at the first moment at which all of it is valid. Certificates that are valid at no common moment pass.
+    /// Verifies a chain independently of the clock, at the earliest time at which all of its certificates are
+    /// valid. A chain whose validity periods do not overlap is accepted.
     pub(super) fn verify_at_any_time(&self, peer: &Shown<'_>) -> Result<(), webpki::Error> {
         let mut at = UnixTime::since_unix_epoch(Duration::ZERO);
         for _ in 0..=peer.intermediates.len() + 1 {
@@ -59,9 +61,10 @@ impl Authorities {
         Ok(())
     }
 
-    /// The certificate of a chain that ends first, and its validity. If the chain is not valid now, the certificate that is the reason.
+    /// Returns the certificate that limits the chain's lifetime, and its validity period. If the chain is
+    /// currently invalid, returns the certificate that is responsible.
     ///
-    /// A chain can have several paths to a root, and lasts as long as one of them.
+    /// A chain can have several paths to a root, and stays valid for as long as any of them does.
     pub(super) fn first_end<'a>(
         &self,
         chain: &'a [CertificateDer<'a>],
@@ -81,9 +84,11 @@ impl Authorities {
         first.or_else(|| chain.iter().map(dated).find(is_invalid)).unwrap_or_else(|| dated(shown.own))
     }
 
-    /// The wall times between which a certificate is valid.
+    /// Returns a certificate's validity period, as times since the Unix epoch.
     fn validity(&self, own: &CertificateDer<'_>) -> Range<Duration> {
         let shown = Shown { own, intermediates: &[], is_server: true };
+        // webpki exposes the dates only in its errors, so verify at the earliest and the latest possible
+        // time.
         let limit = |at| match self.verify(&shown, UnixTime::since_unix_epoch(at)) {
             Err(webpki::Error::CertNotValidYet { not_before: limit, .. })
             | Err(webpki::Error::CertExpired { not_after: limit, .. }) => {
@@ -95,7 +100,7 @@ impl Authorities {
     }
 }
 
-/// The authorities that a node trusts now. Changes also apply to pending handshakes.
+/// The CAs that a node currently trusts. Replacing them also affects handshakes in progress.
 #[derive(Debug)]
 pub(super) struct TrustedAuthorities(Mutex<Arc<Authorities>>);
 
@@ -136,7 +141,7 @@ impl Trust for TrustedAuthorities {
     }
 }
 
-/// The error for the TLS library, which chooses the alert for the peer by it.
+/// Converts a webpki error to the rustls error that determines which alert the peer receives.
 fn as_tls(error: webpki::Error) -> CertificateError {
     match error {
         webpki::Error::CertExpired { time, not_after } => {
@@ -145,7 +150,7 @@ fn as_tls(error: webpki::Error) -> CertificateError {
         webpki::Error::CertNotValidYet { time, not_before } => {
             CertificateError::NotValidYetContext { time, not_before }
         }
-        // Two authorities can have the same name. Then only the signature shows the difference.
+        // If an unknown CA has the same name as a trusted one, verification fails only at the signature.
         webpki::Error::UnknownIssuer | webpki::Error::InvalidSignatureForPublicKey => {
             CertificateError::UnknownIssuer
         }
@@ -154,7 +159,7 @@ fn as_tls(error: webpki::Error) -> CertificateError {
     }
 }
 
-/// The common name (CN) of an authority. Not each has one.
+/// Returns the common name (CN) of a certificate's subject, if it has one.
 pub(super) fn common_name(certificate: &CertificateDer<'_>) -> Option<String> {
     const COMMON_NAME: [u8; 5] = [6, 3, 0x55, 4, 3]; // its identifier in DER, before a type, a length and the text
     let certificate = EndEntityCert::try_from(certificate).ok()?;
@@ -164,8 +169,10 @@ pub(super) fn common_name(certificate: &CertificateDer<'_>) -> Option<String> {
     Some(String::from_utf8_lossy(text.get(..usize::from(*len))?).into_owned())
 }
 
-/// The DNS and URI names in a certificate. A public key has none. A URI without a scheme is left out: it could pass for a DNS name, but the
-/// limits of an authority on those do not apply to it.
+/// Returns the DNS and URI names in a certificate. A raw public key has no names.
+///
+/// URIs without a scheme are ignored. They could be mistaken for DNS names, which would bypass the CA's DNS
+/// name constraints.
 pub(super) fn names(certificate: &CertificateDer<'_>) -> Vec<String> {
     let Ok(certificate) = EndEntityCert::try_from(certificate) else { return Vec::new() };
     let uris = certificate.valid_uri_names().filter(|uri| uri.contains(':'));

@@ -1,4 +1,5 @@
-//! A node's certificate, its key and the certificates of the authorities: read from files, and again while nodes run.
+//! Loads a node's certificate chain, private key and trusted CAs from PEM files, and reloads them while the
+//! node runs.
 
 use super::authorities::{Authorities, common_name, names};
 use super::verify::Shown;
@@ -19,23 +20,26 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use webpki::EndEntityCert;
 
-/// The limit of a node's certificate and those of the authorities below the root. They fit one handshake message.
+/// The maximum size of a node's certificate chain, chosen so that it fits into one handshake message.
 const MAX_CHAIN: usize = 12 * 1024;
 
-/// The certificate of this node and the authorities (CAs) of the cluster, for [`crate::Builder::security`]. Links are then
-/// encrypted, and only nodes with a valid certificate of these authorities can join.
+/// This node's certificate and the cluster's certificate authorities (CAs), for mutual TLS.
 ///
-/// All files are in PEM. A certificate with the URI name `urn:devts:node:ID` is valid for the node with this id only. `ID` has 16
-/// hexadecimal digits, as devts shows ids. If it names one node, [`crate::Builder::node_id`] can be left out.
+/// Pass this to [`Builder::security`](crate::Builder::security) to encrypt all links, and to admit only nodes
+/// with a valid certificate from one of the CAs.
 ///
-/// Running nodes read the files again every minute, so a certificate is renewed without a restart. If a new file is damaged, or other nodes
-/// would refuse its certificate now, a node logs a warning and keeps what it has. It also warns before its certificate, or that of an authority
-/// between it and the root, expires.
+/// All files are in PEM format. A certificate with the URI name `urn:devts:node:ID` is valid only for the
+/// node with that id, where `ID` is the 16 hexadecimal digits that devts prints. If the certificate names
+/// exactly one node, [`Builder::node_id`](crate::Builder::node_id) can be omitted.
 ///
-/// In simulated tests use Ed25519 keys. Other signatures vary in length, so a run could not be repeated.
+/// Running nodes reload the files every minute, so certificates can be renewed without a restart. If a new
+/// file is corrupt, or peers would currently reject the new certificate, the node logs a warning and keeps
+/// using the old one. It also warns before its certificate or an intermediate certificate expires.
+///
+/// Use Ed25519 keys in simulations. Other signatures vary in length, which makes runs non-deterministic.
 ///
 /// ```no_run
-/// # use devts::{Certificates, Node, Result};
+/// # use devts::{Node, Result, security::Certificates};
 /// # struct Quiet;
 /// # #[devts::node("quiet")] impl Node for Quiet {}
 /// # async fn run() -> Result {
@@ -61,30 +65,30 @@ struct Files {
 }
 
 struct Live {
-    /// How often the files were read.
+    /// The number of successful reloads.
     reads: u64,
     loaded: Arc<Loaded>,
 }
 
-/// The content of the files.
+/// The parsed contents of the three files.
 pub(super) struct Loaded {
-    /// As they were read, to notice changes.
+    /// The unparsed contents, to detect changes.
     texts: [Vec<u8>; 3],
     pub(super) authorities: Arc<Authorities>,
-    /// The certificate with its key.
+    /// This node's certificate chain and private key.
     pub(super) own: Arc<CertifiedKey>,
-    /// The ids to which the certificate is bound, if it is.
+    /// The node ids that the certificate is bound to. Empty if it is valid for any node.
     nodes: Vec<NodeId>,
 }
 
-/// Does not show the key.
+/// Omits the private key.
 impl fmt::Debug for Loaded {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Loaded").field("nodes", &self.nodes).finish_non_exhaustive()
     }
 }
 
-/// Does not show the key.
+/// Omits the private key.
 impl fmt::Debug for Certificates {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Certificates {:?}", self.0.files)
@@ -92,13 +96,15 @@ impl fmt::Debug for Certificates {
 }
 
 impl Certificates {
-    /// Reads the certificates of the authorities, the certificate of this node, and its key.
+    /// Loads the CA certificates, this node's certificate, and its private key.
     ///
-    /// The first file can have several authorities: nodes with a certificate of any of them can join. Authorities between a root
-    /// and the node belong into the second file.
+    /// `authorities` may contain several root certificates, and nodes with a certificate from any of them can
+    /// join. Intermediate certificates belong in the `certificate` file.
     ///
     /// # Errors
-    /// If a file cannot be read or is damaged, or if the three do not fit together.
+    ///
+    /// Fails if a file cannot be read or parsed, if the key does not match the certificate, or if the
+    /// certificate does not chain to one of the CAs.
     pub fn from_files(
         authorities: impl AsRef<Path>,
         certificate: impl AsRef<Path>,
@@ -111,7 +117,7 @@ impl Certificates {
         Ok(Certificates(Arc::new(Inner { files, live: Mutex::new(live) })))
     }
 
-    /// Reads the files again for running nodes. Keeps what it has if they are damaged.
+    /// Reloads the files. On error, the previous contents stay in use.
     pub(crate) fn reload(&self) -> Result<(), CertificateError> {
         let loaded = self.0.files.load()?;
         let mut live = lock(&self.0.live);
@@ -122,7 +128,9 @@ impl Certificates {
         Ok(())
     }
 
-    /// Checks whether a running node can replace its certificate by a new one. Several nodes of a process can share the files.
+    /// Checks whether `node` may switch from the `old` certificate to the `new` one.
+    ///
+    /// This is separate from `reload`, because several nodes in one process can share the same files.
     pub(super) fn check_renewal(
         &self,
         old: &Loaded,
@@ -138,29 +146,29 @@ impl Certificates {
         Err(CertificateError::new(&self.0.files.certificate, why))
     }
 
-    /// The file with the node's certificate.
+    /// Returns the path of the node's certificate.
     pub(super) fn file(&self) -> &Path {
         &self.0.files.certificate
     }
 
-    /// The content of the files.
+    /// Returns the most recently loaded contents.
     pub(super) fn loaded(&self) -> Arc<Loaded> {
         lock(&self.0.live).loaded.clone()
     }
 
-    /// How often the files were read.
+    /// Returns the number of successful reloads.
     pub(super) fn reads(&self) -> u64 {
         lock(&self.0.live).reads
     }
 
-    /// The ids to which the certificate is bound. None if it is valid for any node.
+    /// Returns the node ids that the certificate is bound to. Empty if it is valid for any node.
     pub(crate) fn nodes(&self) -> Vec<NodeId> {
         lock(&self.0.live).loaded.nodes.clone()
     }
 }
 
 impl Loaded {
-    /// The certificate that ends first, and its validity.
+    /// Returns a description of the certificate in the chain that expires first, and its validity period.
     pub(super) fn first_end(&self, now: Duration) -> (String, Range<Duration>) {
         let (certificate, validity) = self.authorities.first_end(&self.own.cert, now);
         let name = match common_name(certificate) {
@@ -171,7 +179,8 @@ impl Loaded {
         (name, validity)
     }
 
-    /// Why other nodes refuse the certificate now. `None` if they accept it.
+    /// Returns the reason why peers would reject the certificate at time `now`, or `None` if they would
+    /// accept it.
     pub(super) fn refusal(&self, now: Duration) -> Option<String> {
         let (name, validity) = self.first_end(now);
         if validity.end < now {
@@ -211,7 +220,7 @@ impl Files {
         })
     }
 
-    /// The certificates with that of the key first, wherever it was in the file.
+    /// Moves the certificate that matches `key` to the front of the chain, wherever it was in the file.
     fn own_chain(
         &self,
         mut chain: Vec<CertificateDer<'static>>,
@@ -235,7 +244,8 @@ impl Files {
         Ok(chain)
     }
 
-    /// The error is why other nodes would refuse these certificates. Their dates are not checked, since the clock may be wrong.
+    /// Checks that peers would accept this chain. Validity periods are ignored, because the local clock may
+    /// be wrong.
     fn check_chain(
         &self,
         authorities: &Authorities,
@@ -265,7 +275,7 @@ impl Files {
     }
 }
 
-/// The lines of a file without the spaces around them, in UTF-8 or another encoding that extends ASCII.
+/// Reads a file, converts it from UTF-16 if necessary, and trims the whitespace around each line.
 fn read(path: &Path) -> Result<Vec<u8>, CertificateError> {
     let bytes = std::fs::read(path).map_err(|source| CertificateError {
         source: Some(source),
@@ -275,7 +285,7 @@ fn read(path: &Path) -> Result<Vec<u8>, CertificateError> {
     Ok(bytes.split(|byte| b"\r\n".contains(byte)).map(<[u8]>::trim_ascii).collect::<Vec<_>>().join(&b'\n'))
 }
 
-/// The certificates in a file, at least one.
+/// Parses the certificates in a PEM file. Fails if there are none.
 fn certificates(path: &Path, text: &[u8]) -> Result<Vec<CertificateDer<'static>>, CertificateError> {
     let all = CertificateDer::pem_slice_iter(text).collect::<Result<Vec<_>, _>>();
     let all = all.map_err(|error| CertificateError::new(path, damage(&error)))?;
@@ -306,7 +316,7 @@ fn key(path: &Path, text: &[u8]) -> Result<Arc<dyn SigningKey>, CertificateError
     key.map_err(|_| CertificateError::new(path, why))
 }
 
-/// Why a key cannot be used if the library refuses it. The library does not say.
+/// Returns the most likely reason for rustls to reject this key, since its own error has no details.
 fn unusable(key: &PrivateKeyDer<'_>) -> &'static str {
     const RSA: [u8; 9] = [0x2A, 0x86, 0x48, 0x86, 0xF7, 0x0D, 1, 1, 1];
     const ELLIPTIC: [u8; 7] = [0x2A, 0x86, 0x48, 0xCE, 0x3D, 2, 1];
@@ -325,7 +335,7 @@ fn unusable(key: &PrivateKeyDer<'_>) -> &'static str {
 const RSA_KEY: &str = "its RSA key is damaged, or does not have 2048 to 8192 bits";
 const ELLIPTIC_KEY: &str = "its ECDSA key is damaged, or is for another curve than P-256, P-384 and P-521";
 
-/// What is wrong with a file in PEM.
+/// Describes a PEM parsing error.
 fn damage(error: &pem::Error) -> String {
     match error {
         pem::Error::MissingSectionEnd { .. } => "it is cut off: a line `-----END ..` is missing".into(),
@@ -337,13 +347,13 @@ fn damage(error: &pem::Error) -> String {
     }
 }
 
-/// Certificates could not be used. The text never contains a key.
+/// An error from loading [`Certificates`]. The message never contains key material.
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct CertificateError {
-    /// The file.
+    /// The file that caused the error.
     pub file: PathBuf,
-    /// What is wrong, and what to do.
+    /// A description of the problem, and how to fix it.
     pub why: String,
     source: Option<io::Error>,
 }

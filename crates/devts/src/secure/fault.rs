@@ -1,51 +1,53 @@
-//! Why two nodes have no link: the reasons that their keys or certificates give, with the texts for both ends.
+//! Classifies TLS and authentication failures, and formats them for logs and errors.
 
 use crate::date::format_utc;
 use std::time::Duration;
 
-/// What this node proves to others.
+/// The credential with which this node authenticates itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[cfg_attr(not(feature = "tls"), expect(dead_code, reason = "all links are plaintext"))]
 pub(crate) enum Proof {
-    /// That it has the cluster's key.
+    /// The shared cluster key.
     Key,
-    /// That it has a certificate, which is valid until this wall time.
+    /// A certificate that expires at this wall-clock time.
     Certificate(Duration),
 }
 
-/// Why a connection was refused before the devts handshake.
+/// The reason why a connection failed before the devts handshake.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(not(feature = "tls"), expect(dead_code, reason = "in plaintext only a TLS connection is foreign"))]
 pub(crate) enum Fault {
-    /// The peer proved another key, or has a certificate of another authority.
+    /// The peer has a different cluster key, or a certificate from an untrusted CA.
     Stranger,
-    /// The peer takes this node for a stranger.
+    /// The peer does not trust this node's key or CA.
     StrangerThere,
-    /// One end has a key, and the other one certificates.
+    /// One end uses a cluster key, and the other uses certificates.
     OtherProof,
-    /// The peer's certificate is not valid, for this reason.
+    /// The peer's certificate is invalid. Contains the reason.
     Invalid(String),
-    /// The peer refuses this node's certificate as expired or not valid yet.
+    /// The peer rejects this node's certificate as expired or not yet valid.
     ExpiredThere,
-    /// The peer refuses this node's certificate for another reason.
+    /// The peer rejects this node's certificate for another reason.
     InvalidThere(String),
-    /// The peer is a node without security, and refuses this one.
+    /// The peer has no security configured, and rejects TLS.
     NotSecured,
-    /// The peer dialled in plaintext.
+    /// The peer connected without TLS, which this node requires.
     Plaintext,
-    /// The peer dialled with TLS, and this node has no security.
+    /// The peer connected with TLS, but this node has no security configured.
     Tls,
-    /// The peer broke the protocol.
+    /// The peer violated the TLS protocol.
     Broken(String),
 }
 
 impl Fault {
-    /// Whether the peer is a node that cannot belong to this node's cluster as both are now.
+    /// Returns whether the fault shows that the peer cannot be in the same cluster with the current
+    /// credentials.
     pub(crate) fn is_distrust(&self) -> bool {
         !matches!(self, Fault::Plaintext | Fault::Tls | Fault::Broken(_))
     }
 
-    /// The text for logs and errors, after the peer's address. `now` is the wall time.
+    /// Describes the fault, as a clause that follows the peer's address in a message. `now` is the wall-clock
+    /// time.
     pub(crate) fn why(&self, proof: Proof, now: Duration) -> String {
         let needed = match proof {
             Proof::Key => "a cluster key",

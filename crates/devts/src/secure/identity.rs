@@ -1,7 +1,8 @@
-//! Derives a key pair from the cluster's key, and checks the public keys of peers.
+//! Derives an Ed25519 key pair from the cluster key, and verifies the public keys of peers.
 //!
-//! Nodes show raw public keys. With certificates all of them would hold the private key of the authority, which adds no security, but clocks
-//! and expiry. rustls has no external pre-shared keys.
+//! rustls does not support external pre-shared keys, so nodes authenticate with raw public keys instead.
+//! Deriving certificates would add no security, since every node would hold the CA's private key, but it
+//! would introduce expiry and a dependency on clocks.
 
 use super::keys::Key;
 use super::verify::{Shown, Trust};
@@ -16,10 +17,10 @@ use rustls::sign::CertifiedKey;
 use rustls::{CertificateError, DigitallySignedStruct, Error, SignatureScheme};
 use std::sync::{Arc, Mutex};
 
-/// The PKCS #8 header before the 32 bytes of an Ed25519 key.
+/// The PKCS #8 header that precedes the 32 bytes of an Ed25519 private key.
 const PKCS8: [u8; 16] = [0x30, 0x2E, 2, 1, 0, 0x30, 5, 6, 3, 0x2B, 0x65, 0x70, 4, 0x22, 4, 0x20];
 
-/// An Ed25519 key pair, the same on every node that has the cluster's key.
+/// An Ed25519 key pair. All nodes derive the same pair from the same cluster key.
 pub(super) struct Pair(Arc<CertifiedKey>);
 
 impl Pair {
@@ -46,7 +47,7 @@ impl Pair {
     }
 }
 
-/// The public keys that peers may prove. Changes also apply to pending handshakes.
+/// The public keys that peers may authenticate with. Replacing them also affects handshakes in progress.
 #[derive(Debug)]
 pub(super) struct TrustedKeys {
     keys: Mutex<Vec<CertificateDer<'static>>>,

@@ -1,4 +1,4 @@
-//! The keys of a cluster: their text form, their files and variables, and their replacement while nodes run.
+//! Cluster keys: their text format, loading from files and environment variables, and rotation at run time.
 
 use crate::sync::lock;
 use crate::{address, text};
@@ -8,21 +8,24 @@ use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::sync::{Arc, Mutex};
 
-/// The prefix of a key's text, with the version of the format.
+/// The prefix of an encoded key, which includes the format version.
 const PREFIX: &str = "devtskey1_";
-/// The number of a key's hex digits.
+/// The number of hex digits in a key.
 const DIGITS: usize = 64;
-/// The number of hex digits of the checksum after them.
+/// The number of hex digits in the checksum that follows the key.
 const CHECKSUM_DIGITS: usize = 8;
-/// The limit of keys. A rotation needs two.
+/// The maximum number of keys in a keyring. A rotation needs two.
 const MAX_KEYS: usize = 16;
 
-/// One secret, which all nodes of a cluster have. It is random and no password: an attacker who records one handshake could try all passwords.
+/// A secret shared by all nodes of a cluster.
+///
+/// It must be random rather than a password, because a single recorded handshake would allow an offline
+/// dictionary attack.
 #[derive(Clone, PartialEq, Eq)]
 pub(super) struct Key(pub(super) [u8; 32]);
 
 impl Key {
-    /// Parses the text form, in upper or lower case.
+    /// Parses an encoded key, ignoring case.
     fn parse(text: &str) -> Result<Key, &'static str> {
         let text = text.to_ascii_lowercase();
         let digits = text.strip_prefix(PREFIX).ok_or(
@@ -45,7 +48,7 @@ impl Key {
     }
 }
 
-/// The text form.
+/// Formats the key as [`Key::parse`] expects it. The output contains the secret.
 impl fmt::Display for Key {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(PREFIX)?;
@@ -54,18 +57,22 @@ impl fmt::Display for Key {
     }
 }
 
-/// The secret keys of a cluster, for [`crate::Builder::security`]. Links are then encrypted, and only nodes with
-/// one of the keys can join.
+/// The shared secret keys of a cluster.
 ///
-/// A node proves the first key and accepts peers with any of the keys. So keys can be replaced while the cluster runs:
-/// give all nodes `old,new`, then `new,old`, then `new`. Running nodes read a key file again every minute, and apply a
-/// [`Keyring::replace`] within a second.
+/// Pass this to [`Builder::security`](crate::Builder::security) to encrypt all links, and to admit only nodes
+/// that have one of the keys. Generate a key with `devts keygen` or [`Keyring::generate`]. In a key file,
+/// keys are separated by commas, spaces or line breaks, and `#` starts a comment.
 ///
-/// `devts keygen` makes a key. Key files may have comments (`#`) and blank lines; commas, spaces or lines separate
-/// keys.
+/// # Key rotation
+///
+/// A node authenticates with the first key, and accepts peers that use any of its keys. To rotate a key
+/// without downtime, roll out `old,new` to all nodes, then `new,old`, and finally `new`. Running nodes reload
+/// a key file every minute, and apply [`Keyring::replace`] within a second.
+///
+/// # Examples
 ///
 /// ```
-/// # use devts::{Keyring, Node, Result};
+/// # use devts::{Node, Result, security::Keyring};
 /// # struct Quiet;
 /// # #[devts::node("quiet")] impl Node for Quiet {}
 /// # fn main() -> Result { devts::block_on(async {
@@ -88,15 +95,15 @@ struct Inner {
 }
 
 struct Live {
-    /// The number of changes.
+    /// Incremented whenever the keys change.
     generation: u64,
-    /// At least one.
+    /// The current keys. Never empty.
     keys: Vec<Key>,
     /// The keys in the file when it was last read, so that an unchanged file does not undo [`Keyring::replace`].
     read: Vec<Key>,
 }
 
-/// Does not show the secrets.
+/// Omits the keys.
 impl fmt::Debug for Keyring {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Keyring {{ keys: {}, file: {:?} }}", lock(&self.0.live).keys.len(), self.0.file)
@@ -104,19 +111,21 @@ impl fmt::Debug for Keyring {
 }
 
 impl Keyring {
-    /// Reads the keys of a file. Running nodes read it again every minute.
+    /// Loads the keys from a file. Running nodes reload the file every minute.
     ///
     /// # Errors
-    /// If the file cannot be read, has no key, or one that is damaged.
+    ///
+    /// Fails if the file cannot be read, contains no key, or contains a malformed key.
     pub fn from_file(path: impl AsRef<Path>) -> Result<Keyring, KeyError> {
         let path = path.as_ref();
         Ok(Keyring::new(read(path)?, Some(path.into())))
     }
 
-    /// Reads the keys from an environment variable, such as `DEVTS_KEYS`.
+    /// Loads the keys from an environment variable, such as `DEVTS_KEYS`.
     ///
     /// # Errors
-    /// If the variable is not set, has no key, or one that is damaged.
+    ///
+    /// Fails if the variable is not set, contains no key, or contains a malformed key.
     pub fn from_env(variable: &str) -> Result<Keyring, KeyError> {
         let from = || format!("the environment variable {variable}");
         let value = std::env::var_os(variable).ok_or_else(|| KeyError::new(from(), "it is not set"))?;
@@ -128,27 +137,31 @@ impl Keyring {
         Keyring(Arc::new(Inner { file, live: Mutex::new(Live { generation: 0, read: keys.clone(), keys }) }))
     }
 
-    /// A new random key, as text.
+    /// Generates a random key, and returns it in text form.
     ///
     /// # Errors
-    /// If the system has no random numbers.
+    ///
+    /// Fails if the system's random number generator is unavailable.
     pub fn generate() -> io::Result<String> {
         let mut key = Key([0; 32]);
         super::settings::fill_random(&mut key.0)?;
         Ok(key.to_string())
     }
 
-    /// Replaces the keys by those in the text. All nodes that joined with this keyring or a clone of it use them within a
-    /// second. Links that used a removed key are closed and dialled again, without losing events.
+    /// Replaces all keys with those in `keys`.
+    ///
+    /// Nodes that joined with this keyring, or a clone of it, switch within a second. Links that were
+    /// authenticated with a removed key are reconnected, without losing events.
     ///
     /// # Errors
-    /// If the text has no key or a damaged one. The old keys stay in use then.
+    ///
+    /// Fails if `keys` contains no key or a malformed key. The old keys then stay in use.
     pub fn replace(&self, keys: &str) -> Result<(), KeyError> {
         self.set(parse(keys, || "the new keys".into())?);
         Ok(())
     }
 
-    /// Reads the key file again, if there is one. Keeps the current keys if it is missing or damaged.
+    /// Reloads the key file, if there is one. On error, the current keys stay in use.
     pub(crate) fn reload(&self) -> Result<(), KeyError> {
         let Some(path) = &self.0.file else { return Ok(()) };
         let keys = read(path)?;
@@ -158,7 +171,7 @@ impl Keyring {
         Ok(())
     }
 
-    /// Whether the keys are from a file, which may change.
+    /// Returns whether the keys came from a file, which needs to be reloaded periodically.
     pub(crate) fn is_from_file(&self) -> bool {
         self.0.file.is_some()
     }
@@ -170,7 +183,7 @@ impl Keyring {
         }
     }
 
-    /// The number of changes, and the keys. This node proves the first one.
+    /// Returns the generation and the keys. This node authenticates with the first key.
     pub(super) fn keys(&self) -> (u64, Vec<Key>) {
         let live = lock(&self.0.live);
         (live.generation, live.keys.clone())
@@ -181,7 +194,7 @@ impl Keyring {
     }
 }
 
-/// Keys as text, as `devts keygen` prints them. Commas, spaces or lines separate several.
+/// Parses keys in the format that `devts keygen` prints, separated by commas, spaces or line breaks.
 impl FromStr for Keyring {
     type Err = KeyError;
 
@@ -198,7 +211,7 @@ fn read(path: &Path) -> Result<Vec<Key>, KeyError> {
     parse(&text, from)
 }
 
-/// The keys of a text, without repetitions.
+/// Parses a list of keys and removes duplicates. `from` describes the source for error messages.
 fn parse(text: &str, from: impl Fn() -> String) -> Result<Vec<Key>, KeyError> {
     let mut keys = Vec::new();
     for (index, line) in text.lines().enumerate() {
@@ -218,15 +231,15 @@ fn parse(text: &str, from: impl Fn() -> String) -> Result<Vec<Key>, KeyError> {
     }
 }
 
-/// Keys could not be read. The text never contains a secret.
+/// An error from loading a [`Keyring`]. The message never contains a key.
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct KeyError {
-    /// What was read: a file, a variable or a text.
+    /// The source of the keys: a file, an environment variable or a string.
     pub from: String,
-    /// The line with the fault, counted from 1.
+    /// The 1-based number of the offending line.
     pub line: Option<usize>,
-    /// What is wrong, and what to do.
+    /// A description of the problem, and how to fix it.
     pub why: &'static str,
     source: Option<io::Error>,
 }

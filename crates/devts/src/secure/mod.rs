@@ -1,6 +1,6 @@
-//! Encrypts links, and admits only peers with the cluster's key or a valid certificate.
+//! Encrypts links with TLS, and authenticates peers by cluster key or certificate.
 //!
-//! Only the files that need the feature depend on the TLS library. Builds without it use `none` instead.
+//! Only the modules gated on the `tls` feature depend on rustls. Without the feature, `none` provides stubs.
 
 #[cfg(feature = "tls")]
 mod authorities;
@@ -41,7 +41,8 @@ use devts_proto::engine::Refusal;
 use devts_proto::wire::{Frame, MAX_VERSION, MIN_VERSION};
 use std::sync::Arc;
 
-/// How links are protected, for [`crate::Builder::security`]: a `Keyring`, `Certificates`, or [`Security`] for plaintext.
+/// The argument of [`Builder::security`](crate::Builder::security). Converts from a `Keyring`, from
+/// `Certificates`, or from [`Security`].
 #[derive(Clone, Debug)]
 pub struct Protection(pub(crate) Kind);
 
@@ -75,7 +76,8 @@ impl From<Certificates> for Protection {
 }
 
 impl Protection {
-    /// The encryption of this node's links. `None` for plaintext.
+    /// Creates the node's TLS configuration, and spawns the task that reloads its files. Returns `None` for
+    /// plaintext.
     #[cfg_attr(not(feature = "tls"), expect(unused_variables, reason = "no file is read again"))]
     pub(crate) fn secure(self, core: &Arc<Core>) -> Option<Secure> {
         match self.0 {
@@ -97,12 +99,12 @@ impl Protection {
         }
     }
 
-    /// Whether it encrypts all links.
+    /// Returns whether links are encrypted.
     pub(crate) fn encrypts(&self) -> bool {
         !matches!(self.0, Kind::Plaintext)
     }
 
-    /// The node ids that the certificate allows. None if it allows any.
+    /// Returns the node ids that the certificate is bound to. Empty if any id is allowed.
     pub(crate) fn nodes(&self) -> Vec<NodeId> {
         match &self.0 {
             #[cfg(feature = "tls")]
@@ -112,14 +114,16 @@ impl Protection {
     }
 }
 
-/// Logs why changed keys or certificates cannot be used.
+/// Logs a warning that reloaded keys or certificates are unusable.
 pub(crate) fn warn_of_unusable(core: &Core, why: &str) {
     let text = format!("{why}; this node goes on with what it has");
     core.log_problem(log::Level::Warn, "devts::transport", why, text);
 }
 
-/// How often files with keys and certificates are read again. The first time is the start of the node: it may have kept what it uses since an earlier one
-/// failed.
+/// The interval at which key and certificate files are reloaded.
+///
+/// The first reload happens at startup, because the credentials may be stale if they were loaded for an
+/// earlier, failed join.
 #[cfg(feature = "tls")]
 const RELOAD: std::time::Duration = std::time::Duration::from_secs(60);
 
@@ -137,25 +141,27 @@ async fn reload<E: std::error::Error + 'static>(
     }
 }
 
-/// The first bytes of every TLS connection, before the minor version.
+/// The first bytes of every TLS connection: the handshake record type and the major version.
 const TLS: [u8; 2] = [0x16, 0x03];
 
-/// The unencrypted alert `insufficient_security`. A node without a key sends it to a TLS connection.
+/// A plaintext `insufficient_security` alert, with which a node without security rejects a TLS connection.
 pub(crate) const ALERT: [u8; 7] = [0x15, 0x03, 0x03, 0x00, 0x02, 0x02, 0x47];
 
-/// Whether a connection that begins with these bytes uses TLS. A devts handshake never begins like this: its frame would
-/// be too long.
+/// Returns whether a connection that starts with these bytes uses TLS.
+///
+/// A plaintext devts handshake cannot be mistaken for TLS, because the same bytes would announce an oversized
+/// frame.
 pub(crate) fn is_tls(first: &[u8]) -> bool {
     first.len() > TLS.len() && may_be_tls(first)
 }
 
-/// Whether these first bytes, perhaps only a few, can begin a TLS connection.
+/// Returns whether these bytes, however few, are a valid prefix of a TLS connection.
 pub(crate) fn may_be_tls(first: &[u8]) -> bool {
     let minor = first.get(TLS.len()).is_none_or(|minor| (1..=4).contains(minor));
     minor && first.iter().zip(&TLS).all(|(byte, expected)| byte == expected)
 }
 
-/// The plaintext refusal that a secured node sends to one without security.
+/// Encodes the plaintext frame with which a secured node rejects a peer that connects without TLS.
 pub(crate) fn refusal(proof: Proof) -> Vec<u8> {
     let needed = match proof {
         Proof::Key => "a key (`.security(Keyring::from_file(..)?)`)",

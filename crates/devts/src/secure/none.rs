@@ -1,4 +1,4 @@
-//! Replaces `tls` in builds without the feature. These types have no values, since all links are plaintext.
+//! Stubs for builds without the `tls` feature. The types are uninhabited, because all links are plaintext.
 
 use super::{Fault, Proof};
 use std::time::Duration;

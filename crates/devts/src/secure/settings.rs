@@ -1,4 +1,4 @@
-//! The TLS settings of a node, made from its keys or certificates. They follow changes while the node runs.
+//! Builds a node's rustls configuration from its keys or certificates, and rebuilds it when they change.
 
 use super::authorities::TrustedAuthorities;
 use super::certificates::{Certificates, Loaded};
@@ -23,13 +23,14 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The application protocol (ALPN).
+/// The ALPN protocol id.
 const PROTOCOL: &[u8] = b"devts/1";
 
-/// A node warns this long before its certificate expires. If the certificate is short-lived, in the last quarter of its validity.
+/// How long before its certificate expires a node starts to warn. For short-lived certificates, this is
+/// capped at a quarter of the validity period.
 const WARN_BEFORE: Duration = Duration::from_secs(7 * 86_400);
 
-/// Random bytes for a key.
+/// Fills `bytes` from the cryptographically secure random number generator.
 pub(super) fn fill_random(bytes: &mut [u8]) -> io::Result<()> {
     let filled = default_provider().secure_random.fill(bytes);
     filled.map_err(|_| io::Error::other("the system gives no random numbers"))
@@ -56,9 +57,9 @@ enum Source {
         node: NodeId,
         clock: Clock,
         trusted: Arc<TrustedAuthorities>,
-        /// What this node uses.
+        /// The certificate and CAs that this node currently uses.
         used: Arc<Loaded>,
-        /// How often the files had been read when they were last compared with it.
+        /// The reload count of `files` when they were last compared with `used`.
         reads: u64,
     },
 }
@@ -82,7 +83,7 @@ impl Secure {
         Secure { source, generation: 0, provider, client, server }
     }
 
-    /// What this node proves to others.
+    /// Returns the credential with which this node authenticates itself.
     pub(crate) fn proof(&self) -> Proof {
         match &self.source {
             Source::Keys { .. } => Proof::Key,
@@ -92,7 +93,7 @@ impl Secure {
         }
     }
 
-    /// The warning that other nodes refuse this node's certificate, or will soon.
+    /// Returns a warning if this node's certificate is not currently valid, or expires soon.
     pub(crate) fn expiry(&self, now: Duration) -> Option<String> {
         let Source::Certificates { files, used, .. } = &self.source else { return None };
         let (name, validity) = used.first_end(now);
@@ -103,8 +104,10 @@ impl Secure {
         Some(format!("{why}. Write a new one to {file}: without it no new connection succeeds"))
     }
 
-    /// Loads changed keys or certificates. Returns whether there were any. Existing links may then use a removed key or
-    /// authority. The error is why this node cannot use its new certificate.
+    /// Applies changed keys or certificates, and returns whether anything changed. If so, existing links must
+    /// be rechecked with [`Secure::still_trusts`].
+    ///
+    /// Fails if this node cannot use its new certificate.
     pub(crate) fn refresh(&mut self) -> Result<bool, String> {
         let configs = match &mut self.source {
             Source::Keys { keyring, trusted } => {
@@ -137,8 +140,11 @@ impl Secure {
         Ok(true)
     }
 
-    /// Whether what the peer has proved is still valid after changes. During a handshake it is not known yet. Certificates are checked at
-    /// the time of the link's start, so those that have expired since then stay valid for it.
+    /// Returns whether a link's peer is still trusted after the keys or CAs have changed. Returns `true` if
+    /// the peer has not presented its credentials yet.
+    ///
+    /// Certificates are verified as of the time when the link was opened, so that expiry alone does not close
+    /// an established link.
     pub(crate) fn still_trusts(&self, tls: &Tls) -> bool {
         if tls.start.generation == self.generation {
             return true;
@@ -151,7 +157,7 @@ impl Secure {
         }
     }
 
-    /// Starts a connection that this node dialled.
+    /// Creates the TLS client for an outgoing connection.
     pub(crate) fn dial(&self) -> Tls {
         let nameless = ServerName::from(IpAddr::V4(Ipv4Addr::UNSPECIFIED));
         let client = UnbufferedClientConnection::new(self.client.clone(), nameless);
@@ -159,7 +165,7 @@ impl Secure {
         Tls::new(Connection::Client(Box::new(client)), self.start())
     }
 
-    /// Starts a connection that this node accepted.
+    /// Creates the TLS server for an incoming connection.
     pub(crate) fn accept(&self) -> Tls {
         let server = UnbufferedServerConnection::new(self.server.clone());
         Tls::new(Connection::Server(Box::new(server.expect("the settings are valid"))), self.start())
@@ -174,7 +180,7 @@ impl Secure {
     }
 }
 
-/// The algorithms, the fastest first. This does not depend on the process's default provider.
+/// Returns the supported algorithms, fastest first. The process-wide default provider is not used.
 fn provider() -> CryptoProvider {
     CryptoProvider {
         cipher_suites: vec![
@@ -229,7 +235,7 @@ fn configs(
     (Arc::new(client), Arc::new(server))
 }
 
-/// The runtime's wall clock, for certificates. Keys do not expire, and need none.
+/// The runtime's wall clock, for verifying certificates. `None` with cluster keys, which do not expire.
 #[derive(Clone, Debug)]
 struct Clock(Option<Arc<dyn Runtime>>);
 

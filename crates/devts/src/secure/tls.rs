@@ -1,8 +1,8 @@
-//! TLS for one link, as a state machine without I/O. It converts between the encrypted bytes of the stream and the
-//! plaintext of the link.
+//! Sans-IO TLS for one link, which converts between the ciphertext on the stream and the link's plaintext.
 //!
-//! A wrapper around the transport's streams would hide when a handshake, a half-closed stream or an unsent alert needs the next read. The
-//! library's unbuffered interface keeps no buffers for idle links.
+//! Wrapping the transport's stream instead would hide from the driver when a handshake, a half-closed stream
+//! or an unsent alert requires another read. This module uses rustls' unbuffered API, so that idle links hold
+//! no buffers.
 
 use super::Fault;
 use super::authorities::names;
@@ -15,9 +15,10 @@ use rustls::{AlertDescription, CertificateError, Error, PeerIncompatible};
 use std::fmt;
 use std::time::Duration;
 
-/// The limit for an incomplete handshake message. The longest valid one has the certificates of a node.
+/// The maximum size of an incomplete handshake message. The largest valid message is a node's certificate
+/// chain.
 const MAX_HANDSHAKE: usize = 16 * 1024;
-/// The lengths of an alert's record, in plaintext and encrypted. No other record of a handshake has them.
+/// The lengths of a plaintext and an encrypted alert record. No other handshake record has either length.
 const ALERTS: [usize; 2] = [7, 24];
 
 pub(super) enum Connection {
@@ -41,9 +42,9 @@ impl Connection {
     }
 }
 
-/// When a link started, to check its peer again after changes.
+/// Records when a link was opened, so that its peer can be verified again after the credentials change.
 pub(super) struct Start {
-    /// The number of changes of the keys or certificates until then.
+    /// The generation of the keys or certificates at that time.
     pub(super) generation: u64,
     pub(super) at: UnixTime,
 }
@@ -52,7 +53,7 @@ pub(super) struct Start {
 pub(crate) struct Tls {
     connection: Connection,
     pub(super) start: Start,
-    /// The start of an incomplete record. The library needs it again with each call.
+    /// The bytes of an incomplete record, which must be passed to rustls again on every call.
     partial: Vec<u8>,
     output: Output,
 }
@@ -72,44 +73,45 @@ impl Tls {
         tls
     }
 
-    /// Whether this node dialled.
+    /// Returns whether this node initiated the connection.
     pub(super) fn is_client(&self) -> bool {
         matches!(self.connection, Connection::Client(_))
     }
 
-    /// The public key that the peer has proved, or its certificates.
+    /// Returns the peer's raw public key or certificate chain, once it has been received.
     pub(super) fn peer(&self) -> Option<&[CertificateDer<'static>]> {
         self.connection.peer()
     }
 
-    /// The names in the peer's certificate.
+    /// Returns the names in the peer's certificate.
     pub(crate) fn names(&self) -> Vec<String> {
         self.peer().and_then(<[_]>::first).map(names).unwrap_or_default()
     }
 
-    /// Whether the handshake is complete at this end.
+    /// Returns whether this end has completed the handshake.
     pub(crate) fn is_open(&self) -> bool {
         !self.connection.is_handshaking()
     }
 
-    /// The encrypted bytes that the stream has not accepted yet.
+    /// Returns the ciphertext that has not been written to the stream yet.
     pub(crate) fn unwritten(&self) -> &[u8] {
         &self.output.memory[self.output.written..self.output.len]
     }
 
-    /// Removes bytes that the stream has accepted.
+    /// Marks `len` bytes of ciphertext as written.
     pub(crate) fn advance(&mut self, len: usize) {
         self.output.advance(len);
     }
 
-    /// The received start of an incomplete record. It must precede the next received bytes.
+    /// Returns the bytes of an incomplete record. The caller must prepend them to the next received bytes.
     pub(crate) fn partial(&self) -> &[u8] {
         &self.partial
     }
 
-    /// Decrypts received bytes, which begin with [`Tls::partial`], into `plain`. Returns the decrypted length. `plain`
-    /// must be as long as `received`. After an error the unwritten bytes contain an alert for the peer, and nothing more
-    /// can be received.
+    /// Decrypts `received` into `plain`, and returns the length of the plaintext.
+    ///
+    /// `received` must start with [`Tls::partial`], and `plain` must be at least as long as `received`. After
+    /// an error, [`Tls::unwritten`] contains an alert for the peer, and this method must not be called again.
     pub(crate) fn receive(&mut self, received: &mut [u8], plain: &mut [u8]) -> Result<usize, Fault> {
         let (used, len) = self.process(received, plain, &[])?;
         let rest = &received[used..];
@@ -120,7 +122,7 @@ impl Tls {
         Ok(len)
     }
 
-    /// Encrypts the parts. The link must be open.
+    /// Encrypts `parts` and appends them to the unwritten bytes. The handshake must be complete.
     pub(crate) fn encrypt(&mut self, parts: &[&[u8]]) -> Result<(), Fault> {
         debug_assert!(self.is_open(), "nothing is sent before the peer has proved its key");
         let mut partial = std::mem::take(&mut self.partial);
@@ -130,8 +132,8 @@ impl Tls {
         Ok(())
     }
 
-    /// Runs the library until it needs more input. Returns the number of received bytes that it used, and of decrypted
-    /// bytes.
+    /// Drives rustls until it needs more input. Returns the number of received bytes consumed, and the number
+    /// of plaintext bytes produced.
     fn process(
         &mut self,
         received: &mut [u8],
@@ -150,7 +152,9 @@ impl Tls {
             match (more, &failure) {
                 (Ok(true), None) => {}
                 (Ok(false), None) => return Ok((used, work.len)),
-                // The next calls return what is left to send. The alert for the peer is the last, and no call may follow it.
+                // After an error, keep calling rustls to collect the records that are still queued. The alert
+                // for the peer comes last, and rustls must not be called after it, so stop once a record of
+                // that length appears.
                 (Err(error), None) => failure = Some(fault(&error)),
                 (Ok(true), Some(_)) if !ALERTS.contains(&(work.output.len - before)) => {}
                 (_, Some(failure)) => return Err(failure.clone()),
@@ -178,7 +182,7 @@ fn fault(error: &Error) -> Fault {
     }
 }
 
-/// What is wrong with a certificate, after "its certificate".
+/// Describes a certificate error, as a phrase that follows "its certificate".
 fn invalidity(error: &CertificateError) -> String {
     let date = |time: &UnixTime| format_utc(Duration::from_secs(time.as_secs()));
     match error {
@@ -195,11 +199,11 @@ fn invalidity(error: &CertificateError) -> String {
     }
 }
 
-/// The input and output of one call of the library.
+/// The buffers for one call to [`Tls::process`].
 struct Work<'a> {
-    /// The space for decrypted bytes.
+    /// The destination for decrypted bytes.
     plain: &'a mut [u8],
-    /// The number of decrypted bytes.
+    /// The number of bytes decrypted so far.
     len: usize,
     /// The plaintext to encrypt.
     parts: &'a [&'a [u8]],
@@ -207,8 +211,8 @@ struct Work<'a> {
 }
 
 impl Work<'_> {
-    /// Performs one step that the library requests. Returns the number of used bytes, and whether there may be another
-    /// step.
+    /// Performs the step that rustls requests. Returns the number of bytes consumed, and whether another step
+    /// may follow.
     fn step<D>(&mut self, status: UnbufferedStatus<'_, '_, D>) -> (usize, Result<bool, Error>) {
         let UnbufferedStatus { discard, state } = status;
         let mut used = discard;
@@ -247,7 +251,7 @@ impl Work<'_> {
     }
 }
 
-/// Encrypted bytes for the stream. The buffer is reused while there is much to write.
+/// Ciphertext waiting to be written to the stream. The allocation is reused while the link is busy.
 #[derive(Default)]
 struct Output {
     memory: Vec<u8>,
@@ -256,7 +260,8 @@ struct Output {
 }
 
 impl Output {
-    /// Appends the bytes that `write` puts into the free space. `write` can request more space.
+    /// Appends the bytes that `write` produces. If `write` returns the size it needs instead, grows the
+    /// buffer and retries.
     fn put(
         &mut self,
         mut write: impl FnMut(&mut [u8]) -> Result<Result<usize, usize>, Error>,
@@ -275,7 +280,7 @@ impl Output {
     fn advance(&mut self, len: usize) {
         self.written += len;
         if self.written == self.len {
-            // An idle link keeps no buffer.
+            // Free the buffer when traffic is low, so that idle links use no memory.
             if self.len < self.memory.len() / 4 || self.len < 4096 {
                 self.memory = Vec::new();
             }

@@ -1,4 +1,5 @@
-//! Connects the checks of peers to the TLS library. Both ends of a link check each other in the same way.
+//! Adapts peer verification to rustls' verifier traits. The client and the server verify each other in the
+//! same way.
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
@@ -7,38 +8,39 @@ use rustls::{DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
 use std::fmt::Debug;
 use std::sync::Arc;
 
-/// What a peer shows: one public key, or its certificate and those of the authorities between it and the root.
+/// The credentials that a peer presents: a raw public key, or a leaf certificate and its intermediates.
 pub(super) struct Shown<'a> {
     pub(super) own: &'a CertificateDer<'a>,
     pub(super) intermediates: &'a [CertificateDer<'a>],
-    /// Whether the peer accepted the connection.
+    /// Whether the peer is the TLS server.
     pub(super) is_server: bool,
 }
 
 /// Decides which peers may connect.
 pub(super) trait Trust: Debug + Send + Sync {
-    /// Whether peers show a public key instead of certificates.
+    /// Returns whether peers present a raw public key instead of certificates.
     fn is_raw(&self) -> bool;
-    /// Checks what a peer shows. That it has the private key is checked afterwards.
+    /// Verifies the peer's credentials. Possession of the private key is verified separately, by
+    /// `check_signature`.
     fn check(&self, peer: &Shown<'_>, now: UnixTime) -> Result<(), Error>;
-    /// Checks that the peer has the private key.
+    /// Verifies the handshake signature, which proves that the peer has the private key.
     fn check_signature(
         &self,
         message: &[u8],
         own: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error>;
-    /// The accepted signatures.
+    /// Returns the supported signature schemes.
     fn schemes(&self) -> Vec<SignatureScheme>;
 }
 
-/// Applies a [`Trust`] at both ends.
+/// Implements both the client and the server verifier in terms of a [`Trust`].
 #[derive(Debug)]
 pub(super) struct Verifier(pub(super) Arc<dyn Trust>);
 
 const ONLY_TLS13: &str = "TLS 1.2 is not offered";
 
-/// The methods that the traits for both ends have in common.
+/// Defines the methods that the client and server verifier traits have in common.
 macro_rules! same_at_both_ends {
     () => {
         fn verify_tls12_signature(
@@ -70,7 +72,7 @@ macro_rules! same_at_both_ends {
 }
 
 impl ServerCertVerifier for Verifier {
-    /// Nodes are dialled by address, and addresses change. So the name in the certificate is not compared with it.
+    /// The server name is not verified, because nodes connect by address and addresses can change.
     fn verify_server_cert(
         &self,
         own: &CertificateDer<'_>,
@@ -87,7 +89,7 @@ impl ServerCertVerifier for Verifier {
 }
 
 impl ClientCertVerifier for Verifier {
-    /// None: each node has one certificate, and shows it in any case.
+    /// No hints are needed, because each node has only one certificate and always presents it.
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
         &[]
     }

@@ -1,4 +1,4 @@
-//! The user's rule on which nodes may connect.
+//! The user-defined rule that decides which nodes may connect.
 
 use crate::members::member::Member;
 use crate::node_core::turn;
@@ -8,9 +8,10 @@ use std::ops::Deref;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
-/// A node that asks to connect, for the rule of [`crate::Builder::admit`].
+/// A node that wants to connect, as passed to the rule of [`Builder::admit`](crate::Builder::admit).
 ///
-/// The other node proves its names, and its id if the certificate is for one. Kind, address and info are what it says about itself.
+/// Its names are authenticated, and so is its id if the certificate is bound to one. Its kind, address and
+/// info are self-reported.
 #[derive(Clone, Debug)]
 pub struct Peer {
     member: Member,
@@ -18,13 +19,16 @@ pub struct Peer {
 }
 
 impl Peer {
-    /// The DNS names and URIs in the node's certificate. None if links are not secured with `Certificates`.
+    /// Returns the DNS names and URIs in the node's certificate. Empty unless links are secured with
+    /// `Certificates`.
     pub fn names(&self) -> &[String] {
         &self.names
     }
 
-    /// Whether the certificate has this name. `*.db.example` stands for all DNS names with one label in place of the `*`. Upper and lower
-    /// case differ in URIs only.
+    /// Returns whether the certificate contains `name`.
+    ///
+    /// A leading wildcard, as in `*.db.example`, matches exactly one label. DNS names are compared
+    /// case-insensitively, and URIs case-sensitively.
     pub fn has_name(&self, name: &str) -> bool {
         let fits = |own: &String| match name.strip_prefix("*.") {
             Some(domain) => own.split_once('.').is_some_and(|(label, rest)| {
@@ -61,7 +65,8 @@ impl Admission {
         Admission(Box::new(judge))
     }
 
-    /// The error is why the peer is refused. A rule that panics refuses.
+    /// Applies the rule, and returns the reason if the peer is refused. A panic in the rule counts as a
+    /// refusal.
     pub(crate) fn judge(&self, claim: &Claim, names: &[String]) -> Result<(), String> {
         let peer = Peer { member: Member::new(claim, &Arc::default()), names: names.to_vec() };
         catch_unwind(AssertUnwindSafe(|| (self.0)(&peer))).unwrap_or_else(|panic| {

@@ -1,4 +1,5 @@
-//! `app`: a node made of closures, without a struct of its own. It uses the same event table and turns as every node.
+//! Nodes built from closures instead of a `Node` impl. They use the same handler table and turns as any other
+//! node.
 
 use crate::api::cluster::Cluster;
 use crate::api::context::{Context, Task};
@@ -24,10 +25,11 @@ use std::marker::PhantomData;
 use std::ops::Deref;
 use std::sync::Arc;
 
-/// Builds a node from closures. Give it a state, then handlers.
+/// Starts building a node from closures. Set its state first, then add handlers.
 ///
 /// ```
-/// use devts::{Cx, Event, Result, State};
+/// use devts::closures::{Cx, State, app};
+/// use devts::{Event, Result};
 /// use serde::{Deserialize, Serialize};
 ///
 /// #[derive(Serialize, Deserialize, Event)]
@@ -36,7 +38,7 @@ use std::sync::Arc;
 ///
 /// fn main() -> Result {
 ///     devts::block_on(async {
-///         let sum = devts::app("sum")
+///         let sum = app("sum")
 ///             .state(0i64)
 ///             .on(async |mut sum: State<i64>, Add(number): Add, _cx: Cx| {
 ///                 *sum += number;
@@ -49,16 +51,17 @@ use std::sync::Arc;
 ///     })
 /// }
 /// ```
-/// A closure that uses `?` declares its return type: `async |sum: State<i64>, Add(number), cx: Cx| ->
-/// devts::Result<i64> { .. }`. A closure that captures a value clones it for each turn:
+///
+/// A closure that uses `?` must declare its return type, such as `-> devts::Result<i64>`. A closure that
+/// captures a value must clone it for each turn:
 ///
 /// ```
-/// # use devts::{Cx, Event, State};
+/// # use devts::{Event, closures::{Cx, State, app}};
 /// # #[derive(serde::Serialize, serde::Deserialize, Event)]
 /// # #[event("line")]
 /// # struct Line(String);
 /// # let path = std::path::PathBuf::new();
-/// let app = devts::app("writer").state(()).on(move |_: State<()>, Line(text): Line, cx: Cx| {
+/// let writer = app("writer").state(()).on(move |_: State<()>, Line(text): Line, cx: Cx| {
 ///     let path = path.clone();
 ///     async move { Ok::<(), std::io::Error>(cx.unblock(move || std::fs::write(path, text)).await?) }
 /// });
@@ -67,7 +70,7 @@ pub fn app(kind: impl Into<String>) -> NewApp {
     NewApp { kind: kind.into() }
 }
 
-/// An app without a state yet. See [`app`].
+/// An app whose state has not been set yet. Created by [`app`].
 #[derive(Debug)]
 #[must_use = "an app does nothing until it joins"]
 pub struct NewApp {
@@ -75,13 +78,13 @@ pub struct NewApp {
 }
 
 impl NewApp {
-    /// Sets the state that all handlers share. Use `()` for none.
+    /// Sets the state that all handlers share. Use `()` for a stateless app.
     pub fn state<S: Send + 'static>(self, state: S) -> App<S> {
         App { kind: self.kind, state_slot: StateSlot::exclusive(state), events: Events::new() }
     }
 }
 
-/// A node made of closures: see [`app`].
+/// A builder for a node made of closures. See [`app`].
 #[must_use = "an app does nothing until it joins"]
 pub struct App<S> {
     kind: String,
@@ -90,10 +93,10 @@ pub struct App<S> {
 }
 
 impl<S: Send + 'static> App<S> {
-    /// Adds the handler of one event.
+    /// Adds the handler for events of type `E`.
     ///
-    /// The closure gets the state, the event and a [`Cx`]. It returns nothing, the event's reply, or a `Result` of
-    /// one.
+    /// The closure receives the state, the event and a [`Cx`]. It returns `()`, the event's reply, or a
+    /// `Result` of either.
     pub fn on<E, F, T>(mut self, handler: F) -> App<S>
     where
         E: Event,
@@ -106,8 +109,9 @@ impl<S: Send + 'static> App<S> {
         self
     }
 
-    /// Adds a handler for all events of this wire name that no other handler takes, in any version. It gets the
-    /// encoded bytes, and [`Cx::codec`] reads them.
+    /// Adds a fallback handler for all versions of the event `name` that have no typed handler.
+    ///
+    /// The closure receives the encoded bytes, which it can decode with [`Cx::codec`].
     pub fn on_named<F, T>(mut self, name: impl Into<String>, handler: F) -> App<S>
     where
         F: Fn(State<S>, Bytes, Cx) -> T + Send + Sync + 'static,
@@ -121,11 +125,12 @@ impl<S: Send + 'static> App<S> {
         self
     }
 
-    /// Runs up to `turns` turns at the same time, each with a clone of the state, which is typically an `Arc`.
+    /// Allows up to `turns` handlers to run concurrently, each with a clone of the state, which is typically
+    /// an `Arc`.
     ///
-    /// Without this, one turn runs at a time and has exclusive access to the state. With it, turns end in any order.
-    /// Requests that wait for each other in a cycle end with `Timeout`, not with `Deadlock`. As in every turn, calls
-    /// never wait for room: a full buffer returns `Full`.
+    /// By default, handlers run one at a time with exclusive access to the state. Concurrent handlers may
+    /// finish in any order, and a cycle of requests fails with `Timeout` instead of `Deadlock`. As in any
+    /// turn, `emit`, `send` and `request` return `Full` rather than wait for capacity.
     pub fn concurrent(mut self, turns: usize) -> App<S>
     where
         S: Clone,
@@ -134,7 +139,7 @@ impl<S: Send + 'static> App<S> {
         self
     }
 
-    /// Joins a cluster: see [`crate::join`].
+    /// Joins a cluster. See [`join`](crate::join).
     pub fn join(self, seeds: impl ToSeeds) -> Builder<AppNode<S>> {
         Builder::new(seeds.to_seeds(), AppNode { state_slot: self.state_slot }, self.kind, self.events)
     }
@@ -146,7 +151,7 @@ impl<S> fmt::Debug for App<S> {
     }
 }
 
-/// The node type behind an app.
+/// The [`Node`] implementation that runs an [`App`].
 pub struct AppNode<S> {
     state_slot: StateSlot<S>,
 }
@@ -158,20 +163,21 @@ impl<S> fmt::Debug for AppNode<S> {
 }
 
 impl<S: Send + 'static> Node for AppNode<S> {
-    /// Not used: each app has a kind and event table of its own.
+    /// Unused, because each app provides its own kind and handler table.
     fn kind() -> &'static str {
         "app"
     }
 
     fn events(_: &mut Events<Self>) {}
 
-    /// Waits for the turns that still run.
+    /// Waits for concurrent handlers that are still running.
     async fn stopping(&mut self, _: &mut Context<Self>) {
         self.state_slot.wait_for_turns().await;
     }
 }
 
-/// The context of an app's handler: the [`Cluster`] and the sender of the event. It can be cloned and outlive the turn.
+/// The context passed to an app's handlers. It dereferences to the [`Cluster`], and can be cloned and kept
+/// after the turn.
 #[derive(Clone)]
 pub struct Cx {
     cluster: Cluster,
@@ -180,27 +186,27 @@ pub struct Cx {
 }
 
 impl Cx {
-    /// The codec of the event, for handlers that get its bytes: see [`App::on_named`].
+    /// Returns the event's codec, for handlers that receive raw bytes. See [`App::on_named`].
     pub fn codec(&self) -> Codec {
         self.codec
     }
 
-    /// The node that sent the event.
+    /// Returns the id of the node that sent the event.
     pub fn from(&self) -> NodeId {
         self.from.node
     }
 
-    /// The same as [`Cx::from`], with the boot number of the sender's process.
+    /// Like [`Cx::from`], but also returns the boot number, which identifies the sender's process.
     pub fn origin(&self) -> Life {
         self.from
     }
 
-    /// Runs a future beside the turns, until it ends or the node stops.
+    /// Spawns a background task, which is aborted when the node stops.
     pub fn spawn(&self, future: impl Future<Output = ()> + Send + 'static) -> Task {
         self.cluster.spawn(future)
     }
 
-    /// Runs blocking work on a thread for such work. A panic of the work continues where the result is awaited.
+    /// Runs blocking work on the runtime's blocking thread pool. See [`Context::unblock`].
     pub fn unblock<T, W>(&self, work: W) -> impl Future<Output = T> + Send + use<T, W>
     where
         T: Send + 'static,
@@ -209,7 +215,7 @@ impl Cx {
         crate::sync::unblock(self.cluster.core.runtime.clone(), work)
     }
 
-    /// Asks the node to stop after its queued turns.
+    /// Requests the node to stop after its queued turns, without waiting.
     pub fn stop(&self) {
         self.cluster.core.request_stop();
     }
@@ -267,7 +273,7 @@ where
 
 type Next<E> = fn(&mut EventReader) -> Option<std::result::Result<E, DecodeError>>;
 
-/// Runs one closure: decodes the event, calls it and sends the reply.
+/// The runner for one closure: it decodes each event, calls the closure and sends the reply.
 struct On<E, F, R> {
     name: Cow<'static, str>,
     next: Next<E>,
@@ -331,7 +337,7 @@ impl<E, F, R> On<E, F, fn(R)> {
     }
 }
 
-/// Runs a turn at the same time as others.
+/// Spawns a concurrent turn as a task, which holds `permit` until it finishes.
 fn run_concurrently<R, T>(cx: &mut Context<impl Sized>, turn: T, permit: Permit, name: String)
 where
     R: Serialize + Send + 'static,
@@ -343,7 +349,7 @@ where
     let mark = Mark::concurrent(&core);
     cx.spawn(async move {
         let _permit = permit;
-        // The answer is sent here and not kept: a reply need not be `Sync`.
+        // Send the reply right away instead of holding it across an await, because it need not be `Sync`.
         let future = Box::pin(async { turn.await.into_reply() });
         let mut now = core.runtime.now();
         let answer = Guarded::new(&core, &mut now, (&name, mark), future).await;

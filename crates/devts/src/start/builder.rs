@@ -1,4 +1,4 @@
-//! `join` and its options, which `start` carries out.
+//! [`join`] and its [`Builder`]. The parent module performs the actual startup.
 
 use crate::api::events::Events;
 use crate::api::handle::NodeHandle;
@@ -22,14 +22,35 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Joins a cluster: returns a [`Builder`], which takes options and is then awaited.
+/// Starts a node and joins it to a cluster.
 ///
-/// The node dials its seed addresses. It joins the cluster of the first member that answers, restores the state of a member of its kind, and
-/// runs its `joined` hook. Then the caller gets its handle.
+/// This returns a [`Builder`]. Set any options on it, then await it to get the node's [`NodeHandle`].
 ///
-/// If no seed address answers, the node starts a cluster of its own with the state it was created with, *and keeps dialling*. Two clusters merge
-/// as soon as one reaches the other. With [`Builder::expect`] nodes that start in any order found one cluster together, and with
-/// [`Builder::must_join`] a node never founds one.
+/// The node connects to its [seed addresses](ToSeeds), and joins the cluster of the first member that
+/// responds. It then restores a snapshot from a member of the same kind, and runs its `joined` hook.
+///
+/// If no seed responds, the node starts a new cluster with its initial state, *and keeps retrying the seeds*.
+/// Two clusters merge as soon as one reaches the other. To avoid this, use [`Builder::expect`], with which
+/// nodes form a single cluster regardless of their start order, or [`Builder::must_join`].
+///
+/// # Errors
+///
+/// Awaiting the builder returns a [`JoinError`] if:
+///
+/// * an option or an address is invalid, or no runtime is available;
+/// * the port cannot be bound, or a non-loopback address is used without [`Builder::security`];
+/// * the cluster refuses the node, or authentication fails;
+/// * no cluster is found in time, with `must_join` or `expect`;
+/// * the data directory is unusable, the state cannot be restored in time, or the `joined` hook fails.
+///
+/// [`JoinError::is_retryable`] indicates whether another attempt may succeed.
+///
+/// # Cancel safety
+///
+/// If the future is dropped, the node stops in the background and releases its port. Other members may have
+/// seen it join.
+///
+/// # Examples
 ///
 /// ```
 /// # use devts::{Node, Result};
@@ -47,7 +68,28 @@ pub fn join<N: Node>(seeds: impl ToSeeds, node: N) -> Builder<N> {
     Builder::new(seeds.to_seeds(), node, N::kind().to_string(), events)
 }
 
-/// The options of a node that is about to join. Awaiting it joins.
+/// The options of a node that is about to join a cluster. Created by [`join`].
+///
+/// Await the builder to start the node. See [`join`] for errors and cancel safety.
+///
+/// # Examples
+///
+/// One of three instances of a service, with encrypted links and persistent state:
+///
+/// ```no_run
+/// # #[cfg(feature = "tls")]
+/// # async fn example(orders: impl devts::Node) -> devts::Result {
+/// use devts::security::Keyring;
+///
+/// let node = devts::join("a:2233,b:2233,c:2233", orders)
+///     .bind("0.0.0.0:2233")
+///     .advertise("a:2233")
+///     .security(Keyring::from_file("cluster.keys")?)
+///     .expect(3)
+///     .data("/var/lib/orders")
+///     .await?;
+/// # Ok(()) }
+/// ```
 #[must_use = "the node does not join until this is awaited"]
 pub struct Builder<N> {
     node: N,
@@ -56,7 +98,7 @@ pub struct Builder<N> {
     pub(crate) options: Options,
 }
 
-/// What a [`Builder`] knows besides the user's node.
+/// The part of a [`Builder`] that does not depend on the node's type.
 pub(crate) struct Options {
     pub(crate) kind: String,
     pub(crate) seeds: Vec<String>,
@@ -118,40 +160,51 @@ impl<N: Node> Builder<N> {
         Builder { node, events, turns: None, options: Options::new(seeds, kind) }
     }
 
-    /// Never starts a new cluster alone: if no seed address answers within the join timeout, the join fails with
-    /// [`JoinError::NobodyAnswered`]. With [`Builder::expect`] a majority still founds one. The join also fails, with
-    /// [`JoinError::Unreachable`], if members do not reach this node at the address of [`Builder::advertise`].
+    /// Prevents the node from starting a new cluster on its own.
+    ///
+    /// If no seed responds within the join timeout, the join fails with [`JoinError::NobodyAnswered`]. With
+    /// [`Builder::expect`], a majority of the expected nodes can still form a cluster together.
+    ///
+    /// The join also fails, with [`JoinError::Unreachable`], if members cannot connect to the
+    /// [advertised](Builder::advertise) address.
     pub fn must_join(mut self) -> Self {
         self.options.must_join = true;
         self
     }
 
-    /// Joins as a guest: a node that looks at the cluster and takes no part in it, as the command `devts` does.
+    /// Joins as a guest: a client that connects to the cluster without taking on any duties, like the `devts`
+    /// command.
     ///
-    /// A guest sees the members, gets all events, and can emit and send. It observes no member, counts in no majority, forwards nothing, and
-    /// neither gives nor takes a state. Its kind is `devts.guest`. It never starts a cluster: see [`Builder::must_join`]. It learns from the
-    /// members that one of them failed, and notices itself that all are gone, in clusters of up to 64 members. Its certificate, if there is one, must not be that of a node.
+    /// A guest sees the members, receives all events, and can emit and send. It does not monitor other
+    /// members, count towards a majority, forward events, or exchange snapshots. Its kind is `devts.guest`,
+    /// and this option implies [`Builder::must_join`].
+    ///
+    /// A guest relies on the members to learn about failures. In clusters of up to 64 members, it also clears
+    /// its view when it loses contact with all of them. If it uses a certificate, that certificate must not
+    /// be bound to a node id.
     pub fn guest(mut self) -> Self {
         self.options.kind = GUEST.into();
         (self.events.snapshot, self.events.restore, self.events.merge) = (None, None, None);
         self.must_join()
     }
 
-    /// How many nodes of this kind the cluster normally has. They found it together, however they are started.
+    /// Sets the expected number of nodes of this kind, so that they form a single cluster regardless of their
+    /// start order.
     ///
-    /// A node that finds no cluster waits until more than half of the expected nodes see each other. Then the one with the lowest address
-    /// founds the cluster, and the others join it. So two halves that cannot reach each other never found two clusters. If too few nodes
-    /// start within the join timeout, the join fails with [`JoinError::NoMajority`].
+    /// A node that finds no existing cluster waits until a majority of the expected nodes can reach each
+    /// other. The node with the lowest address then founds the cluster, and the others join it. The two sides
+    /// of a partition therefore never both found a cluster. If no majority is reached within the join
+    /// timeout, the join fails with [`JoinError::NoMajority`].
     ///
-    /// All nodes of the kind need the same number, and addresses at which the others reach them. Nodes of other kinds need
-    /// [`Builder::must_join`].
+    /// All nodes of this kind must use the same number, and must advertise addresses that the others can
+    /// reach. Nodes of other kinds should use [`Builder::must_join`].
     ///
     /// ```no_run
-    /// # use devts::{Events, Node, Result};
+    /// # use devts::{Node, Result};
     /// # struct Quiet;
-    /// # impl Node for Quiet { fn kind() -> &'static str { "quiet" } fn events(_: &mut Events<Self>) {} }
+    /// # #[devts::node("quiet")] impl Node for Quiet {}
     /// # async fn run() -> Result {
-    /// // The same in three processes, each with its own port.
+    /// // Run this in three processes, each with its own port.
     /// let node = devts::join("127.0.0.1:2231,127.0.0.1:2232,127.0.0.1:2233", Quiet).bind(2231).expect(3).await?;
     /// # Ok(node.stop().await?) }
     /// ```
@@ -160,35 +213,41 @@ impl<N: Node> Builder<N> {
         self
     }
 
-    /// What the node does while it reaches no majority of the nodes of [`Builder::expect`]. By default it continues.
+    /// Sets what the node does when it cannot reach a majority of the [expected](Builder::expect) nodes. By
+    /// default it keeps running.
     pub fn on_minority(mut self, what: OnMinority) -> Self {
         self.options.on_minority = what;
         self
     }
 
-    /// The silence after which a member is removed: 2 s by default, 5 s with [`Profile::Wan`].
+    /// Sets how long a member may be unresponsive before it is removed. The default is 2 s, or 5 s with
+    /// [`Profile::Wan`].
     ///
-    /// Choose two seconds more than the longest pause of a healthy process, such as a throttled container. After a second of silence
-    /// [`crate::Cluster::stats`] shows the member as suspected. The price: when a machine or its network fails, requests to it wait for so
-    /// long, and emitters for up to 5 s. A process that ends is still removed at once. Use the same time for all nodes.
+    /// Choose two seconds more than the longest pause of a healthy process, such as a throttled container,
+    /// and use the same value on all nodes. [`Cluster::stats`](crate::Cluster::stats) shows a member as
+    /// suspected after one second of silence.
+    ///
+    /// A longer timeout delays failure detection: when a host or its network fails, requests to it wait this
+    /// long, and emitters are blocked for up to 5 s. A process that exits is still removed immediately.
     pub fn remove_after(mut self, silence: Duration) -> Self {
         self.options.remove_after = Some(silence);
         self
     }
 
-    /// The name of the cluster, at most 255 bytes.
+    /// Sets the name of the cluster, which may be up to 255 bytes long.
     ///
-    /// A node refuses links of clusters with another name or with none, so two clusters never merge when an address changes hands. If a seed
-    /// address leads to another cluster and none leads to a member, the join fails.
+    /// A node refuses links from clusters with a different name or no name, so two clusters cannot merge by
+    /// accident when an address is reused. The join fails if a seed address leads to another cluster and none
+    /// leads to this one.
     ///
     /// ```
-    /// # use devts::{Events, Node, Result};
+    /// # use devts::{Node, Result};
     /// # struct Quiet;
-    /// # impl Node for Quiet { fn kind() -> &'static str { "quiet" } fn events(_: &mut Events<Self>) {} }
+    /// # #[devts::node("quiet")] impl Node for Quiet {}
     /// # fn main() -> Result { devts::block_on(async {
     /// let orders = devts::join((), Quiet).cluster("orders").await?;
     /// let billing = devts::join(orders.address(), Quiet).cluster("billing").await;
-    /// let refused = billing.err().expect("it is another cluster").to_string();
+    /// let refused = billing.err().expect("the cluster names differ").to_string();
     /// assert!(refused.contains("\"orders\"") && refused.contains("\"billing\""), "{refused}");
     /// # Ok(orders.stop().await?) }) }
     /// ```
@@ -197,37 +256,43 @@ impl<N: Node> Builder<N> {
         self
     }
 
-    /// The node's id; random by default.
+    /// Sets the node's id. By default the id is random.
     ///
-    /// A process that starts with the id of a killed one replaces it at once. While the earlier process runs, the new one waits for its end, and
-    /// fails with [`JoinError::IdInUse`] at the join timeout.
+    /// A process that starts with the id of a killed process replaces it immediately. If the previous process
+    /// is still running, the new one waits for it to exit, and fails with [`JoinError::IdInUse`] when the
+    /// join timeout expires.
     pub fn node_id(mut self, id: NodeId) -> Self {
         self.options.id = Some(id);
         self
     }
 
-    /// The address to listen on: `host:port`, or a port of 127.0.0.1. The default is a free port of 127.0.0.1.
+    /// Sets the address to listen on: `host:port`, or just a port on 127.0.0.1. The default is an ephemeral
+    /// port on 127.0.0.1.
     ///
-    /// `0.0.0.0` needs [`Builder::advertise`], and every address but loopback needs [`Builder::security`].
+    /// Binding `0.0.0.0` requires [`Builder::advertise`], and any non-loopback address requires
+    /// [`Builder::security`].
     pub fn bind(mut self, address: impl fmt::Display) -> Self {
         self.options.bind = address.to_string();
         self
     }
 
-    /// The address at which others reach this node, if it differs from [`Builder::bind`].
+    /// Sets the address at which other nodes reach this node, if it differs from the [bound](Builder::bind)
+    /// address.
     ///
-    /// If a name has several addresses, one of the bound family is chosen. If it does not resolve yet, `join` retries until its timeout. The
-    /// member that admits this node dials it there. If that fails or another node answers, this node logs a warning; with
-    /// [`Builder::must_join`] the join fails.
+    /// If a host name resolves to several addresses, one of the same family as the bound address is used. If
+    /// it does not resolve yet, `join` retries until its timeout.
+    ///
+    /// The member that admits this node verifies the address by connecting back to it. If that fails or
+    /// reaches a different node, this node logs a warning or, with [`Builder::must_join`], fails to join.
     ///
     /// The node keeps resolving the name while it runs, and advertises the new address when that changes. Bind
     /// `0.0.0.0` or `[::]` so that the node also listens there.
     ///
     /// ```no_run
     /// # #[cfg(feature = "tls")] {
-    /// # use devts::{Events, Keyring, Node, NodeId, Result};
+    /// # use devts::{Node, NodeId, Result, security::Keyring};
     /// # struct Quiet;
-    /// # impl Node for Quiet { fn kind() -> &'static str { "quiet" } fn events(_: &mut Events<Self>) {} }
+    /// # #[devts::node("quiet")] impl Node for Quiet {}
     /// # async fn run() -> Result {
     /// let node = devts::join(["a:2233", "b:2233", "c:2233"], Quiet)
     ///     .node_id(NodeId::new(1).expect("not zero"))
@@ -242,54 +307,66 @@ impl<N: Node> Builder<N> {
         self
     }
 
-    /// Replaces all settings by a preset, also those of [`Builder::config`] and [`Builder::timeout`].
+    /// Replaces the configuration with a preset. This overrides earlier calls to [`Builder::config`] and
+    /// [`Builder::timeout`].
     pub fn profile(self, profile: Profile) -> Self {
         self.config(profile.into())
     }
 
-    /// Replaces all settings, also that of [`Builder::timeout`].
+    /// Replaces the configuration. This overrides earlier calls to [`Builder::timeout`].
     pub fn config(mut self, config: Config) -> Self {
         (self.options.config, self.options.timeout) = (config, None);
         self
     }
 
-    /// How long the node may take to join: 30 s by default. A snapshot that makes progress is awaited for longer.
+    /// Sets the join timeout. The default is 30 s. It is extended for as long as a snapshot transfer makes
+    /// progress.
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.options.timeout = Some(timeout);
         self
     }
 
-    /// The runtime. The default is tokio inside a tokio context, otherwise smol, if built in.
+    /// Sets the runtime on which the node runs.
+    ///
+    /// By default this is the current tokio runtime. Outside of one, the node uses smol if the `smol` feature
+    /// is enabled, and otherwise fails to join.
     pub fn runtime(mut self, runtime: impl Runtime) -> Self {
         self.options.runtime = Some(Arc::new(runtime));
         self
     }
 
-    /// The transport that opens byte streams, instead of the runtime's own.
+    /// Sets a custom transport for the node's connections, in place of the runtime's default.
     pub fn transport(mut self, transport: impl Transport) -> Self {
         self.options.transport = Some(Arc::new(transport));
         self
     }
 
-    /// How links are protected: by the keys of a `Keyring`, which all nodes of the cluster need; by `Certificates`, of which each node has its own;
-    /// or, with [`crate::Security`], not at all. Without this line a node can only bind loopback addresses.
+    /// Sets how links are encrypted and authenticated. Without this option, a node can only bind loopback
+    /// addresses.
+    ///
+    /// Pass a `Keyring` that all nodes share, per-node `Certificates`, or
+    /// [`Security`](crate::security::Security) to opt out. See the [`security`](crate::security) module.
     pub fn security(mut self, protection: impl Into<Protection>) -> Self {
         self.options.security = Some(protection.into());
         self
     }
 
-    /// Decides which nodes may connect: `Err` refuses one, and its text reaches the refused node, whose `join` fails with
-    /// [`crate::Refusal::NotAdmitted`].
+    /// Sets a rule that decides which nodes may connect.
     ///
-    /// The rule applies to each node that connects directly, in either direction: to joiners, and to members that connect again. Existing
-    /// connections stay. Give all nodes the same rule, since a node that one member admits is a member for all. The rule must not block: the
-    /// node does nothing else meanwhile.
+    /// If the rule returns `Err`, the peer is refused and receives the message. Its `join` fails with
+    /// [`Refusal::NotAdmitted`](crate::errors::Refusal::NotAdmitted).
     ///
-    /// It also applies to guests, such as the command `devts`. With the rule below the command needs a certificate with such a name too.
+    /// The rule is applied to every new direct connection in either direction, both for joining nodes and for
+    /// members that reconnect. Existing connections are not affected. Give all nodes the same rule, because a
+    /// node that one member admits becomes a member of the whole cluster. The rule must not block, since it
+    /// holds up the node's networking.
+    ///
+    /// The rule also applies to guests. In the example below, the `devts` command therefore needs a
+    /// certificate with a matching name too.
     ///
     /// ```no_run
     /// # #[cfg(feature = "tls")] {
-    /// # use devts::{Certificates, Node, Result};
+    /// # use devts::{Node, Result, security::Certificates};
     /// # struct Quiet;
     /// # #[devts::node("quiet")] impl Node for Quiet {}
     /// # async fn run() -> Result {
@@ -305,21 +382,24 @@ impl<N: Node> Builder<N> {
         self
     }
 
-    /// Keeps the node's state in this directory, so that it survives the end of all processes.
+    /// Persists the node's state in this directory, so that it survives a restart of the whole cluster. The
+    /// node must have `#[snapshot]` and `#[restore]` methods.
     ///
-    /// What a node has emitted is on its disk before others or the caller get to know of the turn.
+    /// The events that a turn emits are written to a write-ahead log and fsynced before other nodes or the
+    /// caller can observe the turn's effects.
     pub fn data(mut self, directory: impl Into<PathBuf>) -> Self {
         self.options.data = Some(directory.into());
         self
     }
 
-    /// A value that all members can read with [`crate::Member::info`]; at most 4 KiB.
+    /// Sets metadata that all members can read with [`Member::info`](crate::Member::info). It may be up to 4
+    /// KiB when encoded.
     pub fn info(mut self, info: &impl Serialize) -> Self {
         self.options.info = encode_info(info);
         self
     }
 
-    /// What the node does when a handler or hook panics.
+    /// Sets what the node does when a handler or hook panics. By default it stops.
     pub fn on_panic(mut self, what: OnPanic) -> Self {
         self.options.on_panic = what;
         self

@@ -1,5 +1,5 @@
-//! Starts a node: checks the settings, listens, builds the parts, starts the tasks and waits until the node has
-//! joined. After an error nothing is left running.
+//! Node startup: validates the options, binds the listener, builds the components, spawns the tasks, and
+//! waits until the node has joined. After an error, nothing is left running.
 
 pub(crate) mod admission;
 pub(crate) mod app;
@@ -46,9 +46,9 @@ use std::time::Duration;
 
 type Outcome = Result<(), JoinError>;
 
-/// How long `must_join` waits for the result of the dial-back.
+/// How long `must_join` waits for a member to verify the advertised address by connecting back to it.
 const DIAL_BACK_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long tasks may take to end after they were aborted.
+/// How long to wait for aborted tasks to finish.
 const ABORT_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(crate) async fn start(mut options: Options, node: NewNode) -> Result<Arc<Core>, JoinError> {
@@ -93,7 +93,9 @@ pub(crate) async fn start(mut options: Options, node: NewNode) -> Result<Arc<Cor
     Ok(core)
 }
 
-/// Moves the options that are settings to the others, and checks them all. The error has the name that the user typed.
+/// Copies the builder options that override settings into the `Config`, and validates the result.
+///
+/// An error names the builder method if the user set the value that way, and the `Config` field otherwise.
 fn take_settings(options: &mut Options) -> Result<(), ConfigError> {
     let (config, mut given) = (&mut options.config, Vec::new());
     if let Some(name) = options.cluster.take() {
@@ -120,7 +122,7 @@ fn take_settings(options: &mut Options) -> Result<(), ConfigError> {
     })
 }
 
-/// Checks the options that need no I/O.
+/// Validates the options that can be checked without I/O.
 fn check(options: &Options, hooks: &StateHooks) -> Result<(), JoinError> {
     if !(1..=255).contains(&options.kind.len()) {
         return Err(JoinError::Kind { kind: options.kind.clone() });
@@ -143,12 +145,14 @@ fn check(options: &Options, hooks: &StateHooks) -> Result<(), JoinError> {
     Ok(())
 }
 
-/// To whom the node's data belongs.
+/// Returns the owner that the data directory must match.
 fn owner(options: &Options) -> Owner {
     Owner { cluster: options.config.engine.cluster.clone(), kind: options.kind.clone(), node: options.id }
 }
 
-/// The configured node id, or that of the certificate. A guest does not take it from there: the node to which it belongs may run.
+/// Returns the configured node id, or the id that the certificate is bound to.
+///
+/// A guest never adopts the certificate's id, because the node with that id may be running.
 fn node_id(options: &Options) -> Result<Option<NodeId>, JoinError> {
     let allowed = options.security.as_ref().map(Protection::nodes).unwrap_or_default();
     let must = match (options.id, allowed.as_slice()) {
@@ -163,7 +167,7 @@ fn node_id(options: &Options) -> Result<Option<NodeId>, JoinError> {
     Err(JoinError::Config(ConfigError { field: "node_id".into(), must }))
 }
 
-/// The seed addresses as `host:port`. `must_join` needs at least one.
+/// Normalises the seed addresses to `host:port`. With `must_join`, there must be at least one.
 fn seeds(options: &Options) -> Result<Vec<String>, JoinError> {
     let fault = |address: &str| JoinError::Address { what: "seeds", address: address.into(), source: None };
     if options.must_join && options.seeds.is_empty() {
@@ -172,23 +176,24 @@ fn seeds(options: &Options) -> Result<Vec<String>, JoinError> {
     options.seeds.iter().map(|seed| address::seed(seed).map_err(|_| fault(seed))).collect()
 }
 
-/// The advertised name, unless that is an IP address, and the address on which the node listens.
+/// Returns the advertised host name and the listener's address, or `None` if no host name is advertised.
 fn advertised_name(advertise: Option<String>, listener: &dyn Listener) -> Option<(String, SocketAddr)> {
     let name = address::parse(&advertise?).ok().filter(|name| name.parse::<SocketAddr>().is_err())?;
     Some((name, listener.address()))
 }
 
-// ---- parts and tasks -----------------------------------------------------------------------------------------
 
-/// The boot number: greater for a process that starts later. It is the start time in ms and three random digits.
+/// Generates the boot number: the start time in milliseconds, followed by three random digits.
 ///
-/// The digits tell two processes apart that start with one id at the same time.
+/// A later process gets a higher number. The random digits distinguish two processes that start with the same
+/// id in the same millisecond.
 fn boot(runtime: &dyn Runtime) -> Result<u64, JoinError> {
     let started = u64::try_from(runtime.wall().as_millis()).unwrap_or(0);
     Ok((started * 1000 + random(runtime)? % 1000).max(1))
 }
 
-/// The life of this process. It follows those that the disk knows, even if the clock was set back.
+/// Creates the incarnation of this process. Its boot number exceeds all those in the journal, even if the
+/// clock was set back.
 fn new_life(
     runtime: &dyn Runtime,
     id: Option<NodeId>,
@@ -266,7 +271,7 @@ fn launch(
     Ok(core)
 }
 
-/// Gives the engine the shapes of the node's info and state, and whether it restores states.
+/// Passes the schemas of the node's info and state to the engine, and whether the node can restore snapshots.
 fn describe(engine: &mut Engine, info_shape: &str, hooks: &StateHooks) {
     if !info_shape.is_empty() {
         engine.set_shape("info", info_shape);
@@ -279,7 +284,7 @@ fn describe(engine: &mut Engine, info_shape: &str, hooks: &StateHooks) {
     }
 }
 
-/// The types that the node handles are the first ones in its table.
+/// Registers the event types that the node handles. They must be the first entries in its type table.
 fn declare_handled(core: &Core, entries: &[Entry]) {
     let mut declared = core.outbox();
     for ty in entries.iter().filter_map(|entry| entry.ty) {
@@ -303,7 +308,7 @@ fn random(runtime: &dyn Runtime) -> Result<u64, JoinError> {
     Ok(u64::from_le_bytes(bytes))
 }
 
-/// The driver's task. However it ends, all callers of the node get an answer.
+/// Owns the driver. If the task is dropped early, `Drop` still completes all pending calls with an error.
 struct Running {
     core: Arc<Core>,
     driver: Option<Driver>,
@@ -323,7 +328,7 @@ impl Drop for Running {
     }
 }
 
-/// Runs the driver and then ends all other tasks. Afterwards nothing of the node runs.
+/// Runs the driver to completion, then aborts all other tasks of the node and marks it as stopped.
 async fn drive(mut running: Running) {
     let core = running.core.clone();
     let driver = running.driver.as_mut().expect("it is there until it is done");
@@ -342,7 +347,7 @@ async fn drive(mut running: Running) {
     core.stopped();
 }
 
-/// Runs one of the two main tasks. If it panics, the node stops with an internal error.
+/// Runs the driver or the dispatch task. If it panics, the node stops with an internal error.
 async fn reported(core: &Core, what: &str, task: impl Future<Output = ()>) {
     if let Err(panic) = AssertUnwindSafe(task).catch_unwind().await {
         let text = turn::text(&*panic);
@@ -352,10 +357,10 @@ async fn reported(core: &Core, what: &str, task: impl Future<Output = ()>) {
     }
 }
 
-/// A join in progress. If its future is dropped, the node stops.
+/// A join in progress. Dropping it before completion stops the node.
 struct Joining {
     core: Option<Arc<Core>>,
-    /// On the runtime's clock.
+    /// The join deadline, on the runtime's monotonic clock.
     until: Duration,
 }
 
@@ -368,6 +373,7 @@ impl Joining {
     ) -> Result<(), JoinError> {
         let core = self.core.clone().expect("it is taken below only");
         let after = core.config.join_timeout;
+        // The deadline is extended whenever a snapshot transfer makes progress.
         let until =
             || self.until.max(core.awaited.moved().map_or(self.until, |moved| moved.saturating_add(after)));
         let left = || until().saturating_sub(core.runtime.now());
@@ -377,7 +383,7 @@ impl Joining {
         }
         let result = match result {
             Some(Some(Ok(()))) => match dialled_back {
-                // Without a result in time the join succeeds.
+                // If the dial-back has no result in time, assume that the node is reachable.
                 Some(result) => within(&*core.runtime, left().min(DIAL_BACK_TIMEOUT), result)
                     .await
                     .flatten()
@@ -405,7 +411,7 @@ impl Drop for Joining {
     }
 }
 
-/// The reason for which a join has timed out.
+/// Returns the most specific error for a join that has timed out.
 fn timeout_error(core: &Core, seeds: Option<Vec<String>>) -> JoinError {
     let after = core.config.join_timeout;
     if let Some(address) = *lock(&core.duplicate) {

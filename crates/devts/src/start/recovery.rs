@@ -1,4 +1,5 @@
-//! Opens the directory of a node that keeps data, and gives the engine what it has, before the node starts. `dispatch::replay` repeats the turns.
+//! Opens a node's data directory and loads the recovered events into the engine. `dispatch::replay` later
+//! replays their turns.
 
 use crate::JoinError;
 use crate::data::record::Run;
@@ -11,7 +12,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Opens the journal. If an earlier process still uses it, this waits for its end, at most for `patience`.
+/// Opens the journal. If a previous process still holds its lock, waits up to `lock_timeout` for it to be
+/// released.
 pub(super) async fn open(
     runtime: &Arc<dyn Runtime>,
     path: &Path,
@@ -21,14 +23,15 @@ pub(super) async fn open(
     let random = || super::random(&**runtime);
     let new = Identity { node: NodeId::new(random()?.max(1)).expect("it is at least 1"), disk: random()? };
     let (directory, files) = (path.to_path_buf(), runtime.clone());
-    // A relative path depends on who starts the process, so messages show where it leads.
+    // A relative path depends on the working directory, so messages show the resolved location.
     let location = runtime.disk_location(path);
     let opened =
         when_unused(runtime, &location, patience, move || read(&*files, &directory, &owner, new)).await;
     let (journal, stored) =
         opened.map_err(|source| JoinError::Data { directory: location.clone(), source })?;
     journal.warn_of_leftovers(&location);
-    // Without its volume, a node begins anew and needs no error.
+    // Log whether data was found. If a volume is not mounted, the node starts empty without any error, and
+    // this line is the only hint.
     let left = match stored.last_boot(journal.identity().node) {
         0 => "none yet".to_owned(),
         boot => format!("left by the process that started at {}", format_utc(Duration::from_micros(boot))),
@@ -61,7 +64,8 @@ fn read(
     Journal::open_with(disk, owner, new, Recovered::read)
 }
 
-/// Gives the engine what this node has, and the events that only its disk may hold.
+/// Loads the recovered positions and events into the engine. This node's disk may hold the only copy of these
+/// events.
 pub(super) fn restore(engine: &mut Engine, stored: &mut Recovered) {
     engine.keep_data();
     for Run { origin, first, count, events } in stored.events.drain(..) {

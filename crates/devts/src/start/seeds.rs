@@ -1,27 +1,30 @@
-//! The seed addresses that `join` accepts: a port of this machine, `host:port`, or lists of them.
+//! Conversion of ports, `host:port` strings and lists into the seed addresses for `join`.
 
 use crate::address::{parse, split};
 use std::net::SocketAddr;
 
-/// One or more seed addresses: members through which a node joins. None for the first node of a cluster.
+/// A value that can be used as the seed addresses of [`join`](crate::join).
 ///
-/// | written | means |
+/// Seed addresses are the addresses of existing members, through which a node finds its cluster. The first
+/// node of a cluster needs none.
+///
+/// | value | meaning |
 /// |---|---|
 /// | `2233`, `"2233"` | `127.0.0.1:2233` |
-/// | `"host:port"`, `"tcp://host:port"` | all addresses of the name, resolved again at each dial |
+/// | `"host:port"`, `"tcp://host:port"` | all addresses of the host, resolved again on every connection attempt |
 /// | `"[::1]:2233"` | an IPv6 address |
-/// | `"a:2233,b:2233"` | both; commas, semicolons and white space separate addresses |
-/// | a `SocketAddr` | itself |
-/// | an array, slice, `Vec` or `Option` of these | all of them |
+/// | `"a:2233,b:2233"` | a list, separated by commas, semicolons or whitespace |
+/// | a `SocketAddr` | that address |
+/// | an array, slice, `Vec` or `Option` of these | all of their addresses |
 /// | `()`, `None`, `""` | no seed address |
 ///
-/// Any other text is an error of `join`.
+/// Any other string makes `join` fail.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not a seed address",
     note = "a port (`2233`), `\"host:port\"`, a `SocketAddr`, a list of these, or `()`"
 )]
 pub trait ToSeeds {
-    /// The addresses as `host:port`.
+    /// Returns the addresses in the form `host:port`.
     fn to_seeds(&self) -> Vec<String>;
 }
 
@@ -32,7 +35,7 @@ impl ToSeeds for u16 {
 }
 
 impl ToSeeds for str {
-    /// Invalid parts stay unchanged; `join` refuses them.
+    /// Invalid items are passed through unchanged, so that `join` can report them.
     fn to_seeds(&self) -> Vec<String> {
         split(self).map(|part| parse(part).unwrap_or_else(|_| part.to_string())).collect()
     }

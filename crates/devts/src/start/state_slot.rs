@@ -1,4 +1,4 @@
-//! The state of an app. Turns take it one at a time, or several concurrent turns have clones.
+//! Hands an app's state to its turns: exclusively, or as clones to a bounded number of concurrent turns.
 
 use crate::sync::lock;
 use std::fmt;
@@ -7,8 +7,9 @@ use std::ops::{Deref, DerefMut};
 use std::sync::{Arc, Mutex};
 use std::task::{Poll, Waker};
 
-/// A value that turns take and put back: the state, or the number of further turns that may run. Only dispatch waits
-/// here.
+/// A shared value that turns take from and return to: either the state itself, or the number of free permits.
+///
+/// It stores a single waker, because only the dispatch task ever waits on it.
 #[derive(Debug)]
 pub(crate) struct Slot<T> {
     inside: Mutex<(T, Option<Waker>)>,
@@ -19,7 +20,7 @@ impl<T> Slot<T> {
         Arc::new(Slot { inside: Mutex::new((inside, None)) })
     }
 
-    /// Waits until `take` returns something.
+    /// Waits until `take` returns `Some`.
     async fn take<R>(&self, mut take: impl FnMut(&mut T) -> Option<R>) -> R {
         poll_fn(|cx| {
             let mut inside = lock(&self.inside);
@@ -46,7 +47,7 @@ impl<T> Slot<T> {
     }
 }
 
-/// How turns get the app's state.
+/// The source from which turns get the app's state.
 pub(crate) enum StateSlot<S> {
     Exclusive(Arc<Slot<Option<S>>>),
     Concurrent { state: S, clone: fn(&S) -> S, left: Arc<Slot<usize>>, turns: usize },
@@ -69,14 +70,14 @@ impl<S> StateSlot<S> {
         StateSlot::Concurrent { state, clone: S::clone, left: Slot::new(turns), turns }
     }
 
-    /// Waits until all turns have ended.
+    /// Waits until all concurrent turns have finished.
     pub(crate) async fn wait_for_turns(&mut self) {
         if let StateSlot::Concurrent { left, turns, .. } = self {
             left.take(|left| (*left == *turns).then_some(())).await;
         }
     }
 
-    /// The state for the next turn, once it may run. With a permit if it is a concurrent turn.
+    /// Waits until the next turn may run, and returns its state. A concurrent turn also gets a permit.
     pub(crate) async fn take(&mut self) -> (State<S>, Option<Permit>) {
         match self {
             StateSlot::Exclusive(place) => {
@@ -92,7 +93,7 @@ impl<S> StateSlot<S> {
     }
 }
 
-/// Permission to run at the same time as other turns.
+/// A semaphore permit for one concurrent turn, released on drop.
 pub(crate) struct Permit(Arc<Slot<usize>>);
 
 impl Drop for Permit {
@@ -101,9 +102,10 @@ impl Drop for Permit {
     }
 }
 
-/// The app's state in a turn. Dereferences to it.
+/// A guard that gives a handler access to the app's state.
 ///
-/// Without [`crate::App::concurrent`] the turn has exclusive access, and the next turn begins when this is dropped.
+/// Unless the app is [`concurrent`](crate::closures::App::concurrent), access is exclusive, and the next turn
+/// cannot start until the guard is dropped.
 pub struct State<S> {
     state: Option<S>,
     home: Option<Arc<Slot<Option<S>>>>,

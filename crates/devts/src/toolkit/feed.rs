@@ -1,4 +1,4 @@
-//! Feeds of a node's own items, such as changes to its state.
+//! Feeds for items that a node produces itself, such as changes to its state.
 
 use super::FeedQueue;
 use crate::{Cluster, Feed};

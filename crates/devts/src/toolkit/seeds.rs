@@ -34,7 +34,7 @@ pub struct InvalidSeed {
 }
 
 impl InvalidSeed {
-    /// The invalid address.
+    /// Returns the invalid address.
     pub fn address(&self) -> &str {
         &self.address
     }

@@ -1,4 +1,4 @@
-//! The connection to the application's tracing library, which converts between spans and W3C trace context.
+//! Bridges to the application's tracing library, which converts between spans and W3C trace context.
 
 #![allow(
     clippy::disallowed_types,
@@ -38,7 +38,7 @@ pub(super) static PROPAGATOR: OnceLock<Propagator> = OnceLock::new();
 /// use opentelemetry_sdk::propagation::TraceContextPropagator;
 /// use tracing_opentelemetry::OpenTelemetrySpanExt;
 ///
-/// devts::propagate_trace_context(
+/// devts::traces::propagate_trace_context(
 ///     |span, headers| TraceContextPropagator::new().inject_context(&span.context(), headers),
 ///     |span, headers| _ = span.set_parent(TraceContextPropagator::new().extract(headers)),
 /// );
@@ -62,7 +62,7 @@ pub fn propagate_trace_context(
 /// use std::collections::HashMap;
 /// use tracing_opentelemetry::OpenTelemetrySpanExt;
 ///
-/// devts::propagate_traces(
+/// devts::traces::propagate_traces(
 ///     |span| {
 ///         let mut headers = HashMap::new();
 ///         TraceContextPropagator::new().inject_context(&span.context(), &mut headers);
@@ -84,20 +84,22 @@ pub fn propagate_traces(
     );
 }
 
-/// The context to send with a message. `None` if no propagator is installed.
+/// Returns the context to send with a message, or `None` if no propagator is installed.
 #[inline]
 pub(crate) fn outgoing() -> Option<Box<TraceContext>> {
     PROPAGATOR.get().map(Propagator::current)
 }
 
 impl Propagator {
-    /// Boxed, so that the result is a single word on the path of untraced events.
+    /// Returns the context of the current span. It is boxed to keep the result a single word on the untraced
+    /// fast path.
     #[cold]
     fn current(&self) -> Box<TraceContext> {
         Box::new(current_span().map(|span| self.context_of(&span)).unwrap_or_default())
     }
 
-    /// Whether the tracing library knows this span. A per-layer filter can hide an enabled span from it.
+    /// Returns whether the tracing library can see this span. A per-layer filter can hide an enabled span
+    /// from it.
     pub(super) fn knows(&self, span: &Span) -> bool {
         !self.context_of(span).traceparent.is_empty()
     }

@@ -1,4 +1,4 @@
-//! The spans `turn` and `request`: their level and their parent.
+//! Creates the `turn` and `request` spans, and chooses their level and parent.
 
 use super::TraceContext;
 use super::propagator::PROPAGATOR;
@@ -11,13 +11,15 @@ use tracing::{Level, Metadata, Span, debug_span, info_span};
 
 const TARGET: &str = "devts::node";
 
-/// Whether an event belongs to the protocols of devts itself. These include heartbeats and polling, so outside
-/// of a trace their spans are at `DEBUG`: an idle cluster must not export a stream of root spans.
+/// Returns whether an event belongs to one of devts' own protocols.
+///
+/// These include heartbeats and polling, so outside of a trace their spans are at `DEBUG` level. Otherwise an
+/// idle cluster would export a constant stream of root spans.
 fn is_internal(event: &str) -> bool {
     event.starts_with("raft-store.") || event.starts_with("devts.")
 }
 
-/// The span of a request. Its parent is the current span.
+/// Creates the span of a request, as a child of the current span.
 #[inline]
 pub(crate) fn request_scope(event: &str, to: NodeId, node: NodeId) -> Scope {
     let span = if is_internal(event) && current_span().is_none() {
@@ -25,7 +27,8 @@ pub(crate) fn request_scope(event: &str, to: NodeId, node: NodeId) -> Scope {
     } else {
         info_span!(target: TARGET, "request", event, %to, %node)
     };
-    // The context of the request is read from the innermost span, which must not hide the caller's trace.
+    // The request's trace context is read from the innermost span. If a filter hides the new span from the
+    // propagator, skip the span, so that the caller's trace is still propagated.
     if let Some(propagator) = PROPAGATOR.get()
         && !span.is_disabled()
         && !propagator.knows(&span)
@@ -36,7 +39,7 @@ pub(crate) fn request_scope(event: &str, to: NodeId, node: NodeId) -> Scope {
     span.into()
 }
 
-/// The span of a handler. `parent` is the context that arrived with the event.
+/// Creates the span of a handler. `parent` is the context that arrived with the event.
 #[inline]
 pub(crate) fn turn_scope(event: &str, from: NodeId, node: NodeId, parent: Option<TraceContext>) -> Scope {
     let parent = parent.filter(|parent| !parent.traceparent.is_empty());

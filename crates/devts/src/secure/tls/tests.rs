@@ -1,4 +1,4 @@
-//! Two ends over bytes in memory, which are split anywhere or damaged.
+//! Tests of two TLS endpoints connected in memory, with fragmented or corrupted input.
 
 use super::Tls;
 use crate::Certificates;
@@ -8,7 +8,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A certificate and its authority, in the files `ca`, `own` and `key` of a new directory.
+/// Generates a CA, a certificate and its key, and writes them to the files `ca`, `own` and `key` in a new
+/// directory.
 fn certificates(name: &str) -> (PathBuf, Certificates) {
     let directory = std::env::temp_dir().join(format!("devts-tls-{}-{name}", std::process::id()));
     let [authority, certificate, key] = ["ca", "own", "key"].map(|name| directory.join(name));
@@ -29,7 +30,7 @@ fn secured(files: &Certificates) -> Secure {
     Secure::with_certificates(files.clone(), devts_proto::NodeId::new(1).unwrap(), Arc::new(machine))
 }
 
-/// Settings with a certificate that is its own authority's only one.
+/// Returns TLS settings with a certificate from a newly generated CA.
 fn certified() -> Secure {
     let (directory, files) = certificates("damaged");
     fs::remove_dir_all(directory).unwrap();
@@ -41,14 +42,14 @@ fn ends() -> [Tls; 2] {
     [secure.dial(), secure.accept()]
 }
 
-/// Takes the bytes that an end wants to write.
+/// Takes the ciphertext that an endpoint wants to write.
 fn written(end: &mut Tls) -> Vec<u8> {
     let bytes = end.unwritten().to_vec();
     end.advance(bytes.len());
     bytes
 }
 
-/// Passes bytes to an end as the driver does, up to `most` at once. Returns the decrypted bytes.
+/// Feeds `bytes` to an endpoint in chunks of at most `chunk_len`, as the driver does. Returns the plaintext.
 fn receive(end: &mut Tls, bytes: &[u8], most: usize) -> Result<Vec<u8>, Fault> {
     let mut all = Vec::new();
     for piece in bytes.chunks(most) {
@@ -60,7 +61,8 @@ fn receive(end: &mut Tls, bytes: &[u8], most: usize) -> Result<Vec<u8>, Fault> {
     Ok(all)
 }
 
-/// Where the record of this number ends. Signatures, and so records, differ in length each time.
+/// Returns the offset after the first `number` records. It has to be parsed, because signatures vary in
+/// length.
 fn record_end(bytes: &[u8], number: usize) -> Option<usize> {
     (0..number).try_fold(0, |start, _| {
         let length = bytes.get(start + 3..start + 5)?;
@@ -68,7 +70,7 @@ fn record_end(bytes: &[u8], number: usize) -> Option<usize> {
     })
 }
 
-/// Passes bytes between both ends until neither has more.
+/// Exchanges bytes between the two endpoints until neither has anything left to write.
 fn talk([one, other]: &mut [Tls; 2], most: usize) {
     while !one.unwritten().is_empty() || !other.unwritten().is_empty() {
         let bytes = written(one);
@@ -90,7 +92,7 @@ fn bytes_may_be_cut_anywhere() {
         let bytes = written(one);
         assert_eq!(receive(other, &bytes, most).unwrap(), [b"ab", &long[..], b"c"].concat());
         assert!(other.partial().is_empty() && one.output.memory.capacity() > long.len());
-        // While a record is under way in one direction, the other one goes on.
+        // A partially received record must not block sending in the other direction.
         one.encrypt(&[b"more"]).unwrap();
         let bytes = written(one);
         assert!(one.output.memory.is_empty(), "an idle link keeps no memory");
@@ -137,7 +139,7 @@ fn damaged_handshakes_do_no_harm() {
 #[test]
 fn a_handshake_that_does_not_end_is_refused() {
     let [_, mut accepting] = ends();
-    // A message of 60 KiB begins, and goes on in records of 16 KiB.
+    // Announce a 60 KiB handshake message, and send it in 16 KiB records.
     let mut record = vec![0x16, 3, 1, 0x40, 0];
     record.extend([1, 0, 0xF0, 0]);
     record.resize(5 + 0x4000, 0);
@@ -164,7 +166,7 @@ fn an_added_authority_does_not_disturb_pending_handshakes() {
     fs::remove_dir_all(other).unwrap();
 }
 
-/// Removes the dialling end's authority after each record of its last messages.
+/// Removes the client's CA from the server after each record of the client's final flight in turn.
 #[test]
 fn a_removed_authority_is_refused_at_any_point_of_a_handshake() {
     let (dialling, dialling_files) = certificates("dialling");
