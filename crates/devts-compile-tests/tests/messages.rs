@@ -14,12 +14,12 @@ const MADE_WITH: &str = "rustc 1.95.";
 fn compiler_errors_say_how_to_fix_common_mistakes() {
     let programs = trybuild::TestCases::new();
     programs.pass("tests/run/*.rs");
-    let rustc = Command::new("rustc").arg("--version").output().expect("rustc is there: cargo called it");
+    let rustc = Command::new("rustc").arg("--version").output().expect("rustc is on the PATH");
     let version = String::from_utf8_lossy(&rustc.stdout).into_owned();
     if version.starts_with(MADE_WITH) {
         programs.compile_fail("tests/compile_fail/*.rs");
     } else {
-        // `eprintln!` would be captured, since the test passes.
+        // The test harness would hide the output of `eprintln!`, because the test passes.
         writeln!(
             std::io::stderr(),
             "SKIPPED compile_fail: the expected output is that of {MADE_WITH}x, and this is {}",

@@ -16,24 +16,24 @@ pub(crate) fn parse(
     usage: &str,
     mut option: impl FnMut(&Ident, ParseStream, &mut Errors) -> syn::Result<()>,
 ) -> Option<LitStr> {
-    let name = errors.keep(first(input, usage));
+    let name = errors.keep(leading_name(input, usage));
     if name.is_none() {
-        skip(input);
+        skip_to_comma(input);
     }
     while !input.is_empty() {
-        let read = separator(input).and_then(|()| match input.is_empty() {
+        let parsed = separator(input).and_then(|()| match input.is_empty() {
             true => Ok(()),
             false => Ident::parse_any(input).and_then(|key| option(&key, input, errors)),
         });
-        if let Err(error) = read {
+        if let Err(error) = parsed {
             errors.push(error);
-            skip(input);
+            skip_to_comma(input);
         }
     }
     name
 }
 
-fn first(input: ParseStream, usage: &str) -> syn::Result<LitStr> {
+fn leading_name(input: ParseStream, usage: &str) -> syn::Result<LitStr> {
     input
         .parse()
         .map_err(|error| syn::Error::new(error.span(), format!("expected a name in quotes first: `{usage}`")))
@@ -44,7 +44,7 @@ fn separator(input: ParseStream) -> syn::Result<()> {
 }
 
 /// Skips all tokens up to the next comma.
-fn skip(input: ParseStream) {
+fn skip_to_comma(input: ParseStream) {
     while !input.is_empty() && !input.peek(Token![,]) {
         if input.parse::<TokenTree>().is_err() {
             return;

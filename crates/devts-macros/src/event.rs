@@ -17,8 +17,7 @@ use crate::errors::Errors;
 const USAGE: &str = r#"#[event("some.name")]"#;
 const OPTIONS: &str =
     "`version = 2`, `from(1 = OldType)`, `reply = Type`, `codec = \"cbor\"` or `crate = \"path\"`";
-const CBOR_FEATURE: &str =
-    "the codec `cbor` needs a feature of devts: `devts = { version = \"..\", features = [\"cbor\"] }`";
+const CBOR_FEATURE: &str = "the `cbor` codec requires the `cbor` feature of devts: `devts = { version = \"..\", features = [\"cbor\"] }`";
 const CODECS: &str = "`\"postcard\"` (the default) or `\"cbor\"`";
 const NAME_MAX: usize = 64;
 
@@ -78,8 +77,8 @@ fn options(input: &DeriveInput, errors: &mut Errors) -> Options {
     };
     let mut attributes = input.attrs.iter().filter(|attribute| attribute.path().is_ident("event"));
     match attributes.next() {
-        Some(attribute) => read(attribute, &mut options, errors),
-        None => errors.at(&input.ident, missing(&input.ident)),
+        Some(attribute) => parse_attribute(attribute, &mut options, errors),
+        None => errors.at(&input.ident, missing_attribute_message(&input.ident)),
     }
     for second in attributes {
         errors.at(second, "duplicate `#[event(..)]`: put the name and all options into one");
@@ -91,13 +90,13 @@ fn options(input: &DeriveInput, errors: &mut Errors) -> Options {
 ///
 /// The wire name is suggested rather than applied automatically, because it becomes part of the protocol
 /// between nodes.
-fn missing(ident: &Ident) -> String {
-    let name = proposal(&ident.to_string());
+fn missing_attribute_message(ident: &Ident) -> String {
+    let name = suggest_name(&ident.to_string());
     format!("`{ident}` has no wire name: add `#[event(\"{name}\")]` below the derive")
 }
 
 /// Suggests a wire name for a type: `ValueChanged` becomes `value_changed`.
-fn proposal(ident: &str) -> String {
+fn suggest_name(ident: &str) -> String {
     let mut name = String::new();
     for char in ident.chars() {
         if char.is_ascii_uppercase() && !name.is_empty() {
@@ -105,17 +104,17 @@ fn proposal(ident: &str) -> String {
         }
         name.push(char.to_ascii_lowercase());
     }
-    if wrong_name(&name).is_some() { "some.name".into() } else { name }
+    if name_error(&name).is_some() { "some.name".into() } else { name }
 }
 
-fn read(attribute: &Attribute, options: &mut Options, errors: &mut Errors) {
+fn parse_attribute(attribute: &Attribute, options: &mut Options, errors: &mut Errors) {
     let Meta::List(list) = &attribute.meta else {
         return errors.at(attribute, format!("the wire name is missing: write `{USAGE}`"));
     };
     let parser = |input: ParseStream| {
         let name = args::parse(input, errors, USAGE, |key, input, _| option(key, input, options));
         if let Some(name) = name {
-            match wrong_name(&name.value()) {
+            match name_error(&name.value()) {
                 Some(text) => errors.at(&name, text),
                 None => options.name = name.value(),
             }
@@ -138,7 +137,7 @@ fn option(key: &Ident, input: ParseStream, options: &mut Options) -> syn::Result
             parenthesized!(versions in input);
             let all = versions.parse_terminated(older, Token![,]);
             if all.is_err() {
-                versions.parse::<TokenStream>()?; // unread tokens would be a second error
+                versions.parse::<TokenStream>()?; // leftover tokens would cause a second error
             }
             options.older.extend(all?);
         }
@@ -181,7 +180,7 @@ fn number(input: ParseStream) -> syn::Result<u16> {
 }
 
 /// Validates a wire name. Returns the error message if the name is invalid.
-fn wrong_name(name: &str) -> Option<String> {
+fn name_error(name: &str) -> Option<String> {
     let allowed = |c: char| matches!(c, 'a'..='z' | '0'..='9' | '_' | '.' | '-');
     if let Some(char) = name.chars().find(|&c| !allowed(c)) {
         return Some(format!("a wire name cannot contain {char:?}: use `a-z`, `0-9`, `_`, `.` and `-`"));
@@ -215,7 +214,7 @@ fn implementation(input: &DeriveInput, options: &Options) -> TokenStream {
     let (parameters, arguments, conditions) = generics.split_for_impl();
     let name = LitStr::new(name, Span::call_site()).into_token_stream();
     let older = older.iter().map(|(number, old)| {
-        let wrong = format!(
+        let message = format!(
             "`from({number} = ..)` must name version {number} of this event, and `version` must be higher"
         );
         quote! {
@@ -224,7 +223,7 @@ fn implementation(input: &DeriveInput, options: &Options) -> TokenStream {
                     <#old as #krate::Event>::VERSION == #number
                         && #number < #version
                         && #krate::__private::is_same(<#old as #krate::Event>::NAME, #name),
-                    #wrong
+                    #message
                 );
             }
             #krate::Older::version::<#old>(versions);

@@ -5,7 +5,7 @@
 //!
 //! Each mistake produces a separate compile error that points at the offending token and suggests a fix.
 
-#![allow(missing_docs, reason = "`devts` documents the macros, since the examples need it")]
+#![allow(missing_docs, reason = "the macros are documented in `devts`, which their examples need")]
 
 mod args;
 mod errors;

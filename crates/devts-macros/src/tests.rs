@@ -32,7 +32,7 @@ fn has_errors(output: &TokenStream) -> bool {
 }
 
 #[test]
-fn good_input_makes_items_without_errors() {
+fn valid_input_expands_without_errors() {
     let outputs = [
         event::derive(quote!(
             #[event("a.b-c_9")]
@@ -55,13 +55,13 @@ fn good_input_makes_items_without_errors() {
 }
 
 #[test]
-fn a_handler_under_cfg_takes_its_cfg_along() {
+fn cfg_of_handler_is_copied_to_generated_code() {
     let output = node::node(quote!("register"), node_input()).to_string();
     assert_eq!(output.matches("# [cfg (test)]").count(), 3, "method, table and impl: {output}");
 }
 
 #[test]
-fn names_of_64_characters_are_the_longest() {
+fn wire_name_must_have_1_to_64_characters() {
     let derive = |len: usize| {
         let name = "a".repeat(len);
         event::derive(quote!(
@@ -75,7 +75,7 @@ fn names_of_64_characters_are_the_longest() {
 }
 
 #[test]
-fn the_line_to_write_has_a_good_name() {
+fn missing_attribute_error_suggests_valid_wire_name() {
     let missing = |input| event::derive(input).to_string();
     assert!(
         missing(quote!(
@@ -92,7 +92,7 @@ fn the_line_to_write_has_a_good_name() {
 }
 
 #[test]
-fn several_mistakes_are_told_in_one_go() {
+fn all_errors_are_reported_in_one_expansion() {
     let output = event::derive(quote! {
         #[event("Bad", version = 0, reply = , from(1 Old), other)]
         struct E<'a>(&'a str);
@@ -129,7 +129,7 @@ fn mutations(input: &TokenStream) -> Vec<TokenStream> {
 }
 
 #[test]
-fn no_input_makes_a_macro_panic() {
+fn malformed_input_never_panics() {
     for input in mutations(&event_input()) {
         event::derive(input);
     }

@@ -6,19 +6,19 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 ///
 /// Quotes, line breaks and the byte-order mark count as separators, because values from environment variables
 /// and files often contain them.
-fn separates(c: char) -> bool {
+fn is_separator(c: char) -> bool {
     c.is_whitespace() || matches!(c, ',' | ';' | '"' | '\'' | '\u{feff}')
 }
 
 /// Splits a list into its non-empty items.
 pub(crate) fn split(list: &str) -> impl Iterator<Item = &str> {
-    list.split(separates).filter(|part| !part.is_empty())
+    list.split(is_separator).filter(|part| !part.is_empty())
 }
 
 /// Normalises an address to `host:port`, or returns the reason why it is invalid. A bare port refers to
 /// `127.0.0.1`.
 pub(crate) fn parse(text: &str) -> Result<String, &'static str> {
-    let text = text.trim_matches(separates);
+    let text = text.trim_matches(is_separator);
     if text.is_empty() {
         return Err("names no address");
     }
@@ -54,8 +54,8 @@ fn port(text: &str) -> Result<u16, &'static str> {
 }
 
 fn is_name(host: &str) -> bool {
-    let belongs = |c: char| c.is_alphanumeric() || matches!(c, '-' | '_' | '.');
-    !host.is_empty() && host.chars().all(belongs)
+    let is_allowed = |c: char| c.is_alphanumeric() || matches!(c, '-' | '_' | '.');
+    !host.is_empty() && host.chars().all(is_allowed)
 }
 
 /// Returns whether a resolver would interpret `host` as an IPv4 address in a legacy notation.
@@ -85,7 +85,7 @@ pub(crate) fn seed(text: &str) -> Result<String, &'static str> {
 /// `::ffff:10.0.0.7`.
 pub(crate) fn canonical(address: SocketAddr) -> SocketAddr {
     match address.ip().to_canonical() {
-        ip if ip == address.ip() => address, // with its scope
+        ip if ip == address.ip() => address, // keeps the IPv6 scope id
         ip => SocketAddr::new(ip, address.port()),
     }
 }
@@ -98,7 +98,7 @@ pub(crate) fn can_be_dialled(address: SocketAddr) -> bool {
 
 /// Returns the reason why `join` rejects this address.
 pub(crate) fn fault(text: &str) -> &'static str {
-    parse(text).err().unwrap_or("is no address that other nodes can dial")
+    parse(text).err().unwrap_or("is not an address that other nodes can dial")
 }
 
 #[cfg(test)]
@@ -106,7 +106,7 @@ mod tests {
     use super::{can_be_dialled, canonical, parse, split};
 
     #[test]
-    fn an_address_has_one_form() {
+    fn canonical_unwraps_ipv4_mapped_addresses() {
         for (seen, expected) in [
             ("[::ffff:10.0.0.7]:1", "10.0.0.7:1"),
             ("10.0.0.7:1", "10.0.0.7:1"),
@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn addresses_are_read_as_people_write_them() {
+    fn parse_normalises_common_address_formats() {
         let table = [
             ("a:2233", "a:2233"),
             (" a:2233\r\n", "a:2233"),
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn invalid_addresses_have_a_reason() {
+    fn parse_explains_why_address_is_invalid() {
         let table = [
             ("", "names no address"),
             (" \n", "names no address"),
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn lists_have_many_separators() {
+    fn split_accepts_commas_semicolons_whitespace_and_quotes() {
         let parts = |list| split(list).collect::<Vec<_>>();
         for list in ["a:1,b:2", "a:1, b:2\n", " a:1 b:2", "a:1;b:2;", "\"a:1\",\"b:2\"", "a:1\r\nb:2\r\n"] {
             assert_eq!(parts(list), ["a:1", "b:2"], "{list:?}");
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn undialable_addresses() {
+    fn wildcard_multicast_and_zero_port_cannot_be_dialled() {
         for address in
             ["0.0.0.0:1", "[::]:1", "127.0.0.1:0", "224.0.0.1:1", "255.255.255.255:1", "[::ffff:0.0.0.0]:1"]
         {

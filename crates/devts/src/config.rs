@@ -207,15 +207,15 @@ pub enum OnMinority {
 /// An explicit opt-out from encryption and authentication, for
 /// [`Builder::security`](crate::Builder::security).
 #[derive(Clone, Copy, Debug)]
-pub struct Security(());
+pub struct NoSecurity(());
 
-impl Security {
+impl NoSecurity {
     /// Allows unencrypted links on any address.
     ///
     /// Anyone who can reach the port can read all traffic, emit events and become a member. Use this only on
     /// networks that are secured by other means.
-    pub fn plaintext_i_accept_the_risk() -> Security {
-        Security(())
+    pub fn plaintext_i_accept_the_risk() -> NoSecurity {
+        NoSecurity(())
     }
 }
 
@@ -231,10 +231,11 @@ impl fmt::Display for NotLoopback {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "other machines can reach {}, and nothing protects the links: anybody could read all events and send \
-             their own. Make a key with `devts keygen`, give it to all nodes, and add \
-             `.security(Keyring::from_file(\"cluster.keys\")?)`. For nodes of this machine alone use 127.0.0.1. If the \
-             network is protected by other means, add `.security(Security::plaintext_i_accept_the_risk())`",
+            "other machines can reach {}, but no security is configured, so anyone could read and send \
+             events. Generate a key with `devts keygen`, distribute it to all nodes, and add \
+             `.security(Keyring::from_file(\"cluster.keys\")?)`. If all nodes run on this machine, bind \
+             127.0.0.1. If the network is secured by other means, add \
+             `.security(devts::security::NoSecurity::plaintext_i_accept_the_risk())`",
             self.address
         )
     }

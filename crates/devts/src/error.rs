@@ -116,7 +116,7 @@ impl From<Error> for anyhow::Error {
 
 pub(crate) const STOPPED: &str = "this node is stopping or has stopped: to continue, join again";
 pub(crate) const UNSYNCED: &str =
-    "this node stopped before its disk had confirmed the events; they may be there after its next start";
+    "this node stopped before the events were confirmed as persisted; they may reappear after a restart";
 const ENCODE: &str = "cannot encode the event: its `Serialize` failed";
 
 /// Writes the message for an encoding error.
@@ -134,8 +134,8 @@ pub(crate) fn cause(source: &CodecError) -> Option<&(dyn StdError + 'static)> {
 pub(crate) fn full(f: &mut fmt::Formatter<'_>, buffer: impl fmt::Display) -> fmt::Result {
     write!(
         f,
-        "{buffer} is full, and a turn cannot wait for room: continue in a later turn, or in a task \
-         (`Context::spawn`), which waits"
+        "{buffer} is full, and a turn cannot wait for capacity: retry in a later turn, or send from a task \
+         (`Context::spawn`), which can wait"
     )
 }
 
@@ -150,8 +150,8 @@ pub(crate) fn too_large(f: &mut fmt::Formatter<'_>, len: usize, max: usize) -> f
 pub(crate) fn bad_name(f: &mut fmt::Formatter<'_>, name: &str) -> fmt::Result {
     write!(
         f,
-        "`{name}` cannot be an event name: use 1 to 64 of `a-z 0-9 _ . -`, not starting with `devts.`, and \
-         at most 65 535 names"
+        "`{name}` cannot be an event name: use 1 to 64 characters from `a-z 0-9 _ . -`, without the prefix \
+         `devts.`, and at most 65 535 distinct names"
     )
 }
 
@@ -161,7 +161,7 @@ mod tests {
     use crate::config::NotLoopback;
 
     #[test]
-    fn debug_shows_the_chain_and_the_type_is_kept() {
+    fn error_prints_source_chain_and_can_be_downcast() {
         let source = std::io::Error::other("taken");
         let error = Error::from(crate::JoinError::Bind { address: ([127, 0, 0, 1], 1).into(), source });
         assert_eq!(format!("{error:?}"), "cannot listen on 127.0.0.1:1\n  caused by: taken");

@@ -287,12 +287,12 @@ pub mod operations {
 ///
 /// * a `Keyring`, with a secret key that all nodes share;
 /// * `Certificates`, with a separate certificate for each node;
-/// * [`Security`], on a network that is secured by other means.
+/// * [`NoSecurity`], on a network that is secured by other means.
 ///
 /// The first two use TLS 1.3 and require the `tls` feature. [`Builder::admit`] can further restrict which
 /// nodes may connect.
 pub mod security {
-    pub use crate::config::Security;
+    pub use crate::config::NoSecurity;
     pub use crate::secure::Protection;
     #[cfg(feature = "tls")]
     pub use crate::secure::{CertificateError, Certificates, KeyError, Keyring};
@@ -305,8 +305,8 @@ pub mod settings {
     pub use crate::start::seeds::ToSeeds;
 }
 
-// Every item of the modules above can also be imported from the crate root. These paths are part of the
-// stable API, and are hidden only to keep the front page of the documentation short.
+// Alternative paths and names for items that are documented in the modules above. They are part of the stable
+// API, and are hidden only to keep the front page of the documentation short.
 #[doc(hidden)]
 pub use api::channel::{ChannelError, Open};
 #[doc(hidden)]
@@ -328,7 +328,9 @@ pub use api::send::{Delivered, SendError, SendEvent};
 #[doc(hidden)]
 pub use api::shutdown::StopGuard;
 #[doc(hidden)]
-pub use config::{ConfigError, EngineConfig, NotLoopback, OnMinority, OnPanic, Profile, Security};
+pub use config::{
+    ConfigError, EngineConfig, NoSecurity as Security, NotLoopback, OnMinority, OnPanic, Profile,
+};
 #[doc(hidden)]
 pub use contents::Gap;
 #[doc(hidden)]
@@ -390,12 +392,13 @@ pub mod __private {
     pub use serde::{Serialize, de::DeserializeOwned};
 
     /// Compares two strings in a const context.
-    pub const fn is_same(one: &str, other: &str) -> bool {
-        let (one, other) = (one.as_bytes(), other.as_bytes());
+    pub const fn is_same(left: &str, right: &str) -> bool {
+        let left = left.as_bytes();
+        let right = right.as_bytes();
         let mut at = 0;
-        while at < one.len() && at < other.len() && one[at] == other[at] {
+        while at < left.len() && at < right.len() && left[at] == right[at] {
             at += 1;
         }
-        at == one.len() && at == other.len()
+        at == left.len() && at == right.len()
     }
 }

@@ -24,11 +24,11 @@ pub struct NoRuntime {
 
 #[cfg(not(any(feature = "tokio", feature = "smol", feature = "sim")))]
 const NO_FEATURE: &str = "devts was built without a runtime: enable its feature `tokio` or `smol` (or \
-                          both), or give a runtime of your own with `.runtime(..)`";
+                          both), or pass a custom runtime to `.runtime(..)`";
 #[cfg(all(feature = "sim", not(any(feature = "tokio", feature = "smol"))))]
 const NO_FEATURE: &str = "devts was built with the simulator as its only runtime: nodes run in \
                           `devts::sim`; to run them on this machine enable its feature `tokio` or `smol`, \
-                          or give a runtime of your own with `.runtime(..)`";
+                          or pass a custom runtime to `.runtime(..)`";
 
 impl NoRuntime {
     #[cfg(not(any(feature = "tokio", feature = "smol")))]
@@ -71,8 +71,8 @@ pub(crate) fn choose() -> std::result::Result<Arc<dyn Runtime>, NoRuntime> {
 
 #[cfg(feature = "tokio")]
 fn tokio() -> std::result::Result<Arc<dyn Runtime>, NoRuntime> {
-    let text = "`join` found no tokio runtime: await it inside `#[tokio::main]` or `devts::block_on`, or give one with \
-                `.runtime(Tokio::from_handle(handle)?)`; or enable the feature `smol`, which needs none";
+    let text = "`join` found no tokio runtime: await it inside `#[tokio::main]` or `devts::block_on`, pass one with \
+                `.runtime(Tokio::from_handle(handle)?)`, or enable the feature `smol`";
     match devts_tokio::Tokio::current() {
         Ok(runtime) => Ok(Arc::new(runtime)),
         Err(error) => Err(NoRuntime::failed(text, error)),
@@ -81,7 +81,7 @@ fn tokio() -> std::result::Result<Arc<dyn Runtime>, NoRuntime> {
 
 #[cfg(feature = "smol")]
 fn smol() -> std::result::Result<Arc<dyn Runtime>, NoRuntime> {
-    let text = "cannot start the smol runtime: the system has no thread or file descriptor left";
+    let text = "cannot start the smol runtime: the system is out of threads or file descriptors";
     match devts_smol::Smol::global() {
         Ok(runtime) => Ok(Arc::new(runtime)),
         Err(error) => Err(NoRuntime::failed(text, error)),
@@ -100,12 +100,12 @@ fn smol() -> std::result::Result<Arc<dyn Runtime>, NoRuntime> {
 pub fn block_on<T>(future: impl Future<Output = Result<T>>) -> Result<T> {
     #[cfg(feature = "tokio")]
     {
-        let text = "cannot start the tokio runtime: the system has no thread or file descriptor left";
+        let text = "cannot start the tokio runtime: the system is out of threads or file descriptors";
         devts_tokio::block_on(future).map_err(|error| NoRuntime::failed(text, error))?
     }
     #[cfg(all(feature = "smol", not(feature = "tokio")))]
     {
-        let text = "cannot start the smol runtime: the system has no thread or file descriptor left";
+        let text = "cannot start the smol runtime: the system is out of threads or file descriptors";
         devts_smol::block_on(future).map_err(|error| NoRuntime::failed(text, error))?
     }
     #[cfg(not(any(feature = "tokio", feature = "smol")))]
@@ -126,9 +126,10 @@ pub fn block_on<T>(future: impl Future<Output = Result<T>>) -> Result<T> {
 ///
 /// # `SIGHUP`
 ///
-/// On Linux, `SIGHUP` (the terminal was closed) is treated as `SIGTERM`, unless the process ignores the signal,
-/// as under `nohup`, or has its own handler for it. That is decided once, shortly after a node has joined and
-/// this future is first polled. A program that reloads on `SIGHUP` must install its handler before then.
+/// On Linux, `SIGHUP` (the terminal was closed) is treated as `SIGTERM`, unless the process ignores the
+/// signal, as under `nohup`, or has its own handler for it. That is decided once, shortly after a node has
+/// joined and this future is first polled. A program that reloads on `SIGHUP` must install its handler before
+/// then.
 ///
 /// # Examples
 ///
@@ -149,7 +150,7 @@ pub fn ctrl_c() -> impl Future<Output = ()> + Send + 'static {
         #[cfg(all(unix, any(feature = "tokio", feature = "smol")))]
         hangup::reached(hangup::Milestone::AwaitsCtrlC);
         if let Err(error) = signal.await {
-            log::error!(target: "devts", "cannot listen for ctrl-c and SIGTERM, which now end the process \
+            log::error!(target: "devts", "cannot listen for ctrl-c and SIGTERM, which will now terminate the process \
                                           at once: {error}");
             exit_on_next_signal(true);
             std::future::pending::<()>().await;

@@ -16,9 +16,9 @@ const STATE: &str = "(state)";
 type Lines = BTreeMap<(String, u16), (String, Fingerprint)>;
 
 /// The number of attempts to acquire the file lock, and the delay between them.
-const TRIES: (usize, Duration) = (1000, Duration::from_millis(10));
+const LOCK_RETRIES: (usize, Duration) = (1000, Duration::from_millis(10));
 
-const HEAD: &str = "# The events that other programs know, by devts::testing::assert_events_locked. Commit this file.\n\
+const HEADER: &str = "# The events that other programs know, by devts::testing::assert_events_locked. Commit this file.\n\
                     # name version hash shape\n";
 
 /// Asserts that the events and the state of node `N` still match the schemas recorded in a lock file.
@@ -74,14 +74,14 @@ fn check<N: Node>(path: &Path, must_be_complete: bool) {
 /// file do not overwrite each other's entries. Returns `None` if the lock is unavailable.
 fn lock() -> Option<devts_rt::Lock> {
     let directory = devts_rt::directory(&std::env::temp_dir()).ok()?;
-    for _ in 0..TRIES.0 {
+    for _ in 0..LOCK_RETRIES.0 {
         match directory.lock("devts-events.lock") {
             Err(error) if error.kind() == ErrorKind::WouldBlock => {
                 #[allow(
                     clippy::disallowed_methods,
-                    reason = "a test waits for another one, outside of any runtime"
+                    reason = "tests wait for each other outside of any runtime"
                 )]
-                std::thread::sleep(TRIES.1);
+                std::thread::sleep(LOCK_RETRIES.1);
             }
             locked => return locked.ok(),
         }
@@ -110,7 +110,7 @@ fn parse(text: &str) -> Result<Lines, String> {
         Some(((name.to_ascii_lowercase(), version.parse().ok()?), (text.to_owned(), fingerprint)))
     };
     let lines = text.lines().map(str::trim).filter(|line| !line.starts_with('#') && !line.is_empty());
-    lines.map(|line| entry(line).ok_or_else(|| format!("no event: {line:?}"))).collect()
+    lines.map(|line| entry(line).ok_or_else(|| format!("malformed line: {line:?}"))).collect()
 }
 
 /// Compares the schemas of `N` with the lock file `text`.
@@ -123,11 +123,13 @@ fn compare<N: Node>(text: &str, updates: bool) -> Result<Option<String>, String>
     shape::take_panicked();
     N::events(&mut events);
     if shape::take_panicked() {
-        return Err("the type of an event, a reply or the state has panicked, as printed above. Every start tries samples such as \"a\", so a \
-                    program with `panic = \"abort\"` would end: let its `Deserialize` return an error"
+        return Err("the type of an event, a reply or the state has panicked, as printed above. Samples \
+                    such as \"a\" are deserialized on every start, so a binary with `panic = \"abort\"` \
+                    would crash: make its `Deserialize` return an error instead"
             .into());
     }
-    let (before, mut changed) = (locked.clone(), String::new());
+    let before = locked.clone();
+    let mut changed = String::new();
     for ty in events.entries.iter().filter_map(|entry| entry.ty) {
         let (name, version, Shape { text, fingerprint, .. }) = (ty.name, ty.version, (ty.shape)());
         let ours = (text, fingerprint);
@@ -135,12 +137,14 @@ fn compare<N: Node>(text: &str, updates: bool) -> Result<Option<String>, String>
         if let Some(how) = difference(&ours, known) {
             write!(
                 changed,
-                "version {version} of event `{name}` is not what it was{how}. Programs that know it would be refused: keep the old \
-                 definition under another Rust name, and give the new one `version = {next}` and `from({version} = Old)`. If the reply \
-                 changes, write an `#[on]` handler for each version instead of `from`. Or, if no such program is left, delete its line. ",
+                "version {version} of event `{name}` has changed{how}. Nodes that run the previous binary \
+                 would reject it: keep the old definition under another Rust name, and give the new one \
+                 `version = {next}` and `from({version} = Old)`. If the reply changes, write an `#[on]` \
+                 handler for each version instead of `from`. If no such nodes remain, delete the event's \
+                 line. ",
                 next = version + 1,
             )
-            .expect("a string takes everything");
+            .expect("writing to a `String` cannot fail");
         } else if updates {
             *known = ours;
         }
@@ -152,15 +156,20 @@ fn compare<N: Node>(text: &str, updates: bool) -> Result<Option<String>, String>
         return Err(changed);
     }
     // Compare only the fingerprints: a missing schema text alone does not justify rewriting the file.
-    let hashes = |lines: &Lines| Vec::from_iter(lines.iter().map(|(key, (_, of))| (key.clone(), of.hash)));
+    let hashes = |lines: &Lines| {
+        Vec::from_iter(lines.iter().map(|(key, (_, fingerprint))| (key.clone(), fingerprint.hash)))
+    };
     Ok((hashes(&locked) != hashes(&before)).then(|| print(&locked)))
 }
 
 fn print(locked: &Lines) -> String {
-    let lines = locked.iter().map(|((name, version), (text, of))| {
-        format!("{name} {version} {:016x} {}", of.hash, text.replace('\n', " ")).trim_end().to_owned() + "\n"
+    let lines = locked.iter().map(|((name, version), (text, fingerprint))| {
+        format!("{name} {version} {:016x} {}", fingerprint.hash, text.replace('\n', " "))
+            .trim_end()
+            .to_owned()
+            + "\n"
     });
-    HEAD.to_owned() + &lines.collect::<String>()
+    HEADER.to_owned() + &lines.collect::<String>()
 }
 
 /// Returns `None` if the recorded entry matches the current schema. Otherwise returns both schemas for the
@@ -178,16 +187,19 @@ fn difference((now, ours): &(String, Fingerprint), (was, line): &(String, Finger
 /// Files from earlier releases may omit the kind or the whole entry, and still count as complete.
 fn compare_state(kind: &str, ours: &(String, Fingerprint), locked: &mut Lines, updates: bool) -> String {
     let word = kind.split_whitespace().collect::<Vec<_>>().join("_").to_ascii_lowercase();
-    let (named, unnamed) = ((format!("(state:{word})"), 1), (STATE.to_owned(), 1));
+    let named = (format!("(state:{word})"), 1);
+    let unnamed = (STATE.to_owned(), 1);
     let key = if locked.contains_key(&named) { &named } else { &unnamed };
     match locked.get(key).and_then(|known| difference(ours, known)) {
         Some(how) if *key == named => format!(
-            "the state of `#[restore]` is not what it was{how}. Nodes and directories (`Builder::data`) that have the old type could not be \
-             read: restore the old type, or, if there are none, delete the line of the state and wrap it in `devts::Cbor`, which may change. "
+            "the state type of `#[restore]` has changed{how}. Snapshots and data directories \
+             (`Builder::data`) with the old type would be unreadable: revert the type or, if none exist, \
+             delete the state's line and wrap the state in `devts::Cbor`, which allows changes. "
         ),
-        Some(_) => "the line `(state)` has another type than the state of `#[restore]`. If it belongs to another kind of node, run the test of that one \
-             first. Otherwise nodes and directories (`Builder::data`) that have the old type could not be read: restore the old type, or, if \
-             there are none, delete the line and wrap the state in `devts::Cbor`, which may change. "
+        Some(_) => "the line `(state)` does not match the state type of `#[restore]`. If it belongs to \
+                    another kind of node, run that node's test first. Otherwise snapshots and data \
+                    directories (`Builder::data`) with the old type would be unreadable: revert the type or, \
+                    if none exist, delete the line and wrap the state in `devts::Cbor`, which allows changes. "
             .into(),
         None => {
             if updates {
@@ -230,11 +242,12 @@ mod tests {
     type New = Takes<Holds<String>>;
 
     #[test]
-    fn a_change_without_a_new_version_fails() {
-        let locked = compare::<Old>("", true).expect("nothing is locked").expect("one is missing");
+    fn schema_change_without_new_version_fails() {
+        let locked =
+            compare::<Old>("", true).expect("an empty file has no conflicts").expect("an entry is added");
         assert!(locked.lines().any(|line| line.starts_with("holds 1 ")), "{locked}");
         assert_eq!(compare::<Old>(&locked, true), Ok(None));
-        let changed = compare::<New>(&locked, true).expect_err("a string is no number");
+        let changed = compare::<New>(&locked, true).expect_err("the field type has changed");
         assert!(
             changed.contains("version 1 of event `holds`") && changed.contains("from(1 = Old)"),
             "{changed}"
@@ -272,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn two_kinds_of_nodes_share_a_file() {
+    fn concurrent_tests_can_share_one_lock_file() {
         let path = std::env::temp_dir().join(format!("devts-shared-{}.lock", std::process::id()));
         for _ in 0..100 {
             std::thread::scope(|tests| {
@@ -293,22 +306,30 @@ mod tests {
 
     /// Earlier releases wrote `(state)` without the kind.
     #[test]
-    fn the_state_in_an_earlier_lock_gets_its_kind() {
-        let locked = compare::<Counter<u32>>("", true).expect("nothing is locked").expect("it is missing");
+    fn legacy_state_entry_is_upgraded_with_node_kind() {
+        let locked = compare::<Counter<u32>>("", true)
+            .expect("an empty file has no conflicts")
+            .expect("an entry is added");
         let earlier = locked.replace("(state:counter)", "(state)");
-        assert_eq!(compare::<Counter<u32>>(&earlier, false), Ok(None), "it is complete");
+        assert_eq!(compare::<Counter<u32>>(&earlier, false), Ok(None), "the old file counts as complete");
         assert!(compare::<Named>(&earlier, true).is_err_and(|why| why.contains("another kind")));
         assert_eq!(compare::<Counter<u32>>(&earlier, true), Ok(Some(locked.clone())));
         assert!(compare::<Named>(&locked, true).is_ok());
     }
 
     #[test]
-    fn a_state_of_another_type_fails() {
-        let locked = compare::<Counter<u32>>("", true).expect("nothing is locked").expect("it is missing");
+    fn changed_state_type_fails() {
+        let locked = compare::<Counter<u32>>("", true)
+            .expect("an empty file has no conflicts")
+            .expect("an entry is added");
         assert_eq!(compare::<Counter<u32>>(&locked, false), Ok(None));
-        let changed = compare::<Counter<(u32, u8)>>(&locked, false).expect_err("it has one more field");
+        let changed = compare::<Counter<(u32, u8)>>(&locked, false).expect_err("the state has a new field");
         assert!(changed.contains("`devts::Cbor`"), "{changed}");
-        assert_eq!(compare::<Counter<u32>>("", false), Ok(None), "a lock of an earlier release is complete");
+        assert_eq!(
+            compare::<Counter<u32>>("", false),
+            Ok(None),
+            "files from earlier releases have no state entry"
+        );
     }
 
     type ById = Takes<Holds<BTreeMap<Picky<27>, u32>>>;
@@ -316,44 +337,48 @@ mod tests {
 
     /// Earlier releases computed a different fingerprint for these types. It is accepted, and upgraded.
     #[test]
-    fn map_values_are_compared_behind_keys_without_samples() {
+    fn map_value_type_is_compared_even_if_key_rejects_all_samples() {
         fn check<N: Node, Other: Node>(earlier: String) {
-            let locked = compare::<N>("", true).expect("nothing is locked").expect("one is missing");
+            let locked =
+                compare::<N>("", true).expect("an empty file has no conflicts").expect("an entry is added");
             assert_eq!(compare::<N>(&locked, false), Ok(None));
             assert!(compare::<Other>(&locked, false).is_err());
             assert_eq!(compare::<N>(&earlier, false), Ok(None));
             assert_eq!(compare::<N>(&earlier, true), Ok(Some(locked)));
         }
         type State<T> = Counter<BTreeMap<Picky<27>, T>>;
-        check::<ById, SignedById>(earlier_line("holds", "[str] -> ()"));
-        check::<State<u32>, State<i64>>(earlier_line("(state:counter)", "[str]"));
+        check::<ById, SignedById>(legacy_entry("holds", "[str] -> ()"));
+        check::<State<u32>, State<i64>>(legacy_entry("(state:counter)", "[str]"));
     }
 
     /// Formats an entry as earlier releases did, with the hash of the schema but not the schema itself.
-    fn earlier_line(name: &str, text: &str) -> String {
+    fn legacy_entry(name: &str, text: &str) -> String {
         format!("{name} 1 {:016x}\n", crate::shape::fnv1a(text.as_bytes()))
     }
 
     /// The legacy fingerprint of the map equals the current fingerprint of the list, which must not count as
     /// a match.
     #[test]
-    fn a_line_with_a_text_has_no_former_hash() {
+    fn legacy_fingerprint_is_not_accepted_for_entry_with_schema() {
         let locked = compare::<Takes<Holds<Vec<String>>>>("", true)
-            .expect("nothing is locked")
-            .expect("it is missing");
-        assert!(locked.contains(earlier_line("holds", "[str] -> ()").trim_end()), "{locked}");
+            .expect("an empty file has no conflicts")
+            .expect("an entry is added");
+        assert!(locked.contains(legacy_entry("holds", "[str] -> ()").trim_end()), "{locked}");
         assert!(compare::<ById>(&locked, true).is_err());
-        let noted = earlier_line("holds", "[str] -> ()").replace('\n', " # a note");
+        let noted = legacy_entry("holds", "[str] -> ()").replace('\n', " # a note");
         assert_eq!(compare::<ById>(&noted, false), Ok(None));
     }
 
     #[test]
-    fn a_lock_without_texts_gets_them_only_if_it_is_written_anyway() {
-        let (holds, other) = (earlier_line("holds", "u32 -> ()"), earlier_line("other", "u8 -> ()"));
+    fn missing_schema_text_alone_does_not_rewrite_lock_file() {
+        let holds = legacy_entry("holds", "u32 -> ()");
+        let other = legacy_entry("other", "u8 -> ()");
         assert_eq!(compare::<Old>(&holds, true), Ok(None));
         assert!(compare::<New>(&holds, true).is_err());
-        let locked = compare::<Old>(&other, true).expect("it is the same").expect("one is missing");
-        let locked = compare::<Named>(&locked, true).expect("it is the same").expect("one is missing");
+        let locked =
+            compare::<Old>(&other, true).expect("the schema is unchanged").expect("an entry is added");
+        let locked =
+            compare::<Named>(&locked, true).expect("the schema is unchanged").expect("an entry is added");
         assert!(locked.ends_with(&(holds.replace('\n', " u32 -> ()\n") + &other)), "{locked}");
     }
 
@@ -370,26 +395,27 @@ mod tests {
     type Cutting = Takes<Holds<Code>>;
 
     #[test]
-    fn a_type_that_panics_for_a_short_text_fails() {
+    fn type_that_panics_on_sample_string_fails() {
         assert!(compare::<Cutting>("", true).is_err_and(|why| why.contains("has panicked")));
         assert!(compare::<Old>("", true).is_ok());
     }
 
     #[test]
-    fn a_lock_is_read_as_editors_and_shells_save_it() {
-        let locked = compare::<Old>("", true).expect("nothing is locked").expect("one is missing");
+    fn lock_file_parses_with_bom_crlf_and_utf16() {
+        let locked =
+            compare::<Old>("", true).expect("an empty file has no conflicts").expect("an entry is added");
         let typed = locked.to_uppercase().replace('\n', "\r\n");
         let utf16 = |to: fn(u16) -> [u8; 2]| format!("\u{feff}{typed}").encode_utf16().flat_map(to).collect();
         let marked = format!("\u{feff}{typed}").into_bytes();
         for saved in [typed.clone().into_bytes(), marked, utf16(u16::to_le_bytes), utf16(u16::to_be_bytes)] {
-            assert_eq!(compare::<Old>(&decode(&saved).expect("it is text"), true), Ok(None));
+            assert_eq!(compare::<Old>(&decode(&saved).expect("the encoding is supported"), true), Ok(None));
         }
-        assert_eq!(decode(b"caf\xE9"), None, "a code page is not guessed");
+        assert_eq!(decode(b"caf\xE9"), None, "legacy code pages are not supported");
     }
 
     #[cfg(feature = "cbor")]
     mod named {
-        use super::{Holds, Picky, Takes, compare, earlier_line};
+        use super::{Holds, Picky, Takes, compare, legacy_entry};
         use serde::{Deserialize, Serialize};
 
         #[derive(Serialize, Deserialize)]
@@ -415,9 +441,11 @@ mod tests {
 
         #[test]
         fn optional_fields_need_no_new_version() {
-            let locked = compare::<Before>("", true).expect("nothing is locked").expect("one is missing");
+            let locked = compare::<Before>("", true)
+                .expect("an empty file has no conflicts")
+                .expect("an entry is added");
             assert_eq!(compare::<Compatible>(&locked, true), Ok(None));
-            assert!(compare::<Changed>(&locked, true).is_err(), "who knows the old one does not send `b`");
+            assert!(compare::<Changed>(&locked, true).is_err(), "old senders omit the required field `b`");
             assert!(compare::<InPostcard>(&locked, true).is_err(), "the codec is part of the definition");
         }
 
@@ -443,16 +471,18 @@ mod tests {
 
         /// In earlier releases, the fingerprint covered the fields only up to the id.
         #[test]
-        fn required_fields_behind_an_id_are_compared() {
-            let lock = |earlier: &str| compare::<TakesBy>(earlier, true).expect("it is the same");
-            let locked = lock("").expect("it is missing");
+        fn required_fields_after_id_field_are_compared() {
+            let lock = |earlier: &str| compare::<TakesBy>(earlier, true).expect("the schema is unchanged");
+            let locked = lock("").expect("an entry is added");
             assert_eq!(compare::<TakesBy>(&locked, false), Ok(None));
             assert!(
                 compare::<TakesId>(&locked, false).is_err() && compare::<TakesAt>(&locked, false).is_err()
             );
-            let only_id = compare::<TakesId>("", true).expect("nothing is locked").expect("it is missing");
+            let only_id = compare::<TakesId>("", true)
+                .expect("an empty file has no conflicts")
+                .expect("an entry is added");
             assert!(compare::<TakesBy>(&only_id, false).is_err());
-            let earlier = earlier_line("holds", "named {id:str} -> ()");
+            let earlier = legacy_entry("holds", "named {id:str} -> ()");
             assert_eq!(compare::<TakesBy>(&earlier, false), Ok(None));
             assert_eq!(lock(&earlier), Some(locked));
             let with_text = format!("{} named {{id:str}} -> ()", earlier.trim_end());
@@ -470,7 +500,9 @@ mod tests {
 
         #[test]
         fn a_field_that_accepts_more_values_needs_no_new_version() {
-            let locked = compare::<OfNumber>("", true).expect("nothing is locked").expect("it is missing");
+            let locked = compare::<OfNumber>("", true)
+                .expect("an empty file has no conflicts")
+                .expect("an entry is added");
             assert_eq!(compare::<OfText>(&locked, false), Ok(None));
             assert!(compare::<OfCount>(&locked, false).is_err());
         }

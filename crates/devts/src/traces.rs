@@ -9,9 +9,9 @@
 // a previous message that was refused or had no handler, and keeps the message from sharing a turn, and
 // therefore a span, with the previous one.
 //
-// A `tracestate` is sent in an additional event of the same type, ahead of the `traceparent`. A node that does
-// not support `tracestate` cannot decode that event and uses the last one before the message, so it still
-// continues the trace and reports no unknown event.
+// A `tracestate` is sent in an additional event of the same type, ahead of the `traceparent`. A node that
+// does not support `tracestate` cannot decode that event and uses the last one before the message, so it
+// still continues the trace and reports no unknown event.
 
 #[cfg(feature = "tracing")]
 mod propagator;
@@ -59,12 +59,14 @@ impl TraceContext {
         bodies.filter(move |body| body.len() <= max_message).map(ToSend::Encoded)
     }
 
-    /// Updates the context from the body of a received event. Invalid context starts a new trace, as W3C specifies.
+    /// Updates the context from the body of a received event. Invalid context starts a new trace, as W3C
+    /// specifies.
     pub(crate) fn receive(&mut self, body: &[u8]) {
         if let Ok((traceparent, tracestate)) = encode::decode(body) {
             *self = TraceContext { traceparent, tracestate };
         } else {
-            // The `tracestate` is kept only if it belongs to this `traceparent`, and not to a refused message.
+            // The `tracestate` is kept only if it belongs to this `traceparent`, and not to a refused
+            // message.
             let traceparent: String = encode::decode(body).unwrap_or_default();
             if traceparent != self.traceparent {
                 *self = TraceContext { traceparent, tracestate: String::new() };

@@ -23,7 +23,9 @@ fn methods(parts: &Parts) -> TokenStream {
     if parts.methods.is_empty() {
         return TokenStream::new();
     }
-    let (attributes, this, methods) = (outer(parts), &parts.node.self_ty, &parts.methods);
+    let attributes = inherited_attributes(parts);
+    let this = &parts.node.self_ty;
+    let methods = &parts.methods;
     let (parameters, _, conditions) = parts.node.generics.split_for_impl();
     quote! {
         #(#attributes)*
@@ -35,16 +37,17 @@ fn methods(parts: &Parts) -> TokenStream {
 
 /// Generates `impl Node` from the user's hooks, adding the `kind` and `events` methods.
 fn node(parts: &Parts) -> TokenStream {
-    let (krate, kind) = (&parts.krate, &parts.kind);
+    let krate = &parts.krate;
+    let kind = &parts.kind;
     let table = Ident::new("on", Span::mixed_site());
     let handlers = parts.handlers.iter().map(|handler| {
         let Handler { cfgs, event, .. } = handler;
-        let call = place(quote!(#table.event::<#event>();), event.span());
+        let call = located_at(quote!(#table.event::<#event>();), event.span());
         quote!(#(#cfgs)* #call)
     });
     let states = parts.states.iter().map(|state| state_call(parts, &table, state));
     let calls = quote!(#(#handlers)* #(#states)*);
-    let nothing = calls.is_empty().then(|| quote!(let _ = #table;));
+    let use_table = calls.is_empty().then(|| quote!(let _ = #table;));
     let mut node = parts.node.clone();
     node.items.push(parse_quote! {
         fn kind() -> &'static str {
@@ -53,7 +56,7 @@ fn node(parts: &Parts) -> TokenStream {
     });
     node.items.push(parse_quote! {
         fn events(#table: &mut #krate::Events<Self>) {
-            #nothing
+            #use_table
             #calls
         }
     });
@@ -61,57 +64,63 @@ fn node(parts: &Parts) -> TokenStream {
 }
 
 fn state_call(parts: &Parts, table: &Ident, state: &State) -> TokenStream {
-    let (krate, State { role, name, cfgs, state: own, fallible, output }) = (&parts.krate, state);
-    let (node, value) = (Ident::new("node", Span::mixed_site()), Ident::new("state", Span::mixed_site()));
+    let (krate, State { role, name, cfgs, state: state_type, fallible, output }) = (&parts.krate, state);
+    let node = Ident::new("node", Span::mixed_site());
+    let value = Ident::new("state", Span::mixed_site());
     let verb = Ident::new(role.name(), Span::call_site());
     let argument = (*role != Role::Snapshot).then_some(&value);
-    let call = place(quote!(Self::#name(#node, #argument)), *output);
+    let call = located_at(quote!(Self::#name(#node, #argument)), *output);
     let finish = |state: TokenStream| match fallible {
         true => {
-            let value = accepted(krate, &quote!(::core::marker::PhantomData::<fn()>), &state);
+            let value = convert_error(krate, &quote!(::core::marker::PhantomData::<fn()>), &state);
             quote!(#value.map_err(::core::convert::Into::into))
         }
         false => quote!(::core::result::Result::Ok(#state)),
     };
     match role {
         Role::Snapshot => {
-            let (checked, done) = (held_to_takers(parts, state, &value, call), finish(quote!(#value)));
+            let checked = check_snapshot_type(parts, state, &value, call);
+            let done = finish(quote!(#value));
             quote!(#(#cfgs)* #table.#verb(|#node: &Self| -> #krate::Result<_> { #checked #done });)
         }
         _ => {
-            let (named, done) = (place(quote!(#table.state_type::<#own>();), own.span()), finish(call));
+            let named = located_at(quote!(#table.state_type::<#state_type>();), state_type.span());
+            let done = finish(call);
             quote! {
                 #(#cfgs)* #named
-                #(#cfgs)* #table.#verb(|#node: &mut Self, #value: #own| -> #krate::Result { #done });
+                #(#cfgs)* #table.#verb(|#node: &mut Self, #value: #state_type| -> #krate::Result { #done });
             }
         }
     }
 }
 
 /// Makes rustc check that `snapshot` returns the type that `restore` and `merge` take.
-fn held_to_takers(parts: &Parts, snapshot: &State, value: &Ident, call: TokenStream) -> TokenStream {
-    let given = place(quote!(#value), snapshot.output);
-    let takers = parts.states.iter().filter(|other| other.role != Role::Snapshot);
-    let checks = takers.map(|State { state, cfgs, .. }| {
-        let taken = match snapshot.fallible {
+fn check_snapshot_type(parts: &Parts, snapshot: &State, value: &Ident, call: TokenStream) -> TokenStream {
+    let snapshot_value = located_at(quote!(#value), snapshot.output);
+    let consumers = parts.states.iter().filter(|other| other.role != Role::Snapshot);
+    let checks = consumers.map(|State { state, cfgs, .. }| {
+        let expected = match snapshot.fallible {
             true => quote!(::core::result::Result<#state, _>),
             false => quote!(#state),
         };
-        quote!(#(#cfgs)* let #value: #taken = #given;)
+        quote!(#(#cfgs)* let #value: #expected = #snapshot_value;)
     });
     quote!(let #value = #call; #(#checks)*)
 }
 
 fn handler_impl(parts: &Parts, handler: &Handler) -> TokenStream {
-    let (krate, this, attributes) = (&parts.krate, &parts.node.self_ty, outer(parts));
+    let krate = &parts.krate;
+    let this = &parts.node.self_ty;
+    let attributes = inherited_attributes(parts);
     let Handler { cfgs, event, context, .. } = handler;
     let (parameters, _, conditions) = parts.node.generics.split_for_impl();
     // If the type does not implement `Event`, rustc should point at the type's name.
-    let handles = written(quote!(#krate::Handler<#event>), event.span());
-    let (taken, cx) = (Ident::new("event", Span::mixed_site()), Ident::new("cx", Span::mixed_site()));
+    let handles = as_user_tokens(quote!(#krate::Handler<#event>), event.span());
+    let event_arg = Ident::new("event", Span::mixed_site());
+    let cx = Ident::new("cx", Span::mixed_site());
     let unused = context.is_none().then(|| quote!(let _ = #cx;));
-    let signature = signature(krate, handler, &taken, &cx);
-    let body = body(krate, handler, &taken, &cx);
+    let signature = signature(krate, handler, &event_arg, &cx);
+    let body = body(krate, handler, &event_arg, &cx);
     quote! {
         #(#attributes)*
         #(#cfgs)*
@@ -128,13 +137,13 @@ fn handler_impl(parts: &Parts, handler: &Handler) -> TokenStream {
 /// Generates the signature of `Handler::handle`.
 ///
 /// The trait requires the future to be `Send`. The span makes rustc report a violation at the user's method.
-fn signature(krate: &Path, handler: &Handler, taken: &Ident, cx: &Ident) -> TokenStream {
+fn signature(krate: &Path, handler: &Handler, event_arg: &Ident, cx: &Ident) -> TokenStream {
     let Handler { name, event, .. } = handler;
-    let fails = written(quote!(#krate::Result), name.span());
-    let answer = written(quote!(#krate::Answer), name.span());
+    let fails = as_user_tokens(quote!(#krate::Result), name.span());
+    let answer = as_user_tokens(quote!(#krate::Answer), name.span());
     let reply = reply(krate, event);
     quote_spanned! {name.span()=>
-        async fn handle(&mut self, #taken: #event, #cx: &mut #krate::Context<Self>) -> #fails<#answer<#reply>>
+        async fn handle(&mut self, #event_arg: #event, #cx: &mut #krate::Context<Self>) -> #fails<#answer<#reply>>
     }
 }
 
@@ -146,15 +155,17 @@ fn body(krate: &Path, handler: &Handler, event: &Ident, cx: &Ident) -> TokenStre
     let reply = reply(krate, &handler.event);
     let cx = context.is_some().then_some(cx);
     let wait = is_async.then(|| quote!(.await));
-    let place_of_output = match output {
+    let output_span = match output {
         ReturnType::Type(_, ty) => ty.span(),
         ReturnType::Default => name.span(),
     };
-    let call = place(quote!(Self::#name(self, #event, #cx)#wait), place_of_output);
-    let (from, into) = (quote!(#krate::IntoReply), quote!(into_reply));
-    let (from, into) = (place(from, place_of_output), place(into, place_of_output));
+    let call = located_at(quote!(Self::#name(self, #event, #cx)#wait), output_span);
+    let from = quote!(#krate::IntoReply);
+    let into = quote!(into_reply);
+    let from = located_at(from, output_span);
+    let into = located_at(into, output_span);
     let wanted = Ident::new("wanted", Span::mixed_site());
-    let value = place(accepted(krate, &quote!(#wanted), &call), place_of_output);
+    let value = located_at(convert_error(krate, &quote!(#wanted), &call), output_span);
     quote! {
         let #wanted = ::core::marker::PhantomData::<fn() -> #reply>;
         #from::<#reply>::#into(#value)
@@ -163,7 +174,7 @@ fn body(krate: &Path, handler: &Handler, event: &Ident, cx: &Ident) -> TokenStre
 
 /// Wraps `value` in code that converts errors which do not implement `std::error::Error`, such as
 /// `anyhow::Error`. `wanted` is a `PhantomData` that carries the reply type.
-fn accepted(krate: &Path, wanted: &TokenStream, value: &TokenStream) -> TokenStream {
+fn convert_error(krate: &Path, wanted: &TokenStream, value: &TokenStream) -> TokenStream {
     quote! {{
         #[allow(unused_imports)]
         use #krate::__private::{Fallible as _, Other as _};
@@ -172,20 +183,20 @@ fn accepted(krate: &Path, wanted: &TokenStream, value: &TokenStream) -> TokenStr
 }
 
 fn reply(krate: &Path, event: &Type) -> TokenStream {
-    written(quote!(<#event as #krate::Event>::Reply), event.span())
+    as_user_tokens(quote!(<#event as #krate::Event>::Reply), event.span())
 }
 
 /// Makes `tokens` look as if the user had written them at `span`.
 ///
 /// Use this only for types, since other tokens could trigger lints or suggestions.
-fn written(tokens: TokenStream, span: Span) -> TokenStream {
+fn as_user_tokens(tokens: TokenStream, span: Span) -> TokenStream {
     respan(tokens, &|_| span)
 }
 
 /// Makes rustc report errors in `tokens` at `span`. The tokens still count as macro-generated, so lints and
 /// suggestions ignore them.
-fn place(tokens: TokenStream, span: Span) -> TokenStream {
-    respan(tokens, &|own| own.located_at(span))
+fn located_at(tokens: TokenStream, span: Span) -> TokenStream {
+    respan(tokens, &|original| original.located_at(span))
 }
 
 fn respan(tokens: TokenStream, span: &dyn Fn(Span) -> Span) -> TokenStream {
@@ -206,16 +217,16 @@ fn respan(tokens: TokenStream, span: &dyn Fn(Span) -> Span) -> TokenStream {
 /// levels.
 ///
 /// `#[expect]` becomes `#[allow]`, because an expected lint fires in only one of the impls.
-fn outer(parts: &Parts) -> Vec<Attribute> {
+fn inherited_attributes(parts: &Parts) -> Vec<Attribute> {
     let lint = |attribute: &&Attribute| {
         ["allow", "warn", "deny", "forbid"].iter().any(|level| attribute.path().is_ident(level))
     };
-    let mut outer = cfgs(&parts.node.attrs);
-    outer.extend(parts.node.attrs.iter().filter(lint).cloned());
+    let mut inherited_attributes = cfgs(&parts.node.attrs);
+    inherited_attributes.extend(parts.node.attrs.iter().filter(lint).cloned());
     let expected = parts.node.attrs.iter().filter(|attribute| attribute.path().is_ident("expect"));
-    outer.extend(expected.filter_map(|attribute| {
+    inherited_attributes.extend(expected.filter_map(|attribute| {
         let lints = &attribute.meta.require_list().ok()?.tokens;
         Some(parse_quote!(#[allow(#lints)]))
     }));
-    outer
+    inherited_attributes
 }

@@ -77,7 +77,7 @@ impl Handler {
             context,
             output: method.sig.output.clone(),
         };
-        handler.refuse_second(others)?;
+        handler.reject_duplicate(others)?;
         Ok(handler)
     }
 
@@ -86,7 +86,7 @@ impl Handler {
     ///
     /// Types are compared by their tokens, so duplicates through a type alias are left to rustc. Methods with
     /// `#[cfg]` are skipped, because they may be mutually exclusive.
-    fn refuse_second(&self, others: &[Handler]) -> syn::Result<()> {
+    fn reject_duplicate(&self, others: &[Handler]) -> syn::Result<()> {
         let tokens = self.event.to_token_stream().to_string();
         let same = |other: &&Handler| {
             self.cfgs.is_empty()
@@ -94,7 +94,8 @@ impl Handler {
                 && other.event.to_token_stream().to_string() == tokens
         };
         let Some(first) = others.iter().find(same) else { return Ok(()) };
-        let (event, first) = (readable(&self.event), &first.name);
+        let event = readable(&self.event);
+        let first = &first.name;
         let text = format!("`{event}` has two handlers: `{first}` handles it already. Remove one of them");
         Err(syn::Error::new_spanned(&self.event, text))
     }
@@ -117,11 +118,11 @@ impl State {
     pub(super) fn read(role: Role, method: &ImplItemFn, others: &[State]) -> syn::Result<State> {
         let signature = &method.sig;
         // Methods with `#[cfg]` may be mutually exclusive, so they do not count as duplicates.
-        let certain = cfgs(&method.attrs).is_empty();
-        let same = |other: &&State| other.role == role && certain && other.cfgs.is_empty();
+        let is_unconditional = cfgs(&method.attrs).is_empty();
+        let same = |other: &&State| other.role == role && is_unconditional && other.cfgs.is_empty();
         if let Some(first) = others.iter().find(same) {
             let text = format!(
-                "duplicate `#[{}]`: `{}` has it already. Remove one of them",
+                "duplicate `#[{}]`: `{}` already has this attribute. Remove one of them",
                 role.name(),
                 first.name
             );
@@ -129,14 +130,14 @@ impl State {
         }
         if let Some(token) = signature.asyncness {
             let text =
-                "a method that returns or takes the state cannot wait: write `fn` instead of `async fn`";
+                "`snapshot`, `restore` and `merge` methods cannot be async: write `fn` instead of `async fn`";
             return Err(syn::Error::new(token.span(), text));
         }
         let parameters = parameters(role, signature)?;
         let returned = returned(&signature.output);
         let state = match role {
             Role::Snapshot => snapshot_state(signature, &parameters)?,
-            _ => taken_state(role, signature, &parameters)?,
+            _ => parameter_state(role, signature, &parameters)?,
         };
         Ok(State {
             role,
@@ -185,14 +186,14 @@ fn parameters(role: Role, signature: &Signature) -> syn::Result<Vec<PatType>> {
 
 fn check_receiver(role: Role, signature: &Signature) -> syn::Result<()> {
     let (wanted, mutable) = if role == Role::Snapshot { ("&self", false) } else { ("&mut self", true) };
-    let right = match signature.receiver() {
+    let is_valid = match signature.receiver() {
         // A handler that only reads can take `&self`.
         Some(Receiver { kind: ReceiverKind::Reference(_, _, token), .. }) => {
             token.is_some() == mutable || role == Role::On
         }
         _ => false,
     };
-    if right {
+    if is_valid {
         return Ok(());
     }
     let text = format!("`#[{}]` methods must take `{wanted}`: `{}`", role.name(), role.example());
@@ -260,7 +261,7 @@ fn snapshot_state(signature: &Signature, parameters: &[PatType]) -> syn::Result<
     }
 }
 
-fn taken_state(role: Role, signature: &Signature, parameters: &[PatType]) -> syn::Result<Type> {
+fn parameter_state(role: Role, signature: &Signature, parameters: &[PatType]) -> syn::Result<Type> {
     match parameters {
         [state] if !matches!(&*state.ty, Type::Reference(_)) => Ok((*state.ty).clone()),
         _ => {

@@ -33,7 +33,7 @@ struct Parts {
 /// errors.
 pub(crate) fn node(arguments: TokenStream, input: TokenStream) -> TokenStream {
     let mut errors = Errors::default();
-    let (krate, kind) = head(arguments, &mut errors);
+    let (krate, kind) = parse_arguments(arguments, &mut errors);
     let expansion = match target(&input) {
         Ok(node) => expand::expand(&split(krate, kind, node, &mut errors)),
         Err(error) => {
@@ -45,13 +45,15 @@ pub(crate) fn node(arguments: TokenStream, input: TokenStream) -> TokenStream {
     quote!(#errors #expansion)
 }
 
-fn head(arguments: TokenStream, errors: &mut Errors) -> (Path, Expr) {
-    let (mut krate, mut kind, mut computed) = (args::default_crate(), String::new(), None);
+fn parse_arguments(arguments: TokenStream, errors: &mut Errors) -> (Path, Expr) {
+    let mut krate = args::default_crate();
+    let mut kind = String::new();
+    let mut computed = None;
     let parser = |input: ParseStream| {
         let name = args::parse(input, errors, USAGE, |key, input, _| {
             if *key == "kind" {
                 input.parse::<Token![=]>()?;
-                computed = Some(input.parse::<Expr>()?); // of a generic node: each of its types has its own
+                computed = Some(input.parse::<Expr>()?); // lets each instantiation of a generic node have its own kind
                 return Ok(());
             }
             if *key != "crate" {
@@ -131,7 +133,7 @@ fn split(krate: Path, kind: Expr, mut node: ItemImpl, errors: &mut Errors) -> Pa
         Parts { krate, kind, node, methods: Vec::new(), handlers: Vec::new(), states: Vec::new() };
     for item in items {
         match item {
-            ImplItem::Fn(method) => sort(method, &mut parts, errors),
+            ImplItem::Fn(method) => classify_method(method, &mut parts, errors),
             other => parts.node.items.push(other),
         }
     }
@@ -139,8 +141,8 @@ fn split(krate: Path, kind: Expr, mut node: ItemImpl, errors: &mut Errors) -> Pa
     parts
 }
 
-fn sort(mut method: ImplItemFn, parts: &mut Parts, errors: &mut Errors) {
-    let marks = take_marks(&mut method.attrs);
+fn classify_method(mut method: ImplItemFn, parts: &mut Parts, errors: &mut Errors) {
+    let marks = take_role_attributes(&mut method.attrs);
     let Some((role, mark)) = marks.first() else {
         return keep(method, parts, errors);
     };
@@ -150,11 +152,11 @@ fn sort(mut method: ImplItemFn, parts: &mut Parts, errors: &mut Errors) {
     } else if !matches!(mark.meta, syn::Meta::Path(_)) {
         errors.at(mark, "this attribute takes no arguments: the parameter's type names the event");
     }
-    let judged = match role {
+    let parsed = match role {
         Role::On => Handler::read(&method, &parts.handlers).map(|handler| parts.handlers.push(handler)),
         state => State::read(*state, &method, &parts.states).map(|state| parts.states.push(state)),
     };
-    errors.keep(judged);
+    errors.keep(parsed);
     parts.methods.push(method);
 }
 
@@ -171,7 +173,7 @@ fn keep(method: ImplItemFn, parts: &mut Parts, errors: &mut Errors) {
 
 /// Removes the devts attributes from a method and returns them. Both `#[on]` and `#[devts::on]` are
 /// recognised.
-fn take_marks(attributes: &mut Vec<Attribute>) -> Vec<(Role, Attribute)> {
+fn take_role_attributes(attributes: &mut Vec<Attribute>) -> Vec<(Role, Attribute)> {
     let mut marks = Vec::new();
     attributes.retain(|attribute| match Role::of(attribute.path()) {
         Some(role) => {

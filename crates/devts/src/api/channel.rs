@@ -129,22 +129,22 @@ impl fmt::Display for ChannelError {
                 f.write_str("a node cannot open a channel to itself: choose another member")
             }
             ChannelError::NotOpened => f.write_str(
-                "there is no channel to accept: call `accept` once, in the handler of the event that the \
-                 other node gave to `open`",
+                "there is no channel to accept: call `accept` once, in the handler for the event that \
+                 the other node passed to `open`",
             ),
             ChannelError::Closed => f.write_str("this end of the channel is closed: open a new one"),
             ChannelError::NoHandler { peer } => {
                 write!(
                     f,
-                    "node {peer} did not accept the channel: its handler of the event must call `cx.accept`"
+                    "node {peer} did not accept the channel: its handler for the event must call `cx.accept`"
                 )
             }
             ChannelError::PeerGone { peer } => {
-                write!(f, "the channel has ended: node {peer} dropped its end or is gone; open a new one")
+                write!(f, "the channel is broken: node {peer} dropped its end or is gone; open a new one")
             }
             ChannelError::Busy { peer } => write!(
                 f,
-                "node {peer} has too many open channels of this node, or is stopping: close some, or try again later"
+                "node {peer} has too many open channels from this node, or is stopping: close some, or retry later"
             ),
             ChannelError::Full => error::full(f, "the outgoing buffer"),
             ChannelError::TooLarge { len, max } => error::too_large(f, *len, *max),
@@ -153,7 +153,7 @@ impl fmt::Display for ChannelError {
             ChannelError::Decode { peer, .. } => {
                 write!(
                     f,
-                    "cannot decode a message of node {peer}: use the same two types at both ends of the \
+                    "cannot decode a message from node {peer}: use the same two types at both ends of the \
                      channel"
                 )
             }
@@ -207,14 +207,14 @@ impl<Up: Serialize, Down: DeserializeOwned> Channel<Up, Down> {
     ///
     /// If the future is dropped before it completes, the message has not been sent, and is dropped with it.
     pub async fn send(&self, message: Up) -> Result<(), ChannelError> {
-        let mut waiting = Waiting { endpoint: &self.endpoint, key: None };
+        let mut waiting = WakerGuard { endpoint: &self.endpoint, key: None };
         poll_fn(|cx| self.poll_send(&message, (&mut waiting.key, cx.waker()))).await
     }
 
     fn poll_send(&self, message: &Up, wait: (&mut Option<u64>, &Waker)) -> Poll<Result<(), ChannelError>> {
         match self.endpoint.poll_room(self.core.config.engine.channel_window, Some(wait)) {
             Ok(()) => Poll::Ready(self.queue(message)),
-            Err(Some(end)) => Poll::Ready(Err(self.over(end))),
+            Err(Some(end)) => Poll::Ready(Err(self.end_error(end))),
             // An exclusive turn must not wait for the window, because it would block the node. Turns of a
             // `.concurrent` app may wait: other turns keep running, and only the peer frees up the window.
             Err(None) if turn::current(&self.core).is_some_and(|mark| !mark.concurrent) => {
@@ -222,7 +222,7 @@ impl<Up: Serialize, Down: DeserializeOwned> Channel<Up, Down> {
                 Poll::Ready(Err(ChannelError::Full))
             }
             Err(None) => {
-                self.core.driver.release(); // the caller may block its thread until there is room
+                self.core.driver.release(); // flush now: the caller may block its thread while it waits
                 Poll::Pending
             }
         }
@@ -232,7 +232,7 @@ impl<Up: Serialize, Down: DeserializeOwned> Channel<Up, Down> {
         let mut outbox = self.core.outbox();
         let body =
             outbox.encode(message).map_err(|error| ChannelError::new(error.into(), self.endpoint.peer))?;
-        self.endpoint.queued(body.len() + OVERHEAD).map_err(|end| self.over(end))?;
+        self.endpoint.queued(body.len() + OVERHEAD).map_err(|end| self.end_error(end))?;
         // Compute the schema under the outbox lock, so that another task's message cannot overtake it.
         let shape = self.endpoint.shape_of(&self.core.messages, message);
         let mut is_first = shape.is_some_and(|shape| outbox.push(shape));
@@ -242,7 +242,7 @@ impl<Up: Serialize, Down: DeserializeOwned> Channel<Up, Down> {
         Ok(())
     }
 
-    fn over(&self, end: ChannelEnd) -> ChannelError {
+    fn end_error(&self, end: ChannelEnd) -> ChannelError {
         if self.core.is_stopping() {
             ChannelError::Stopped
         } else {
@@ -267,7 +267,7 @@ impl<Up: Serialize, Down: DeserializeOwned> Channel<Up, Down> {
         let next = poll_fn(|cx| {
             let next = self.endpoint.poll_next(cx);
             if next.is_pending() {
-                self.core.driver.release(); // the caller may block its thread until the answer to its last message
+                self.core.driver.release(); // flush now: the caller may block its thread until it gets a response
             }
             next
         });
@@ -281,13 +281,13 @@ impl<Up: Serialize, Down: DeserializeOwned> Channel<Up, Down> {
                 message.map(Some).map_err(|source| ChannelError::Decode { peer: self.endpoint.peer, source })
             }
             Err(ChannelEnd::Closed) => Ok(None),
-            Err(end) => Err(self.over(end)),
+            Err(end) => Err(self.end_error(end)),
         }
     }
 
     /// Closes the sending half. The other end receives all messages sent so far, followed by `None`.
     pub fn close(&self) {
-        let mut outbox = self.core.outbox(); // so that no message of another task follows
+        let mut outbox = self.core.outbox(); // so that another task cannot queue a message after the close
         let close = Command::ChannelClose { endpoint: self.endpoint.clone(), why: ChannelEnd::Closed };
         let is_first = self.endpoint.shut() && outbox.push(close);
         drop(outbox);
@@ -314,12 +314,12 @@ impl<Up, Down> fmt::Debug for Channel<Up, Down> {
 }
 
 /// Deregisters the waker of a `send` future that is dropped while it waits.
-struct Waiting<'a> {
+struct WakerGuard<'a> {
     endpoint: &'a Endpoint,
     key: Option<u64>,
 }
 
-impl Drop for Waiting<'_> {
+impl Drop for WakerGuard<'_> {
     fn drop(&mut self) {
         if let Some(key) = self.key {
             self.endpoint.forget(key);
@@ -328,7 +328,7 @@ impl Drop for Waiting<'_> {
 }
 
 /// The future returned by [`Cluster::open`](crate::Cluster::open).
-#[must_use = "nothing is opened until this is awaited"]
+#[must_use = "the channel is not opened until this is awaited"]
 #[derive(Debug)]
 pub struct Open<'a, E, Up, Down> {
     core: &'a Arc<Core>,
@@ -363,7 +363,7 @@ impl<E: Event, Up: Serialize, Down: DeserializeOwned> Future for Open<'_, E, Up,
         match this.core.call(this.to, &AnyEvent::new(&this.event), &mut Some(kind), this.caller.caller(cx)) {
             Ok(()) => Poll::Ready(Ok(Channel::new(this.core.clone(), endpoint))),
             Err(Refused::Wait) => {
-                this.core.driver.release(); // as in `poll_send`
+                this.core.driver.release(); // flush now, as in `poll_send`
                 Poll::Pending
             }
             Err(refused) => Poll::Ready(Err(ChannelError::new(refused, this.to))),

@@ -126,7 +126,7 @@ impl Turn {
             let mut replier = Replier::to_peer(core.clone(), self.codec, (self.from, request), deadline);
             if Instant::from_origin(self.began) >= deadline {
                 core.counted().expired += 1;
-                replier.refuse(Outcome::Remote, "its deadline passed before its turn came");
+                replier.refuse(Outcome::Remote, "the request's deadline passed before its handler could run");
                 return false;
             }
             replier.read = self.reply;
@@ -442,14 +442,16 @@ impl<N: Send + 'static> Context<N> {
         period: Duration,
         turn: impl FnMut(&mut N, &mut Context<N>) + Send + 'static,
     ) -> Task {
-        let (handle, turn) = (self.handle(), Arc::new(Mutex::new(turn)));
+        let handle = self.handle();
+        let turn = Arc::new(Mutex::new(turn));
         let timer = |task: AbortHandle| async move {
             let runtime = handle.core.runtime.clone();
             let mut next = runtime.now().saturating_add(period);
             loop {
                 runtime.sleep(next.saturating_sub(runtime.now())).await;
                 let (done, ended) = oneshot();
-                let (task, turn) = (task.clone(), turn.clone());
+                let task = task.clone();
+                let turn = turn.clone();
                 let is_queued = handle.push(Box::new(move |node, cx| {
                     Box::pin(async move {
                         let _done = done;
@@ -459,10 +461,11 @@ impl<N: Send + 'static> Context<N> {
                     })
                 }));
                 if !is_queued {
-                    return; // the node has no more turns
+                    return; // the node has stopped
                 }
                 let _: Option<()> = ended.await;
-                let (now, due) = (runtime.now(), next.saturating_add(period));
+                let now = runtime.now();
+                let due = next.saturating_add(period);
                 next = if due > now { due } else { now.saturating_add(period) };
             }
         };

@@ -125,7 +125,7 @@ impl<E> fmt::Display for EmitError<E> {
             EmitError::Encode { source, .. } => error::encode(f, source),
             EmitError::Name { name, .. } => error::bad_name(f, name),
             EmitError::StorageFull(_) => {
-                f.write_str("the disk of this node is full: make room in its data directory")
+                f.write_str("the disk of this node is full: free up space for its data directory")
             }
             EmitError::Stopped(_) => f.write_str(error::STOPPED),
             EmitError::Unacknowledged(_) => f.write_str(error::UNSYNCED),
@@ -196,7 +196,7 @@ impl<E: Event> Future for Emit<'_, E> {
             }
             this.synced = Some(Box::pin(core.synced()));
         }
-        let synced = ready!(this.synced.as_mut().expect("it is set above").as_mut().poll(cx));
+        let synced = ready!(this.synced.as_mut().expect("`synced` was set above").as_mut().poll(cx));
         let event = this.event.take();
         Poll::Ready(if synced { Ok(()) } else { Err(EmitError::Unacknowledged(Unsent::new(event))) })
     }

@@ -23,7 +23,7 @@ pub(crate) struct EventReader {
 
 /// The maximum number of events between two clock checks. Reading the clock costs about as much as handling a
 /// small event.
-const LOOK_EVERY: u32 = 16;
+const CLOCK_CHECK_INTERVAL: u32 = 16;
 
 impl EventReader {
     /// Creates a reader that starts at offset `at` and stops at the first event whose type is not `ty`.
@@ -89,17 +89,17 @@ impl EventReader {
     #[inline]
     pub(crate) fn may_yield(&self) -> bool {
         self.at < self.bytes.len()
-            && (self.passed.is_multiple_of(LOOK_EVERY) || self.passed.is_power_of_two())
+            && (self.passed.is_multiple_of(CLOCK_CHECK_INTERVAL) || self.passed.is_power_of_two())
     }
 
     /// Returns the bodies that this turn has read. Small bodies are copied, so that they do not keep the
     /// whole buffer alive.
     pub(crate) fn handled(&self) -> impl Iterator<Item = Bytes> + use<> {
-        let mut again = EventReader { bytes: self.bytes.clone(), at: self.start, ..*self };
+        let mut replay = EventReader { bytes: self.bytes.clone(), at: self.start, ..*self };
         let end = self.at;
         std::iter::from_fn(move || {
-            let body = if again.at < end { again.shared() } else { None }?;
-            Some(if body.len() < again.bytes.len() / 2 { Bytes::copy_from_slice(&body) } else { body })
+            let body = if replay.at < end { replay.shared() } else { None }?;
+            Some(if body.len() < replay.bytes.len() / 2 { Bytes::copy_from_slice(&body) } else { body })
         })
     }
 
@@ -121,8 +121,9 @@ mod tests {
     }
 
     #[test]
-    fn a_run_ends_where_the_type_changes() {
-        let (mut batch, mut taken) = (Batch::default(), Vec::new());
+    fn reader_stops_at_first_event_of_different_type() {
+        let mut batch = Batch::default();
+        let mut taken = Vec::new();
         for (ty, value) in [(1, 10u8), (1, 11), (2, 12)] {
             batch.push(ty, &value, 10).unwrap();
         }
@@ -142,23 +143,24 @@ mod tests {
     }
 
     #[test]
-    fn a_long_payload_is_not_copied() {
+    fn large_payload_is_decoded_without_copying() {
         let event = |len: usize| {
-            let (mut batch, mut taken) = (Batch::default(), Vec::new());
+            let mut batch = Batch::default();
+            let mut taken = Vec::new();
             batch.push(1, &crate::Bytes::from(vec![7; len]), 1 << 20).unwrap();
             batch.swap(&mut taken);
             Bytes::from(taken.remove(0).bytes)
         };
-        let stays = |event: &Bytes| {
+        let is_shared = |event: &Bytes| {
             let payload = EventReader::run(event.clone(), 0, 1, 0).next::<crate::Bytes>().unwrap().unwrap();
             assert!(payload.iter().all(|byte| *byte == 7));
             event.as_ptr_range().contains(&payload.as_ptr())
         };
-        assert_eq!([stays(&event(100_000)), stays(&event(50_000))], [true, false]);
+        assert_eq!([is_shared(&event(100_000)), is_shared(&event(50_000))], [true, false]);
     }
 
     #[test]
-    fn a_single_body_comes_once() {
+    fn single_body_is_yielded_once() {
         let mut reader = EventReader::single(Bytes::from_static(&[7]));
         assert_eq!((reader.next::<u8>(), reader.next::<u8>()), (Some(Ok(7)), None));
         let mut reader = EventReader::single(Bytes::from_static(&[7]));

@@ -75,7 +75,7 @@ pub struct Events<N> {
 
 /// The size above which a snapshot is no longer test-decoded, unless its type or value is suspect. Turns are
 /// blocked during that check.
-const LONG_STATE: usize = 1 << 20;
+const LARGE_STATE: usize = 1 << 20;
 
 /// Describes the type of a node's state.
 pub(crate) struct StateType {
@@ -97,7 +97,7 @@ impl StateType {
     fn of<S: DeserializeOwned>() -> StateType {
         let Restored { shape, locked, fault, hidden } = shape::of_restored::<S>();
         if let Some(hidden) = hidden {
-            log::warn!(target: "devts::node", "the state: {hidden}");
+            log::warn!(target: "devts::node", "state type: {hidden}");
         }
         let read: ReadBack = |codec, bytes, _| codec.decode::<S>(bytes).map(|_| true);
         StateType { shape, locked, fault, read, compare: None, is_known: false }
@@ -111,10 +111,10 @@ impl StateType {
             return Err(CodecError::Misread(format!("this node would misread it: {what}").into()));
         }
         let read = |bytes: &[u8], notes: Notes| {
-            let is_long = bytes.len() > LONG_STATE;
+            let is_large = bytes.len() > LARGE_STATE;
             match self.compare {
                 Some(compare) if notes.left_out > 0 => read_back(state, Codec::Postcard, compare, bytes),
-                Some(_) if is_long && self.is_known && !notes.is_special => Ok(()),
+                Some(_) if is_large && self.is_known && !notes.is_special => Ok(()),
                 _ => read_back(state, Codec::Postcard, self.read, bytes),
             }
         };
@@ -141,7 +141,7 @@ impl<N> Events<N> {
         N: Handler<E>,
     {
         self.typed::<E>(Box::new(Typed::<E, E>(PhantomData)));
-        E::older(&mut Handled(self));
+        E::older(&mut OlderVersions(self));
     }
 
     /// Registers a runner for events of type `O`.
@@ -179,11 +179,11 @@ impl<N> Events<N> {
     /// is logged and the snapshot is neither sent nor stored. Wrap the state in `devts::codecs::Cbor` if
     /// different versions of your application exchange it.
     pub fn snapshot<S: Serialize>(&mut self, take: impl Fn(&N) -> Result<S> + Send + Sync + 'static) {
-        let taken = self.state.clone();
+        let state_type = self.state.clone();
         self.snapshot = Some(Box::new(move |node| {
             let state = take(node)?;
-            let encoded = match taken.get() {
-                Some(taken) => taken.encode(&state).map(|bytes| (bytes, taken.shape.clone())),
+            let encoded = match state_type.get() {
+                Some(ty) => ty.encode(&state).map(|bytes| (bytes, ty.shape.clone())),
                 None => In(Codec::Postcard, &state)
                     .to_vec()
                     .map(|bytes| (bytes, shape::written(&state).to_string())),
@@ -244,9 +244,9 @@ impl<N> fmt::Debug for Events<N> {
 }
 
 /// Registers the older versions of an event for its [`Handler`].
-struct Handled<'a, N>(&'a mut Events<N>);
+struct OlderVersions<'a, N>(&'a mut Events<N>);
 
-impl<E: Event, N: Handler<E>> Older<E> for Handled<'_, N> {
+impl<E: Event, N: Handler<E>> Older<E> for OlderVersions<'_, N> {
     fn version<O: Event<Reply = E::Reply>>(&mut self)
     where
         E: From<O>,
@@ -301,12 +301,12 @@ pub(crate) fn settle<N, R: Serialize>(
     Ok(())
 }
 
-#[inline(never)] // so that `settle` is short enough for the loop of events
+#[inline(never)] // keeps `settle` small enough to be inlined into the event loop
 fn answer<R: Serialize>(replier: Replier, result: std::result::Result<Answer<R>, Failure>) {
     match result {
         Ok(Answer::Now(reply)) => replier.answer(&reply),
         Ok(Answer::Later(_)) => {
-            replier.refuse(Outcome::Remote, "the handler returned a token of another request");
+            replier.refuse(Outcome::Remote, "the handler returned the `Deferred` of another request");
         }
         Err(failure) => replier.refuse(Outcome::Remote, &failure.line()),
     }
@@ -372,16 +372,16 @@ mod tests {
     }
 
     /// Returns the error from taking a snapshot of `state`.
-    fn refusal<S: Clone + Serialize + DeserializeOwned + 'static>(
+    fn snapshot_error<S: Clone + Serialize + DeserializeOwned + 'static>(
         is_named: bool,
         state: S,
     ) -> Option<String> {
-        let snapshot = table::<S>(is_named).snapshot.expect("it is set above");
+        let snapshot = table::<S>(is_named).snapshot.expect("the table has a snapshot hook");
         snapshot(&state).err().map(|error| error.to_string())
     }
 
     macro_rules! types {
-        ($($item:item)*) => {$( #[allow(dead_code, reason = "it is traced")] #[derive(Clone, Serialize, Deserialize)] $item )*};
+        ($($item:item)*) => {$( #[allow(dead_code, reason = "only its schema is used")] #[derive(Clone, Serialize, Deserialize)] $item )*};
     }
 
     types! {
@@ -410,9 +410,9 @@ mod tests {
     }
 
     #[test]
-    fn a_state_type_that_nodes_would_misread_is_refused() {
+    fn state_type_that_cannot_round_trip_is_rejected() {
         for is_named in [true, false] {
-            let varies = fault::<Vec<Tagged>>(is_named).expect("postcard cannot read it");
+            let varies = fault::<Vec<Tagged>>(is_named).expect("postcard cannot decode tagged enums");
             assert!(
                 ["`Vec<Tagged>`", "`tag`", "`devts::Cbor`"].iter().all(|word| varies.contains(word)),
                 "{varies}"
@@ -430,29 +430,29 @@ mod tests {
     }
 
     #[test]
-    fn a_state_that_its_node_could_not_restore_is_refused() {
+    fn snapshot_fails_if_value_cannot_be_restored() {
         for is_named in [true, false] {
-            assert_eq!(refusal(is_named, vec![Sent::Known]), None);
-            assert!(refusal(is_named, vec![Sent::Known, Sent::New]).is_some());
-            assert_eq!(refusal(is_named, vec![Odd(3)]), None);
-            assert!(refusal(is_named, vec![Odd(3), Odd(4)]).is_some());
+            assert_eq!(snapshot_error(is_named, vec![Sent::Known]), None);
+            assert!(snapshot_error(is_named, vec![Sent::Known, Sent::New]).is_some());
+            assert_eq!(snapshot_error(is_named, vec![Odd(3)]), None);
+            assert!(snapshot_error(is_named, vec![Odd(3), Odd(4)]).is_some());
         }
-        assert!(refusal(false, Step::Walk).is_some_and(|why| why.contains("`Walk` is read as `Run`")));
+        assert!(snapshot_error(false, Step::Walk).is_some_and(|why| why.contains("`Walk` is read as `Run`")));
     }
 
     /// Decoding a large state would block turns for too long.
     #[test]
-    fn a_long_state_of_a_known_type_is_not_read_back() {
-        let state = (vec![0u8; 2 * super::LONG_STATE], Odd(4));
-        assert!(refusal(false, state.clone()).is_some());
+    fn large_state_of_known_type_skips_round_trip_check() {
+        let state = (vec![0u8; 2 * super::LARGE_STATE], Odd(4));
+        assert!(snapshot_error(false, state.clone()).is_some());
         #[cfg(feature = "cbor")]
-        assert_eq!(refusal(true, crate::Cbor(state.clone())), None);
-        assert_eq!(refusal(true, state), None);
+        assert_eq!(snapshot_error(true, crate::Cbor(state.clone())), None);
+        assert_eq!(snapshot_error(true, state), None);
     }
 
     #[cfg(feature = "cbor")]
     #[test]
-    fn a_state_that_lacks_a_field_is_refused_unless_it_is_restored_as_it_was() {
+    fn snapshot_with_skipped_field_must_restore_to_same_value() {
         use crate::Cbor;
 
         types! {
@@ -463,12 +463,12 @@ mod tests {
         fn ten() -> u32 {
             10
         }
-        assert_eq!(refusal(true, Cbor(Notes { notes: vec![1] })), None);
-        let refused = refusal(true, Cbor(Notes { notes: vec![] }));
+        assert_eq!(snapshot_error(true, Cbor(Notes { notes: vec![1] })), None);
+        let refused = snapshot_error(true, Cbor(Notes { notes: vec![] }));
         assert!(refused.is_some_and(|why| why.contains("missing field `notes`")));
-        assert_eq!(refusal(true, Cbor(Limit { limit: 1 })), None);
-        let refused = refusal(true, Cbor(Limit { limit: 0 }));
+        assert_eq!(snapshot_error(true, Cbor(Limit { limit: 1 })), None);
+        let refused = snapshot_error(true, Cbor(Limit { limit: 0 }));
         assert!(refused.is_some_and(|why| why.contains("another value")));
-        assert_eq!(refusal(true, Cbor(Count { count: 0 })), None);
+        assert_eq!(snapshot_error(true, Cbor(Count { count: 0 })), None);
     }
 }

@@ -148,11 +148,11 @@ fn decode<E: Event>(core: &Core, event: &Encoded) -> Fed<E> {
     let mut decoding = Decoding { event, decoded: None };
     Older::<E>::version::<E>(&mut decoding);
     E::older(&mut decoding);
-    match decoding.decoded.expect("the queue has only versions that can be read") {
+    match decoding.decoded.expect("only supported versions are queued") {
         Ok(event) => Fed::Item(event),
         Err(error) => {
             core.counted().undecodable += 1;
-            let text = format!("cannot decode event `{}` for a task that follows it: {error}", E::NAME);
+            let text = format!("cannot decode event `{}` for a subscriber: {error}", E::NAME);
             core.log_problem(log::Level::Warn, "devts::node", &format!("undecodable {}", E::NAME), text);
             Fed::Lagged(1)
         }

@@ -32,31 +32,31 @@ pub(crate) type Job<N> = Box<dyn for<'a> FnOnce(&'a mut N, &'a mut Context<N>) -
 /// started.
 ///
 /// The mutex also makes the futures of `with` and `call` `Sync`, which a bare [`Job`] is not.
-struct Waiting<N>(Arc<Mutex<Option<Job<N>>>>);
+struct PendingJob<N>(Arc<Mutex<Option<Job<N>>>>);
 
-impl<N> Drop for Waiting<N> {
+impl<N> Drop for PendingJob<N> {
     fn drop(&mut self) {
         let turn = lock(&self.0).take();
-        drop(turn); // without the lock
+        drop(turn); // outside of the lock
     }
 }
 
 /// A reserved slot in the node's local queue, released on drop.
-struct Place(Arc<Core>);
+struct QueueSlot(Arc<Core>);
 
-impl Place {
+impl QueueSlot {
     /// Reserves a slot, waiting while the local queue is full.
-    async fn take(core: &Arc<Core>) -> std::result::Result<Place, TurnError> {
+    async fn take(core: &Arc<Core>) -> std::result::Result<QueueSlot, TurnError> {
         let mut caller = WaitingCaller::new(core);
         let taken = poll_fn(|cx| match core.outbox().call_turn(caller.caller(cx)) {
             Err(Refused::Wait) => Poll::Pending,
             taken => Poll::Ready(taken),
         });
-        taken.await.map(|()| Place(core.clone())).map_err(|_| TurnError::Stopped)
+        taken.await.map(|()| QueueSlot(core.clone())).map_err(|_| TurnError::Stopped)
     }
 }
 
-impl Drop for Place {
+impl Drop for QueueSlot {
     fn drop(&mut self) {
         let woken = self.0.outbox().release_own(Own::Call(0));
         woken.wake();
@@ -181,7 +181,7 @@ impl<N> NodeHandle<N> {
 async fn stop(core: &Arc<Core>) -> std::result::Result<(), StopError> {
     let turn = turn::on_thread(core);
     if let Some(Mark { task: Some(task), .. }) = turn {
-        core.tasks.release(task); // before the stop can end it
+        core.tasks.release(task); // so that the stop does not abort the calling task
     }
     core.request_stop();
     match turn {
@@ -325,29 +325,29 @@ impl<N: Send + 'static> NodeHandle<N> {
         job: Job<N>,
         returned: Arc<Mutex<Option<R>>>,
     ) -> impl Future<Output = std::result::Result<R, TurnError>> + Send + use<N, R> {
-        let ran = self.clone().wait_for_turn(Waiting(Arc::new(Mutex::new(Some(job)))));
+        let ran = self.clone().wait_for_turn(PendingJob(Arc::new(Mutex::new(Some(job)))));
         async move {
             ran.await?;
-            Ok(lock(&returned).take().expect("the turn has run to its end"))
+            Ok(lock(&returned).take().expect("the turn has completed"))
         }
     }
 
     /// Runs a job as a turn and waits for it to finish. This is not generic over the closure, so it is
     /// compiled only once per node type.
-    async fn wait_for_turn(self, waiting: Waiting<N>) -> std::result::Result<(), TurnError> {
-        self.may_wait()?;
-        let place = Place::take(&self.cluster.core).await?;
+    async fn wait_for_turn(self, waiting: PendingJob<N>) -> std::result::Result<(), TurnError> {
+        self.check_can_wait()?;
+        let slot = QueueSlot::take(&self.cluster.core).await?;
         let (tx, rx) = oneshot::oneshot();
         let queued = waiting.0.clone();
         self.push(Box::new(move |node, cx| {
             Box::pin(async move {
-                let _place = place;
+                let _slot = slot;
                 let Some(job) = lock(&queued).take() else { return };
                 match AssertUnwindSafe(job(node, cx)).catch_unwind().await {
                     Ok(()) => tx.send(Ok(())),
                     Err(panic) => {
                         tx.send(Err(TurnError::Panicked { text: turn::text(&*panic) }));
-                        resume_unwind(panic); // dispatch handles it
+                        resume_unwind(panic); // the dispatch task applies `OnPanic`
                     }
                 }
             })
@@ -357,7 +357,7 @@ impl<N: Send + 'static> NodeHandle<N> {
         if is_synced || result.is_err() { result } else { Err(TurnError::Unacknowledged) }
     }
 
-    fn may_wait(&self) -> std::result::Result<(), TurnError> {
+    fn check_can_wait(&self) -> std::result::Result<(), TurnError> {
         if self.cluster.core.in_turn() {
             return Err(TurnError::Deadlock);
         }
@@ -392,8 +392,8 @@ impl fmt::Display for TurnError {
             TurnError::Unacknowledged => f.write_str(error::UNSYNCED),
             TurnError::Panicked { text } => write!(f, "the turn panicked: {text}"),
             TurnError::Deadlock => f.write_str(
-                "a turn cannot wait for another turn of its own node: use the `&mut` node that this turn \
-                 has, or `Context::then`",
+                "a turn cannot wait for another turn of its own node: use this turn's `&mut` reference \
+                 to the node, or `Context::then`",
             ),
         }
     }
@@ -482,24 +482,24 @@ impl fmt::Display for StopError {
                  if the clock was set back, start it again; if not, another process has replaced it",
             ),
             StopError::Exhausted => f.write_str(
-                "the node stopped because it can no longer refute suspicions (its incarnation is at the \
-                 maximum): start it again, and look for a member that sends false reports",
+                "the node stopped because it can no longer refute suspicions (its incarnation number is at \
+                 the maximum): restart it, and look for a member that sends false reports",
             ),
             StopError::TurnsDropped => f.write_str(
-                "turns did not end within `stop_timeout` and were dropped, with everything queued: look for \
-                 `slow turn` in the log",
+                "turns did not finish within `stop_timeout` and were dropped, along with all queued work: \
+                 look for `slow turn` in the log",
             ),
             StopError::Data { text } => write!(f, "the node's data is not up to date: {text}"),
             StopError::HostGone => f.write_str(
-                "the runtime ended before the node had left the cluster: await `NodeHandle::stop` first",
+                "the runtime shut down before the node had left the cluster: await `NodeHandle::stop` first",
             ),
             StopError::Minority { members, expected } => write!(
                 f,
                 "the node stopped because it reached only {members} of {expected} expected nodes, itself included: \
-                 start it again, and it joins once it reaches more than half"
+                 after a restart it joins as soon as it reaches a majority"
             ),
             StopError::InTurn => {
-                f.write_str("a turn cannot wait for the end of its own node: call `Context::stop` instead")
+                f.write_str("a turn cannot wait for its own node to stop: call `Context::stop` instead")
             }
             StopError::Internal { text } => {
                 write!(f, "the node stopped because of a bug in devts, please report it: {text}")

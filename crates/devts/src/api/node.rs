@@ -48,7 +48,8 @@ pub trait Node: Sized + Send + 'static {
     /// The hook runs before any later events from the same emitter are handled.
     fn gap(&mut self, gap: Gap, cx: &mut Context<Self>) -> impl Future<Output = ()> + Send {
         let Gap { origin, first, last } = gap;
-        let (core, node) = (cx.core(), origin.node);
+        let core = cx.core();
+        let node = origin.node;
         let text = format!("events {first} to {last} of node {node} are missing: no member has given them");
         core.log_problem(Level::Warn, "devts::node", &format!("gap {node}"), text);
         async {}

@@ -55,9 +55,9 @@ impl Replier {
     fn is_awaited(&self) -> bool {
         match &self.to {
             Some(To::Peer(peer, _)) => {
-                let is_there =
+                let is_member =
                     self.core.views.view().member(peer.node).is_some_and(|member| member.life() == *peer);
-                is_there && Instant::from_origin(self.core.runtime.now()) < self.deadline
+                is_member && Instant::from_origin(self.core.runtime.now()) < self.deadline
             }
             Some(To::Own(tx)) => !tx.is_closed(),
             None => false,
@@ -74,7 +74,8 @@ impl Replier {
 
     /// Sends the reply.
     pub(crate) fn answer(mut self, reply: &dyn AnyValue) {
-        let (codec, read) = (self.codec, self.read);
+        let codec = self.codec;
+        let read = self.read;
         // If encoding panics, `self` is dropped, which responds with an error.
         let in_place = (read.1 == Check::Passed).then(|| self.put(&ToSend::InPlace(codec, reply)));
         let answered = match in_place {
@@ -88,14 +89,14 @@ impl Replier {
         };
         match answered {
             Ok(()) => self.to = None,
-            Err(error) => self.refuse_now(Outcome::Remote, &unanswerable(&error)),
+            Err(error) => self.refuse_now(Outcome::Remote, &encode_error_message(&error)),
         }
     }
 
     fn put(&mut self, reply: &ToSend<'_, dyn AnyValue + '_>) -> Result<(), EncodeError> {
         match self.to {
             Some(To::Peer(to, request)) => self.answer_peer(to, request, reply),
-            Some(To::Own(_)) => self.answer_own(reply),
+            Some(To::Own(_)) => self.answer_local(reply),
             None => Ok(()),
         }
     }
@@ -109,11 +110,11 @@ impl Replier {
         Ok(())
     }
 
-    fn answer_own(&mut self, reply: &impl Encode) -> Result<(), EncodeError> {
+    fn answer_local(&mut self, reply: &impl Encode) -> Result<(), EncodeError> {
         let mut body = Vec::new();
         encode::append(&mut body, [], reply, usize::MAX / 2)?;
         if let Some(To::Own(tx)) = self.to.take() {
-            self.tell_own(tx, Ok(Bytes::from(body)));
+            self.deliver_local(tx, Ok(Bytes::from(body)));
         }
         Ok(())
     }
@@ -122,7 +123,7 @@ impl Replier {
     ///
     /// With a journal, the reply goes through the driver, so that it waits for the fsync like replies to
     /// other nodes.
-    fn tell_own(&self, tx: Sender<Replied>, reply: Replied) {
+    fn deliver_local(&self, tx: Sender<Replied>, reply: Replied) {
         match self.core.log {
             Some(_) => self.core.command(Command::ReplyOwn { tx, reply }),
             None => tx.send(reply),
@@ -149,14 +150,14 @@ impl Replier {
                     Outcome::Busy => RequestError::Busy,
                     _ => RequestError::Remote(text.into()),
                 };
-                self.tell_own(tx, Err(error));
+                self.deliver_local(tx, Err(error));
             }
             None => {}
         }
     }
 }
 
-fn unanswerable(error: &EncodeError) -> String {
+fn encode_error_message(error: &EncodeError) -> String {
     match error {
         EncodeError::TooLarge { len, max } => {
             format!("the reply is {len} bytes long, and the limit is {max}")

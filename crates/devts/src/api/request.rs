@@ -9,7 +9,7 @@ use crate::message::bytes::sharing;
 use crate::node_core::outgoing::AnyEvent;
 use crate::node_core::turn;
 use crate::node_core::{Core, OwnRequest};
-use crate::queues::command::{CallKind, Command, Replied, Request as Ask};
+use crate::queues::command::{CallKind, Command, Replied, Request as RequestCommand};
 use crate::queues::outbox::Refused;
 use crate::sync::oneshot::{Receiver, oneshot};
 use crate::sync::scope::Scope;
@@ -207,36 +207,37 @@ impl fmt::Display for RequestError {
             }
             RequestError::Unreachable { to, name, after } => write!(
                 f,
-                "`{name}` could not be sent to node {to} within {after:?}: no connection, it takes no more calls, or \
-                 this node's disk is behind; its handler did not run"
+                "`{name}` could not be sent to node {to} within {after:?}: there is no connection, the node \
+                 is overloaded, or this node's disk is behind; its handler did not run"
             ),
             RequestError::PeerDown { to } => write!(f, "node {to} failed or left; its handler may have run"),
             RequestError::PeerRestarted { to } => {
                 write!(
                     f,
-                    "node {to} restarted before it answered; the handler may have run in its earlier process"
+                    "node {to} restarted before it responded; the handler may have run before the restart"
                 )
             }
             RequestError::NoHandler { to, name } if name.starts_with("devts.") => {
                 write!(
                     f,
-                    "node {to} runs a release of devts that does not answer `{name}`: ask another member, or upgrade this one"
+                    "node {to} runs a release of devts that does not support `{name}`: query another \
+                     member, or upgrade that node"
                 )
             }
             RequestError::NoHandler { to, name } => {
                 write!(
                     f,
-                    "node {to} has no handler for `{name}` in this version: ask a node of another kind, or \
-                     upgrade this one"
+                    "node {to} has no handler for `{name}` in this version: send the request to a node of \
+                     another kind, or upgrade that node"
                 )
             }
             RequestError::Busy { to } => {
-                write!(f, "node {to} has too many requests of this node, or is stopping: try again later")
+                write!(f, "node {to} has too many requests from this node, or is stopping: retry later")
             }
             RequestError::Deadlock { to, name } => write!(
                 f,
-                "deadlock: this turn would wait forever for `{name}` of node {to}, because turns wait for \
-                 each other; use `Context::then`"
+                "deadlock: this turn would wait forever for `{name}` on node {to}, because turns are \
+                 waiting for each other; use `Context::then`"
             ),
             RequestError::Remote { to, text } => write!(f, "node {to} answered with an error: {text}"),
             RequestError::NotMember { to } => send::not_member(f, *to),
@@ -267,11 +268,11 @@ impl StdError for RequestError {
 }
 
 /// The future returned by [`Cluster::request`](crate::Cluster::request).
-#[must_use = "nothing is asked until this is awaited"]
+#[must_use = "the request is not sent until this is awaited"]
 pub struct Request<'a, E: Event> {
     /// The event, until the outbox has accepted it.
     event: Option<E>,
-    question: Question<'a>,
+    pending: PendingRequest<'a>,
 }
 
 /// The future never pins the event.
@@ -280,12 +281,12 @@ impl<E: Event> Unpin for Request<'_, E> {}
 impl<'a, E: Event> Request<'a, E> {
     pub(crate) fn new(core: &'a Arc<Core>, to: NodeId, event: E) -> Request<'a, E> {
         let name = event.named().map_or(E::NAME, |(name, _)| name);
-        Request { event: Some(event), question: Question::new(core, to, name) }
+        Request { event: Some(event), pending: PendingRequest::new(core, to, name) }
     }
 
     /// Sets the timeout of this request. The default is `Config::request_timeout` (5 s).
     pub fn timeout(mut self, timeout: Duration) -> Request<'a, E> {
-        self.question.timeout = timeout;
+        self.pending.timeout = timeout;
         self
     }
 }
@@ -294,26 +295,26 @@ impl<E: Event> Future for Request<'_, E> {
     type Output = Result<E::Reply, RequestError>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let Request { event, question } = &mut *self;
-        let reply = question.poll(event.as_ref().map(AnyEvent::new), cx);
-        if !matches!(question.state, State::Unsent) {
+        let Request { event, pending } = &mut *self;
+        let reply = pending.poll(event.as_ref().map(AnyEvent::new), cx);
+        if !matches!(pending.state, State::Unsent) {
             *event = None;
         }
         let body = ready!(reply)?;
         let decode = || E::CODEC.decode(&body);
         let reply = if body.len() > MAX_RUN { sharing(&body, decode) } else { decode() };
-        Poll::Ready(reply.map_err(|source| RequestError::Decode { to: question.to, source }))
+        Poll::Ready(reply.map_err(|source| RequestError::Decode { to: pending.to, source }))
     }
 }
 
 impl<E: Event> fmt::Debug for Request<'_, E> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Request {{ {} to {} }}", self.question.name, self.question.to)
+        write!(f, "Request {{ {} to {} }}", self.pending.name, self.pending.to)
     }
 }
 
 /// The part of a request that does not depend on the event type, so that it is compiled only once.
-struct Question<'a> {
+struct PendingRequest<'a> {
     core: &'a Arc<Core>,
     to: NodeId,
     name: &'static str,
@@ -335,9 +336,9 @@ enum State {
     Done,
 }
 
-impl<'a> Question<'a> {
-    fn new(core: &'a Arc<Core>, to: NodeId, name: &'static str) -> Question<'a> {
-        Question {
+impl<'a> PendingRequest<'a> {
+    fn new(core: &'a Arc<Core>, to: NodeId, name: &'static str) -> PendingRequest<'a> {
+        PendingRequest {
             core,
             to,
             name,
@@ -351,11 +352,12 @@ impl<'a> Question<'a> {
     }
 
     fn timer(&mut self) -> &mut BoxFuture<()> {
-        let (core, timeout) = (self.core, self.timeout);
+        let core = self.core;
+        let timeout = self.timeout;
         self.timer.get_or_insert_with(|| core.runtime.sleep(timeout))
     }
 
-    fn late(&self) -> RequestError {
+    fn timed_out(&self) -> RequestError {
         RequestError::Timeout { to: self.to, name: self.name, after: self.timeout }
     }
 
@@ -373,7 +375,7 @@ impl<'a> Question<'a> {
         let reply = scope.enter(|| self.poll_reply(event, cx));
         self.scope = Some(scope);
         if reply.is_pending() {
-            self.core.driver.release(); // the caller may block its thread until then
+            self.core.driver.release(); // flush now: the caller may block its thread while it waits
         }
         reply
     }
@@ -390,19 +392,20 @@ impl<'a> Question<'a> {
         }
         let (tx, rx) = oneshot();
         let call = self.core.next_call();
-        let (core, timeout) = (self.core, self.timeout);
+        let core = self.core;
+        let timeout = self.timeout;
         let deadline =
             *self.deadline.get_or_insert_with(|| Instant::from_origin(core.runtime.now()) + timeout);
-        let ask = Ask { call, deadline, in_turn, tx };
-        match self.core.call(self.to, event, &mut Some(CallKind::Request(ask)), self.caller.caller(cx)) {
+        let command = RequestCommand { call, deadline, in_turn, tx };
+        match self.core.call(self.to, event, &mut Some(CallKind::Request(command)), self.caller.caller(cx)) {
             Ok(()) => {
                 let own = (self.to == self.core.node).then(|| OwnRequest::new(self.core));
                 self.state = State::Waiting(call, rx, own);
                 Poll::Ready(Ok(()))
             }
             Err(Refused::Wait) => {
-                let late = self.timer().poll_unpin(cx);
-                late.map(|()| Err(self.unreachable()))
+                let timed_out = self.timer().poll_unpin(cx);
+                timed_out.map(|()| Err(self.unreachable()))
             }
             Err(refused) => Poll::Ready(Err(RequestError::new(refused, self.to))),
         }
@@ -416,26 +419,24 @@ impl<'a> Question<'a> {
         if let Some(event) = event {
             ready!(self.poll_accepted(&event, cx))?;
         }
-        let State::Waiting(_, rx, own) = &mut self.state else {
-            panic!("a request is polled after it was answered")
-        };
+        let State::Waiting(_, rx, own) = &mut self.state else { panic!("`Request` polled after completion") };
         // The engine enforces the timeout once it has the request. With a journal, the request may first wait
         // for an fsync, and our own timer has to cover that time.
         let is_own = own.is_some();
-        let is_measured = !is_own && (self.core.log.is_none() || rx.has_begun());
+        let engine_has_timer = !is_own && (self.core.log.is_none() || rx.has_begun());
         match rx.poll_unpin(cx) {
             Poll::Ready(reply) => {
                 self.state = State::Done;
                 Poll::Ready(self.reply(reply))
             }
-            Poll::Pending if is_measured => {
+            Poll::Pending if engine_has_timer => {
                 self.timer = None;
                 Poll::Pending
             }
             Poll::Pending => {
                 ready!(self.timer().poll_unpin(cx));
                 match &self.state {
-                    _ if is_own => Poll::Ready(Err(self.late())),
+                    _ if is_own => Poll::Ready(Err(self.timed_out())),
                     // Report `Unreachable` only if the request can still be withdrawn. If the engine has
                     // taken it in the meantime, the handler may run, and the engine reports the outcome.
                     State::Waiting(_, rx, _) if rx.give_up() => Poll::Ready(Err(self.unreachable())),
@@ -446,11 +447,12 @@ impl<'a> Question<'a> {
     }
 
     fn reply(&self, reply: Option<Replied>) -> Result<Bytes, RequestError> {
-        let (to, name) = (self.to, self.name);
+        let to = self.to;
+        let name = self.name;
         Err(match reply {
             Some(Ok(body)) => return Ok(body),
             None => RequestError::Stopped,
-            Some(Err(Failure::Timeout)) => self.late(),
+            Some(Err(Failure::Timeout)) => self.timed_out(),
             Some(Err(Failure::Unreachable)) => self.unreachable(),
             Some(Err(Failure::PeerDown)) => RequestError::PeerDown { to },
             Some(Err(Failure::PeerRestarted)) => RequestError::PeerRestarted { to },
@@ -463,7 +465,7 @@ impl<'a> Question<'a> {
     }
 }
 
-impl Drop for Question<'_> {
+impl Drop for PendingRequest<'_> {
     fn drop(&mut self) {
         if let State::Waiting(call, ..) = self.state {
             self.core.command(Command::Cancel { to: self.to, call });

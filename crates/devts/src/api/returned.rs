@@ -27,7 +27,7 @@ impl<R, T> Returned<R, T> {
 impl<R, T: IntoReply<R>> Returned<R, T> {
     /// Returns the value unchanged.
     pub fn value(self) -> T {
-        self.0.expect("it is taken once")
+        self.0.expect("the value is taken only once")
     }
 }
 
@@ -43,7 +43,7 @@ impl<R, T, E: Into<Boxed>> Fallible for Returned<R, Result<T, E>> {
     type Value = Result<T, Error>;
 
     fn value(self) -> Result<T, Error> {
-        self.0.expect("it is taken once").map_err(Error::from_boxed)
+        self.0.expect("the value is taken only once").map_err(Error::from_boxed)
     }
 }
 
@@ -59,6 +59,6 @@ impl<R, T> Other for &mut Returned<R, T> {
     type Value = T;
 
     fn value(self) -> T {
-        self.0.take().expect("it is taken once")
+        self.0.take().expect("the value is taken only once")
     }
 }

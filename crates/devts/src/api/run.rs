@@ -9,8 +9,8 @@ use std::pin::pin;
 
 /// Runs the nodes until the future completes or one of them stops by itself, then stops them all.
 ///
-/// The nodes first wait together for their [stop guards](Cluster::delay_stop), so work that is still running can
-/// use any of them. Then they stop in the given order: list a node before the nodes that it uses.
+/// The nodes first wait together for their [stop guards](Cluster::delay_stop), so work that is still running
+/// can use any of them. Then they stop in the given order: list a node before the nodes that it uses.
 ///
 /// The future's output is discarded. If it is a `Result`, for example from a server, use [`try_run_until`].
 ///

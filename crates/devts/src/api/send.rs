@@ -244,8 +244,8 @@ impl<E: Event> Future for Delivered<'_, E> {
             this.receipt = Some(rx);
         }
         let to = this.send.to;
-        let receipt = this.receipt.as_mut().expect("it is set above");
-        this.send.event.core().driver.release(); // the caller may block its thread until the receipt comes
+        let receipt = this.receipt.as_mut().expect("`receipt` was set above");
+        this.send.event.core().driver.release(); // flush now: the caller may block its thread while it waits
         Poll::Ready(match ready!(receipt.poll_unpin(cx)) {
             Some(Ok(())) => Ok(()),
             Some(Err(why)) => Err(SendError::Undeliverable { to, why }),

@@ -92,6 +92,6 @@ impl Cluster {
         let text = format!("{error:#}");
         self.core.log_line(Level::Error, module_path!(), format_args!("is stopping after an error: {text}"));
         self.core.stop(Cause::Failed(text.clone()));
-        self.core.blame(Cause::Failed(text)); // a requested stop may already be under way
+        self.core.blame(Cause::Failed(text)); // a requested stop may already be in progress
     }
 }

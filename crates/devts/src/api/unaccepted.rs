@@ -22,7 +22,8 @@ impl<'a> WaitingCaller<'a> {
     /// the node's tasks, or outside of the node.
     #[inline]
     pub(crate) fn caller<'b>(&'b mut self, cx: &'b Context<'_>) -> Caller<'b> {
-        let (key, waker) = (&mut self.key, cx.waker());
+        let key = &mut self.key;
+        let waker = cx.waker();
         match turn::on_thread(self.core) {
             Some(mark) if mark.task.is_some() => Caller::Task { key, waker },
             Some(_) => Caller::Turn,
@@ -33,7 +34,7 @@ impl<'a> WaitingCaller<'a> {
     /// Kept out of line, so that `drop` is small enough to be inlined on the fast path, where the caller
     /// never waits.
     #[cold]
-    fn give_up(&self, key: u64) {
+    fn leave_wait_queue(&self, key: u64) {
         self.core.outbox().forget(key);
     }
 }
@@ -42,7 +43,7 @@ impl Drop for WaitingCaller<'_> {
     #[inline]
     fn drop(&mut self) {
         if let Some(key) = self.key {
-            self.give_up(key);
+            self.leave_wait_queue(key);
         }
     }
 }
@@ -74,10 +75,10 @@ impl<'a, E> Unaccepted<'a, E> {
         cx: &Context<'_>,
         accept: impl FnOnce(&Core, &E, Caller<'_>) -> Result<(), Refused>,
     ) -> Poll<Result<(), Refused>> {
-        let event = self.event.as_ref().expect("not polled after its end");
+        let event = self.event.as_ref().expect("future polled after completion");
         match accept(self.caller.core, event, self.caller.caller(cx)) {
             Err(Refused::Wait) => {
-                self.caller.core.driver.release(); // the caller may block its thread until there is room
+                self.caller.core.driver.release(); // flush now: the caller may block its thread while it waits
                 Poll::Pending
             }
             result => Poll::Ready(result),
@@ -87,6 +88,6 @@ impl<'a, E> Unaccepted<'a, E> {
     /// Moves the event out. Panics if called twice.
     #[inline]
     pub(crate) fn take(&mut self) -> E {
-        self.event.take().expect("not polled after its end")
+        self.event.take().expect("future polled after completion")
     }
 }

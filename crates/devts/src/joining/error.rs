@@ -190,7 +190,7 @@ impl fmt::Display for JoinError {
             JoinError::NoRuntime(error) => error.fmt(f),
             JoinError::Config(error) => error.fmt(f),
             JoinError::Kind { kind } => {
-                write!(f, "a node kind has 1 to 255 bytes, this one has {}", kind.len())
+                write!(f, "a node kind must have 1 to 255 bytes, this one has {}", kind.len())
             }
             JoinError::Events(error) => error.fmt(f),
             JoinError::Info(error) => error.fmt(f),
@@ -202,32 +202,33 @@ impl fmt::Display for JoinError {
             JoinError::Bind { address, source } if source.kind() == io::ErrorKind::AddrInUse => {
                 write!(
                     f,
-                    "{address} is in use: stop the process that listens there, or this one's earlier node, or bind another port (0 takes a free one)"
+                    "{address} is in use: stop the process or node that listens there, or bind another \
+                     port (0 picks a free one)"
                 )
             }
             JoinError::Bind { address, .. } => write!(f, "cannot listen on {address}"),
-            JoinError::Random(_) => f.write_str("the runtime gives no random numbers"),
+            JoinError::Random(_) => f.write_str("the runtime cannot generate random numbers"),
             JoinError::Refused { refusal: Refusal::NotThatNode, text } => f.write_str(text),
             JoinError::Refused { refusal, text } => {
                 write!(f, "the cluster refused this node: {refusal}: {text}")
             }
             JoinError::SeedRefused { refusal, text } => {
-                write!(f, "this node refused the one at a seed address: {refusal}: {text}")
+                write!(f, "this node refused the node at a seed address: {refusal}: {text}")
             }
             JoinError::Unreachable { address, why } => write!(
                 f,
-                "other members cannot reach this node at {address}: {why}. Give `advertise` an address and port at which \
-                 they can"
+                "other members cannot reach this node at {address}: {why}. Set `advertise` to an address and \
+                 port that they can connect to"
             ),
             JoinError::Untrusted { address, why } => write!(
                 f,
-                "the node at {address} does not belong to this node's cluster: {why}. Give all nodes the same key, or \
-                 valid certificates of the same authorities, and each `.security(..)`"
+                "the node at {address} does not belong to this node's cluster: {why}. Configure all nodes \
+                 with `.security(..)`, using the same key or valid certificates from the same CAs"
             ),
             JoinError::IdInUse { id, address, after } => write!(
                 f,
-                "node id {id} is in use: the node at {address} still runs after {after:?}. Stop it, or give each node its own id, \
-                 and an empty data directory if its directory is a copy"
+                "node id {id} is in use: the node at {address} still runs after {after:?}. Stop it, or give \
+                 each node its own id. If this node's data directory is a copy, start with an empty one"
             ),
             JoinError::NobodyAnswered { seeds, after } => write!(
                 f,
@@ -239,16 +240,16 @@ impl fmt::Display for JoinError {
             }
             JoinError::Snapshot { arriving, after } => write!(
                 f,
-                "no further part of a snapshot came within {after:?}: received {arriving}. Check the connection between the \
-                 two nodes, and the log of the other for slow handlers"
+                "the snapshot transfer stalled for {after:?}: received {arriving}. Check the connection between \
+                 the two nodes, and the donor's log for slow handlers"
             ),
             JoinError::NoState { why, after } => {
                 write!(f, "no member gave this node a state within {after:?}: {}", why.join("; "))
             }
             JoinError::Timeout { after } => write!(
                 f,
-                "the node was not ready within {after:?}: no member gave it a state, or its `joined` hook takes longer. \
-                 `Builder::timeout` sets the limit"
+                "the node was not ready within {after:?}: no member provided a snapshot, or its `joined` \
+                 hook is too slow. `Builder::timeout` sets the limit"
             ),
             JoinError::Data { directory, source } => write!(f, "data in {}: {source}", directory.display()),
             JoinError::Restore(_) => f.write_str("cannot restore the node's state"),
@@ -271,7 +272,7 @@ fn write_no_majority(
         "no cluster found within {after:?}, and {needed} of {expected} nodes are needed to found one. "
     )?;
     match met {
-        [] => f.write_str("This node met no other")?,
+        [] => f.write_str("This node met no other node")?,
         met => {
             let met: Vec<String> = met.iter().map(SocketAddr::to_string).collect();
             write!(f, "This node met {}", met.join(", "))?;
@@ -281,7 +282,7 @@ fn write_no_majority(
         write!(f, ". Its seed addresses: {}", seeds.join(", "))?;
     }
     f.write_str(match met.len() + 1 < needed {
-        true => ". Start the missing nodes, each with `bind` to its seed address, or remove the causes in brackets",
+        true => ". Start the missing nodes, each with `bind` to its seed address, or fix the causes in parentheses",
         false => ". Make sure that the nodes reach each other at their advertised addresses",
     })
 }
@@ -343,7 +344,7 @@ mod tests {
     use std::io::{self, ErrorKind};
 
     #[test]
-    fn a_hook_can_fail_for_a_reason_that_passes() {
+    fn hook_error_is_retryable_if_its_cause_is_transient() {
         let source = DataError::Io { file: "log-0".into(), source: io::Error::from(ErrorKind::StorageFull) };
         let full = JoinError::Data { directory: "data".into(), source };
         assert!(JoinError::Hook(full.into()).is_retryable());

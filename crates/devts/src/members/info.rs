@@ -42,10 +42,10 @@ pub(crate) fn encode_info(info: &impl Serialize) -> Result<Published, InfoError>
 
 /// The schemas of the members' infos, used to prevent an info from being decoded as the wrong type.
 #[derive(Debug, Default)]
-pub(crate) struct Infos(Mutex<Known>);
+pub(crate) struct Infos(Mutex<Schemas>);
 
 #[derive(Debug, Default)]
-struct Known {
+struct Schemas {
     /// For each node, the checksum of its info and the schema of that info.
     shapes: BTreeMap<NodeId, (u32, String)>,
     /// Caches the result of comparing a schema with a Rust type, because applications read the infos of all
@@ -68,10 +68,10 @@ pub(crate) fn make_room<K: Ord, V>(map: &mut BTreeMap<K, V>, key: &K, needed: im
 impl Infos {
     /// Records the schema of a node's info, which is identified by its checksum. `is_known` returns whether a
     /// node is a member or may rejoin.
-    pub(crate) fn learn(&self, of: NodeId, info: u32, shape: String, is_known: impl Fn(&NodeId) -> bool) {
+    pub(crate) fn learn(&self, node: NodeId, info: u32, shape: String, is_known: impl Fn(&NodeId) -> bool) {
         let shapes = &mut lock(&self.0).shapes;
-        make_room(shapes, &of, is_known);
-        shapes.insert(of, (info, shape));
+        make_room(shapes, &node, is_known);
+        shapes.insert(node, (info, shape));
     }
 
     /// Records the schema of this node's own info. The engine reports it too, but only after the change.
@@ -91,14 +91,14 @@ impl Infos {
     }
 
     /// Returns a description of the mismatch if decoding this node's info as `T` would produce wrong values.
-    pub(crate) fn misread<T: DeserializeOwned>(&self, of: NodeId, info: &[u8]) -> Option<String> {
+    pub(crate) fn misread<T: DeserializeOwned>(&self, node: NodeId, info: &[u8]) -> Option<String> {
         let known = lock(&self.0);
-        let (_, shape) = known.shapes.get(&of).filter(|(sum, _)| *sum == crc32c::crc32c(info))?;
+        let (_, shape) = known.shapes.get(&node).filter(|(sum, _)| *sum == crc32c::crc32c(info))?;
         let key = (shape.clone(), type_name::<T>());
         if let Some(misread) = known.misread.get(&key) {
             return misread.clone();
         }
-        drop(known); // tracing calls the user's `Deserialize`
+        drop(known); // computing the schema runs the user's `Deserialize`
         let misread = Form::of(&key.0).misread_as(&Form::of(&shape::of_taken::<T>()));
         let misread = misread.filter(|misread| misread.is_sure).map(|misread| {
             format!(
@@ -139,16 +139,13 @@ impl fmt::Display for InfoError {
                 write!(
                     f,
                     "the info is {len} bytes long, and the limit is {max}: publish less, and serve large \
-                     data by requests"
+                     data through requests"
                 )
             }
             InfoError::Encode(error) if error::cause(error).is_none() => write!(f, "{error}"),
             InfoError::Encode(_) => f.write_str("cannot encode the info: its `Serialize` failed"),
             InfoError::Address(address) => {
-                write!(
-                    f,
-                    "other nodes cannot dial {address}: give an IP address that they can reach, and a port"
-                )
+                write!(f, "other nodes cannot dial {address}: use an IP address and port that they can reach")
             }
             InfoError::Stopped => f.write_str(error::STOPPED),
         }
@@ -193,8 +190,9 @@ mod tests {
 
     /// serde reports an alias as an additional variant, which must not shift the variant indices.
     #[test]
-    fn an_info_with_an_alias_is_read() {
-        let (node, infos) = (NodeId::new(1).unwrap(), Infos::default());
+    fn info_with_serde_alias_passes_schema_check() {
+        let node = NodeId::new(1).unwrap();
+        let infos = Infos::default();
         for role in [Role::Primary, Role::Replica, Role::Unknown] {
             let published = encode_info(&role).unwrap();
             infos.learn(node, crc32c::crc32c(&published.info), published.shape, |_| true);

@@ -184,13 +184,14 @@ impl fmt::Display for Incompatible {
             // A fingerprint of 0 marks a `Named` event, such as those that the `devts` command sends.
             return write!(
                 f,
-                "event `{name}` version {version} came in CBOR from node {origin}, and is in postcard here: give it `codec = \"cbor\"`"
+                "event `{name}` version {version} came in CBOR from node {origin}, but this node expects \
+                 postcard: declare it with `codec = \"cbor\"`"
             );
         }
         write!(
             f,
             "event `{name}` version {version} is defined differently here (shape {ours:016x}) and in node \
-             {origin} (shape {theirs:016x}): use one definition, or give the newer one the next version"
+             {origin} (shape {theirs:016x}): use one definition, or increment the version of the newer one"
         )
     }
 }
@@ -211,18 +212,18 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn info_is_typed() {
+    fn info_decodes_only_as_matching_type() {
         assert_eq!(member(1).info::<u8>(), Ok(5));
         assert!(member(1).info::<String>().is_err());
     }
 
     #[test]
-    fn an_info_is_not_read_as_another_type() {
+    fn info_with_mismatched_schema_is_rejected() {
         let member = member(1);
         member.info.infos.learn(member.id, crc32c::crc32c(&[5]), "i64".into(), |_| true);
         assert_eq!(member.info::<i32>(), Ok(-3));
         assert!(member.info::<u64>().unwrap_err().to_string().contains("i64 is read as u64"));
         member.info.infos.learn(member.id, crc32c::crc32c(&[6]), "i64".into(), |_| true);
-        assert_eq!(member.info::<u64>(), Ok(5), "that was the type of another info");
+        assert_eq!(member.info::<u64>(), Ok(5), "the recorded schema belongs to a different info");
     }
 }

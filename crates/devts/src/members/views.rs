@@ -14,7 +14,7 @@ use std::task::{Context, Poll, ready};
 
 /// The maximum number of changes queued for one [`Membership`] subscriber. A subscriber that falls further
 /// behind receives [`MembershipEvent::Lagged`].
-const LAG: usize = 1024;
+const MAX_QUEUED_CHANGES: usize = 1024;
 
 /// An immutable list of all live members, including this node, ordered by id. Cloning is cheap.
 #[derive(Clone)]
@@ -28,7 +28,7 @@ impl View {
     /// Applies a change. The initial view may already be ahead of the change, so changes to an older
     /// incarnation of a member are ignored.
     fn apply(&mut self, event: &PeerEvent) {
-        let (member, stays) = match event {
+        let (member, is_live) = match event {
             PeerEvent::Joined(member) | PeerEvent::Updated(member) | PeerEvent::Rejoined(member) => {
                 (member, true)
             }
@@ -36,7 +36,7 @@ impl View {
             PeerEvent::Incompatible(_) | PeerEvent::DuplicateId { .. } => return,
         };
         let (_, members) = Arc::make_mut(&mut self.0);
-        match (members.binary_search_by_key(&member.id, |known| known.id), stays) {
+        match (members.binary_search_by_key(&member.id, |known| known.id), is_live) {
             (Ok(at), _) if member.boot < members[at].boot => {}
             (Ok(at), true) => members[at] = member.clone(),
             (Ok(at), false) => _ = members.remove(at),
@@ -108,7 +108,7 @@ pub struct Membership {
     changes: Arc<Changes>,
     /// The version of the view in the last [`MembershipEvent::Lagged`]. Changes up to this version may still
     /// arrive in the queue, and are skipped.
-    contained: u64,
+    resumed_at: u64,
     views: Arc<Views>,
 }
 
@@ -130,8 +130,10 @@ impl Membership {
             return Poll::Ready(Some(MembershipEvent::Snapshot(view)));
         }
         loop {
-            match ready!(self.changes.poll_next(u64::MAX, cx)).expect("no change is later") {
-                Some(Fed::Item((_, version))) if version <= self.contained => {
+            match ready!(self.changes.poll_next(u64::MAX, cx))
+                .expect("nothing is held back with a limit of `u64::MAX`")
+            {
+                Some(Fed::Item((_, version))) if version <= self.resumed_at => {
                     lock(&self.views.0).dropped += 1
                 }
                 Some(Fed::Item((event, version))) => {
@@ -143,10 +145,10 @@ impl Membership {
                     while let Poll::Ready(Ok(Some(change))) = self.changes.poll_next(u64::MAX, cx) {
                         dropped += u64::from(matches!(change, Fed::Item(_)));
                     }
-                    let mut shown = lock(&self.views.0);
-                    shown.dropped += dropped;
-                    self.contained = shown.view.version();
-                    return Poll::Ready(Some(MembershipEvent::Lagged(shown.view.clone())));
+                    let mut state = lock(&self.views.0);
+                    state.dropped += dropped;
+                    self.resumed_at = state.view.version();
+                    return Poll::Ready(Some(MembershipEvent::Lagged(state.view.clone())));
                 }
                 None => return Poll::Ready(None),
             }
@@ -164,12 +166,12 @@ impl Stream for Membership {
 
 /// The current view and its subscribers.
 #[derive(Debug)]
-pub(crate) struct Views(Mutex<Shown>);
+pub(crate) struct Views(Mutex<ViewState>);
 
 #[derive(Debug)]
-struct Shown {
+struct ViewState {
     view: View,
-    readers: Vec<Weak<Changes>>,
+    subscribers: Vec<Weak<Changes>>,
     /// The number of changes dropped because subscribers were too slow.
     dropped: u64,
     /// The number of digest updates so far. The engine's versions include them, so they are subtracted to
@@ -178,18 +180,18 @@ struct Shown {
     closed: bool,
 }
 
-impl Shown {
-    fn readers(&self) -> Vec<Arc<Changes>> {
-        self.readers.iter().filter_map(Weak::upgrade).collect()
+impl ViewState {
+    fn subscribers(&self) -> Vec<Arc<Changes>> {
+        self.subscribers.iter().filter_map(Weak::upgrade).collect()
     }
 }
 
 impl Views {
     pub(crate) fn new() -> Arc<Views> {
         let view = View::new(0, Vec::new());
-        Arc::new(Views(Mutex::new(Shown {
+        Arc::new(Views(Mutex::new(ViewState {
             view,
-            readers: Vec::new(),
+            subscribers: Vec::new(),
             dropped: 0,
             unreported: 0,
             closed: false,
@@ -203,41 +205,42 @@ impl Views {
 
     /// Subscribes to changes. The stream starts with the current view.
     pub(crate) fn watch(self: &Arc<Views>) -> Membership {
-        let changes = Arc::new(Changes::new(LAG));
-        let mut shown = lock(&self.0);
-        shown.readers.retain(|reader| reader.strong_count() > 0);
-        shown.readers.push(Arc::downgrade(&changes));
-        let (view, closed) = (shown.view.clone(), shown.closed);
-        drop(shown);
+        let changes = Arc::new(Changes::new(MAX_QUEUED_CHANGES));
+        let mut state = lock(&self.0);
+        state.subscribers.retain(|subscriber| subscriber.strong_count() > 0);
+        state.subscribers.push(Arc::downgrade(&changes));
+        let view = state.view.clone();
+        let closed = state.closed;
+        drop(state);
         if closed {
             changes.close();
         }
-        Membership { first: Some(view), changes, contained: 0, views: self.clone() }
+        Membership { first: Some(view), changes, resumed_at: 0, views: self.clone() }
     }
 
     /// Publishes the initial view, and passes `changes` to the subscribers.
     pub(crate) fn begin(&self, view: View, changes: &[(PeerEvent, u64)]) {
-        let mut shown = lock(&self.0);
-        shown.view = view;
-        shown.unreported = 0;
-        self.notify(shown, changes);
+        let mut state = lock(&self.0);
+        state.view = view;
+        state.unreported = 0;
+        self.notify(state, changes);
     }
 
     /// Applies changes to the view and publishes each with its version. Digest updates are applied, but not
     /// published.
     pub(crate) fn change(&self, version: u64, changes: &[(PeerEvent, u64)]) {
-        let mut shown = lock(&self.0);
+        let mut state = lock(&self.0);
         let mut reported = Vec::new();
         for (event, version) in changes {
-            match shown.view.is_digest_update(event) {
-                true => shown.unreported += 1,
-                false => reported.push((event.clone(), version - shown.unreported)),
+            match state.view.is_digest_update(event) {
+                true => state.unreported += 1,
+                false => reported.push((event.clone(), version - state.unreported)),
             }
-            shown.view.apply(event);
+            state.view.apply(event);
         }
-        let version = version - shown.unreported;
-        shown.view.set_version(version);
-        self.notify(shown, &reported);
+        let version = version - state.unreported;
+        state.view.set_version(version);
+        self.notify(state, &reported);
     }
 
     /// Returns whether the last of these unpublished changes is only a digest update.
@@ -257,37 +260,44 @@ impl Views {
 
     /// Queues changes for all subscribers. The lock is released first, because a waker may poll its
     /// subscriber immediately.
-    fn notify(&self, shown: MutexGuard<'_, Shown>, changes: &[(PeerEvent, u64)]) {
-        let readers = shown.readers();
-        drop(shown);
-        let push =
-            |reader: &Arc<Changes>| changes.iter().map(|change| reader.push(change.clone(), 1)).sum::<u64>();
-        let dropped: u64 = readers.iter().map(push).sum();
+    fn notify(&self, state: MutexGuard<'_, ViewState>, changes: &[(PeerEvent, u64)]) {
+        let subscribers = state.subscribers();
+        drop(state);
+        let push = |subscriber: &Arc<Changes>| {
+            changes.iter().map(|change| subscriber.push(change.clone(), 1)).sum::<u64>()
+        };
+        let dropped: u64 = subscribers.iter().map(push).sum();
         lock(&self.0).dropped += dropped;
     }
 
     /// Returns statistics about the subscribers' queues.
     pub(crate) fn queue(&self) -> Queue {
-        let shown = lock(&self.0);
-        let (readers, dropped) = (shown.readers(), shown.dropped);
-        drop(shown);
-        Queue::new("membership", Unit::Items, Some(LAG), readers.iter().map(|reader| reader.bytes()))
-            .dropped(dropped)
+        let state = lock(&self.0);
+        let subscribers = state.subscribers();
+        let dropped = state.dropped;
+        drop(state);
+        Queue::new(
+            "membership",
+            Unit::Items,
+            Some(MAX_QUEUED_CHANGES),
+            subscribers.iter().map(|subscriber| subscriber.bytes()),
+        )
+        .dropped(dropped)
     }
 
     /// Closes all streams when the node has stopped. Subscribers still receive the changes that are queued.
     pub(crate) fn close(&self) {
-        let mut shown = lock(&self.0);
-        shown.closed = true;
-        let readers = shown.readers();
-        drop(shown);
-        readers.iter().for_each(|reader| reader.close());
+        let mut state = lock(&self.0);
+        state.closed = true;
+        let subscribers = state.subscribers();
+        drop(state);
+        subscribers.iter().for_each(|subscriber| subscriber.close());
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{LAG, MembershipEvent, PeerEvent, View, Views, lock};
+    use super::{MAX_QUEUED_CHANGES, MembershipEvent, PeerEvent, View, Views, lock};
     use crate::members::member::tests::member;
     use futures_util::FutureExt;
 
@@ -296,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn a_snapshot_then_each_change() {
+    fn stream_yields_snapshot_and_then_changes() {
         let views = Views::new();
         change(&views, 1, 1);
         let mut stream = views.watch();
@@ -313,17 +323,17 @@ mod tests {
     }
 
     #[test]
-    fn a_dropped_stream_leaves_nothing_behind() {
+    fn dropped_streams_are_unregistered() {
         let views = Views::new();
         let streams = [(); 3].map(|()| views.watch());
-        assert_eq!(lock(&views.0).readers().len(), 3);
+        assert_eq!(lock(&views.0).subscribers().len(), 3);
         drop(streams);
         let _another = views.watch();
-        assert_eq!(lock(&views.0).readers.len(), 1);
+        assert_eq!(lock(&views.0).subscribers.len(), 1);
     }
 
     #[test]
-    fn a_view_in_use_never_changes() {
+    fn existing_view_is_unaffected_by_later_changes() {
         let views = Views::new();
         (1..=3).for_each(|number| change(&views, 4 - number, number));
         let before = views.view();
@@ -336,21 +346,23 @@ mod tests {
     }
 
     #[test]
-    fn an_old_life_does_not_replace_a_newer_one() {
-        let (views, mut younger) = (Views::new(), member(1));
-        younger.boot = 2;
-        views.begin(View::new(2, vec![younger.clone()]), &[]);
+    fn changes_to_older_incarnation_are_ignored() {
+        let views = Views::new();
+        let mut restarted = member(1);
+        restarted.boot = 2;
+        views.begin(View::new(2, vec![restarted.clone()]), &[]);
         views.change(2, &[(PeerEvent::Updated(member(1)), 1), (PeerEvent::Failed(member(1)), 1)]);
-        assert_eq!(*views.view(), [younger]);
+        assert_eq!(*views.view(), [restarted]);
     }
 
     #[test]
-    fn a_slow_reader_continues_with_the_newest_view() {
+    fn lagging_subscriber_resumes_from_latest_view() {
         let views = Views::new();
         let mut stream = views.watch();
-        let (changes, last) = (stream.changes.clone(), LAG as u64 + 5);
+        let changes = stream.changes.clone();
+        let last = MAX_QUEUED_CHANGES as u64 + 5;
         (1..=last).for_each(|version| change(&views, 1, version));
-        assert_eq!((views.queue().held, views.queue().dropped), (LAG, 5));
+        assert_eq!((views.queue().held, views.queue().dropped), (MAX_QUEUED_CHANGES, 5));
         let mut next = || stream.next().now_or_never().flatten();
         assert!(matches!(next(), Some(MembershipEvent::Snapshot(_))));
         assert!(matches!(next(), Some(MembershipEvent::Lagged(view)) if view.version() == last));

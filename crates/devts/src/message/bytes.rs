@@ -99,13 +99,13 @@ thread_local! {
 /// Runs `decode`, letting large [`Bytes`] in the result share the memory of `source`.
 pub(crate) fn sharing<T>(source: &bytes::Bytes, decode: impl FnOnce() -> T) -> T {
     /// Restores the previous source on drop, even if `decode` panics.
-    struct Before(bytes::Bytes);
-    impl Drop for Before {
+    struct RestoreSource(bytes::Bytes);
+    impl Drop for RestoreSource {
         fn drop(&mut self) {
             SOURCE.set(std::mem::take(&mut self.0));
         }
     }
-    let _before = Before(SOURCE.replace(source.clone()));
+    let _restore = RestoreSource(SOURCE.replace(source.clone()));
     decode()
 }
 
@@ -113,7 +113,8 @@ pub(crate) fn sharing<T>(source: &bytes::Bytes, decode: impl FnOnce() -> T) -> T
 /// of it.
 fn shared(bytes: &[u8]) -> Option<bytes::Bytes> {
     SOURCE.with_borrow(|source| {
-        let (all, part) = (source.as_ptr_range(), bytes.as_ptr_range());
+        let all = source.as_ptr_range();
+        let part = bytes.as_ptr_range();
         let within = !bytes.is_empty() && all.start <= part.start && part.end <= all.end;
         (within && bytes.len() >= source.len() / 2).then(|| source.slice_ref(bytes))
     })
@@ -121,13 +122,13 @@ fn shared(bytes: &[u8]) -> Option<bytes::Bytes> {
 
 impl<'de> Deserialize<'de> for Bytes {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Bytes, D::Error> {
-        from.deserialize_byte_buf(Whole)
+        from.deserialize_byte_buf(BytesVisitor)
     }
 }
 
-struct Whole;
+struct BytesVisitor;
 
-impl<'de> Visitor<'de> for Whole {
+impl<'de> Visitor<'de> for BytesVisitor {
     type Value = Bytes;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -161,7 +162,7 @@ mod tests {
     use super::{Bytes, sharing};
 
     #[test]
-    fn is_written_as_length_and_bytes() {
+    fn bytes_are_encoded_with_length_prefix() {
         let encoded = postcard::to_allocvec(&Bytes::from_static(&[1, 200])).unwrap();
         assert_eq!(encoded, [2, 1, 200]);
         assert_eq!(postcard::from_bytes::<Bytes>(&encoded).unwrap(), Bytes::from(vec![1, 200]));
@@ -171,9 +172,9 @@ mod tests {
     fn large_parts_of_a_buffer_are_not_copied() {
         let source = bytes::Bytes::from(postcard::to_allocvec(&(vec![7u8; 20], vec![8u8; 9])).unwrap());
         let decode = || postcard::from_bytes::<(Bytes, Bytes)>(&source).unwrap();
-        let (most, least) = sharing(&source, decode);
-        assert!(most.as_ptr() == source[1..].as_ptr() && most[..] == [7; 20]);
-        assert!(!source.as_ptr_range().contains(&least.as_ptr()) && least[..] == [8; 9]);
-        assert_ne!(decode().0.as_ptr(), most.as_ptr(), "nothing is shared that was not lent");
+        let (large, small) = sharing(&source, decode);
+        assert!(large.as_ptr() == source[1..].as_ptr() && large[..] == [7; 20]);
+        assert!(!source.as_ptr_range().contains(&small.as_ptr()) && small[..] == [8; 9]);
+        assert_ne!(decode().0.as_ptr(), large.as_ptr(), "memory is only shared inside `sharing`");
     }
 }

@@ -99,7 +99,9 @@ impl Types {
         version: u16,
         codec: Codec,
     ) -> Option<(u16, Option<TypeEntry>)> {
-        if let Some((.., id)) = self.named.iter().find(|(known, of, _)| (*known, *of) == (name, version)) {
+        if let Some((.., id)) =
+            self.named.iter().find(|(known, known_version, _)| (*known, *known_version) == (name, version))
+        {
             return Some((*id, None));
         }
         let entry = TypeEntry { name: name.into(), version, shape: 0, codec: codec.number() };
@@ -117,11 +119,16 @@ impl Types {
     /// Records that an event of this type could not be decoded. Returns the [`UNDECODABLE`] marker for the
     /// journal, but only the first time.
     pub(crate) fn set_undecodable(&mut self, name: &str, version: u16) -> Option<TypeEntry> {
-        if self.undecodable.iter().any(|(known, of)| (known.as_str(), *of) == (name, version)) {
+        if self
+            .undecodable
+            .iter()
+            .any(|(known, known_version)| (known.as_str(), *known_version) == (name, version))
+        {
             return None;
         }
         self.undecodable.push((name.into(), version));
-        let (name, shape) = (name.into(), version.into());
+        let name = name.into();
+        let shape = version.into();
         let entry = TypeEntry { name, version: u16::MAX, shape, codec: UNDECODABLE };
         self.push(entry.clone()).map(|_| entry)
     }
@@ -182,10 +189,10 @@ pub(crate) fn handled(types: &[TypeEntry]) -> Option<&[TypeEntry]> {
 
 /// Returns whether a node's own table records a decoding failure for this type.
 pub(crate) fn was_undecodable(types: &[TypeEntry], name: &str, version: u16) -> bool {
-    let is_told = |entry: &TypeEntry| {
+    let is_marker = |entry: &TypeEntry| {
         entry.codec == UNDECODABLE && entry.name == name && entry.shape == u64::from(version)
     };
-    types.iter().any(is_told)
+    types.iter().any(is_marker)
 }
 
 /// This node's definition of an event that it handles.
@@ -254,7 +261,8 @@ mod tests {
 
     #[test]
     fn a_type_is_added_and_announced_once() {
-        let (a, b) = (TypeId::of::<A>(), TypeId::of::<B>());
+        let a = TypeId::of::<A>();
+        let b = TypeId::of::<B>();
         let mut types = Types::default();
         assert_eq!(types.get::<A>(), None);
         assert_eq!(types.add(a, entries::<A>(), None), Some(entries::<A>()));
@@ -263,14 +271,14 @@ mod tests {
         assert_eq!(types.add(a, entries::<A>(), Some(Check::Passed)), Some(vec![]));
         assert_eq!((types.get::<A>(), types.get::<B>()), (Some(0), None));
         assert_eq!(types.checked(b), Some((1, Some(Check::EachValue))));
-        let told: Vec<_> = types.take_fresh().into_iter().map(|entry| entry.name).collect();
-        assert_eq!(told, ["a", "b"]);
+        let announced: Vec<_> = types.take_fresh().into_iter().map(|entry| entry.name).collect();
+        assert_eq!(announced, ["a", "b"]);
         assert!(types.take_fresh().is_empty());
         assert_eq!((types.name(1), types.name(7)), ("b", "?"));
     }
 
     #[test]
-    fn names() {
+    fn is_name_accepts_only_valid_wire_names() {
         assert!(is_name("register.replicate") && is_name("a_b-1"));
         for bad in ["", "Upper", "devts.x", "sp ace", &"x".repeat(65)] {
             assert!(!is_name(bad), "{bad}");

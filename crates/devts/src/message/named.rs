@@ -87,13 +87,13 @@ impl fmt::Display for BadName<'_> {
     }
 }
 
-#[diagnostic::do_not_recommend] // or each missing derive would lead here
+#[diagnostic::do_not_recommend] // otherwise rustc suggests `Named` for every missing derive
 impl<T, R> Event for Named<T, R>
 where
     T: Serialize + DeserializeOwned + Send + 'static,
     R: Serialize + DeserializeOwned + Send + 'static,
 {
-    const NAME: &'static str = "devts.named"; // replaced by `named`
+    const NAME: &'static str = "devts.named"; // a placeholder: `named` returns the real name
     const CODEC: Codec = Codec::Cbor;
     type Reply = R;
 

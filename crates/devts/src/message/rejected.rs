@@ -114,7 +114,7 @@ mod tests {
     use devts_proto::{Life, NodeId};
 
     #[test]
-    fn an_unknown_name_stays_on_its_line() {
+    fn newline_in_unknown_event_name_is_escaped() {
         let from = Life { node: NodeId::new(1).unwrap(), boot: 1 };
         let text = Rejected::Unknown { from, name: "x\nleft y".into(), version: 1 }.to_string();
         assert!(text.contains(r"`x\nleft y`") && text.lines().count() == 1, "{text}");

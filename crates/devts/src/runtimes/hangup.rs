@@ -54,8 +54,8 @@ fn watch() -> io::Result<()> {
     pipe::register(SIGHUP, sender)?;
     loop {
         hangups.read_exact(&mut [0])?;
-        // Closing a terminal often sends the signal twice, from the shell and from the kernel. Unlike a second
-        // ctrl-c, that must not cut the graceful stop short.
+        // Closing a terminal often sends the signal twice, from the shell and from the kernel. Unlike a
+        // second ctrl-c, that must not cut the graceful stop short.
         if !signals::is_stopping() {
             raise(SIGTERM)?;
             log::info!(target: "devts", "received SIGHUP: stopping as for SIGTERM");

@@ -29,7 +29,7 @@ pub(super) fn exit_on_next_signal(exit: bool) {
     let signals = SIGNALS.get_or_init(|| {
         let signals = Signals::default();
         if let Err(error) = signals.listen() {
-            log::warn!(target: "devts", "a second ctrl-c will not end the process: {error}");
+            log::warn!(target: "devts", "a second ctrl-c will not terminate the process: {error}");
         }
         signals
     });

@@ -1,6 +1,6 @@
 //! Verifies certificate chains against the cluster's certificate authorities (CAs).
 
-use super::verify::{Shown, Trust};
+use super::verify::{Credentials, Trust};
 use crate::sync::lock;
 use rustls::client::danger::HandshakeSignatureValid;
 use rustls::crypto::aws_lc_rs::default_provider;
@@ -28,7 +28,7 @@ impl Authorities {
         Ok(Authorities { anchors, algorithms })
     }
 
-    pub(super) fn verify(&self, peer: &Shown<'_>, now: UnixTime) -> Result<(), webpki::Error> {
+    pub(super) fn verify(&self, peer: &Credentials<'_>, now: UnixTime) -> Result<(), webpki::Error> {
         self.path(peer, now).map(drop)
     }
 
@@ -36,20 +36,21 @@ impl Authorities {
     /// root.
     fn path<'a>(
         &self,
-        peer: &Shown<'a>,
+        peer: &Credentials<'a>,
         now: UnixTime,
     ) -> Result<Vec<&'a CertificateDer<'a>>, webpki::Error> {
         let usage = if peer.is_server { KeyUsage::server_auth() } else { KeyUsage::client_auth() };
-        let own = EndEntityCert::try_from(peer.own)?;
-        let (all, between) = (self.algorithms.all, peer.intermediates);
-        let path = own.verify_for_usage(all, &self.anchors, between, now, usage, None, None)?;
+        let leaf = EndEntityCert::try_from(peer.leaf)?;
+        let all = self.algorithms.all;
+        let intermediates = peer.intermediates;
+        let path = leaf.verify_for_usage(all, &self.anchors, intermediates, now, usage, None, None)?;
         let used: Vec<_> = path.intermediate_certificates().map(|certificate| certificate.der()).collect();
-        Ok(between.iter().filter(|certificate| used.contains(certificate)).collect())
+        Ok(intermediates.iter().filter(|certificate| used.contains(certificate)).collect())
     }
 
     /// Verifies a chain independently of the clock, at the earliest time at which all of its certificates are
     /// valid. A chain whose validity periods do not overlap is accepted.
-    pub(super) fn verify_at_any_time(&self, peer: &Shown<'_>) -> Result<(), webpki::Error> {
+    pub(super) fn verify_at_any_time(&self, peer: &Credentials<'_>) -> Result<(), webpki::Error> {
         let mut at = UnixTime::since_unix_epoch(Duration::ZERO);
         for _ in 0..=peer.intermediates.len() + 1 {
             match self.verify(peer, at) {
@@ -65,31 +66,36 @@ impl Authorities {
     /// currently invalid, returns the certificate that is responsible.
     ///
     /// A chain can have several paths to a root, and stays valid for as long as any of them does.
-    pub(super) fn first_end<'a>(
+    pub(super) fn first_expiry<'a>(
         &self,
         chain: &'a [CertificateDer<'a>],
         now: Duration,
     ) -> (&'a CertificateDer<'a>, Range<Duration>) {
-        let shown = Shown { own: &chain[0], intermediates: &chain[1..], is_server: true };
-        let dated = |certificate| (certificate, self.validity(certificate));
-        let (mut at, mut first) = (now, None);
+        let credentials = Credentials { leaf: &chain[0], intermediates: &chain[1..], is_server: true };
+        let with_validity = |certificate| (certificate, self.validity(certificate));
+        let mut at = now;
+        let mut first = None;
         for _ in chain {
-            let Ok(path) = self.path(&shown, UnixTime::since_unix_epoch(at)) else { break };
-            let ends = [shown.own].into_iter().chain(path).map(dated);
-            let end = ends.min_by_key(|(_, validity)| validity.end).expect("it has the node's own one");
+            let Ok(path) = self.path(&credentials, UnixTime::since_unix_epoch(at)) else { break };
+            let ends = [credentials.leaf].into_iter().chain(path).map(with_validity);
+            let end = ends
+                .min_by_key(|(_, validity)| validity.end)
+                .expect("the chain contains the leaf certificate");
             at = end.1.end.saturating_add(Duration::from_secs(1));
             first = Some(end);
         }
         let is_invalid = |(_, validity): &(_, Range<Duration>)| now < validity.start || validity.end < now;
-        first.or_else(|| chain.iter().map(dated).find(is_invalid)).unwrap_or_else(|| dated(shown.own))
+        first
+            .or_else(|| chain.iter().map(with_validity).find(is_invalid))
+            .unwrap_or_else(|| with_validity(credentials.leaf))
     }
 
     /// Returns a certificate's validity period, as times since the Unix epoch.
-    fn validity(&self, own: &CertificateDer<'_>) -> Range<Duration> {
-        let shown = Shown { own, intermediates: &[], is_server: true };
+    fn validity(&self, leaf: &CertificateDer<'_>) -> Range<Duration> {
+        let credentials = Credentials { leaf, intermediates: &[], is_server: true };
         // webpki exposes the dates only in its errors, so verify at the earliest and the latest possible
         // time.
-        let limit = |at| match self.verify(&shown, UnixTime::since_unix_epoch(at)) {
+        let limit = |at| match self.verify(&credentials, UnixTime::since_unix_epoch(at)) {
             Err(webpki::Error::CertNotValidYet { not_before: limit, .. })
             | Err(webpki::Error::CertExpired { not_after: limit, .. }) => {
                 Duration::from_secs(limit.as_secs())
@@ -123,17 +129,17 @@ impl Trust for TrustedAuthorities {
         false
     }
 
-    fn check(&self, peer: &Shown<'_>, now: UnixTime) -> Result<(), Error> {
-        self.current().verify(peer, now).map_err(|error| as_tls(error).into())
+    fn check(&self, peer: &Credentials<'_>, now: UnixTime) -> Result<(), Error> {
+        self.current().verify(peer, now).map_err(|error| to_tls_error(error).into())
     }
 
     fn check_signature(
         &self,
         message: &[u8],
-        own: &CertificateDer<'_>,
+        leaf: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls13_signature(message, own, signature, &self.current().algorithms)
+        verify_tls13_signature(message, leaf, signature, &self.current().algorithms)
     }
 
     fn schemes(&self) -> Vec<SignatureScheme> {
@@ -142,7 +148,7 @@ impl Trust for TrustedAuthorities {
 }
 
 /// Converts a webpki error to the rustls error that determines which alert the peer receives.
-fn as_tls(error: webpki::Error) -> CertificateError {
+fn to_tls_error(error: webpki::Error) -> CertificateError {
     match error {
         webpki::Error::CertExpired { time, not_after } => {
             CertificateError::ExpiredContext { time, not_after }
@@ -161,7 +167,7 @@ fn as_tls(error: webpki::Error) -> CertificateError {
 
 /// Returns the common name (CN) of a certificate's subject, if it has one.
 pub(super) fn common_name(certificate: &CertificateDer<'_>) -> Option<String> {
-    const COMMON_NAME: [u8; 5] = [6, 3, 0x55, 4, 3]; // its identifier in DER, before a type, a length and the text
+    const COMMON_NAME: [u8; 5] = [6, 3, 0x55, 4, 3]; // the DER-encoded OID, followed by tag, length and text
     let certificate = EndEntityCert::try_from(certificate).ok()?;
     let subject = certificate.subject();
     let at = subject.windows(COMMON_NAME.len()).position(|bytes| bytes == COMMON_NAME)?;

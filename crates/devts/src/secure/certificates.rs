@@ -2,7 +2,7 @@
 //! node runs.
 
 use super::authorities::{Authorities, common_name, names};
-use super::verify::Shown;
+use super::verify::Credentials;
 use crate::date::format_utc;
 use crate::sync::lock;
 use crate::text;
@@ -73,10 +73,10 @@ struct Live {
 /// The parsed contents of the three files.
 pub(super) struct Loaded {
     /// The unparsed contents, to detect changes.
-    texts: [Vec<u8>; 3],
+    contents: [Vec<u8>; 3],
     pub(super) authorities: Arc<Authorities>,
     /// This node's certificate chain and private key.
-    pub(super) own: Arc<CertifiedKey>,
+    pub(super) certified_key: Arc<CertifiedKey>,
     /// The node ids that the certificate is bound to. Empty if it is valid for any node.
     nodes: Vec<NodeId>,
 }
@@ -122,7 +122,7 @@ impl Certificates {
         let loaded = self.0.files.load()?;
         let mut live = lock(&self.0.live);
         live.reads += 1;
-        if live.loaded.texts != loaded.texts {
+        if live.loaded.contents != loaded.contents {
             live.loaded = Arc::new(loaded);
         }
         Ok(())
@@ -169,10 +169,10 @@ impl Certificates {
 
 impl Loaded {
     /// Returns a description of the certificate in the chain that expires first, and its validity period.
-    pub(super) fn first_end(&self, now: Duration) -> (String, Range<Duration>) {
-        let (certificate, validity) = self.authorities.first_end(&self.own.cert, now);
+    pub(super) fn first_expiry(&self, now: Duration) -> (String, Range<Duration>) {
+        let (certificate, validity) = self.authorities.first_expiry(&self.certified_key.cert, now);
         let name = match common_name(certificate) {
-            _ if *certificate == self.own.cert[0] => "this node's certificate".into(),
+            _ if *certificate == self.certified_key.cert[0] => "this node's certificate".into(),
             Some(name) => format!("the certificate of the authority `{name}`"),
             None => "the certificate of an authority".into(),
         };
@@ -182,7 +182,7 @@ impl Loaded {
     /// Returns the reason why peers would reject the certificate at time `now`, or `None` if they would
     /// accept it.
     pub(super) fn refusal(&self, now: Duration) -> Option<String> {
-        let (name, validity) = self.first_end(now);
+        let (name, validity) = self.first_expiry(now);
         if validity.end < now {
             return Some(format!("{name} expired at {}", format_utc(validity.end)));
         }
@@ -197,13 +197,13 @@ impl Loaded {
 
 impl Files {
     fn load(&self) -> Result<Loaded, CertificateError> {
-        let texts = [read(&self.authorities)?, read(&self.certificate)?, read(&self.key)?];
-        let authorities = certificates(&self.authorities, &texts[0])?;
+        let contents = [read(&self.authorities)?, read(&self.certificate)?, read(&self.key)?];
+        let authorities = certificates(&self.authorities, &contents[0])?;
         let authorities = Authorities::new(&authorities).map_err(|error| {
             CertificateError::new(&self.authorities, format!("a certificate is damaged ({error:?})"))
         })?;
-        let key = key(&self.key, &texts[2])?;
-        let chain = self.own_chain(certificates(&self.certificate, &texts[1])?, &*key)?;
+        let key = key(&self.key, &contents[2])?;
+        let chain = self.leaf_first(certificates(&self.certificate, &contents[1])?, &*key)?;
         let refuse = |why: String| CertificateError::new(&self.certificate, why);
         self.check_chain(&authorities, &chain).map_err(refuse)?;
         let nodes: Option<Vec<NodeId>> = bound_ids(&names(&chain[0])).into_iter().collect();
@@ -213,34 +213,34 @@ impl Files {
             ))
         })?;
         Ok(Loaded {
-            texts,
+            contents,
             authorities: Arc::new(authorities),
-            own: Arc::new(CertifiedKey::new(chain, key)),
+            certified_key: Arc::new(CertifiedKey::new(chain, key)),
             nodes,
         })
     }
 
     /// Moves the certificate that matches `key` to the front of the chain, wherever it was in the file.
-    fn own_chain(
+    fn leaf_first(
         &self,
         mut chain: Vec<CertificateDer<'static>>,
         key: &dyn SigningKey,
     ) -> Result<Vec<CertificateDer<'static>>, CertificateError> {
         let public = key.public_key();
-        let fits = |own: &CertificateDer<'_>| {
-            EndEntityCert::try_from(own).is_ok_and(|own| Some(own.subject_public_key_info()) == public)
+        let matches_key = |leaf: &CertificateDer<'_>| {
+            EndEntityCert::try_from(leaf).is_ok_and(|leaf| Some(leaf.subject_public_key_info()) == public)
         };
-        let own = chain.iter().position(fits).ok_or_else(|| {
-            let why = match chain.iter().find_map(|own| EndEntityCert::try_from(own).err()) {
+        let leaf = chain.iter().position(matches_key).ok_or_else(|| {
+            let why = match chain.iter().find_map(|leaf| EndEntityCert::try_from(leaf).err()) {
                 Some(webpki::Error::UnsupportedCertVersion) => {
-                    "it has a certificate of an outdated version: sign one with a `subjectAltName`".into()
+                    "it contains a certificate older than X.509 v3: issue one with a `subjectAltName`".into()
                 }
                 Some(error) => format!("it has a damaged certificate ({error:?})"),
                 None => format!("no certificate in it belongs to the key in {}", self.key.display()),
             };
             CertificateError::new(&self.certificate, why)
         })?;
-        chain[..=own].rotate_right(1);
+        chain[..=leaf].rotate_right(1);
         Ok(chain)
     }
 
@@ -253,19 +253,20 @@ impl Files {
     ) -> Result<(), String> {
         if chain.iter().map(|certificate| certificate.len()).sum::<usize>() > MAX_CHAIN {
             return Err(
-                "its certificates have more than 12 KiB: leave out those that are in no path to the root"
+                "its certificates have more than 12 KiB: remove those that are not on a path to the root"
                     .into(),
             );
         }
-        let shown = |is_server| Shown { own: &chain[0], intermediates: &chain[1..], is_server };
-        let checked = [true, false].map(|is_server| authorities.verify_at_any_time(&shown(is_server)));
+        let credentials = |is_server| Credentials { leaf: &chain[0], intermediates: &chain[1..], is_server };
+        let checked = [true, false].map(|is_server| authorities.verify_at_any_time(&credentials(is_server)));
         match checked.into_iter().collect::<Result<(), _>>() {
             Ok(()) => Ok(()),
             Err(webpki::Error::UnknownIssuer | webpki::Error::InvalidSignatureForPublicKey) => {
                 Err(format!("no authority in {} has signed it", self.authorities.display()))
             }
             Err(webpki::Error::CaUsedAsEndEntity) => {
-                Err("it is the certificate of an authority (CA:TRUE): sign another one for the node".into())
+                Err("it is the certificate of an authority (CA:TRUE): issue a separate one for the node"
+                    .into())
             }
             Err(webpki::Error::RequiredEkuNotFoundContext(_)) => {
                 Err("its extended key usage must have both `serverAuth` and `clientAuth`".into())
@@ -288,7 +289,7 @@ fn read(path: &Path) -> Result<Vec<u8>, CertificateError> {
 /// Parses the certificates in a PEM file. Fails if there are none.
 fn certificates(path: &Path, text: &[u8]) -> Result<Vec<CertificateDer<'static>>, CertificateError> {
     let all = CertificateDer::pem_slice_iter(text).collect::<Result<Vec<_>, _>>();
-    let all = all.map_err(|error| CertificateError::new(path, damage(&error)))?;
+    let all = all.map_err(|error| CertificateError::new(path, describe_pem_error(&error)))?;
     match all.is_empty() {
         false => Ok(all),
         true => Err(CertificateError::new(
@@ -308,16 +309,16 @@ fn key(path: &Path, text: &[u8]) -> Result<Arc<dyn SigningKey>, CertificateError
             "there is no private key in it. It must be in PEM, with a line `-----BEGIN PRIVATE KEY-----`"
                 .into()
         }
-        error => damage(&error),
+        error => describe_pem_error(&error),
     });
     let key = key.map_err(|why| CertificateError::new(path, why))?;
-    let why = unusable(&key);
+    let why = key_rejection_reason(&key);
     let key = default_provider().key_provider.load_private_key(key);
     key.map_err(|_| CertificateError::new(path, why))
 }
 
 /// Returns the most likely reason for rustls to reject this key, since its own error has no details.
-fn unusable(key: &PrivateKeyDer<'_>) -> &'static str {
+fn key_rejection_reason(key: &PrivateKeyDer<'_>) -> &'static str {
     const RSA: [u8; 9] = [0x2A, 0x86, 0x48, 0x86, 0xF7, 0x0D, 1, 1, 1];
     const ELLIPTIC: [u8; 7] = [0x2A, 0x86, 0x48, 0xCE, 0x3D, 2, 1];
     const ED25519: [u8; 3] = [0x2B, 0x65, 0x70];
@@ -328,15 +329,15 @@ fn unusable(key: &PrivateKeyDer<'_>) -> &'static str {
         _ if names(&RSA) => RSA_KEY,
         _ if names(&ELLIPTIC) => ELLIPTIC_KEY,
         _ if names(&ED25519) => "its Ed25519 key is damaged: copy it again",
-        _ => "its key is of an unknown kind: make one of the kind Ed25519, ECDSA or RSA",
+        _ => "its key is of an unknown kind: generate an Ed25519, ECDSA or RSA key",
     }
 }
 
 const RSA_KEY: &str = "its RSA key is damaged, or does not have 2048 to 8192 bits";
-const ELLIPTIC_KEY: &str = "its ECDSA key is damaged, or is for another curve than P-256, P-384 and P-521";
+const ELLIPTIC_KEY: &str = "its ECDSA key is damaged, or uses a curve other than P-256, P-384 or P-521";
 
 /// Describes a PEM parsing error.
-fn damage(error: &pem::Error) -> String {
+fn describe_pem_error(error: &pem::Error) -> String {
     match error {
         pem::Error::MissingSectionEnd { .. } => "it is cut off: a line `-----END ..` is missing".into(),
         pem::Error::IllegalSectionStart { .. } => {

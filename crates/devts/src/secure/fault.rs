@@ -15,20 +15,20 @@ pub(crate) enum Proof {
 
 /// The reason why a connection failed before the devts handshake.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[cfg_attr(not(feature = "tls"), expect(dead_code, reason = "in plaintext only a TLS connection is foreign"))]
+#[cfg_attr(not(feature = "tls"), expect(dead_code, reason = "without TLS, only `Fault::Tls` occurs"))]
 pub(crate) enum Fault {
     /// The peer has a different cluster key, or a certificate from an untrusted CA.
     Stranger,
     /// The peer does not trust this node's key or CA.
-    StrangerThere,
+    UntrustedByPeer,
     /// One end uses a cluster key, and the other uses certificates.
-    OtherProof,
+    CredentialMismatch,
     /// The peer's certificate is invalid. Contains the reason.
     Invalid(String),
     /// The peer rejects this node's certificate as expired or not yet valid.
-    ExpiredThere,
+    PeerReportsExpired,
     /// The peer rejects this node's certificate for another reason.
-    InvalidThere(String),
+    PeerReportsInvalid(String),
     /// The peer has no security configured, and rejects TLS.
     NotSecured,
     /// The peer connected without TLS, which this node requires.
@@ -55,25 +55,27 @@ impl Fault {
         };
         let why = match (self, proof) {
             (Fault::Stranger, Proof::Key) => "it has another cluster key",
-            (Fault::Stranger, _) => "its certificate is of an authority (CA) that this node does not know",
-            (Fault::StrangerThere, Proof::Key) => "it refuses this node's cluster key",
-            (Fault::StrangerThere, _) => "it does not know the authority (CA) of this node's certificate",
-            (Fault::OtherProof, Proof::Key) => "it needs certificates, and this node has a cluster key",
-            (Fault::OtherProof, _) => "it needs a cluster key, and this node has a certificate",
+            (Fault::Stranger, _) => "its certificate is from an authority (CA) that this node does not know",
+            (Fault::UntrustedByPeer, Proof::Key) => "it refuses this node's cluster key",
+            (Fault::UntrustedByPeer, _) => "it does not know the authority (CA) of this node's certificate",
+            (Fault::CredentialMismatch, Proof::Key) => {
+                "it needs certificates, and this node has a cluster key"
+            }
+            (Fault::CredentialMismatch, _) => "it needs a cluster key, and this node has a certificate",
             (Fault::Tls, _) => {
                 "it dialled with TLS, and this node has no cluster key: is `.security(..)` missing here?"
             }
             (Fault::Invalid(why), _) => return format!("its certificate {why}"),
-            (Fault::ExpiredThere, Proof::Certificate(until)) => {
+            (Fault::PeerReportsExpired, Proof::Certificate(until)) => {
                 return format!(
-                    "it refuses this node's certificate as expired or not valid yet. The certificate ends at {}, and this \
+                    "it refuses this node's certificate as expired or not valid yet. The certificate expires at {}, and this \
                      node's clock shows {}",
                     format_utc(until),
                     format_utc(now)
                 );
             }
-            (Fault::ExpiredThere, Proof::Key) => "it refuses this node as expired",
-            (Fault::InvalidThere(why), _) => {
+            (Fault::PeerReportsExpired, Proof::Key) => "it refuses this node as expired",
+            (Fault::PeerReportsInvalid(why), _) => {
                 return format!("it refuses this node's certificate ({why}); its log has the reason");
             }
             (Fault::NotSecured, _) => {

@@ -5,7 +5,7 @@
 //! would introduce expiry and a dependency on clocks.
 
 use super::keys::Key;
-use super::verify::{Shown, Trust};
+use super::verify::{Credentials, Trust};
 use crate::sync::lock;
 use rustls::client::danger::HandshakeSignatureValid;
 use rustls::client::{AlwaysResolvesClientRawPublicKeys, ResolvesClientCert};
@@ -25,12 +25,12 @@ pub(super) struct Pair(Arc<CertifiedKey>);
 
 impl Pair {
     pub(super) fn new(key: &Key) -> Pair {
-        let suite = cipher_suite::TLS13_AES_128_GCM_SHA256.tls13().expect("it is a suite of TLS 1.3");
+        let suite = cipher_suite::TLS13_AES_128_GCM_SHA256.tls13().expect("this is a TLS 1.3 suite");
         let hkdf = suite.hkdf_provider.extract_from_secret(Some(b"devts/1"), &key.0);
         let secret = hkdf.expand_block(&[b"link identity"]);
         let pkcs8 = PrivatePkcs8KeyDer::from([&PKCS8, secret.as_ref()].concat());
-        let pair = any_eddsa_type(&pkcs8).expect("32 bytes are an Ed25519 key");
-        let public = pair.public_key().expect("it has one").to_vec();
+        let pair = any_eddsa_type(&pkcs8).expect("any 32 bytes are a valid Ed25519 key");
+        let public = pair.public_key().expect("an Ed25519 key has a public key").to_vec();
         Pair(Arc::new(CertifiedKey::new(vec![public.into()], pair)))
     }
 
@@ -75,18 +75,18 @@ impl Trust for TrustedKeys {
         true
     }
 
-    fn check(&self, peer: &Shown<'_>, _: UnixTime) -> Result<(), Error> {
-        self.check_key(peer.own)
+    fn check(&self, peer: &Credentials<'_>, _: UnixTime) -> Result<(), Error> {
+        self.check_key(peer.leaf)
     }
 
     fn check_signature(
         &self,
         message: &[u8],
-        own: &CertificateDer<'_>,
+        leaf: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.check_key(own)?; // it may have been removed during the handshake
-        let key = SubjectPublicKeyInfoDer::from(own.as_ref());
+        self.check_key(leaf)?; // the key may have been removed during the handshake
+        let key = SubjectPublicKeyInfoDer::from(leaf.as_ref());
         verify_tls13_signature_with_raw_key(message, &key, signature, &self.algorithms)
     }
 

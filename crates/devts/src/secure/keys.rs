@@ -29,11 +29,13 @@ impl Key {
     fn parse(text: &str) -> Result<Key, &'static str> {
         let text = text.to_ascii_lowercase();
         let digits = text.strip_prefix(PREFIX).ok_or(
-            "it does not begin with `devtskey1_`. Passwords are no keys: make a key with `devts keygen`",
+            "it does not begin with `devtskey1_`. A password cannot be used as a key: generate one with `devts keygen`",
         )?;
         if digits.len() != DIGITS + CHECKSUM_DIGITS || !digits.bytes().all(|digit| digit.is_ascii_hexdigit())
         {
-            return Err("the key is incomplete or damaged: 72 hex digits follow `devtskey1_`. Copy it again");
+            return Err(
+                "the key is incomplete or damaged: 72 hex digits must follow `devtskey1_`. Copy it again",
+            );
         }
         let byte = |at: usize| u8::from_str_radix(&digits[at..at + 2], 16).expect("these are hex digits");
         let key = Key(std::array::from_fn(|index| byte(2 * index)));
@@ -99,7 +101,8 @@ struct Live {
     generation: u64,
     /// The current keys. Never empty.
     keys: Vec<Key>,
-    /// The keys in the file when it was last read, so that an unchanged file does not undo [`Keyring::replace`].
+    /// The keys in the file when it was last read, so that an unchanged file does not undo
+    /// [`Keyring::replace`].
     read: Vec<Key>,
 }
 
@@ -225,7 +228,7 @@ fn parse(text: &str, from: impl Fn() -> String) -> Result<Vec<Key>, KeyError> {
         }
     }
     match keys.len() {
-        0 => Err(KeyError::new(from(), "there is no key in it: make one with `devts keygen`")),
+        0 => Err(KeyError::new(from(), "there is no key in it: generate one with `devts keygen`")),
         1..=MAX_KEYS => Ok(keys),
         _ => Err(KeyError::new(from(), "it has more than 16 keys: delete those that no node uses any more")),
     }
@@ -275,13 +278,14 @@ mod tests {
     }
 
     #[test]
-    fn a_key_file_gives_the_same_keys_however_it_was_saved() {
-        let (one, two) = (key(0xAB).to_string(), key(2).to_string());
+    fn key_file_parses_in_all_supported_encodings_and_layouts() {
+        let first = key(0xAB).to_string();
+        let second = key(2).to_string();
         let texts = [
-            format!("{one}\n{two}\n"),
-            format!("{one},{two}"),
-            format!("# cluster \"orders\"\r\n\r\n  {one}  # since May\r\n{two}\r\n\r\n"),
-            format!("\"{}\" {two} {one}", one.to_uppercase()),
+            format!("{first}\n{second}\n"),
+            format!("{first},{second}"),
+            format!("# cluster \"orders\"\r\n\r\n  {first}  # since May\r\n{second}\r\n\r\n"),
+            format!("\"{}\" {second} {first}", first.to_uppercase()),
         ];
         let path = std::env::temp_dir().join(format!("devts-keys-{}", std::process::id()));
         for text in texts {
@@ -304,7 +308,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unchanged_file_does_not_undo_a_replacement() {
+    fn reloading_unchanged_file_keeps_replaced_keys() {
         let path = std::env::temp_dir().join(format!("devts-replaced-keys-{}", std::process::id()));
         std::fs::write(&path, key(1).to_string()).unwrap();
         let keys = Keyring::from_file(&path).unwrap();
@@ -313,12 +317,12 @@ mod tests {
         assert!(keys.keys().1 == [key(2)]);
         std::fs::write(&path, key(3).to_string()).unwrap();
         keys.reload().unwrap();
-        assert!(keys.keys().1 == [key(3)], "a changed file counts");
+        assert!(keys.keys().1 == [key(3)], "a changed file replaces the keys");
         std::fs::remove_file(&path).unwrap();
     }
 
     #[test]
-    fn a_damaged_key_is_refused_with_its_line() {
+    fn malformed_key_is_rejected_with_line_number() {
         let good = key(7).to_string();
         let flipped = good.replacen('7', "8", 1);
         let cases = [
@@ -333,18 +337,23 @@ mod tests {
         for (text, expected) in cases {
             let error = parse(&text, || "keys".into()).err().expect(expected).to_string();
             assert!(error.contains(expected), "{error}");
-            assert!(!error.contains(&good[PREFIX.len()..][..8]), "a secret in {error}");
+            assert!(!error.contains(&good[PREFIX.len()..][..8]), "the error leaks the key: {error}");
         }
     }
 
     #[test]
-    fn new_keys_differ_and_no_debug_text_shows_them() {
-        let (one, two) = (Keyring::generate().unwrap(), Keyring::generate().unwrap());
-        assert_ne!(one, two);
-        let keys: Keyring = one.parse().unwrap();
-        assert!(!format!("{keys:?}").contains(&one[PREFIX.len()..][..8]));
-        keys.replace(&format!("{two},{one}")).unwrap();
+    fn generated_keys_are_unique_and_hidden_from_debug_output() {
+        let first = Keyring::generate().unwrap();
+        let second = Keyring::generate().unwrap();
+        assert_ne!(first, second);
+        let keys: Keyring = first.parse().unwrap();
+        assert!(!format!("{keys:?}").contains(&first[PREFIX.len()..][..8]));
+        keys.replace(&format!("{second},{first}")).unwrap();
         keys.replace("devtskey1_").unwrap_err();
-        assert_eq!((keys.generation(), keys.keys().1.len()), (1, 2), "a damaged text changes nothing");
+        assert_eq!(
+            (keys.generation(), keys.keys().1.len()),
+            (1, 2),
+            "an invalid key leaves the keyring unchanged"
+        );
     }
 }

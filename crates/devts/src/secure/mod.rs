@@ -32,7 +32,7 @@ pub(crate) use settings::Secure;
 #[cfg(feature = "tls")]
 pub(crate) use tls::Tls;
 
-use crate::config::Security;
+use crate::config::NoSecurity;
 #[cfg(feature = "tls")]
 use crate::error::line;
 use crate::node_core::Core;
@@ -42,7 +42,7 @@ use devts_proto::wire::{Frame, MAX_VERSION, MIN_VERSION};
 use std::sync::Arc;
 
 /// The argument of [`Builder::security`](crate::Builder::security). Converts from a `Keyring`, from
-/// `Certificates`, or from [`Security`].
+/// `Certificates`, or from [`NoSecurity`].
 #[derive(Clone, Debug)]
 pub struct Protection(pub(crate) Kind);
 
@@ -55,8 +55,8 @@ pub(crate) enum Kind {
     Certificates(Certificates),
 }
 
-impl From<Security> for Protection {
-    fn from(_: Security) -> Protection {
+impl From<NoSecurity> for Protection {
+    fn from(_: NoSecurity) -> Protection {
         Protection(Kind::Plaintext)
     }
 }
@@ -78,7 +78,7 @@ impl From<Certificates> for Protection {
 impl Protection {
     /// Creates the node's TLS configuration, and spawns the task that reloads its files. Returns `None` for
     /// plaintext.
-    #[cfg_attr(not(feature = "tls"), expect(unused_variables, reason = "no file is read again"))]
+    #[cfg_attr(not(feature = "tls"), expect(unused_variables, reason = "nothing is reloaded without TLS"))]
     pub(crate) fn secure(self, core: &Arc<Core>) -> Option<Secure> {
         match self.0 {
             Kind::Plaintext => None,
@@ -116,7 +116,7 @@ impl Protection {
 
 /// Logs a warning that reloaded keys or certificates are unusable.
 pub(crate) fn warn_of_unusable(core: &Core, why: &str) {
-    let text = format!("{why}; this node goes on with what it has");
+    let text = format!("{why}; this node keeps using its current credentials");
     core.log_problem(log::Level::Warn, "devts::transport", why, text);
 }
 
@@ -133,7 +133,8 @@ async fn reload<E: std::error::Error + 'static>(
     read: impl Fn() -> Result<(), E> + Clone + Send + 'static,
 ) {
     loop {
-        let (read, task_core) = (read.clone(), core.clone());
+        let read = read.clone();
+        let task_core = core.clone();
         let report = move || read().unwrap_or_else(|error| warn_of_unusable(&task_core, &line(&error)));
         core.runtime.blocking(Box::new(report)).await;
         core.driver.wake();
@@ -184,7 +185,7 @@ mod tests {
     use super::{is_tls, may_be_tls};
 
     #[test]
-    fn the_first_bytes_tell_tls_from_plaintext() {
+    fn first_bytes_distinguish_tls_from_plaintext() {
         let tls = [0x16, 3, 1, 2, 0];
         let hello = [0x16, 3, 0, 0, 1]; // a frame of 790 bytes
         assert!(is_tls(&tls) && !is_tls(&tls[..2]) && !may_be_tls(&hello));

@@ -6,7 +6,7 @@ use super::fault::Proof;
 use super::identity::{Pair, TrustedKeys};
 use super::keys::Keyring;
 use super::tls::{Connection, Start, Tls};
-use super::verify::{Shown, Trust, Verifier};
+use super::verify::{Credentials, Trust, Verifier};
 use crate::date::format_utc;
 use devts_proto::NodeId;
 use devts_rt::Runtime;
@@ -33,7 +33,7 @@ const WARN_BEFORE: Duration = Duration::from_secs(7 * 86_400);
 /// Fills `bytes` from the cryptographically secure random number generator.
 pub(super) fn fill_random(bytes: &mut [u8]) -> io::Result<()> {
     let filled = default_provider().secure_random.fill(bytes);
-    filled.map_err(|_| io::Error::other("the system gives no random numbers"))
+    filled.map_err(|_| io::Error::other("the system's random number generator failed"))
 }
 
 /// The TLS settings of a node.
@@ -75,8 +75,10 @@ impl Secure {
     }
 
     pub(crate) fn with_certificates(files: Certificates, node: NodeId, runtime: Arc<dyn Runtime>) -> Secure {
-        let (reads, used) = (files.reads(), files.loaded());
-        let (clock, provider) = (Clock(Some(runtime)), Arc::new(provider()));
+        let reads = files.reads();
+        let used = files.loaded();
+        let clock = Clock(Some(runtime));
+        let provider = Arc::new(provider());
         let trusted = Arc::new(TrustedAuthorities::new(used.authorities.clone()));
         let (client, server) = certificate_configs(&provider, &clock, &trusted, &used);
         let source = Source::Certificates { files, node, clock, trusted, used, reads };
@@ -88,7 +90,7 @@ impl Secure {
         match &self.source {
             Source::Keys { .. } => Proof::Key,
             Source::Certificates { used, clock, .. } => {
-                Proof::Certificate(used.first_end(clock.wall()).1.end)
+                Proof::Certificate(used.first_expiry(clock.wall()).1.end)
             }
         }
     }
@@ -96,12 +98,13 @@ impl Secure {
     /// Returns a warning if this node's certificate is not currently valid, or expires soon.
     pub(crate) fn expiry(&self, now: Duration) -> Option<String> {
         let Source::Certificates { files, used, .. } = &self.source else { return None };
-        let (name, validity) = used.first_end(now);
+        let (name, validity) = used.first_expiry(now);
         let before = WARN_BEFORE.min(validity.end.saturating_sub(validity.start) / 4);
         let soon = validity.end <= now.saturating_add(before);
         let ends = || soon.then(|| format!("{name} expires at {}", format_utc(validity.end)));
-        let (why, file) = (used.refusal(now).or_else(ends)?, files.file().display());
-        Some(format!("{why}. Write a new one to {file}: without it no new connection succeeds"))
+        let why = used.refusal(now).or_else(ends)?;
+        let file = files.file().display();
+        Some(format!("{why}. Write a new one to {file}: new connections fail without a valid certificate"))
     }
 
     /// Applies changed keys or certificates, and returns whether anything changed. If so, existing links must
@@ -149,11 +152,11 @@ impl Secure {
         if tls.start.generation == self.generation {
             return true;
         }
-        let Some((own, intermediates)) = tls.peer().and_then(<[_]>::split_first) else { return true };
-        let shown = Shown { own, intermediates, is_server: tls.is_client() };
+        let Some((leaf, intermediates)) = tls.peer().and_then(<[_]>::split_first) else { return true };
+        let credentials = Credentials { leaf, intermediates, is_server: tls.is_client() };
         match &self.source {
-            Source::Keys { trusted, .. } => trusted.check(&shown, Clock(None).now()).is_ok(),
-            Source::Certificates { trusted, .. } => trusted.check(&shown, tls.start.at).is_ok(),
+            Source::Keys { trusted, .. } => trusted.check(&credentials, Clock(None).now()).is_ok(),
+            Source::Certificates { trusted, .. } => trusted.check(&credentials, tls.start.at).is_ok(),
         }
     }
 
@@ -161,7 +164,7 @@ impl Secure {
     pub(crate) fn dial(&self) -> Tls {
         let nameless = ServerName::from(IpAddr::V4(Ipv4Addr::UNSPECIFIED));
         let client = UnbufferedClientConnection::new(self.client.clone(), nameless);
-        let client = client.expect("the settings are valid, and the library has random numbers");
+        let client = client.expect("the configuration is valid and the RNG works");
         Tls::new(Connection::Client(Box::new(client)), self.start())
     }
 
@@ -195,8 +198,8 @@ fn provider() -> CryptoProvider {
 
 type Configs = (Arc<ClientConfig>, Arc<ServerConfig>);
 
-fn key_configs(provider: &Arc<CryptoProvider>, trusted: &Arc<TrustedKeys>, own: &Pair) -> Configs {
-    configs(provider, &Clock(None), trusted.clone(), (own.for_client(), own.for_server()))
+fn key_configs(provider: &Arc<CryptoProvider>, trusted: &Arc<TrustedKeys>, pair: &Pair) -> Configs {
+    configs(provider, &Clock(None), trusted.clone(), (pair.for_client(), pair.for_server()))
 }
 
 fn certificate_configs(
@@ -205,30 +208,30 @@ fn certificate_configs(
     trusted: &Arc<TrustedAuthorities>,
     loaded: &Loaded,
 ) -> Configs {
-    let own = Arc::new(SingleCertAndKey::from(loaded.own.clone()));
-    configs(provider, clock, trusted.clone(), (own.clone(), own))
+    let resolver = Arc::new(SingleCertAndKey::from(loaded.certified_key.clone()));
+    configs(provider, clock, trusted.clone(), (resolver.clone(), resolver))
 }
 
 fn configs(
     provider: &Arc<CryptoProvider>,
     clock: &Clock,
     trust: Arc<dyn Trust>,
-    own: (Arc<dyn ResolvesClientCert>, Arc<dyn ResolvesServerCert>),
+    resolvers: (Arc<dyn ResolvesClientCert>, Arc<dyn ResolvesServerCert>),
 ) -> Configs {
     let versions = &[&rustls::version::TLS13];
-    let supported = "the provider has suites of TLS 1.3";
+    let supported = "the provider supports TLS 1.3";
     let verifier = Arc::new(Verifier(trust));
     let client = ClientConfig::builder_with_details(provider.clone(), Arc::new(clock.clone()));
     let client = client.with_protocol_versions(versions).expect(supported).dangerous();
     let client = client.with_custom_certificate_verifier(verifier.clone());
-    let mut client = client.with_client_cert_resolver(own.0);
+    let mut client = client.with_client_cert_resolver(resolvers.0);
     client.alpn_protocols = vec![PROTOCOL.to_vec()];
     client.enable_sni = false;
     client.resumption = Resumption::disabled();
     let server = ServerConfig::builder_with_details(provider.clone(), Arc::new(clock.clone()));
     let server = server.with_protocol_versions(versions).expect(supported);
     let server = server.with_client_cert_verifier(verifier);
-    let mut server = server.with_cert_resolver(own.1);
+    let mut server = server.with_cert_resolver(resolvers.1);
     server.alpn_protocols = vec![PROTOCOL.to_vec()];
     server.send_tls13_tickets = 0;
     server.session_storage = Arc::new(NoServerSessionStorage {});

@@ -68,7 +68,7 @@ impl Tls {
     pub(super) fn new(connection: Connection, start: Start) -> Tls {
         let mut tls = Tls { connection, start, partial: Vec::new(), output: Output::default() };
         if tls.is_client() {
-            tls.process(&mut [], &mut [], &[]).expect("the first message needs no answer");
+            tls.process(&mut [], &mut [], &[]).expect("writing the ClientHello needs no input");
         }
         tls
     }
@@ -124,7 +124,7 @@ impl Tls {
 
     /// Encrypts `parts` and appends them to the unwritten bytes. The handshake must be complete.
     pub(crate) fn encrypt(&mut self, parts: &[&[u8]]) -> Result<(), Fault> {
-        debug_assert!(self.is_open(), "nothing is sent before the peer has proved its key");
+        debug_assert!(self.is_open(), "data must not be sent before the peer is authenticated");
         let mut partial = std::mem::take(&mut self.partial);
         let (used, _) = self.process(&mut partial, &mut [], parts)?;
         partial.drain(..used);
@@ -141,9 +141,11 @@ impl Tls {
         parts: &[&[u8]],
     ) -> Result<(usize, usize), Fault> {
         let mut work = Work { plain, len: 0, parts, output: &mut self.output };
-        let (mut used, mut failure) = (0, None);
+        let mut used = 0;
+        let mut failure = None;
         loop {
-            let (rest, before) = (&mut received[used..], work.output.len);
+            let rest = &mut received[used..];
+            let before = work.output.len;
             let (discard, more) = match &mut self.connection {
                 Connection::Client(client) => work.step(client.process_tls_records(rest)),
                 Connection::Server(server) => work.step(server.process_tls_records(rest)),
@@ -166,15 +168,17 @@ impl Tls {
 fn fault(error: &Error) -> Fault {
     match error {
         Error::InvalidCertificate(CertificateError::UnknownIssuer) => Fault::Stranger,
-        Error::InvalidCertificate(error) => Fault::Invalid(invalidity(error)),
-        Error::PeerIncompatible(PeerIncompatible::IncorrectCertificateTypeExtension) => Fault::OtherProof,
+        Error::InvalidCertificate(error) => Fault::Invalid(describe_certificate_error(error)),
+        Error::PeerIncompatible(PeerIncompatible::IncorrectCertificateTypeExtension) => {
+            Fault::CredentialMismatch
+        }
         Error::AlertReceived(alert) => match alert {
-            AlertDescription::UnknownCA => Fault::StrangerThere,
-            AlertDescription::CertificateExpired => Fault::ExpiredThere,
+            AlertDescription::UnknownCA => Fault::UntrustedByPeer,
+            AlertDescription::CertificateExpired => Fault::PeerReportsExpired,
             AlertDescription::BadCertificate
             | AlertDescription::CertificateUnknown
-            | AlertDescription::UnsupportedCertificate => Fault::InvalidThere(format!("{alert:?}")),
-            AlertDescription::HandshakeFailure => Fault::OtherProof,
+            | AlertDescription::UnsupportedCertificate => Fault::PeerReportsInvalid(format!("{alert:?}")),
+            AlertDescription::HandshakeFailure => Fault::CredentialMismatch,
             AlertDescription::InsufficientSecurity => Fault::NotSecured,
             _ => Fault::Broken(error.to_string()),
         },
@@ -183,7 +187,7 @@ fn fault(error: &Error) -> Fault {
 }
 
 /// Describes a certificate error, as a phrase that follows "its certificate".
-fn invalidity(error: &CertificateError) -> String {
+fn describe_certificate_error(error: &CertificateError) -> String {
     let date = |time: &UnixTime| format_utc(Duration::from_secs(time.as_secs()));
     match error {
         CertificateError::ExpiredContext { time, not_after } => {
@@ -222,10 +226,12 @@ impl Work<'_> {
 
     fn answer<D>(&mut self, state: ConnectionState<'_, '_, D>, used: &mut usize) -> Result<bool, Error> {
         match state {
-            ConnectionState::EncodeTlsData(mut data) => self.output.put(|room| match data.encode(room) {
-                Err(EncodeError::InsufficientSize(size)) => Ok(Err(size.required_size)),
-                done => done.map(Ok).map_err(|error| Error::General(error.to_string())),
-            })?,
+            ConnectionState::EncodeTlsData(mut data) => {
+                self.output.put(|buffer| match data.encode(buffer) {
+                    Err(EncodeError::InsufficientSize(size)) => Ok(Err(size.required_size)),
+                    done => done.map(Ok).map_err(|error| Error::General(error.to_string())),
+                })?
+            }
             ConnectionState::TransmitTlsData(data) => data.done(), // the bytes are in `output`
             ConnectionState::ReadTraffic(mut traffic) => {
                 while let Some(record) = traffic.next_record() {
@@ -237,14 +243,14 @@ impl Work<'_> {
             }
             ConnectionState::WriteTraffic(mut traffic) => {
                 for part in std::mem::take(&mut self.parts) {
-                    self.output.put(|room| match traffic.encrypt(part, room) {
+                    self.output.put(|buffer| match traffic.encrypt(part, buffer) {
                         Err(EncryptError::InsufficientSize(size)) => Ok(Err(size.required_size)),
                         done => done.map(Ok).map_err(|error| Error::General(error.to_string())),
                     })?;
                 }
                 return Ok(false);
             }
-            ConnectionState::PeerClosed => {} // the stream ends too
+            ConnectionState::PeerClosed => {} // the stream will report EOF next
             _ => return Ok(false),            // more bytes are needed
         }
         Ok(true)

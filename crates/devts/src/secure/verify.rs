@@ -9,8 +9,8 @@ use std::fmt::Debug;
 use std::sync::Arc;
 
 /// The credentials that a peer presents: a raw public key, or a leaf certificate and its intermediates.
-pub(super) struct Shown<'a> {
-    pub(super) own: &'a CertificateDer<'a>,
+pub(super) struct Credentials<'a> {
+    pub(super) leaf: &'a CertificateDer<'a>,
     pub(super) intermediates: &'a [CertificateDer<'a>],
     /// Whether the peer is the TLS server.
     pub(super) is_server: bool,
@@ -22,12 +22,12 @@ pub(super) trait Trust: Debug + Send + Sync {
     fn is_raw(&self) -> bool;
     /// Verifies the peer's credentials. Possession of the private key is verified separately, by
     /// `check_signature`.
-    fn check(&self, peer: &Shown<'_>, now: UnixTime) -> Result<(), Error>;
+    fn check(&self, peer: &Credentials<'_>, now: UnixTime) -> Result<(), Error>;
     /// Verifies the handshake signature, which proves that the peer has the private key.
     fn check_signature(
         &self,
         message: &[u8],
-        own: &CertificateDer<'_>,
+        leaf: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error>;
     /// Returns the supported signature schemes.
@@ -55,10 +55,10 @@ macro_rules! same_at_both_ends {
         fn verify_tls13_signature(
             &self,
             message: &[u8],
-            own: &CertificateDer<'_>,
+            leaf: &CertificateDer<'_>,
             signature: &DigitallySignedStruct,
         ) -> Result<HandshakeSignatureValid, Error> {
-            self.0.check_signature(message, own, signature)
+            self.0.check_signature(message, leaf, signature)
         }
 
         fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
@@ -75,14 +75,14 @@ impl ServerCertVerifier for Verifier {
     /// The server name is not verified, because nodes connect by address and addresses can change.
     fn verify_server_cert(
         &self,
-        own: &CertificateDer<'_>,
+        leaf: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
         _: &ServerName<'_>,
         _: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let shown = Shown { own, intermediates, is_server: true };
-        self.0.check(&shown, now).map(|()| ServerCertVerified::assertion())
+        let credentials = Credentials { leaf, intermediates, is_server: true };
+        self.0.check(&credentials, now).map(|()| ServerCertVerified::assertion())
     }
 
     same_at_both_ends!();
@@ -96,12 +96,12 @@ impl ClientCertVerifier for Verifier {
 
     fn verify_client_cert(
         &self,
-        own: &CertificateDer<'_>,
+        leaf: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        let shown = Shown { own, intermediates, is_server: false };
-        self.0.check(&shown, now).map(|()| ClientCertVerified::assertion())
+        let credentials = Credentials { leaf, intermediates, is_server: false };
+        self.0.check(&credentials, now).map(|()| ClientCertVerified::assertion())
     }
 
     same_at_both_ends!();

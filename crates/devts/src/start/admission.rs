@@ -30,14 +30,14 @@ impl Peer {
     /// A leading wildcard, as in `*.db.example`, matches exactly one label. DNS names are compared
     /// case-insensitively, and URIs case-sensitively.
     pub fn has_name(&self, name: &str) -> bool {
-        let fits = |own: &String| match name.strip_prefix("*.") {
-            Some(domain) => own.split_once('.').is_some_and(|(label, rest)| {
+        let matches = |presented: &String| match name.strip_prefix("*.") {
+            Some(domain) => presented.split_once('.').is_some_and(|(label, rest)| {
                 !label.is_empty() && !label.contains(':') && rest.eq_ignore_ascii_case(domain)
             }),
-            None if own.contains(':') => own == name, // a URI
-            None => own.eq_ignore_ascii_case(name),
+            None if presented.contains(':') => presented == name, // a URI
+            None => presented.eq_ignore_ascii_case(name),
         };
-        self.names.iter().any(fits)
+        self.names.iter().any(matches)
     }
 }
 
@@ -70,8 +70,8 @@ impl Admission {
     pub(crate) fn judge(&self, claim: &Claim, names: &[String]) -> Result<(), String> {
         let peer = Peer { member: Member::new(claim, &Arc::default()), names: names.to_vec() };
         catch_unwind(AssertUnwindSafe(|| (self.0)(&peer))).unwrap_or_else(|panic| {
-            log::error!(target: "devts", "the rule of `admit` panicked: {}", turn::text(&*panic));
-            Err("its rule for admission failed".into())
+            log::error!(target: "devts", "the admission rule (`Builder::admit`) panicked: {}", turn::text(&*panic));
+            Err("its admission rule failed".into())
         })
     }
 }
@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn a_star_stands_for_one_label() {
+    fn wildcard_matches_exactly_one_dns_label() {
         let names = ["a.db.example", "*.web.example", "urn:b.mail.example"].map(String::from).to_vec();
         let peer = Peer { member: Member::new(&claim(), &Arc::default()), names };
         for name in ["a.db.example", "A.DB.Example", "*.db.example", "*.web.example", "urn:b.mail.example"] {
@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rule_that_panics_refuses() {
+    fn panicking_admission_rule_refuses_peer() {
         let rule = Admission::new(|peer| if peer.kind == "store" { panic!("no") } else { Ok(()) });
         assert!(rule.judge(&claim(), &[]).unwrap_err().contains("failed"));
         assert_eq!(rule.judge(&Claim { kind: "other".into(), ..claim() }, &[]), Ok(()));

@@ -251,7 +251,8 @@ impl<S, F> Closure<'_, S, F> {
         F: Fn(State<S>, E, Cx) -> T + Send + Sync + 'static,
         T: Future<Output: IntoReply<E::Reply>> + Send + 'static,
     {
-        let (name, handler) = (Cow::Borrowed(O::NAME), self.handler.clone());
+        let name = Cow::Borrowed(O::NAME);
+        let handler = self.handler.clone();
         self.events.typed::<O>(Box::new(On { name, next, handler, reply: PhantomData::<fn(E::Reply)> }));
     }
 }
@@ -359,7 +360,7 @@ where
                 return answered.err().into_iter().for_each(|text| _ = panicked(&core, text));
             }
             Ok(Ok(crate::api::node::Answer::Later(_))) => {
-                "the handler returned a token of another request".into()
+                "the handler returned the `Deferred` of another request".into()
             }
             Ok(Err(error)) => {
                 core.counted().failed += 1;
@@ -370,8 +371,8 @@ where
         match replier {
             Some(replier) => replier.refuse(Outcome::Remote, &text),
             None => {
-                let (kind, text) =
-                    (format!("failed {name}"), format!("the handler of event `{name}` failed: {text}"));
+                let kind = format!("failed {name}");
+                let text = format!("the handler of event `{name}` failed: {text}");
                 core.log_problem(log::Level::Warn, "devts::node", &kind, text);
             }
         }

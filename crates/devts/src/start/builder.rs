@@ -285,8 +285,8 @@ impl<N: Node> Builder<N> {
     /// The member that admits this node verifies the address by connecting back to it. If that fails or
     /// reaches a different node, this node logs a warning or, with [`Builder::must_join`], fails to join.
     ///
-    /// The node keeps resolving the name while it runs, and advertises the new address when that changes. Bind
-    /// `0.0.0.0` or `[::]` so that the node also listens there.
+    /// The node keeps resolving the name while it runs, and advertises the new address when that changes.
+    /// Bind `0.0.0.0` or `[::]` so that the node also listens there.
     ///
     /// ```no_run
     /// # #[cfg(feature = "tls")] {
@@ -345,7 +345,7 @@ impl<N: Node> Builder<N> {
     /// addresses.
     ///
     /// Pass a `Keyring` that all nodes share, per-node `Certificates`, or
-    /// [`Security`](crate::security::Security) to opt out. See the [`security`](crate::security) module.
+    /// [`NoSecurity`](crate::security::NoSecurity) to opt out. See the [`security`](crate::security) module.
     pub fn security(mut self, protection: impl Into<Protection>) -> Self {
         self.options.security = Some(protection.into());
         self

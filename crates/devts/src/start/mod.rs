@@ -56,7 +56,7 @@ pub(crate) async fn start(mut options: Options, node: NewNode) -> Result<Arc<Cor
     check(&options, &node.state_hooks)?;
     options.id = node_id(&options)?;
     if options.kind == GUEST {
-        (options.config.engine.expect, options.on_minority) = (0, OnMinority::Continue); // guests found nothing
+        (options.config.engine.expect, options.on_minority) = (0, OnMinority::Continue); // a guest never founds a cluster
     }
     options.seeds = seeds(&options)?;
     let addresses =
@@ -75,13 +75,15 @@ pub(crate) async fn start(mut options: Options, node: NewNode) -> Result<Arc<Cor
         }
         None => None,
     };
-    let until = runtime.now().saturating_add(options.config.join_timeout); // a large directory takes long to read
+    let until = runtime.now().saturating_add(options.config.join_timeout); // starts after recovery, which can be slow
     let resolver = Resolver { runtime: &*runtime, transport: &*transport, until };
     let (listener, address) = listen(addresses, resolver).await?;
-    let (seeds, must_join) = (options.seeds.clone(), options.must_join);
+    let seeds = options.seeds.clone();
+    let must_join = options.must_join;
     let may_wait_for_others = must_join || options.config.engine.expect > 0;
     let must_be_reached = must_join && options.advertise.is_some();
-    let (joined, dialled_back) = (oneshot(), oneshot());
+    let joined = oneshot();
+    let dialled_back = oneshot();
     let core =
         launch(options, node, data, runtime, transport, (listener, address), (joined.0, dialled_back.0))?;
     let joining = Joining { core: Some(core.clone()), until };
@@ -97,27 +99,28 @@ pub(crate) async fn start(mut options: Options, node: NewNode) -> Result<Arc<Cor
 ///
 /// An error names the builder method if the user set the value that way, and the `Config` field otherwise.
 fn take_settings(options: &mut Options) -> Result<(), ConfigError> {
-    let (config, mut given) = (&mut options.config, Vec::new());
+    let config = &mut options.config;
+    let mut overrides = Vec::new();
     if let Some(name) = options.cluster.take() {
         config.engine.cluster = name;
-        given.push(("engine.cluster", "cluster", "at most 255 bytes long".into()));
+        overrides.push(("engine.cluster", "cluster", "at most 255 bytes long".into()));
     }
     if let Some(nodes) = options.expect {
         config.engine.expect = nodes;
-        given.push(("engine.expect", "expect", format!("at most {}", config.engine.max_members)));
+        overrides.push(("engine.expect", "expect", format!("at most {}", config.engine.max_members)));
     }
     if let Some(silence) = options.remove_after {
         config.engine.silent_after = silence;
         let must =
             format!("longer than {:?} (`engine.redial_after`), at most 1 h", config.engine.redial_after);
-        given.push(("engine.silent_after", "remove_after", must));
+        overrides.push(("engine.silent_after", "remove_after", must));
     }
     if let Some(timeout) = options.timeout {
         config.join_timeout = timeout;
-        given.push(("join_timeout", "timeout", "above zero".into()));
+        overrides.push(("join_timeout", "timeout", "above zero".into()));
     }
     config.validate().map_err(|error| {
-        let typed = given.into_iter().find(|(field, ..)| *field == error.field);
+        let typed = overrides.into_iter().find(|(field, ..)| *field == error.field);
         typed.map_or(error, |(_, option, must)| ConfigError { field: option.into(), must })
     })
 }
@@ -128,18 +131,21 @@ fn check(options: &Options, hooks: &StateHooks) -> Result<(), JoinError> {
         return Err(JoinError::Kind { kind: options.kind.clone() });
     }
     if options.on_minority == OnMinority::Stop && options.config.engine.expect == 0 {
-        let (field, must) = ("expect".into(), "the number of nodes, for `OnMinority::Stop`".into());
+        let field = "expect".into();
+        let must = "the number of nodes, for `OnMinority::Stop`".into();
         return Err(JoinError::Config(ConfigError { field, must }));
     }
     if let Err(error) = &options.info {
         return Err(JoinError::Info(error.clone()));
     }
     if options.data.as_ref().is_some_and(|path| path.as_os_str().is_empty()) {
-        let (field, must) = ("data".into(), "the path of a directory, and it is empty".into());
+        let field = "data".into();
+        let must = "the path of a directory, and it is empty".into();
         return Err(JoinError::Config(ConfigError { field, must }));
     }
     if options.data.is_some() && !(hooks.snapshot && hooks.restore) {
-        let (field, must) = ("data".into(), "given to a node with `#[snapshot]` and `#[restore]`".into());
+        let field = "data".into();
+        let must = "given to a node with `#[snapshot]` and `#[restore]`".into();
         return Err(JoinError::Config(ConfigError { field, must }));
     }
     Ok(())
@@ -181,7 +187,6 @@ fn advertised_name(advertise: Option<String>, listener: &dyn Listener) -> Option
     let name = address::parse(&advertise?).ok().filter(|name| name.parse::<SocketAddr>().is_err())?;
     Some((name, listener.address()))
 }
-
 
 /// Generates the boot number: the start time in milliseconds, followed by three random digits.
 ///
@@ -249,7 +254,7 @@ fn launch(
         dialled_back,
         monitor: options.monitor,
         log: log.clone(),
-        handled: entries.iter().map(|of| HandledEvent::new(&of.name, of.typed.as_ref())).collect(),
+        handled: entries.iter().map(|entry| HandledEvent::new(&entry.name, entry.typed.as_ref())).collect(),
     };
     let core = Arc::new(Core::new(parts));
     declare_handled(&core, &entries);
@@ -293,13 +298,13 @@ fn declare_handled(core: &Core, entries: &[Entry]) {
     if core.log.is_some() {
         declared.types.end_handled();
     }
-    let own = declared.types.fresh().to_vec();
+    let own_types = declared.types.fresh().to_vec();
     drop(declared);
-    core.add_own_types(own);
+    core.add_own_types(own_types);
 }
 
 fn random_id(runtime: &dyn Runtime) -> Result<NodeId, JoinError> {
-    Ok(NodeId::new(random(runtime)?.max(1)).expect("it is at least 1"))
+    Ok(NodeId::new(random(runtime)?.max(1)).expect("the value is nonzero"))
 }
 
 fn random(runtime: &dyn Runtime) -> Result<u64, JoinError> {
@@ -331,13 +336,17 @@ impl Drop for Running {
 /// Runs the driver to completion, then aborts all other tasks of the node and marks it as stopped.
 async fn drive(mut running: Running) {
     let core = running.core.clone();
-    let driver = running.driver.as_mut().expect("it is there until it is done");
+    let driver = running.driver.as_mut().expect("the driver is only removed below");
     reported(&core, "the driver", driver).await;
     running.driver = None;
     core.tasks.abort();
     let ended = within(&*core.runtime, ABORT_TIMEOUT, Box::pin(core.tasks.ended())).await;
     if ended.is_none() {
-        core.log_line(Level::Warn, "devts", "a task does not end: a handler blocks its thread");
+        core.log_line(
+            Level::Warn,
+            "devts",
+            "a task did not exit after it was aborted: a handler blocks its thread",
+        );
         core.blame(Cause::Overdue);
     }
     core.log_last_repeated();
@@ -371,7 +380,7 @@ impl Joining {
         dialled_back: Option<Receiver<Outcome>>,
         seeds: Option<Vec<String>>,
     ) -> Result<(), JoinError> {
-        let core = self.core.clone().expect("it is taken below only");
+        let core = self.core.clone().expect("`core` is only taken below");
         let after = core.config.join_timeout;
         // The deadline is extended whenever a snapshot transfer makes progress.
         let until =
@@ -442,7 +451,7 @@ mod tests {
     use devts_proto::checksum::crc32c;
 
     #[test]
-    fn the_fast_checksum_equals_that_of_the_engine() {
+    fn accelerated_crc32c_matches_engine_implementation() {
         let bytes: Vec<u8> = (0..3000u32).map(|number| ((number * 31) >> 3) as u8).collect();
         for cut in [0, 1, 7, 1500, 3000] {
             let (head, tail) = bytes.split_at(cut);

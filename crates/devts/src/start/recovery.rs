@@ -18,15 +18,17 @@ pub(super) async fn open(
     runtime: &Arc<dyn Runtime>,
     path: &Path,
     owner: Owner,
-    patience: Duration,
+    lock_timeout: Duration,
 ) -> Result<(Journal, Recovered), JoinError> {
     let random = || super::random(&**runtime);
-    let new = Identity { node: NodeId::new(random()?.max(1)).expect("it is at least 1"), disk: random()? };
-    let (directory, files) = (path.to_path_buf(), runtime.clone());
+    let new =
+        Identity { node: NodeId::new(random()?.max(1)).expect("the value is nonzero"), disk: random()? };
+    let directory = path.to_path_buf();
+    let files = runtime.clone();
     // A relative path depends on the working directory, so messages show the resolved location.
     let location = runtime.disk_location(path);
     let opened =
-        when_unused(runtime, &location, patience, move || read(&*files, &directory, &owner, new)).await;
+        when_unused(runtime, &location, lock_timeout, move || read(&*files, &directory, &owner, new)).await;
     let (journal, stored) =
         opened.map_err(|source| JoinError::Data { directory: location.clone(), source })?;
     journal.warn_of_leftovers(&location);
@@ -70,7 +72,7 @@ pub(super) fn restore(engine: &mut Engine, stored: &mut Recovered) {
     engine.keep_data();
     for Run { origin, first, count, events } in stored.events.drain(..) {
         if !engine.restore_events(origin, first, count, &events) {
-            engine.restore(&[(origin, first - 1)].into()); // the state contains those before
+            engine.restore(&[(origin, first - 1)].into()); // the stored state covers the earlier events
             engine.restore_events(origin, first, count, &events);
         }
     }
@@ -94,7 +96,7 @@ mod tests {
     use std::time::Duration;
 
     #[test]
-    fn the_engine_has_the_events_after_a_stored_gap() {
+    fn recovery_advances_position_past_recorded_gaps_only() {
         let life = |boot| Life { node: NodeId::new(1).expect("it is not zero"), boot };
         let me = Me {
             life: life(2),
@@ -103,7 +105,8 @@ mod tests {
             info: Bytes::new(),
         };
         let mut engine = Engine::new(Instant::from_origin(Duration::ZERO), Config::default(), me, 1);
-        let (origin, mut event) = (life(1), Vec::new());
+        let origin = life(1);
+        let mut event = Vec::new();
         put_event_header(&mut event, 0, 0);
         let mut position = |state: Option<Bytes>, events: &[u64], gap: Option<(u64, u64)>| {
             let mut log = Records::default();

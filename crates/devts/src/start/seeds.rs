@@ -94,15 +94,15 @@ mod tests {
     use super::ToSeeds;
 
     #[test]
-    fn seeds() {
+    fn to_seeds_converts_ports_strings_and_lists() {
         let none: [&str; 0] = [];
         assert_eq!(2233.to_seeds(), ["127.0.0.1:2233"]);
         assert_eq!("2233".to_seeds(), ["127.0.0.1:2233"]);
         assert_eq!(vec!["a:1", "b:2"].to_seeds(), ["a:1", "b:2"]);
         assert_eq!(["a:1"][..].to_seeds(), ["a:1"]);
         assert_eq!((().to_seeds(), none.to_seeds(), None::<u16>.to_seeds()), (vec![], vec![], vec![]));
-        assert_eq!(("".to_seeds(), " \n".to_seeds()), (vec![], vec![]), "as a variable that is not set");
+        assert_eq!(("".to_seeds(), " \n".to_seeds()), (vec![], vec![]), "an empty string means no seeds");
         assert_eq!(" a:1, tcp://b:2\n".to_seeds(), ["a:1", "b:2"]);
-        assert_eq!(["", "a"].to_seeds(), ["a"], "`join` refuses it");
+        assert_eq!(["", "a"].to_seeds(), ["a"], "invalid items are left for `join` to report");
     }
 }

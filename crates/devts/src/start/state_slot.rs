@@ -82,11 +82,11 @@ impl<S> StateSlot<S> {
         match self {
             StateSlot::Exclusive(place) => {
                 let state = place.take(Option::take).await;
-                (State { state: Some(state), home: Some(place.clone()) }, None)
+                (State { state: Some(state), slot: Some(place.clone()) }, None)
             }
             StateSlot::Concurrent { state, clone, left, .. } => {
                 left.take(|left| left.checked_sub(1).map(|less| *left = less)).await;
-                let state = State { state: Some(clone(state)), home: None };
+                let state = State { state: Some(clone(state)), slot: None };
                 (state, Some(Permit(left.clone())))
             }
         }
@@ -108,27 +108,27 @@ impl Drop for Permit {
 /// cannot start until the guard is dropped.
 pub struct State<S> {
     state: Option<S>,
-    home: Option<Arc<Slot<Option<S>>>>,
+    slot: Option<Arc<Slot<Option<S>>>>,
 }
 
 impl<S> Deref for State<S> {
     type Target = S;
 
     fn deref(&self) -> &S {
-        self.state.as_ref().expect("it is taken on drop only")
+        self.state.as_ref().expect("the state is only taken on drop")
     }
 }
 
 impl<S> DerefMut for State<S> {
     fn deref_mut(&mut self) -> &mut S {
-        self.state.as_mut().expect("it is taken on drop only")
+        self.state.as_mut().expect("the state is only taken on drop")
     }
 }
 
 impl<S> Drop for State<S> {
     fn drop(&mut self) {
-        if let Some(home) = &self.home {
-            home.put(|place| *place = self.state.take());
+        if let Some(slot) = &self.slot {
+            slot.put(|place| *place = self.state.take());
         }
     }
 }
@@ -145,7 +145,7 @@ mod tests {
     use futures_util::FutureExt;
 
     #[test]
-    fn one_turn_has_the_state_for_itself() {
+    fn exclusive_state_is_held_by_one_turn_at_a_time() {
         let mut state_slot = StateSlot::exclusive(1);
         let (mut state, permit) = state_slot.take().now_or_never().unwrap();
         assert!(permit.is_none() && state_slot.take().now_or_never().is_none());
@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn many_turns_have_clones_and_a_bound() {
+    fn concurrent_turns_are_limited_by_permits() {
         let mut state_slot = StateSlot::exclusive(1).concurrent(2);
         let first = state_slot.take().now_or_never().unwrap();
         let second = state_slot.take().now_or_never().unwrap();

@@ -24,12 +24,12 @@ pub(super) static PROPAGATOR: OnceLock<Propagator> = OnceLock::new();
 
 /// Propagates [W3C trace context](https://www.w3.org/TR/trace-context/) between nodes.
 ///
-/// `inject` writes the headers `traceparent` and `tracestate` of a span; other headers are not sent. `extract`
-/// makes the remote span that the headers describe the parent of a new span.
+/// `inject` writes the headers `traceparent` and `tracestate` of a span; other headers are not sent.
+/// `extract` makes the remote span that the headers describe the parent of a new span.
 ///
-/// Each event, `send`, `request` and `open` then carries the context of the span in which it was sent, and its
-/// handler continues that trace. The propagator applies to all nodes of the process. Only the first call of this
-/// function or of [`propagate_traces`] has an effect.
+/// Each event, `send`, `request` and `open` then carries the context of the span in which it was sent, and
+/// its handler continues that trace. The propagator applies to all nodes of the process. Only the first call
+/// of this function or of [`propagate_traces`] has an effect.
 ///
 /// With [OpenTelemetry](https://docs.rs/tracing-opentelemetry):
 ///
@@ -50,8 +50,8 @@ pub fn propagate_trace_context(
     _ = PROPAGATOR.set(Propagator { inject: Box::new(inject), extract: Box::new(extract) });
 }
 
-/// Propagates only the W3C `traceparent` between nodes. Prefer [`propagate_trace_context`], which also passes on
-/// `tracestate`.
+/// Propagates only the W3C `traceparent` between nodes. Prefer [`propagate_trace_context`], which also passes
+/// on `tracestate`.
 ///
 /// `read` returns the `traceparent` of a span, and `continue_from` makes the remote span that a `traceparent`
 /// describes the parent of a new span.

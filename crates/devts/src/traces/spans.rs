@@ -54,7 +54,8 @@ pub(crate) fn turn_scope(event: &str, from: NodeId, node: NodeId, parent: Option
     }
 }
 
-/// Creates the span `turn` without consulting the subscriber's filter, which the macros of `tracing` cannot do.
+/// Creates the span `turn` without consulting the subscriber's filter, which the macros of `tracing` cannot
+/// do.
 ///
 /// This span is the only link between the remote parent and the spans of the handler. If a filter such as
 /// `warn,myapp=info` disabled it, each handler would start a new trace.
@@ -73,7 +74,8 @@ fn unfiltered_turn(event: &str, from: NodeId, node: NodeId) -> Span {
     );
     CALLSITE.interest(); // registers the callsite with the subscribers
     let fields = METADATA.fields();
-    let keys = ["event", "from", "node"].map(|name| fields.field(name).expect("the metadata declares it"));
+    let keys = ["event", "from", "node"]
+        .map(|name| fields.field(name).expect("the field is declared in `METADATA`"));
     let from = display(from);
     let node = display(node);
     let values: [(_, Option<&dyn Value>); 3] =

@@ -50,9 +50,9 @@ fn written(end: &mut Tls) -> Vec<u8> {
 }
 
 /// Feeds `bytes` to an endpoint in chunks of at most `chunk_len`, as the driver does. Returns the plaintext.
-fn receive(end: &mut Tls, bytes: &[u8], most: usize) -> Result<Vec<u8>, Fault> {
+fn receive(end: &mut Tls, bytes: &[u8], chunk_len: usize) -> Result<Vec<u8>, Fault> {
     let mut all = Vec::new();
-    for piece in bytes.chunks(most) {
+    for piece in bytes.chunks(chunk_len) {
         let mut received = [end.partial(), piece].concat();
         let mut plain = vec![0; received.len()];
         let len = end.receive(&mut received, &mut plain)?;
@@ -71,73 +71,75 @@ fn record_end(bytes: &[u8], number: usize) -> Option<usize> {
 }
 
 /// Exchanges bytes between the two endpoints until neither has anything left to write.
-fn talk([one, other]: &mut [Tls; 2], most: usize) {
-    while !one.unwritten().is_empty() || !other.unwritten().is_empty() {
-        let bytes = written(one);
-        assert!(receive(other, &bytes, most).unwrap().is_empty());
-        let bytes = written(other);
-        assert!(receive(one, &bytes, most).unwrap().is_empty());
+fn exchange([sender, receiver]: &mut [Tls; 2], chunk_len: usize) {
+    while !sender.unwritten().is_empty() || !receiver.unwritten().is_empty() {
+        let bytes = written(sender);
+        assert!(receive(receiver, &bytes, chunk_len).unwrap().is_empty());
+        let bytes = written(receiver);
+        assert!(receive(sender, &bytes, chunk_len).unwrap().is_empty());
     }
 }
 
 #[test]
-fn bytes_may_be_cut_anywhere() {
+fn handshake_and_data_survive_arbitrary_fragmentation() {
     let long: Vec<u8> = (0..100_000u32).map(|number| (number >> 3) as u8).collect();
-    for most in [1, 7, 1000, 1 << 20] {
+    for chunk_len in [1, 7, 1000, 1 << 20] {
         let mut ends = ends();
-        talk(&mut ends, most);
+        exchange(&mut ends, chunk_len);
         assert!(ends.iter().all(Tls::is_open));
-        let [one, other] = &mut ends;
-        one.encrypt(&[b"ab", &long, b"", b"c"]).unwrap();
-        let bytes = written(one);
-        assert_eq!(receive(other, &bytes, most).unwrap(), [b"ab", &long[..], b"c"].concat());
-        assert!(other.partial().is_empty() && one.output.memory.capacity() > long.len());
+        let [sender, receiver] = &mut ends;
+        sender.encrypt(&[b"ab", &long, b"", b"c"]).unwrap();
+        let bytes = written(sender);
+        assert_eq!(receive(receiver, &bytes, chunk_len).unwrap(), [b"ab", &long[..], b"c"].concat());
+        assert!(receiver.partial().is_empty() && sender.output.memory.capacity() > long.len());
         // A partially received record must not block sending in the other direction.
-        one.encrypt(&[b"more"]).unwrap();
-        let bytes = written(one);
-        assert!(one.output.memory.is_empty(), "an idle link keeps no memory");
-        assert!(receive(other, &bytes[..9], most).unwrap().is_empty());
-        other.encrypt(&[b"answer"]).unwrap();
-        let answer = written(other);
-        assert_eq!(receive(one, &answer, most).unwrap(), b"answer");
-        assert_eq!(receive(other, &bytes[9..], most).unwrap(), b"more");
+        sender.encrypt(&[b"more"]).unwrap();
+        let bytes = written(sender);
+        assert!(sender.output.memory.is_empty(), "an idle link keeps no memory");
+        assert!(receive(receiver, &bytes[..9], chunk_len).unwrap().is_empty());
+        receiver.encrypt(&[b"answer"]).unwrap();
+        let answer = written(receiver);
+        assert_eq!(receive(sender, &answer, chunk_len).unwrap(), b"answer");
+        assert_eq!(receive(receiver, &bytes[9..], chunk_len).unwrap(), b"more");
     }
 }
 
 #[test]
-fn damaged_handshakes_do_no_harm() {
-    let mut dice = 1u64;
-    let mut roll = |below: usize| {
-        dice = dice.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        (dice >> 33) as usize % below
+fn corrupted_handshake_fails_without_panic() {
+    let mut rng_state = 1u64;
+    let mut random_below = |below: usize| {
+        rng_state = rng_state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+        (rng_state >> 33) as usize % below
     };
     let secure = [Secure::with_keys(crate::Keyring::generate().unwrap().parse().unwrap()), certified()];
     for round in 0..600 {
-        let (mut one, mut other) = (secure[roll(2)].dial(), secure[roll(2)].accept());
-        let (most, mut has_failed) = ([1, 50, 1 << 20][roll(3)], false);
+        let mut sender = secure[random_below(2)].dial();
+        let mut receiver = secure[random_below(2)].accept();
+        let chunk_len = [1, 50, 1 << 20][random_below(3)];
+        let mut has_failed = false;
         if round % 2 == 1 {
-            let hello = written(&mut one);
-            has_failed = receive(&mut other, &hello, most).is_err(); // one has a key, and the other a certificate
-            std::mem::swap(&mut one, &mut other);
+            let hello = written(&mut sender);
+            has_failed = receive(&mut receiver, &hello, chunk_len).is_err(); // fails if only one end uses certificates
+            std::mem::swap(&mut sender, &mut receiver);
         }
-        let mut bytes = written(&mut one);
-        let at = roll(bytes.len());
-        match roll(3) {
-            0 => bytes[at] ^= 1 << roll(8),
-            1 => drop(bytes.splice(at..at, [roll(256) as u8; 3])),
-            _ => drop(bytes.drain(at..(at + 1 + roll(40)).min(bytes.len()))),
+        let mut bytes = written(&mut sender);
+        let at = random_below(bytes.len());
+        match random_below(3) {
+            0 => bytes[at] ^= 1 << random_below(8),
+            1 => drop(bytes.splice(at..at, [random_below(256) as u8; 3])),
+            _ => drop(bytes.drain(at..(at + 1 + random_below(40)).min(bytes.len()))),
         }
-        let result = receive(&mut other, &bytes, most);
-        assert!(result.is_ok() || !other.is_open(), "round {round}: {result:?}");
-        let answer = written(&mut other);
+        let result = receive(&mut receiver, &bytes, chunk_len);
+        assert!(result.is_ok() || !receiver.is_open(), "round {round}: {result:?}");
+        let answer = written(&mut receiver);
         if !has_failed {
-            let _either = receive(&mut one, &answer, most);
+            let _either = receive(&mut sender, &answer, chunk_len);
         }
     }
 }
 
 #[test]
-fn a_handshake_that_does_not_end_is_refused() {
+fn oversized_handshake_is_rejected() {
     let [_, mut accepting] = ends();
     // Announce a 60 KiB handshake message, and send it in 16 KiB records.
     let mut record = vec![0x16, 3, 1, 0x40, 0];
@@ -148,27 +150,28 @@ fn a_handshake_that_does_not_end_is_refused() {
 }
 
 #[test]
-fn an_added_authority_does_not_disturb_pending_handshakes() {
+fn adding_ca_does_not_break_pending_handshake() {
     let (directory, files) = certificates("added");
-    let (other, _) = certificates("another");
+    let (other_directory, _) = certificates("another");
     let mut secure = secured(&files);
     let mut ends = [secure.dial(), secure.accept()];
     let hello = written(&mut ends[0]);
     receive(&mut ends[1], &hello, 1 << 20).unwrap();
-    let both =
-        [other.join("ca"), directory.join("ca")].map(|file| fs::read_to_string(file).unwrap()).concat();
+    let both = [other_directory.join("ca"), directory.join("ca")]
+        .map(|file| fs::read_to_string(file).unwrap())
+        .concat();
     fs::write(directory.join("ca"), both).unwrap();
     files.reload().unwrap();
     assert_eq!(secure.refresh(), Ok(true));
-    talk(&mut ends, 1 << 20);
+    exchange(&mut ends, 1 << 20);
     assert!(ends.iter().all(|end| end.is_open() && secure.still_trusts(end)));
     fs::remove_dir_all(directory).unwrap();
-    fs::remove_dir_all(other).unwrap();
+    fs::remove_dir_all(other_directory).unwrap();
 }
 
 /// Removes the client's CA from the server after each record of the client's final flight in turn.
 #[test]
-fn a_removed_authority_is_refused_at_any_point_of_a_handshake() {
+fn removed_ca_is_distrusted_at_any_point_of_handshake() {
     let (dialling, dialling_files) = certificates("dialling");
     let (accepting, accepting_files) = certificates("accepting");
     let own = fs::read_to_string(accepting.join("ca")).unwrap();
@@ -182,20 +185,21 @@ fn a_removed_authority_is_refused_at_any_point_of_a_handshake() {
         fs::write(accepting.join("ca"), &both).unwrap();
         accepting_files.reload().unwrap();
         let mut server = secured(&accepting_files);
-        let (mut one, mut other) = (client.dial(), server.accept());
-        receive(&mut other, &written(&mut one), 1 << 20).unwrap();
-        receive(&mut one, &written(&mut other), 1 << 20).unwrap();
-        let last = written(&mut one);
+        let mut sender = client.dial();
+        let mut receiver = server.accept();
+        receive(&mut receiver, &written(&mut sender), 1 << 20).unwrap();
+        receive(&mut sender, &written(&mut receiver), 1 << 20).unwrap();
+        let last = written(&mut sender);
         let Some(at) = record_end(&last, records) else { break };
-        receive(&mut other, &last[..at], 1 << 20).unwrap();
+        receive(&mut receiver, &last[..at], 1 << 20).unwrap();
         fs::write(accepting.join("ca"), &own).unwrap();
         accepting_files.reload().unwrap();
         assert_eq!(server.refresh(), Ok(true));
-        match receive(&mut other, &last[at..], 1 << 20) {
-            Ok(_) => assert!(other.is_open() && !server.still_trusts(&other)),
+        match receive(&mut receiver, &last[at..], 1 << 20) {
+            Ok(_) => assert!(receiver.is_open() && !server.still_trusts(&receiver)),
             Err(fault) => assert_eq!(fault, Fault::Stranger),
         }
-        opened += usize::from(other.is_open());
+        opened += usize::from(receiver.is_open());
     }
     assert!(opened > 1, "the signature arrives after the certificate");
     fs::remove_dir_all(dialling).unwrap();
@@ -205,7 +209,7 @@ fn a_removed_authority_is_refused_at_any_point_of_a_handshake() {
 #[test]
 fn a_node_warns_before_its_certificate_expires() {
     let (directory, files) = certificates("expiring");
-    let Proof::Certificate(end) = secured(&files).proof() else { panic!("it has a certificate") };
+    let Proof::Certificate(end) = secured(&files).proof() else { panic!("expected a certificate") };
     let day = Duration::from_secs(86_400);
     let warning = |now| secured(&files).expiry(now).unwrap_or_default();
     assert_eq!(warning(end - 8 * day), "");
