@@ -35,7 +35,7 @@ use crate::shape::{AnyValue, ToSend};
 
 /// The name of the events that carry the trace context of the next message.
 pub(crate) const TRACEPARENT: &str = "devts.traceparent";
-/// The longest `traceparent` that is accepted, in bytes. Version 0 has 55.
+/// The longest `traceparent` that is accepted, in bytes. A version 0 header is 55 bytes long.
 const MAX_TRACEPARENT: usize = 127;
 /// The longest `tracestate` that is propagated, in bytes. W3C requires support for at least 512.
 const MAX_TRACESTATE: usize = 2048;

@@ -43,7 +43,8 @@ use std::time::Duration;
 /// # #[event("tick")]
 /// # struct Tick(u32);
 /// # struct Clock { ticks: u32 }
-/// # #[devts::node("clock")] impl devts::Node for Clock { #[on] fn tick(&mut self, Tick(by): Tick) { self.ticks += by; } }
+/// # #[devts::node("clock")]
+/// # impl devts::Node for Clock { #[on] fn tick(&mut self, Tick(by): Tick) { self.ticks += by; } }
 /// # fn main() -> devts::Result { devts::block_on(async {
 /// let node = devts::join((), Clock { ticks: 0 }).await?;
 /// node.with(|clock, cx| {

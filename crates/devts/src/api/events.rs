@@ -243,7 +243,7 @@ impl<N> fmt::Debug for Events<N> {
     }
 }
 
-/// Registers the older versions of an event for its [`Handler`].
+/// Registers an event's [`Handler`] for each of its older versions.
 struct OlderVersions<'a, N>(&'a mut Events<N>);
 
 impl<E: Event, N: Handler<E>> Older<E> for OlderVersions<'_, N> {

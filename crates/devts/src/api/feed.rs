@@ -132,7 +132,7 @@ pub(crate) fn follow<E: Event>(cluster: &Cluster) -> Feed<E> {
     Feed::new(Box::new(source), Arc::new(cluster.clone().into()))
 }
 
-/// Publishes the older versions that a subscriber reads, so that their schemas are compared like a handler's.
+/// Announces the older versions that a subscriber accepts, so that peers can compare their schemas.
 struct Declare<'a>(&'a Core);
 
 impl<E: Event> Older<E> for Declare<'_> {

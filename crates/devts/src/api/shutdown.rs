@@ -85,7 +85,7 @@ impl Cluster {
     /// # Ok(()) }) }
     /// ```
     pub fn stop_with_error(&self, error: impl fmt::Display) {
-        // A turn that is replayed from the write-ahead log has already stopped the process that first ran it.
+        // Ignore the call during journal replay: it already stopped the process that first ran this turn.
         if self.core.is_replay() && self.core.in_turn() {
             return;
         }

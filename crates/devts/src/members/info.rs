@@ -74,7 +74,7 @@ impl Infos {
         shapes.insert(node, (info, shape));
     }
 
-    /// Records the schema of this node's own info. The engine reports it too, but only after the change.
+    /// Records the schema of this node's own info. The engine also reports it, but only after the update.
     pub(crate) fn learn_own(&self, node: NodeId, info: &[u8], shape: &str) {
         lock(&self.0).shapes.insert(node, (crc32c::crc32c(info), shape.to_owned()));
     }

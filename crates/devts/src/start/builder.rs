@@ -205,7 +205,8 @@ impl<N: Node> Builder<N> {
     /// # #[devts::node("quiet")] impl Node for Quiet {}
     /// # async fn run() -> Result {
     /// // Run this in three processes, each with its own port.
-    /// let node = devts::join("127.0.0.1:2231,127.0.0.1:2232,127.0.0.1:2233", Quiet).bind(2231).expect(3).await?;
+    /// let seeds = "127.0.0.1:2231,127.0.0.1:2232,127.0.0.1:2233";
+    /// let node = devts::join(seeds, Quiet).bind(2231).expect(3).await?;
     /// # Ok(node.stop().await?) }
     /// ```
     pub fn expect(mut self, nodes: usize) -> Self {
