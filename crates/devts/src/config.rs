@@ -147,7 +147,7 @@ impl std::error::Error for ConfigError {}
 /// Selects a preset of [`Config`] by the network between the nodes. Use the same profile for the whole
 /// cluster.
 ///
-/// | | heartbeat interval | silence before a node is suspected | time to refute a suspicion |
+/// | | heartbeat interval | silence before a node is reported lost | time to refute a suspicion |
 /// |---|---|---|---|
 /// | `Local` | 500 ms | 2 s | 1 s |
 /// | `Lan` | 500 ms | 2 s | 1 s |

@@ -287,7 +287,7 @@ pub mod operations {
 ///
 /// * a `Keyring`, with a secret key that all nodes share;
 /// * `Certificates`, with a separate certificate for each node;
-/// * [`NoSecurity`], on a network that is secured by other means.
+/// * [`NoSecurity`](security::NoSecurity), on a network that is secured by other means.
 ///
 /// The first two use TLS 1.3 and require the `tls` feature. [`Builder::admit`] can further restrict which
 /// nodes may connect.
