@@ -1,25 +1,25 @@
-//! The performance targets, and whether they are met.
+//! Defines the performance targets and checks the results against them.
 
 use crate::idle::Idle;
 use crate::pair::{IN_FLIGHT, MAX_IN_FLIGHT};
 use crate::rounds::Cell;
 
-/// One target.
+/// A performance target and the measured result.
 #[derive(Debug)]
 pub(crate) struct Bar {
     pub(crate) what: String,
-    pub(crate) asked: &'static str,
+    pub(crate) target: &'static str,
     pub(crate) measured: String,
     pub(crate) holds: bool,
 }
 
-/// The limit of allocations per event at which they count as those of a batch. A batch has thousands of the smallest
-/// events, and sixteen of 4 KiB. Allocations of the event type itself do not count.
+/// Returns the number of extra allocations per event that can be attributed to per-batch work. A batch holds
+/// thousands of 16 B events, or sixteen 4 KiB events.
 fn no_allocation(size: usize) -> f64 {
     if size == 16 { 0.01 } else { 0.5 }
 }
 
-/// The results for all targets, in order.
+/// Evaluates all targets.
 pub(crate) fn bars(cells: &[Cell], fans: &[Cell], idle: &[Idle]) -> Vec<Bar> {
     let mut bars = Vec::new();
     bars.extend(cells.iter().map(one_way));
@@ -32,13 +32,13 @@ pub(crate) fn bars(cells: &[Cell], fans: &[Cell], idle: &[Idle]) -> Vec<Bar> {
 }
 
 fn one_way(cell: &Cell) -> Bar {
-    let (asked, least) = match cell.size {
+    let (target, least) = match cell.size {
         16 => ("≥ 0.7 × raw events/s", 0.7),
         256 => ("≥ 0.8 × raw events/s", 0.8),
         _ => ("≥ 0.75 × raw events/s", 0.75),
     };
     let ratio = cell.ratio(|sample| sample.events).median;
-    bar(format!("one way, {} B, {}", cell.size, cell.host), asked, format!("{ratio:.2}"), ratio >= least)
+    bar(format!("one way, {} B, {}", cell.size, cell.host), target, format!("{ratio:.2}"), ratio >= least)
 }
 
 fn fan(cell: &Cell) -> Bar {
@@ -69,7 +69,8 @@ fn echo_many(cell: &Cell) -> Bar {
 }
 
 fn allocations(cell: &Cell) -> Bar {
-    // Above 16 B the event type owns its body, which is one allocation at each end, also without devts.
+    // Events larger than 16 B own their body, which costs one allocation at each end even without devts.
+    // Subtract the baseline's allocations to exclude it.
     let extra = [0, 1].map(|end| {
         let [raw, devts] = cell.medians(|sample| sample.allocations[end]);
         (devts - raw).max(0.0)
@@ -78,7 +79,7 @@ fn allocations(cell: &Cell) -> Bar {
     let what = format!("allocations, {} B, {}", cell.size, cell.host);
     bar(
         what,
-        "none an event beyond the user's type",
+        "none per event beyond the event type's own",
         format!("{extra:.4}"),
         extra <= no_allocation(cell.size),
     )
@@ -87,11 +88,11 @@ fn allocations(cell: &Cell) -> Bar {
 fn idles(idle: &Idle) -> [Bar; 2] {
     let Idle { host, cpu, memory } = idle;
     [
-        bar(format!("idle of 9, {host}"), "≤ 1 ms CPU a second", format!("{cpu:.2}"), *cpu <= 1.0),
+        bar(format!("idle of 9, {host}"), "≤ 1 ms CPU per second", format!("{cpu:.2}"), *cpu <= 1.0),
         bar(format!("idle of 9, {host}"), "≤ 8 MiB in RAM", format!("{:.1}", memory[0]), memory[0] <= 8.0),
     ]
 }
 
-fn bar(what: String, asked: &'static str, measured: String, holds: bool) -> Bar {
-    Bar { what, asked, measured, holds }
+fn bar(what: String, target: &'static str, measured: String, holds: bool) -> Bar {
+    Bar { what, target, measured, holds }
 }

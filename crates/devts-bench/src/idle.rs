@@ -1,4 +1,4 @@
-//! Measures an idle node in a cluster of nine.
+//! Measures the CPU and memory usage of an idle node in a cluster of nine.
 
 use crate::Result;
 use crate::child::Role;
@@ -7,16 +7,16 @@ use crate::options::Options;
 use crate::process::Process;
 use std::time::Duration;
 
-/// The number of nodes. All have links to each other.
+/// The number of nodes, which form a full mesh.
 const NODES: usize = 9;
 
 /// The resources that an idle node uses.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Idle {
     pub(crate) host: Host,
-    /// Processor time in ms per second.
+    /// The CPU time in ms per second.
     pub(crate) cpu: f64,
-    /// MiB in RAM, and the part of it without a file behind.
+    /// The total and the anonymous resident memory, in MiB.
     pub(crate) memory: [f64; 2],
 }
 
@@ -39,8 +39,10 @@ fn watch(host: Host, time: Duration) -> Result<Idle> {
     last.port()?;
     let line = last.line()?;
     let numbers = line.split_whitespace().map(str::parse).collect::<Result<Vec<f64>, _>>()?;
-    let [cpu, all, own] = numbers[..] else { return Err(format!("no idle sample: {line:?}").into()) };
+    let [cpu, all, anonymous] = numbers[..] else {
+        return Err(format!("invalid idle sample: {line:?}").into());
+    };
     let mib = |bytes: f64| bytes / f64::from(1 << 20);
     eprintln!("{host:13} idle  {cpu:.3} ms/s  {:.1} MiB", mib(all));
-    Ok(Idle { host, cpu, memory: [mib(all), mib(own)] })
+    Ok(Idle { host, cpu, memory: [mib(all), mib(anonymous)] })
 }

@@ -1,33 +1,33 @@
-//! The command line: what to measure, and how often.
+//! Parses the command line.
 
 use crate::Result;
-use crate::child::Way;
+use crate::child::Transport;
 use crate::host::Host;
 use crate::pair::Load;
 use std::path::PathBuf;
 use std::time::Duration;
 
 pub(crate) const HELP: &str = "\
-devts-bench: devts against plain framed TCP, as processes on loopback
+devts-bench: compares devts with plain framed TCP, using processes on loopback
 
-  --quick         two short pairs a host and size instead of five
-  --pairs N       so many pairs (raw, devts) a host and size
-  --patience S    wait so many seconds in all for a quiet machine; 600, or 0 if quick
-  --host NAME     this host only: tokio-multi, tokio-current or smol
-  --size BYTES    this size only: 16, 256, 4096 or 65536
-  --fan N,N       one emitter to so many receivers, 16 and 4096 bytes; 3,15, and 0 leaves it out
-  --events N      so many one-way events a run, at each size
-  --echoes N      so many requests a run, at each size
-  --idle S        how many seconds the idle cluster is watched; 0 leaves it out
-  --unpinned      leave it to the system which core runs which process
-  --tls           devts with TLS (\"devts\") against devts without (\"raw\")
-  --svg PATH      also draw the ratios
+--quick         run two short pairs per runtime and size instead of five
+--pairs N       number of pairs of runs (raw, devts) per runtime and size
+--patience S    total seconds to wait for the machine to be idle [default: 600, or 0 with --quick]
+--host NAME     measure only this runtime: tokio-multi, tokio-current or smol
+--size BYTES    measure only this event size: 16, 256, 4096 or 65536
+--fan N,N       receiver counts for the fan-out runs at 16 and 4096 bytes; 0 skips them [default: 3,15]
+--events N      number of one-way events per run, for every size
+--echoes N      number of requests per run, for every size
+--idle S        seconds to measure the idle cluster; 0 skips it
+--unpinned      do not pin processes to cores
+--tls           compare devts with TLS (\"devts\") against devts without TLS (\"raw\")
+--svg PATH      also plot the ratios
 
-devts-bench disk DIRECTORY: a replicated map that keeps its entries there, beside the disk's own rate of syncs
-devts-bench store DIRECTORY: three nodes that agree by majority, beside etcd if that program is installed
-devts-bench state DIRECTORY [MIB]: the same with a state of 1024 MiB, while it is stored and a disk is replaced";
+devts-bench disk DIRECTORY: measures a persistent Kv, along with the disk's raw fsync rate
+devts-bench store DIRECTORY: measures writes to a three-node Store, and to etcd if it is installed
+devts-bench state DIRECTORY [MIB]: measures a large Store (default: 1024 MiB) during checkpoints and disk loss";
 
-/// The measured encoded sizes of events.
+/// The encoded event sizes to measure.
 pub(crate) const SIZES: [usize; 4] = [16, 256, 4096, 65536];
 
 /// The sizes that are also measured with several receivers.
@@ -38,17 +38,17 @@ const FAN_SIZES: [usize; 2] = [16, 4096];
 pub(crate) struct Options {
     pub(crate) quick: bool,
     pub(crate) pairs: usize,
-    /// The total time to wait for a quiet machine, and to repeat disturbed pairs.
-    pub(crate) patience: Duration,
+    /// The total time budget for waiting until the machine is idle and for repeating disturbed runs.
+    pub(crate) wait_budget: Duration,
     pub(crate) hosts: Vec<Host>,
     sizes: Vec<usize>,
-    /// The measured numbers of receivers, besides one.
+    /// The receiver counts for the fan-out measurements.
     fans: Vec<usize>,
     pinned: bool,
     pub(crate) idle: Duration,
     pub(crate) svg: Option<PathBuf>,
-    /// The compared transports.
-    pub(crate) ways: [Way; 2],
+    /// The two transports to compare.
+    pub(crate) transports: [Transport; 2],
     events: Option<u64>,
     echoes: Option<u64>,
 }
@@ -60,14 +60,14 @@ impl Options {
         let mut options = Options {
             quick,
             pairs: if quick { 2 } else { 5 },
-            patience: Duration::from_secs(if quick { 0 } else { 600 }),
+            wait_budget: Duration::from_secs(if quick { 0 } else { 600 }),
             hosts: Host::ALL.to_vec(),
             sizes: SIZES.to_vec(),
             fans: vec![3, 15],
             pinned: true,
             idle: Duration::from_secs(if quick { 3 } else { 10 }),
             svg: None,
-            ways: [Way::Raw, Way::Devts],
+            transports: [Transport::Raw, Transport::Devts],
             events: None,
             echoes: None,
         };
@@ -76,14 +76,16 @@ impl Options {
             match flag.as_str() {
                 "--quick" => {}
                 "--unpinned" => options.pinned = false,
-                "--tls" => options.ways = [Way::Devts, Way::Secured],
+                "--tls" => options.transports = [Transport::Devts, Transport::Secured],
                 #[cfg(feature = "zenoh")]
-                "--zenoh" => (options.ways, options.fans) = ([Way::Zenoh, Way::Devts], Vec::new()),
+                "--zenoh" => {
+                    (options.transports, options.fans) = ([Transport::Zenoh, Transport::Devts], Vec::new())
+                }
                 #[cfg(not(feature = "zenoh"))]
                 "--zenoh" => return Err("--zenoh needs a build with `--features zenoh`".into()),
                 "--help" | "-h" => return Ok(None),
                 _ => options
-                    .set(flag, rest.next().ok_or_else(|| format!("{flag} takes a value, see --help"))?)?,
+                    .set(flag, rest.next().ok_or_else(|| format!("{flag} requires a value, see --help"))?)?,
             }
         }
         Ok(Some(options))
@@ -95,24 +97,26 @@ impl Options {
             "--host" => self.hosts = vec![value.parse()?],
             "--size" => self.sizes = vec![size(value)?],
             "--fan" => self.fans = fans(value)?,
-            "--patience" => self.patience = Duration::from_secs(value.parse()?),
+            "--patience" => self.wait_budget = Duration::from_secs(value.parse()?),
             "--events" => self.events = Some(value.parse()?),
             "--echoes" => self.echoes = Some(value.parse()?),
             "--idle" => self.idle = Duration::from_secs(value.parse()?),
             "--svg" => self.svg = Some(value.into()),
-            _ => return Err(format!("no option {flag}, see --help").into()),
+            _ => return Err(format!("unknown option {flag}, see --help").into()),
         }
         Ok(())
     }
 
-    /// The loads with one receiver.
+    /// Returns the workloads with a single receiver.
     pub(crate) fn pair_loads(&self) -> Vec<Load> {
-        let (echoes, pinned) = (self.echoes(), self.pinned);
+        let echoes = self.echoes();
+        let pinned = self.pinned;
         let load = |&size| Load { receivers: 1, size, events: self.events(size), echoes, pinned };
         self.sizes.iter().map(load).collect()
     }
 
-    /// The loads with several receivers. Together they handle as many events as a single one.
+    /// Returns the fan-out workloads. Each has the same total number of deliveries as the single-receiver
+    /// workload.
     pub(crate) fn fan_loads(&self) -> Vec<Load> {
         let sizes = || self.sizes.iter().filter(|size| FAN_SIZES.contains(size));
         let load = |receivers: usize, size: usize| {
@@ -122,7 +126,7 @@ impl Options {
         self.fans.iter().flat_map(|&receivers| sizes().map(move |&size| load(receivers, size))).collect()
     }
 
-    /// The number of events in a run. Plain TCP needs about half a second for them.
+    /// Returns the number of events per run, chosen so that plain TCP takes about half a second.
     fn events(&self, size: usize) -> u64 {
         let whole = match size {
             0..=64 => 16_000_000,
@@ -133,7 +137,7 @@ impl Options {
         self.events.unwrap_or(if self.quick { whole / 4 } else { whole })
     }
 
-    /// The number of requests in a run.
+    /// Returns the number of requests per run.
     fn echoes(&self) -> u64 {
         self.echoes.unwrap_or(if self.quick { 2_000 } else { 10_000 })
     }
@@ -141,7 +145,11 @@ impl Options {
 
 fn size(text: &str) -> Result<usize> {
     let size = text.parse()?;
-    if SIZES.contains(&size) { Ok(size) } else { Err(format!("sizes are {SIZES:?}").into()) }
+    if SIZES.contains(&size) {
+        Ok(size)
+    } else {
+        Err(format!("unsupported size {size}: expected one of {SIZES:?}").into())
+    }
 }
 
 /// Parses a list such as `3,15`. `0` means none.

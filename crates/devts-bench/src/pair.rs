@@ -1,5 +1,5 @@
-//! One measurement between an emitter and its receivers, usually one: events, and then requests one at a time. The same
-//! for all transports.
+//! Runs one measurement between an emitter and its receivers, independently of the transport: one-way events,
+//! then sequential requests, then concurrent requests.
 
 use crate::Result;
 use crate::meter::{Meter, Used};
@@ -8,37 +8,38 @@ use std::future::Future;
 use std::str::FromStr;
 use std::time::{Duration, Instant};
 
-/// The number of requests that wait for their replies at the same time.
+/// The number of requests in flight in the concurrent measurement.
 pub(crate) const IN_FLIGHT: u64 = 64;
-/// The longest requests that are made so. The system's buffers must hold them all, since plain TCP writes them before it reads.
+/// The maximum request size for the concurrent measurement. All requests in flight must fit into the socket
+/// buffers, because the baseline writes them before it reads any response.
 pub(crate) const MAX_IN_FLIGHT: usize = 256;
 
-/// The emitter.
+/// The emitter's side of a transport.
 pub(crate) trait Client<E: Payload>: Send {
-    /// Emits `count` events, and waits until all receivers have handled them. Returns the resources that the receivers
-    /// used.
+    /// Emits `count` events, and waits until all receivers have handled them. Returns the resources that the
+    /// receivers used.
     fn one_way(&mut self, count: u64) -> impl Future<Output = Result<Used>> + Send;
-    /// Announces the number of the next requests. There are none with several receivers.
+    /// Announces how many requests will follow. Fan-out measurements make no requests.
     fn begin_echo(&mut self, count: u64) -> impl Future<Output = Result> + Send;
     /// Makes one request.
     fn echo(&mut self, event: E) -> impl Future<Output = Result<E>> + Send;
-    /// Makes `count` requests, [`IN_FLIGHT`] of them at any time, and checks the replies.
+    /// Makes `count` requests, keeping [`IN_FLIGHT`] of them in flight, and checks the responses.
     fn echo_many(&mut self, event: E, count: u64) -> impl Future<Output = Result> + Send;
 }
 
-/// The amount of work of one measurement.
+/// The workload of one measurement.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Load {
-    /// The number of receivers. Each gets every event.
+    /// The number of receivers, each of which receives every event.
     pub(crate) receivers: usize,
     pub(crate) size: usize,
     pub(crate) events: u64,
     pub(crate) echoes: u64,
-    /// Whether each end is bound to one core.
+    /// Whether each process is pinned to a core.
     pub(crate) pinned: bool,
 }
 
-/// Ends the process if a received event differs from the emitted one.
+/// Exits the process if a received event differs from the emitted one.
 #[inline]
 pub(crate) fn check<E: Payload>(event: &E, number: u64, size: usize) {
     if !event.is(number, size) {
@@ -52,23 +53,26 @@ pub(crate) fn check<E: Payload>(event: &E, number: u64, size: usize) {
 pub(crate) struct Sample {
     /// Events per second, from the first emit until the last receiver has handled the last event.
     pub(crate) events: f64,
-    /// The processor time of all processes, in nanoseconds per event.
+    /// The CPU time of all processes, in nanoseconds per event.
     pub(crate) cpu: f64,
     /// The allocations per event at the emitter and at the receivers.
     pub(crate) allocations: [f64; 2],
     /// The median and the 99th percentile of the request latency, in microseconds.
     pub(crate) echo: [f64; 2],
-    /// Requests per second with [`IN_FLIGHT`] at a time, or 0 if they are too long.
+    /// Requests per second with [`IN_FLIGHT`] in flight, or 0 if the requests are too large for that
+    /// measurement.
     pub(crate) echoes: f64,
 }
 
-/// Warms up, then measures.
+/// Runs a warm-up followed by the measurement.
 pub(crate) async fn measure<E: Payload>(mut client: impl Client<E>, load: Load) -> Result<Sample> {
     let Load { size, events, echoes, .. } = load;
     client.one_way(events.div_ceil(8)).await?;
-    let (meter, start) = (Meter::start(), Instant::now());
+    let meter = Meter::start();
+    let start = Instant::now();
     let receivers = client.one_way(events).await?;
-    let (one_way, emitter) = (start.elapsed(), meter.read());
+    let one_way = start.elapsed();
+    let emitter = meter.read();
     let event = |total: u64| total as f64 / events as f64;
     client.begin_echo(echoes.div_ceil(8) + echoes).await?;
     echo(&mut client, 0, echoes.div_ceil(8), size).await?;
@@ -82,12 +86,12 @@ pub(crate) async fn measure<E: Payload>(mut client: impl Client<E>, load: Load) 
         events: events as f64 / one_way.as_secs_f64(),
         cpu: event(emitter.cpu + receivers.cpu),
         allocations: [event(emitter.allocations), event(receivers.allocations)],
-        echo: [share(&latencies, 50), share(&latencies, 99)],
+        echo: [percentile(&latencies, 50), percentile(&latencies, 99)],
         echoes: many as f64 / took.as_secs_f64(),
     })
 }
 
-/// Makes requests. Returns their latencies, sorted.
+/// Makes `count` sequential requests and returns their latencies in ascending order.
 async fn echo<E: Payload>(
     client: &mut impl Client<E>,
     first: u64,
@@ -106,14 +110,14 @@ async fn echo<E: Payload>(
     Ok(latencies)
 }
 
-/// A percentile of the latencies, in microseconds.
-fn share(sorted: &[Duration], percent: usize) -> f64 {
+/// Returns a percentile of the latencies, in microseconds.
+fn percentile(sorted: &[Duration], percent: usize) -> f64 {
     sorted
         .get(sorted.len().saturating_sub(1) * percent / 100)
         .map_or(0.0, |latency| latency.as_secs_f64() * 1e6)
 }
 
-/// One line, which the parent process parses.
+/// Formats the sample as a line for the parent process to parse.
 impl std::fmt::Display for Sample {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let Sample { events, cpu, allocations: [emitter, receiver], echo: [p50, p99], echoes } = self;
@@ -127,7 +131,7 @@ impl FromStr for Sample {
     fn from_str(line: &str) -> Result<Sample> {
         let numbers = line.split_whitespace().map(str::parse).collect::<Result<Vec<f64>, _>>()?;
         let [events, cpu, emitter, receiver, p50, p99, echoes] = numbers[..] else {
-            return Err(format!("no sample: {line:?}").into());
+            return Err(format!("invalid sample: {line:?}").into());
         };
         Ok(Sample { events, cpu, allocations: [emitter, receiver], echo: [p50, p99], echoes })
     }
@@ -135,11 +139,11 @@ impl FromStr for Sample {
 
 #[cfg(test)]
 mod tests {
-    use super::{Sample, share};
+    use super::{Sample, percentile};
     use std::time::Duration;
 
     #[test]
-    fn a_sample_crosses_as_a_line() {
+    fn sample_round_trips_through_text() {
         let sample =
             Sample { events: 1.5e6, cpu: 80.25, allocations: [0.0, 1.0], echo: [31.5, 99.0], echoes: 2e5 };
         assert_eq!(sample.to_string().parse::<Sample>().unwrap(), sample);
@@ -147,9 +151,9 @@ mod tests {
     }
 
     #[test]
-    fn shares_of_latencies() {
+    fn percentiles_are_computed_from_sorted_latencies() {
         let sorted: Vec<_> = (1..=101).map(Duration::from_micros).collect();
-        assert_eq!((share(&sorted, 50).round(), share(&sorted, 99).round()), (51.0, 100.0));
-        assert_eq!(share(&[], 50), 0.0);
+        assert_eq!((percentile(&sorted, 50).round(), percentile(&sorted, 99).round()), (51.0, 100.0));
+        assert_eq!(percentile(&[], 50), 0.0);
     }
 }

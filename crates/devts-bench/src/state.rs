@@ -1,4 +1,5 @@
-//! Measures a `Store` with a long state: how long turns and writes wait while its three processes store it, and while a new disk gets it.
+//! Measures a three-node `Store` with a large state: the latency of turns and writes while the state is
+//! checkpointed, and while it is transferred to a node with an empty disk.
 
 use crate::Result;
 use crate::host::Host;
@@ -8,27 +9,27 @@ use devts_nodes::store::StoreHandle;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-/// The first argument of these measurements.
-pub(crate) const WORD: &str = "state";
+/// The subcommand for this benchmark.
+pub(crate) const SUBCOMMAND: &str = "state";
 
 static VALUE: [u8; 1024] = [7; 1024];
-/// The rows of a command.
+/// The number of rows per command.
 const ROWS: u64 = 64;
-/// The pause between two commands once the state is whole: about 12 MiB a second.
+/// The delay between commands once the state has reached its full size. This yields about 12 MiB per second.
 const PAUSE: Duration = Duration::from_millis(4);
 const REPORT: Duration = Duration::from_secs(1);
-/// The time after which a phase has failed.
-const PATIENCE: Duration = Duration::from_secs(600);
+/// The timeout for each phase.
+const TIMEOUT: Duration = Duration::from_secs(600);
 
-/// `state DIRECTORY [MIB]`.
+/// Runs `state DIRECTORY [MIB]`.
 pub(crate) fn run(arguments: &[String]) -> Result {
-    let directory = PathBuf::from(arguments.first().ok_or("state takes a directory, see --help")?);
+    let directory = PathBuf::from(arguments.first().ok_or("state requires a directory, see --help")?);
     let mib: u64 = arguments.get(1).map_or(Ok(1024), |mib| mib.parse())?;
     Host::TokioMulti.run(async move |runtime| {
         std::fs::create_dir_all(&directory)?;
         let trio = Trio::start(&runtime, &directory, true).await?;
         let mut writer = Writer { trio, rows: mib << 10, next: 0 };
-        println!("| while | takes | commands a second | longest command | longest wait for a turn |\n|---|---:|---:|---:|---:|");
+        println!("| phase | duration | commands/s | max command latency | max wait for a turn |\n|---|---:|---:|---:|---:|");
         measure(&mut writer).await?;
         writer.trio.stop().await
     })
@@ -37,7 +38,7 @@ pub(crate) fn run(arguments: &[String]) -> Result {
 async fn measure(writer: &mut Writer) -> Result {
     let rows = writer.rows;
     let all_have_it = move |reports: &[Report]| Ok(reports.iter().all(|report| report.rows == rows));
-    writer.until("the state grows", all_have_it).await?;
+    writer.until("filling the state", all_have_it).await?;
     let directories = [0, 1, 2].map(|member| writer.trio.directory(member));
     let segments = directories.iter().map(|directory| last(directory, "log-")).collect::<Result<Vec<_>>>()?;
     let all_have_stored_it = move |_: &[Report]| {
@@ -45,20 +46,20 @@ async fn measure(writer: &mut Writer) -> Result {
             directories.iter().map(|directory| last(directory, "state-")).collect::<Result<Vec<_>>>()?;
         Ok(states.iter().zip(&segments).all(|(state, segment)| state > segment))
     };
-    writer.until("all three compact it and store a checkpoint", all_have_stored_it).await?;
+    writer.until("compaction and checkpoint on all members", all_have_stored_it).await?;
     writer.trio.replace_disk()?;
-    writer.until("a new disk gets it", all_have_it).await?;
+    writer.until("transfer to an empty disk", all_have_it).await?;
     let end = Instant::now() + 10 * REPORT;
-    writer.until("it stores that", move |_| Ok(Instant::now() >= end)).await
+    writer.until("persisting the transferred state", move |_| Ok(Instant::now() >= end)).await
 }
 
-/// The greatest number of the files whose names begin like this.
+/// Returns the highest numeric suffix among the files whose names start with `prefix`.
 fn last(directory: &Path, prefix: &str) -> Result<u64> {
     let names = std::fs::read_dir(directory)?.flatten().map(|entry| entry.file_name());
     Ok(names.filter_map(|name| name.to_str()?.strip_prefix(prefix)?.parse().ok()).max().unwrap_or(0))
 }
 
-/// Writes all rows, one command after the other, again and again.
+/// Overwrites all rows in a loop, one command at a time.
 struct Writer {
     trio: Trio,
     rows: u64,
@@ -66,11 +67,14 @@ struct Writer {
 }
 
 impl Writer {
-    /// Writes until the reports of the members end the phase, and prints its row.
+    /// Writes until `has_ended` accepts the members' reports, then prints the phase's table row.
     async fn until(&mut self, phase: &str, has_ended: impl Fn(&[Report]) -> Result<bool>) -> Result {
-        let (begun, store) = (Instant::now(), self.trio.store.clone());
-        let (mut commands, mut longest, mut wait) = (0, Duration::ZERO, Duration::ZERO);
-        while begun.elapsed() < PATIENCE {
+        let begun = Instant::now();
+        let store = self.trio.store.clone();
+        let mut commands = 0;
+        let mut longest = Duration::ZERO;
+        let mut wait = Duration::ZERO;
+        while begun.elapsed() < TIMEOUT {
             let second = Instant::now();
             while second.elapsed() < REPORT {
                 longest = longest.max(self.write(&store).await?);
@@ -88,10 +92,10 @@ impl Writer {
                 return Ok(());
             }
         }
-        Err(format!("\"{phase}\" has not ended within {PATIENCE:?}").into())
+        Err(format!("phase \"{phase}\" did not finish within {TIMEOUT:?}").into())
     }
 
-    /// Applies the next command, and returns its time.
+    /// Applies the next command and returns its latency.
     async fn write(&mut self, store: &StoreHandle<Table>) -> Result<Duration> {
         let rows = (self.next..self.next + ROWS).map(|row| (row % self.rows, Bytes::from_static(&VALUE)));
         let begun = Instant::now();

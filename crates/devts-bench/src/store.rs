@@ -1,6 +1,8 @@
-//! Measures writes that a majority of three disks has: a `Store` of three processes, beside etcd on the same disk.
+//! Measures the write throughput of a three-process `Store`, and of etcd on the same disk. Each write is
+//! durable on a quorum.
 //!
-//! All members stay up, and take turns. The writers are in the process of the leader, or in that of a follower, and talk to such a member of etcd.
+//! Both clusters stay up and are measured alternately. The writers run in the leader's process or in a
+//! follower's, and connect to an etcd member with the same role.
 
 use crate::Result;
 use crate::disk::{count_puts, count_syncs, print};
@@ -13,25 +15,25 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// The first argument of these measurements.
-pub(crate) const WORD: &str = "store";
+/// The subcommand for this benchmark.
+pub(crate) const SUBCOMMAND: &str = "store";
 
 const ROUNDS: usize = 5;
 const WRITERS: [usize; 2] = [64, 1024];
-/// All writers together have so many keys.
+/// The number of keys, shared by all writers.
 const KEYS: usize = 6400;
 static VALUE: [u8; 128] = [7; 128];
 
-/// `store DIRECTORY`.
+/// Runs `store DIRECTORY`.
 pub(crate) fn run(arguments: &[String]) -> Result {
-    let directory = PathBuf::from(arguments.first().ok_or("store takes a directory, see --help")?);
+    let directory = PathBuf::from(arguments.first().ok_or("store requires a directory, see --help")?);
     Host::TokioMulti.run(async move |runtime| {
         std::fs::create_dir_all(&directory)?;
         let (etcd, _processes) = Members::start(&directory)?.unzip();
         if etcd.is_none() {
-            eprintln!("the program etcd is not installed: measuring devts alone");
+            eprintln!("etcd is not installed: measuring only devts");
         }
-        println!("| a second | median | least - most |\n|---|---:|---:|");
+        println!("| per second | median | min - max |\n|---|---:|---:|");
         for leads in [true, false] {
             measure(&runtime, &directory, etcd.as_ref(), leads).await?;
         }
@@ -65,7 +67,8 @@ async fn measure(
             rates.entry((writers, "`put`")).or_default().push(count_puts(runtime, writers, put).await?);
             let store = trio.store.clone();
             let apply = move |writer, count| {
-                let (store, row) = (store.clone(), (key(writer, count) as u64, Bytes::from_static(&VALUE)));
+                let store = store.clone();
+                let row = (key(writer, count) as u64, Bytes::from_static(&VALUE));
                 async move { Ok(store.apply(vec![row]).await?) }
             };
             rates.entry((writers, "`apply`")).or_default().push(count_puts(runtime, writers, apply).await?);

@@ -1,4 +1,5 @@
-//! zenoh, for comparison: the same events and requests, with its defaults. An emitter waits for room, as with devts.
+//! Runs the same events and requests over zenoh, for comparison. It uses zenoh's defaults, except that the
+//! publisher blocks under backpressure, as a devts emitter does.
 
 use crate::Result;
 use crate::meter::{Meter, Used};
@@ -17,7 +18,7 @@ const EVENTS: &str = "bench/events";
 const DONE: &str = "bench/done";
 const ECHO: &str = "bench/echo";
 
-/// The emitter.
+/// The emitter's side of the zenoh benchmark.
 #[derive(Debug)]
 pub(crate) struct ZenohClient {
     session: Session,
@@ -26,7 +27,7 @@ pub(crate) struct ZenohClient {
     size: usize,
 }
 
-/// A session that listens on a port, or connects to it.
+/// Opens a session on `port`. `what` is either `listen` or `connect`.
 async fn open(what: &str, port: u16) -> Result<Session> {
     let mut config = Config::default();
     config.insert_json5("scouting/multicast/enabled", "false")?;
@@ -48,7 +49,7 @@ impl ZenohClient {
         let session = open("connect", port).await?;
         let (sender, done) = async_channel::bounded(1);
         let report = move |sample: zenoh::sample::Sample| {
-            let used = decode(sample.payload()).expect("the receiver sends what it used");
+            let used = decode(sample.payload()).expect("the receiver sends a usage report");
             sender.try_send(used).expect("one report is awaited at a time");
         };
         session.declare_subscriber(DONE).callback(report).background().await?;
@@ -66,7 +67,7 @@ impl ZenohClient {
         decode(reply.result().map_err(|error| format!("{error:?}"))?.payload())
     }
 
-    /// Makes every [`IN_FLIGHT`]th request from `first` on, one after the other.
+    /// Sequentially issues every [`IN_FLIGHT`]th request, starting at `first`.
     async fn ask_in_turn<E: Payload>(&self, event: &E, first: u64, count: u64) -> Result {
         for number in (first..count).step_by(IN_FLIGHT as usize) {
             pair::check(&self.ask(&event.numbered(number)).await?, number, self.size);
@@ -86,7 +87,7 @@ impl<E: Payload> Client<E> for ZenohClient {
     }
 
     async fn begin_echo(&mut self, _: u64) -> Result {
-        // The receiver always answers requests.
+        // The receiver needs no announcement to respond to requests.
         Ok(())
     }
 
@@ -100,12 +101,14 @@ impl<E: Payload> Client<E> for ZenohClient {
     }
 }
 
-/// Counts events and answers requests until its process ends.
+/// Counts events and responds to requests until the process exits.
 pub(crate) async fn serve<E: Payload>(size: usize, started: impl FnOnce(u16)) -> Result {
     let port = free_ports()?[0].parse()?;
     let session = open("listen", port).await?;
     let done = session.declare_publisher(DONE).await?;
-    let (mut count, mut handled, mut meter) = (0, 0, Meter::start());
+    let mut count = 0;
+    let mut handled = 0;
+    let mut meter = Meter::start();
     let handle = move |sample: zenoh::sample::Sample| {
         if handled == count {
             count = decode(sample.payload()).expect("the emitter sends a number first");
@@ -116,14 +119,15 @@ pub(crate) async fn serve<E: Payload>(size: usize, started: impl FnOnce(u16)) ->
         pair::check(&event, handled, size);
         handled += 1;
         if handled == count {
-            let used = encode(&meter.read()).expect("it consists of numbers");
+            let used = encode(&meter.read()).expect("a usage report can be encoded");
             done.put(used).wait().expect("the session is open");
         }
     };
     session.declare_subscriber(EVENTS).callback_mut(handle).background().await?;
     let answer = |query: zenoh::query::Query| {
-        let event: E = decode(query.payload().expect("requests have a payload")).expect("of this type");
-        let reply = encode(&event).expect("it was encoded before");
+        let event: E =
+            decode(query.payload().expect("requests have a payload")).expect("the payload has this type");
+        let reply = encode(&event).expect("a decoded event can be re-encoded");
         query.reply(ECHO, reply).wait().expect("the session is open");
     };
     session.declare_queryable(ECHO).callback(answer).background().await?;

@@ -7,33 +7,33 @@ use syn::{LitStr, Path, Token};
 
 use crate::errors::Errors;
 
-/// Parses `"name", key .., key ..`. It calls `option` after each key to parse the rest of that option.
+/// Parses `"name", key .., key ..`, calling `option` after each key to parse the rest of that option.
 ///
-/// After an error it continues behind the next comma, so that all mistakes are reported.
+/// After an error, parsing resumes at the next comma, so that one compilation reports all mistakes.
 pub(crate) fn parse(
     input: ParseStream,
     errors: &mut Errors,
     usage: &str,
     mut option: impl FnMut(&Ident, ParseStream, &mut Errors) -> syn::Result<()>,
 ) -> Option<LitStr> {
-    let name = errors.keep(first(input, usage));
+    let name = errors.keep(leading_name(input, usage));
     if name.is_none() {
-        skip(input);
+        skip_to_comma(input);
     }
     while !input.is_empty() {
-        let read = separator(input).and_then(|()| match input.is_empty() {
+        let parsed = separator(input).and_then(|()| match input.is_empty() {
             true => Ok(()),
             false => Ident::parse_any(input).and_then(|key| option(&key, input, errors)),
         });
-        if let Err(error) = read {
+        if let Err(error) = parsed {
             errors.push(error);
-            skip(input);
+            skip_to_comma(input);
         }
     }
     name
 }
 
-fn first(input: ParseStream, usage: &str) -> syn::Result<LitStr> {
+fn leading_name(input: ParseStream, usage: &str) -> syn::Result<LitStr> {
     input
         .parse()
         .map_err(|error| syn::Error::new(error.span(), format!("expected a name in quotes first: `{usage}`")))
@@ -43,8 +43,8 @@ fn separator(input: ParseStream) -> syn::Result<()> {
     input.parse::<Token![,]>().map(drop)
 }
 
-/// Skips everything before the next comma.
-fn skip(input: ParseStream) {
+/// Skips all tokens up to the next comma.
+fn skip_to_comma(input: ParseStream) {
     while !input.is_empty() && !input.peek(Token![,]) {
         if input.parse::<TokenTree>().is_err() {
             return;
@@ -52,13 +52,13 @@ fn skip(input: ParseStream) {
     }
 }
 
-/// Parses `= "path"` behind the key `crate`.
+/// Parses the `= "path"` that follows the key `crate`.
 pub(crate) fn crate_path(input: ParseStream) -> syn::Result<Path> {
     input.parse::<Token![=]>()?;
     input.parse::<LitStr>()?.parse_with(Path::parse_mod_style)
 }
 
-/// The path of the crate `devts` without the option `crate`.
+/// Returns the path of the `devts` crate to use when the `crate` option is absent.
 pub(crate) fn default_crate() -> Path {
     syn::parse_quote!(::devts)
 }

@@ -1,6 +1,7 @@
 //! `#[derive(Event)]`: generates `impl Event` from `#[event("name", ..)]`.
 //!
-//! The fields of an event do not matter here: nodes compare them at run time, by tracing its `Deserialize`.
+//! The macro ignores the event's fields. Nodes compare schemas at run time, by tracing the `Deserialize`
+//! implementation.
 
 use proc_macro2::{Ident, Span, TokenStream};
 use quote::{ToTokens, quote};
@@ -16,23 +17,25 @@ use crate::errors::Errors;
 const USAGE: &str = r#"#[event("some.name")]"#;
 const OPTIONS: &str =
     "`version = 2`, `from(1 = OldType)`, `reply = Type`, `codec = \"cbor\"` or `crate = \"path\"`";
-const CBOR_FEATURE: &str =
-    "the codec `cbor` needs a feature of devts: `devts = { version = \"..\", features = [\"cbor\"] }`";
+const CBOR_FEATURE: &str = "the `cbor` codec requires the `cbor` feature of devts: `devts = { version = \"..\", features = [\"cbor\"] }`";
 const CODECS: &str = "`\"postcard\"` (the default) or `\"cbor\"`";
 const NAME_MAX: usize = 64;
 
-/// The arguments of the attribute, or their defaults.
+/// The arguments of the `#[event(..)]` attribute, with defaults filled in.
 struct Options {
     name: String,
     version: u16,
-    /// Older versions that are accepted too, with their types.
+    /// The older versions that are also accepted, each with its type.
     older: Vec<(u16, Type)>,
     reply: Type,
     cbor: bool,
     krate: Path,
 }
 
-/// Generates `impl Event`, even if there are errors: without it, each use of the type would add another one.
+/// Generates `impl Event`.
+///
+/// The impl is generated even if the input has errors. Otherwise every use of the type would cause a
+/// follow-up error.
 pub(crate) fn derive(input: TokenStream) -> TokenStream {
     let input = match syn::parse2::<DeriveInput>(input) {
         Ok(input) => input,
@@ -74,8 +77,8 @@ fn options(input: &DeriveInput, errors: &mut Errors) -> Options {
     };
     let mut attributes = input.attrs.iter().filter(|attribute| attribute.path().is_ident("event"));
     match attributes.next() {
-        Some(attribute) => read(attribute, &mut options, errors),
-        None => errors.at(&input.ident, missing(&input.ident)),
+        Some(attribute) => parse_attribute(attribute, &mut options, errors),
+        None => errors.at(&input.ident, missing_attribute_message(&input.ident)),
     }
     for second in attributes {
         errors.at(second, "duplicate `#[event(..)]`: put the name and all options into one");
@@ -83,14 +86,17 @@ fn options(input: &DeriveInput, errors: &mut Errors) -> Options {
     options
 }
 
-/// Suggests the missing attribute. The name is only a proposal, since it becomes part of the protocol between nodes.
-fn missing(ident: &Ident) -> String {
-    let name = proposal(&ident.to_string());
+/// Builds the error message for a missing `#[event(..)]` attribute.
+///
+/// The wire name is suggested rather than applied automatically, because it becomes part of the protocol
+/// between nodes.
+fn missing_attribute_message(ident: &Ident) -> String {
+    let name = suggest_name(&ident.to_string());
     format!("`{ident}` has no wire name: add `#[event(\"{name}\")]` below the derive")
 }
 
-/// `ValueChanged` becomes `value_changed`.
-fn proposal(ident: &str) -> String {
+/// Suggests a wire name for a type: `ValueChanged` becomes `value_changed`.
+fn suggest_name(ident: &str) -> String {
     let mut name = String::new();
     for char in ident.chars() {
         if char.is_ascii_uppercase() && !name.is_empty() {
@@ -98,17 +104,17 @@ fn proposal(ident: &str) -> String {
         }
         name.push(char.to_ascii_lowercase());
     }
-    if wrong_name(&name).is_some() { "some.name".into() } else { name }
+    if name_error(&name).is_some() { "some.name".into() } else { name }
 }
 
-fn read(attribute: &Attribute, options: &mut Options, errors: &mut Errors) {
+fn parse_attribute(attribute: &Attribute, options: &mut Options, errors: &mut Errors) {
     let Meta::List(list) = &attribute.meta else {
         return errors.at(attribute, format!("the wire name is missing: write `{USAGE}`"));
     };
     let parser = |input: ParseStream| {
         let name = args::parse(input, errors, USAGE, |key, input, _| option(key, input, options));
         if let Some(name) = name {
-            match wrong_name(&name.value()) {
+            match name_error(&name.value()) {
                 Some(text) => errors.at(&name, text),
                 None => options.name = name.value(),
             }
@@ -131,7 +137,7 @@ fn option(key: &Ident, input: ParseStream, options: &mut Options) -> syn::Result
             parenthesized!(versions in input);
             let all = versions.parse_terminated(older, Token![,]);
             if all.is_err() {
-                versions.parse::<TokenStream>()?; // unread tokens would be a second error
+                versions.parse::<TokenStream>()?; // leftover tokens would cause a second error
             }
             options.older.extend(all?);
         }
@@ -149,7 +155,7 @@ fn option(key: &Ident, input: ParseStream, options: &mut Options) -> syn::Result
     Ok(())
 }
 
-/// `1 = Old`.
+/// Parses one entry of `from(..)`, such as `1 = Old`.
 fn older(input: ParseStream) -> syn::Result<(u16, Type)> {
     let version = number(input)?;
     input.parse::<Token![=]>()?;
@@ -173,8 +179,8 @@ fn number(input: ParseStream) -> syn::Result<u16> {
     }
 }
 
-/// Checks a wire name, and returns the error text.
-fn wrong_name(name: &str) -> Option<String> {
+/// Validates a wire name. Returns the error message if the name is invalid.
+fn name_error(name: &str) -> Option<String> {
     let allowed = |c: char| matches!(c, 'a'..='z' | '0'..='9' | '_' | '.' | '-');
     if let Some(char) = name.chars().find(|&c| !allowed(c)) {
         return Some(format!("a wire name cannot contain {char:?}: use `a-z`, `0-9`, `_`, `.` and `-`"));
@@ -194,7 +200,8 @@ fn implementation(input: &DeriveInput, options: &Options) -> TokenStream {
     let ident = &input.ident;
     let mut generics = input.generics.clone();
     if !generics.params.is_empty() {
-        // Bounds of the whole type. Those of its parameters do not follow from `Event` (`PhantomData<T>`, `bound = ".."`).
+        // Put the bounds on the whole type. `Event` does not require them of each type parameter, for example
+        // with `PhantomData<T>` or `#[serde(bound = "..")]`.
         generics.make_where_clause().predicates.push(parse_quote!(
             Self: #krate::__private::Serialize + #krate::__private::DeserializeOwned
                 + ::core::marker::Send + 'static
@@ -207,7 +214,7 @@ fn implementation(input: &DeriveInput, options: &Options) -> TokenStream {
     let (parameters, arguments, conditions) = generics.split_for_impl();
     let name = LitStr::new(name, Span::call_site()).into_token_stream();
     let older = older.iter().map(|(number, old)| {
-        let wrong = format!(
+        let message = format!(
             "`from({number} = ..)` must name version {number} of this event, and `version` must be higher"
         );
         quote! {
@@ -216,7 +223,7 @@ fn implementation(input: &DeriveInput, options: &Options) -> TokenStream {
                     <#old as #krate::Event>::VERSION == #number
                         && #number < #version
                         && #krate::__private::is_same(<#old as #krate::Event>::NAME, #name),
-                    #wrong
+                    #message
                 );
             }
             #krate::Older::version::<#old>(versions);

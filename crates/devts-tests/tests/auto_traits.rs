@@ -1,7 +1,7 @@
 //! Compile-time assertions of the auto traits of public types and futures.
 //!
-//! Auto traits are part of the API although no signature names them: a new private field, or a variable that is
-//! held across an `.await`, can remove one. `cargo semver-checks` does not check futures for them.
+//! Auto traits are part of the API although no signature names them: a new private field, or a variable that
+//! is held across an `.await`, can remove one. `cargo semver-checks` does not check futures for them.
 
 #![allow(dead_code, reason = "the functions only have to compile")]
 
@@ -72,7 +72,7 @@ assert_types! { is_shared:
 
 assert_types! { is_sendable: Builder<Quiet>, Emit<'_, Ping>, Request<'_, Ping>, nodes::Writing<'_> }
 
-/// For futures that hold a timer or a boxed future, which are not `Sync`.
+/// Asserts only `Send`, for futures that hold a timer or a boxed future and are therefore not `Sync`.
 fn send(_: impl IntoFuture<IntoFuture: Send>) {}
 fn send_sync(_: impl IntoFuture<IntoFuture: Send + Sync>) {}
 

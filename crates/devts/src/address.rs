@@ -1,20 +1,24 @@
-//! Parses addresses as people write them: `host:port`, a port of this machine, or a list.
+//! Parses user-supplied addresses: `host:port`, a bare port on localhost, or a list of these.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
-/// Separators of a list. Environment variables and files often leave quotes, line ends and a byte-order mark in the text.
-fn separates(c: char) -> bool {
+/// Returns whether `c` separates the items of a list.
+///
+/// Quotes, line breaks and the byte-order mark count as separators, because values from environment variables
+/// and files often contain them.
+fn is_separator(c: char) -> bool {
     c.is_whitespace() || matches!(c, ',' | ';' | '"' | '\'' | '\u{feff}')
 }
 
-/// The non-empty parts of a list.
+/// Splits a list into its non-empty items.
 pub(crate) fn split(list: &str) -> impl Iterator<Item = &str> {
-    list.split(separates).filter(|part| !part.is_empty())
+    list.split(is_separator).filter(|part| !part.is_empty())
 }
 
-/// Normalises one address to `host:port`, or returns the reason why it is invalid. A port alone is one of this machine.
+/// Normalises an address to `host:port`, or returns the reason why it is invalid. A bare port refers to
+/// `127.0.0.1`.
 pub(crate) fn parse(text: &str) -> Result<String, &'static str> {
-    let text = text.trim_matches(separates);
+    let text = text.trim_matches(is_separator);
     if text.is_empty() {
         return Err("names no address");
     }
@@ -50,11 +54,14 @@ fn port(text: &str) -> Result<u16, &'static str> {
 }
 
 fn is_name(host: &str) -> bool {
-    let belongs = |c: char| c.is_alphanumeric() || matches!(c, '-' | '_' | '.');
-    !host.is_empty() && host.chars().all(belongs)
+    let is_allowed = |c: char| c.is_alphanumeric() || matches!(c, '-' | '_' | '.');
+    !host.is_empty() && host.chars().all(is_allowed)
 }
 
-/// Whether resolvers take this for an IPv4 address, although it has another form. They read `010` as 8, and `10.1` as `10.0.0.1`.
+/// Returns whether a resolver would interpret `host` as an IPv4 address in a legacy notation.
+///
+/// Such hosts are rejected because the result is surprising: `010` is read as octal 8, and `10.1` as
+/// `10.0.0.1`.
 fn is_numeric(host: &str) -> bool {
     let is_number = |part: &str| match part.strip_prefix("0x").or_else(|| part.strip_prefix("0X")) {
         Some(digits) => digits.bytes().all(|byte| byte.is_ascii_hexdigit()),
@@ -63,33 +70,35 @@ fn is_numeric(host: &str) -> bool {
     !host.is_empty() && host.split('.').all(is_number)
 }
 
-/// Whether this is a link-local address with its interface, such as `fe80::1%eth0`. The resolver understands it.
+/// Returns whether `host` is an IPv6 address with a zone, such as `fe80::1%eth0`. These are left to the
+/// resolver.
 fn is_scoped(host: &str) -> bool {
     host.split_once('%').is_some_and(|(ip, scope)| ip.parse::<Ipv6Addr>().is_ok() && is_name(scope))
 }
 
-/// Normalises a seed address, or returns the reason why `join` refuses it.
+/// Normalises a seed address, or returns the reason why `join` rejects it.
 pub(crate) fn seed(text: &str) -> Result<String, &'static str> {
     parse(text).ok().filter(|plain| !plain.ends_with(":0")).ok_or_else(|| fault(text))
 }
 
-/// The address as its owner knows it: a listener for both families shows `10.0.0.7` as `::ffff:10.0.0.7`.
+/// Converts an IPv4-mapped IPv6 address back to IPv4. A dual-stack listener reports `10.0.0.7` as
+/// `::ffff:10.0.0.7`.
 pub(crate) fn canonical(address: SocketAddr) -> SocketAddr {
     match address.ip().to_canonical() {
-        ip if ip == address.ip() => address, // with its scope
+        ip if ip == address.ip() => address, // keeps the IPv6 scope id
         ip => SocketAddr::new(ip, address.port()),
     }
 }
 
-/// Whether other nodes could dial this address.
+/// Returns whether other nodes could connect to this address.
 pub(crate) fn can_be_dialled(address: SocketAddr) -> bool {
     let ip = address.ip().to_canonical();
     address.port() != 0 && !ip.is_unspecified() && !ip.is_multicast() && ip != Ipv4Addr::BROADCAST
 }
 
-/// The reason why `join` refuses this address.
+/// Returns the reason why `join` rejects this address.
 pub(crate) fn fault(text: &str) -> &'static str {
-    parse(text).err().unwrap_or("is no address that other nodes can dial")
+    parse(text).err().unwrap_or("is not an address that other nodes can dial")
 }
 
 #[cfg(test)]
@@ -97,7 +106,7 @@ mod tests {
     use super::{can_be_dialled, canonical, parse, split};
 
     #[test]
-    fn an_address_has_one_form() {
+    fn canonical_unwraps_ipv4_mapped_addresses() {
         for (seen, expected) in [
             ("[::ffff:10.0.0.7]:1", "10.0.0.7:1"),
             ("10.0.0.7:1", "10.0.0.7:1"),
@@ -108,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn addresses_are_read_as_people_write_them() {
+    fn parse_normalises_common_address_formats() {
         let table = [
             ("a:2233", "a:2233"),
             (" a:2233\r\n", "a:2233"),
@@ -131,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn invalid_addresses_have_a_reason() {
+    fn parse_explains_why_address_is_invalid() {
         let table = [
             ("", "names no address"),
             (" \n", "names no address"),
@@ -162,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn lists_have_many_separators() {
+    fn split_accepts_commas_semicolons_whitespace_and_quotes() {
         let parts = |list| split(list).collect::<Vec<_>>();
         for list in ["a:1,b:2", "a:1, b:2\n", " a:1 b:2", "a:1;b:2;", "\"a:1\",\"b:2\"", "a:1\r\nb:2\r\n"] {
             assert_eq!(parts(list), ["a:1", "b:2"], "{list:?}");
@@ -171,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn undialable_addresses() {
+    fn wildcard_multicast_and_zero_port_cannot_be_dialled() {
         for address in
             ["0.0.0.0:1", "[::]:1", "127.0.0.1:0", "224.0.0.1:1", "255.255.255.255:1", "[::ffff:0.0.0.0]:1"]
         {

@@ -1,4 +1,7 @@
-//! The keeper: the task that writes a node's log into its journal. It waits for each write.
+//! The journal writer: a task that appends a node's buffered records to the write-ahead log.
+//!
+//! Only one write is in flight at a time. Records that arrive in the meantime share the next fsync (group
+//! commit). Checkpoints are written by separate tasks, so they do not delay commits.
 
 use crate::data::log::{Log, Step};
 use crate::data::{Checkpoint, Journal};
@@ -12,30 +15,32 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-/// How often the keeper looks whether a full disk has room again.
+/// How often to check whether a full disk has free space again.
 const RETRY: Duration = Duration::from_secs(1);
-/// How long after a failure the node tries to store its state again.
-const STORE_AGAIN: Duration = Duration::from_secs(60);
-/// The room that is kept for what was accepted before the disk was full.
+/// The retry delay after a failed checkpoint.
+const CHECKPOINT_RETRY: Duration = Duration::from_secs(60);
+/// The disk space reserved for records that were accepted before the disk filled up.
 const RESERVE: u64 = 4 << 20;
 
-/// Closes the log however the keeper ends, so that nobody waits for it.
-struct End(Arc<Log>);
+/// Closes the log when the journal writer exits, even by panic or abort, so that no task waits for it
+/// forever.
+struct CloseOnDrop(Arc<Log>);
 
-impl Drop for End {
+impl Drop for CloseOnDrop {
     fn drop(&mut self) {
         self.0.close();
     }
 }
 
-/// Writes until the node ends.
+/// Runs the journal writer until the node stops or the disk fails.
 pub(crate) async fn run(core: Arc<Core>, log: Arc<Log>, mut journal: Journal) {
-    let _end = End(log.clone());
+    let _close = CloseOnDrop(log.clone());
     journal.set_reserve(RESERVE);
-    let mut steps = Vec::new(); // the first round makes the reserve
-    // The last own event that was taken from the log. While the disk is full, it waits in the journal, and a later round writes it.
+    let mut steps = Vec::new(); // the first iteration only allocates the reserve
+    // The sequence number of this node's last event taken from the log. On a full disk the event stays in the
+    // journal's buffer, and a later iteration commits it.
     let mut emitted = 0;
-    // A checkpoint whose state comes in a later round.
+    // A checkpoint that has been started, and whose state arrives in a later iteration.
     let mut checkpoint = None;
     let mut full = false;
     loop {
@@ -54,19 +59,21 @@ pub(crate) async fn run(core: Arc<Core>, log: Arc<Log>, mut journal: Journal) {
                     format_args!("stopping: cannot write to the disk: {error}"),
                 );
                 core.stop(Cause::Data(error.to_string()));
-                core.blame(Cause::Data(error.to_string())); // it may be stopping already
+                core.blame(Cause::Data(error.to_string())); // in case it was already stopping
                 log.close();
                 core.driver.wake();
                 return;
             }
         };
         log.written(written.synced.then_some(emitted), written.full);
+        // The driver holds back this node's events until they are durable.
         core.driver.wake();
         checkpoint = written.checkpoint;
-        for (of, state) in written.states {
-            // The state replaces earlier records, so those after it must be on the disk first.
-            let of = if written.synced { of } else { Err(ErrorKind::StorageFull.into()) };
-            core.tasks.spawn(store(core.clone(), log.clone(), of, state));
+        for (started, state) in written.states {
+            // A checkpoint deletes the older segments, so the records that must survive it have to be durable
+            // first.
+            let started = if written.synced { started } else { Err(ErrorKind::StorageFull.into()) };
+            core.tasks.spawn(store(core.clone(), log.clone(), started, state));
         }
         let was_full = std::mem::replace(&mut full, written.full);
         match (was_full, full) {
@@ -74,11 +81,11 @@ pub(crate) async fn run(core: Arc<Core>, log: Arc<Log>, mut journal: Journal) {
                 core.log_line(
                     Level::Error,
                     "devts",
-                    "the disk is full: this node emits nothing until there is room",
+                    "the disk is full: this node cannot emit events until space is freed",
                 );
             }
             (true, false) => {
-                core.log_line(Level::Info, "devts", "the disk has room again");
+                core.log_line(Level::Info, "devts", "the disk has free space again");
                 core.mailbox.push(Item::Store);
             }
             _ => {}
@@ -91,21 +98,21 @@ pub(crate) async fn run(core: Arc<Core>, log: Arc<Log>, mut journal: Journal) {
     }
 }
 
-/// What one round of the keeper has written.
+/// The result of one iteration of the journal writer.
 #[derive(Default)]
 struct Written {
-    /// All records are on the disk.
+    /// Whether all records are durable.
     synced: bool,
     full: bool,
-    /// The checkpoint of the next state.
-    checkpoint: Option<Begun>,
-    states: Vec<(Begun, Vec<u8>)>,
+    /// A started checkpoint that is still waiting for its state.
+    checkpoint: Option<Started>,
+    states: Vec<(Started, Vec<u8>)>,
 }
 
-/// A checkpoint, or why there was no room for it.
-type Begun = io::Result<Checkpoint>;
+/// A started checkpoint, or the disk-full error that prevented it.
+type Started = io::Result<Checkpoint>;
 
-fn write(journal: &mut Journal, checkpoint: Option<Begun>, steps: Vec<Step>) -> io::Result<Written> {
+fn write(journal: &mut Journal, checkpoint: Option<Started>, steps: Vec<Step>) -> io::Result<Written> {
     let mut written = Written { full: !fits(journal.fill_reserve())?, checkpoint, ..Written::default() };
     for step in steps {
         match step {
@@ -113,12 +120,12 @@ fn write(journal: &mut Journal, checkpoint: Option<Begun>, steps: Vec<Step>) -> 
             Step::Cut => {
                 written.checkpoint = match journal.checkpoint() {
                     Err(error) if !is_full(&error) => return Err(error),
-                    begun => Some(begun),
+                    started => Some(started),
                 }
             }
             Step::State(state) => {
-                let begun = written.checkpoint.take().expect("a cut precedes the state");
-                written.states.push((begun, state));
+                let started = written.checkpoint.take().expect("a cut precedes the state");
+                written.states.push((started, state));
             }
         }
     }
@@ -127,7 +134,7 @@ fn write(journal: &mut Journal, checkpoint: Option<Begun>, steps: Vec<Step>) -> 
     Ok(written)
 }
 
-/// Whether the disk had room for a write.
+/// Maps a disk-full error to `Ok(false)` and success to `Ok(true)`.
 fn fits(result: io::Result<()>) -> io::Result<bool> {
     match result {
         Err(error) if is_full(&error) => Ok(false),
@@ -135,8 +142,8 @@ fn fits(result: io::Result<()>) -> io::Result<bool> {
     }
 }
 
-/// Stores a state while the journal continues. If that fails, the records before it stay.
-async fn store(core: Arc<Core>, log: Arc<Log>, checkpoint: Begun, state: Vec<u8>) {
+/// Writes a checkpoint concurrently with further commits. On failure, the older segments are kept.
+async fn store(core: Arc<Core>, log: Arc<Log>, checkpoint: Started, state: Vec<u8>) {
     let stored = match checkpoint {
         Ok(checkpoint) => on_disk(core.runtime.clone(), move || checkpoint.store(&state)).await,
         Err(error) => Err(error),
@@ -145,7 +152,7 @@ async fn store(core: Arc<Core>, log: Arc<Log>, checkpoint: Begun, state: Vec<u8>
         core.not_stored(&error.to_string());
     }
     log.stored(stored.is_ok());
-    core.driver.wake(); // it may wait for the end of all writes
+    core.driver.wake(); // a stopping driver waits for all writes
     if stored.is_err() {
         core.store_later().await;
     } else if log.needs_state() {
@@ -154,7 +161,10 @@ async fn store(core: Arc<Core>, log: Arc<Log>, checkpoint: Begun, state: Vec<u8>
 }
 
 impl Core {
-    /// Logs why a state is not on the disk. A stop also returns it, unless the log has all changes: no later state has them.
+    /// Logs that the state could not be persisted.
+    ///
+    /// During shutdown there will be no retry, so `stop` also returns the error, unless replaying the log
+    /// reproduces all changes.
     pub(crate) fn not_stored(&self, why: &str) {
         let text = format!("cannot store the state: {why}");
         let has_events = self.log.as_ref().is_some_and(|log| log.has_handled_events());
@@ -164,9 +174,9 @@ impl Core {
         self.log_problem(Level::Warn, "devts", "store", text);
     }
 
-    /// After a state could not replace the log, another one is to do so in a minute.
+    /// Requests another checkpoint after [`CHECKPOINT_RETRY`].
     pub(crate) async fn store_later(&self) {
-        self.runtime.sleep(STORE_AGAIN).await;
+        self.runtime.sleep(CHECKPOINT_RETRY).await;
         if let Some(log) = &self.log {
             log.set_incomplete();
             self.mailbox.push(Item::Store);

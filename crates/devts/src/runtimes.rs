@@ -1,4 +1,4 @@
-//! Chooses the runtime of a node, and has two functions for `main`: `block_on` and `ctrl_c`.
+//! Selects a node's runtime, and provides two helpers for `main`: `block_on` and `ctrl_c`.
 
 #[cfg(all(unix, any(feature = "tokio", feature = "smol")))]
 mod hangup;
@@ -14,7 +14,7 @@ use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 
-/// There is no runtime for the node.
+/// No async runtime is available for the node.
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct NoRuntime {
@@ -24,11 +24,11 @@ pub struct NoRuntime {
 
 #[cfg(not(any(feature = "tokio", feature = "smol", feature = "sim")))]
 const NO_FEATURE: &str = "devts was built without a runtime: enable its feature `tokio` or `smol` (or \
-                          both), or give a runtime of your own with `.runtime(..)`";
+                          both), or pass a custom runtime to `.runtime(..)`";
 #[cfg(all(feature = "sim", not(any(feature = "tokio", feature = "smol"))))]
 const NO_FEATURE: &str = "devts was built with the simulator as its only runtime: nodes run in \
                           `devts::sim`; to run them on this machine enable its feature `tokio` or `smol`, \
-                          or give a runtime of your own with `.runtime(..)`";
+                          or pass a custom runtime to `.runtime(..)`";
 
 impl NoRuntime {
     #[cfg(not(any(feature = "tokio", feature = "smol")))]
@@ -54,8 +54,10 @@ impl std::error::Error for NoRuntime {
     }
 }
 
-/// The default runtime: tokio inside a tokio context, else smol, as far as they are built in. Never a tokio of its own, which would run a second
-/// reactor beside the application's.
+/// Returns the default runtime: the current tokio runtime if there is one, and otherwise smol. Each requires
+/// its feature.
+///
+/// This never starts a tokio runtime, which would run a second reactor next to the application's.
 pub(crate) fn choose() -> std::result::Result<Arc<dyn Runtime>, NoRuntime> {
     #[cfg(all(feature = "tokio", feature = "smol"))]
     return tokio().or_else(|_| smol());
@@ -69,8 +71,8 @@ pub(crate) fn choose() -> std::result::Result<Arc<dyn Runtime>, NoRuntime> {
 
 #[cfg(feature = "tokio")]
 fn tokio() -> std::result::Result<Arc<dyn Runtime>, NoRuntime> {
-    let text = "`join` found no tokio runtime: await it inside `#[tokio::main]` or `devts::block_on`, or give one with \
-                `.runtime(Tokio::from_handle(handle)?)`; or enable the feature `smol`, which needs none";
+    let text = "`join` found no tokio runtime: await it inside `#[tokio::main]` or `devts::block_on`, pass one with \
+                `.runtime(Tokio::from_handle(handle)?)`, or enable the feature `smol`";
     match devts_tokio::Tokio::current() {
         Ok(runtime) => Ok(Arc::new(runtime)),
         Err(error) => Err(NoRuntime::failed(text, error)),
@@ -79,29 +81,31 @@ fn tokio() -> std::result::Result<Arc<dyn Runtime>, NoRuntime> {
 
 #[cfg(feature = "smol")]
 fn smol() -> std::result::Result<Arc<dyn Runtime>, NoRuntime> {
-    let text = "cannot start the smol runtime: the system has no thread or file descriptor left";
+    let text = "cannot start the smol runtime: the system is out of threads or file descriptors";
     match devts_smol::Smol::global() {
         Ok(runtime) => Ok(Arc::new(runtime)),
         Err(error) => Err(NoRuntime::failed(text, error)),
     }
 }
 
-/// Runs the future of a `main` on a new runtime: tokio, or smol if only that is built in.
+/// Runs a future to completion on a new runtime. Intended for `main`.
 ///
-/// Do not call it inside a runtime: use `.await` there.
+/// The runtime is tokio, or smol if only the `smol` feature is enabled. Do not call this from inside a
+/// runtime.
 ///
 /// # Errors
 ///
-/// The error of the future. Or there is no runtime, or it cannot start.
+/// Returns the future's error. Also fails if no runtime feature is enabled, or if the runtime cannot be
+/// started.
 pub fn block_on<T>(future: impl Future<Output = Result<T>>) -> Result<T> {
     #[cfg(feature = "tokio")]
     {
-        let text = "cannot start the tokio runtime: the system has no thread or file descriptor left";
+        let text = "cannot start the tokio runtime: the system is out of threads or file descriptors";
         devts_tokio::block_on(future).map_err(|error| NoRuntime::failed(text, error))?
     }
     #[cfg(all(feature = "smol", not(feature = "tokio")))]
     {
-        let text = "cannot start the smol runtime: the system has no thread or file descriptor left";
+        let text = "cannot start the smol runtime: the system is out of threads or file descriptors";
         devts_smol::block_on(future).map_err(|error| NoRuntime::failed(text, error))?
     }
     #[cfg(not(any(feature = "tokio", feature = "smol")))]
@@ -111,17 +115,21 @@ pub fn block_on<T>(future: impl Future<Output = Result<T>>) -> Result<T> {
     }
 }
 
-/// Completes on ctrl-c, and on `SIGTERM` where it exists. For [`crate::NodeHandle::run_until`].
+/// Returns a future that completes on ctrl-c or, on Unix, `SIGTERM`. Pass it to
+/// [`run_until`](crate::NodeHandle::run_until).
 ///
-/// Signals count from the call on, so call it before `join`. On Unix the next signal ends the process at once, with
-/// status 130 or 143, unless `ctrl_c` was called again in between. Signals within 100 ms count as one. If signals cannot be registered, this logs an
-/// error and never completes, and signals end the process.
+/// The signal handlers are installed by this call, not by the first poll, so call it before `join`.
+///
+/// On Unix, a second signal terminates the process immediately with status 130 or 143, unless `ctrl_c` has
+/// been called again in between. Signals within 100 ms of each other count as one. If the handlers cannot be
+/// installed, an error is logged, the future never completes, and signals terminate the process.
 ///
 /// # `SIGHUP`
 ///
-/// On Linux, `SIGHUP` (the terminal was closed) is treated as `SIGTERM`, unless the process ignores the signal,
-/// as under `nohup`, or has its own handler for it. That is decided once, shortly after a node has joined and
-/// this future is first polled. A program that reloads on `SIGHUP` must install its handler before then.
+/// On Linux, `SIGHUP` (the terminal was closed) is treated as `SIGTERM`, unless the process ignores the
+/// signal, as under `nohup`, or has its own handler for it. That is decided once, shortly after a node has
+/// joined and this future is first polled. A program that reloads on `SIGHUP` must install its handler before
+/// then.
 ///
 /// # Examples
 ///
@@ -142,7 +150,7 @@ pub fn ctrl_c() -> impl Future<Output = ()> + Send + 'static {
         #[cfg(all(unix, any(feature = "tokio", feature = "smol")))]
         hangup::reached(hangup::Milestone::AwaitsCtrlC);
         if let Err(error) = signal.await {
-            log::error!(target: "devts", "cannot listen for ctrl-c and SIGTERM, which now end the process \
+            log::error!(target: "devts", "cannot listen for ctrl-c and SIGTERM, which will now terminate the process \
                                           at once: {error}");
             exit_on_next_signal(true);
             std::future::pending::<()>().await;
@@ -150,7 +158,7 @@ pub fn ctrl_c() -> impl Future<Output = ()> + Send + 'static {
     }
 }
 
-/// Records that a node of this process has joined, so there is a cluster to leave on `SIGHUP`.
+/// Records that a node in this process has joined, which means that there is a cluster to leave on `SIGHUP`.
 pub(crate) fn node_joined() {
     #[cfg(all(unix, any(feature = "tokio", feature = "smol")))]
     hangup::reached(hangup::Milestone::NodeJoined);

@@ -1,4 +1,4 @@
-//! For tests of programs that use devts: event definitions must not change by accident.
+//! Test helpers that catch accidental changes to the schemas of events and state.
 
 use crate::shape::{Fingerprint, Shape};
 use crate::{Events, Node, shape, text};
@@ -8,41 +8,47 @@ use std::io::ErrorKind;
 use std::path::Path;
 use std::time::Duration;
 
-/// The name of a state without the kind of its node, as earlier releases wrote it. No event can have it.
+/// The key under which earlier releases recorded the state, without the node's kind. It is not a valid event
+/// name.
 const STATE: &str = "(state)";
-/// The lines of a lock by name and version. Earlier locks lack the text.
+/// The entries of a lock file: the schema and fingerprint for each name and version. In files from earlier
+/// releases, the schema is empty.
 type Lines = BTreeMap<(String, u16), (String, Fingerprint)>;
 
-/// How often a test asks for the lock, and the pause in between.
-const TRIES: (usize, Duration) = (1000, Duration::from_millis(10));
+/// The number of attempts to acquire the file lock, and the delay between them.
+const LOCK_RETRIES: (usize, Duration) = (1000, Duration::from_millis(10));
 
-const HEAD: &str = "# The events that other programs know, by devts::testing::assert_events_locked. Commit this file.\n\
+const HEADER: &str = "# The events that other programs know, by devts::testing::assert_events_locked. Commit this file.\n\
                     # name version hash shape\n";
 
-/// Fails if the definition of an event has changed but its version has not, or if a type panics for [samples](trait@crate::Event#samples).
+/// Asserts that the events and the state of node `N` still match the schemas recorded in a lock file.
 ///
-/// The file records the events that node `N` handles, with the version and the fields of each. New events are added to it.
-/// If the environment variable `CI` is set, they fail the test instead, because the committed file must be complete.
-/// In `cargo test` the path is relative to the package. Several nodes can share a file.
+/// The file records the version and the fields of each event that `N` handles, and the assertion fails if the
+/// fields change without a new version. New events are added to the file automatically, unless the `CI`
+/// environment variable is set, in which case they fail the test. Commit the file. Under `cargo test` the
+/// path is relative to the package, and several node types can share one file.
 ///
-/// For events in CBOR only fields without a default count. Others may come and go without a new version.
+/// For CBOR events, only fields without a default are recorded. Other fields can be added or removed freely.
 ///
-/// The state is recorded too, with the kind of the node: as `(state:register)`. It has no versions: nodes and directories with another type
-/// cannot be read. A state in `devts::Cbor` may change.
+/// The state is recorded under the node's kind, for example `(state:register)`. It is not versioned, so after
+/// a change, snapshots and data directories with the old type become unreadable. A state wrapped in
+/// `devts::codecs::Cbor` is allowed to change.
+///
+/// # Examples
 ///
 /// ```no_run
-/// # use devts::{Events, Node};
 /// # struct Register;
-/// # impl Node for Register { fn kind() -> &'static str { "register" } fn events(_: &mut Events<Self>) {} }
+/// # #[devts::node("register")] impl devts::Node for Register {}
 /// #[test]
-/// fn events_are_what_other_programs_know() {
+/// fn event_schemas_are_unchanged() {
 ///     devts::testing::assert_events_locked::<Register>("events.lock");
 /// }
 /// ```
 ///
 /// # Panics
 ///
-/// If an event has changed without a new version, a type has panicked, or the file cannot be read or written.
+/// Panics if a schema has changed without a new version, if a type panics while deserializing
+/// [samples](trait@crate::Event#samples), or if the file cannot be read or written.
 pub fn assert_events_locked<N: Node>(path: impl AsRef<Path>) {
     check::<N>(path.as_ref(), std::env::var_os("CI").is_some());
 }
@@ -64,18 +70,18 @@ fn check<N: Node>(path: &Path, must_be_complete: bool) {
     }
 }
 
-/// Keeps all other tests with such a file out, in this process and in others, so that none overwrites the events of another. `None` if this
-/// machine has no place for the lock.
+/// Acquires a lock that serialises these checks across threads and processes, so that tests which share a
+/// file do not overwrite each other's entries. Returns `None` if the lock is unavailable.
 fn lock() -> Option<devts_rt::Lock> {
     let directory = devts_rt::directory(&std::env::temp_dir()).ok()?;
-    for _ in 0..TRIES.0 {
+    for _ in 0..LOCK_RETRIES.0 {
         match directory.lock("devts-events.lock") {
             Err(error) if error.kind() == ErrorKind::WouldBlock => {
                 #[allow(
                     clippy::disallowed_methods,
-                    reason = "a test waits for another one, outside of any runtime"
+                    reason = "tests wait for each other outside of any runtime"
                 )]
-                std::thread::sleep(TRIES.1);
+                std::thread::sleep(LOCK_RETRIES.1);
             }
             locked => return locked.ok(),
         }
@@ -83,7 +89,7 @@ fn lock() -> Option<devts_rt::Lock> {
     None
 }
 
-/// The text of the file. Empty if it does not exist.
+/// Reads the lock file. A missing file is treated as empty.
 fn read(path: &Path) -> String {
     match std::fs::read(path) {
         Ok(bytes) => text::decode(&bytes).unwrap_or_else(|| panic!("{}: save it as UTF-8", path.display())),
@@ -104,21 +110,26 @@ fn parse(text: &str) -> Result<Lines, String> {
         Some(((name.to_ascii_lowercase(), version.parse().ok()?), (text.to_owned(), fingerprint)))
     };
     let lines = text.lines().map(str::trim).filter(|line| !line.starts_with('#') && !line.is_empty());
-    lines.map(|line| entry(line).ok_or_else(|| format!("no event: {line:?}"))).collect()
+    lines.map(|line| entry(line).ok_or_else(|| format!("malformed line: {line:?}"))).collect()
 }
 
-/// The text with the new events added, if there are any. As error, the events that have changed. `updates`: also replaces hashes of earlier programs.
+/// Compares the schemas of `N` with the lock file `text`.
+///
+/// Returns the new contents if the file needs to be rewritten, or an error that describes the changed
+/// schemas. With `updates`, fingerprints written by earlier releases are upgraded.
 fn compare<N: Node>(text: &str, updates: bool) -> Result<Option<String>, String> {
     let mut locked = parse(text)?;
     let mut events = Events::<N>::new();
     shape::take_panicked();
     N::events(&mut events);
     if shape::take_panicked() {
-        return Err("the type of an event, a reply or the state has panicked, as printed above. Every start tries samples such as \"a\", so a \
-                    program with `panic = \"abort\"` would end: let its `Deserialize` return an error"
+        return Err("the type of an event, a reply or the state has panicked, as printed above. Samples \
+                    such as \"a\" are deserialized on every start, so a binary with `panic = \"abort\"` \
+                    would crash: make its `Deserialize` return an error instead"
             .into());
     }
-    let (before, mut changed) = (locked.clone(), String::new());
+    let before = locked.clone();
+    let mut changed = String::new();
     for ty in events.entries.iter().filter_map(|entry| entry.ty) {
         let (name, version, Shape { text, fingerprint, .. }) = (ty.name, ty.version, (ty.shape)());
         let ours = (text, fingerprint);
@@ -126,12 +137,14 @@ fn compare<N: Node>(text: &str, updates: bool) -> Result<Option<String>, String>
         if let Some(how) = difference(&ours, known) {
             write!(
                 changed,
-                "version {version} of event `{name}` is not what it was{how}. Programs that know it would be refused: keep the old \
-                 definition under another Rust name, and give the new one `version = {next}` and `from({version} = Old)`. If the reply \
-                 changes, write an `#[on]` handler for each version instead of `from`. Or, if no such program is left, delete its line. ",
+                "version {version} of event `{name}` has changed{how}. Nodes that run the previous binary \
+                 would reject it: keep the old definition under another Rust name, and give the new one \
+                 `version = {next}` and `from({version} = Old)`. If the reply changes, write an `#[on]` \
+                 handler for each version instead of `from`. If no such nodes remain, delete the event's \
+                 line. ",
                 next = version + 1,
             )
-            .expect("a string takes everything");
+            .expect("writing to a `String` cannot fail");
         } else if updates {
             *known = ours;
         }
@@ -142,40 +155,51 @@ fn compare<N: Node>(text: &str, updates: bool) -> Result<Option<String>, String>
     if !changed.is_empty() {
         return Err(changed);
     }
-    // A missing text is no reason to write the file.
-    let hashes = |lines: &Lines| Vec::from_iter(lines.iter().map(|(key, (_, of))| (key.clone(), of.hash)));
+    // Compare only the fingerprints: a missing schema text alone does not justify rewriting the file.
+    let hashes = |lines: &Lines| {
+        Vec::from_iter(lines.iter().map(|(key, (_, fingerprint))| (key.clone(), fingerprint.hash)))
+    };
     Ok((hashes(&locked) != hashes(&before)).then(|| print(&locked)))
 }
 
 fn print(locked: &Lines) -> String {
-    let lines = locked.iter().map(|((name, version), (text, of))| {
-        format!("{name} {version} {:016x} {}", of.hash, text.replace('\n', " ")).trim_end().to_owned() + "\n"
+    let lines = locked.iter().map(|((name, version), (text, fingerprint))| {
+        format!("{name} {version} {:016x} {}", fingerprint.hash, text.replace('\n', " "))
+            .trim_end()
+            .to_owned()
+            + "\n"
     });
-    HEAD.to_owned() + &lines.collect::<String>()
+    HEADER.to_owned() + &lines.collect::<String>()
 }
 
-/// `None` if the line has our definition. Else both texts, or nothing if the line has none.
+/// Returns `None` if the recorded entry matches the current schema. Otherwise returns both schemas for the
+/// error message, or an empty string if the entry has no schema text.
 fn difference((now, ours): &(String, Fingerprint), (was, line): &(String, Fingerprint)) -> Option<String> {
     let texts = || if was.is_empty() { String::new() } else { format!(" (`{was}`, now `{now}`)") };
-    // A former hash may end before a new field. The text does not.
+    // A legacy fingerprint may not cover trailing fields, so also compare the schema texts, which do.
     let has_other_fields = line.is_of(was) && was.trim_end_matches('+') != now.trim_end_matches('+');
     (has_other_fields || !ours.is_same(line)).then(texts)
 }
 
-/// Compares the state of this kind of node, or records it. Returns the error, or nothing. Locks of earlier releases lack the kind, or the state,
-/// and are complete.
+/// Compares the state of this node kind with its entry, or records it. Returns the error message, which is
+/// empty on success.
+///
+/// Files from earlier releases may omit the kind or the whole entry, and still count as complete.
 fn compare_state(kind: &str, ours: &(String, Fingerprint), locked: &mut Lines, updates: bool) -> String {
     let word = kind.split_whitespace().collect::<Vec<_>>().join("_").to_ascii_lowercase();
-    let (named, unnamed) = ((format!("(state:{word})"), 1), (STATE.to_owned(), 1));
+    let named = (format!("(state:{word})"), 1);
+    let unnamed = (STATE.to_owned(), 1);
     let key = if locked.contains_key(&named) { &named } else { &unnamed };
     match locked.get(key).and_then(|known| difference(ours, known)) {
         Some(how) if *key == named => format!(
-            "the state of `#[restore]` is not what it was{how}. Nodes and directories (`Builder::data`) that have the old type could not be \
-             read: restore the old type, or, if there are none, delete the line of the state and wrap it in `devts::Cbor`, which may change. "
+            "the state type of `#[restore]` has changed{how}. Snapshots and data directories \
+             (`Builder::data`) with the old type would be unreadable: revert the type or, if none exist, \
+             delete the state's line and wrap the state in `devts::Cbor`, which allows changes. "
         ),
-        Some(_) => "the line `(state)` has another type than the state of `#[restore]`. If it belongs to another kind of node, run the test of that one \
-             first. Otherwise nodes and directories (`Builder::data`) that have the old type could not be read: restore the old type, or, if \
-             there are none, delete the line and wrap the state in `devts::Cbor`, which may change. "
+        Some(_) => "the line `(state)` does not match the state type of `#[restore]`. If it belongs to \
+                    another kind of node, run that node's test first. Otherwise snapshots and data \
+                    directories (`Builder::data`) with the old type would be unreadable: revert the type or, \
+                    if none exist, delete the line and wrap the state in `devts::Cbor`, which allows changes. "
             .into(),
         None => {
             if updates {
@@ -218,11 +242,12 @@ mod tests {
     type New = Takes<Holds<String>>;
 
     #[test]
-    fn a_change_without_a_new_version_fails() {
-        let locked = compare::<Old>("", true).expect("nothing is locked").expect("one is missing");
+    fn schema_change_without_new_version_fails() {
+        let locked =
+            compare::<Old>("", true).expect("an empty file has no conflicts").expect("an entry is added");
         assert!(locked.lines().any(|line| line.starts_with("holds 1 ")), "{locked}");
         assert_eq!(compare::<Old>(&locked, true), Ok(None));
-        let changed = compare::<New>(&locked, true).expect_err("a string is no number");
+        let changed = compare::<New>(&locked, true).expect_err("the field type has changed");
         assert!(
             changed.contains("version 1 of event `holds`") && changed.contains("from(1 = Old)"),
             "{changed}"
@@ -246,7 +271,7 @@ mod tests {
         }
     }
 
-    /// A node of another kind with another state.
+    /// A node with a different kind and state type than `Counter`.
     struct Named;
 
     impl Node for Named {
@@ -260,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn two_kinds_of_nodes_share_a_file() {
+    fn concurrent_tests_can_share_one_lock_file() {
         let path = std::env::temp_dir().join(format!("devts-shared-{}.lock", std::process::id()));
         for _ in 0..100 {
             std::thread::scope(|tests| {
@@ -279,68 +304,81 @@ mod tests {
         }
     }
 
-    /// It had `(state)` without the kind.
+    /// Earlier releases wrote `(state)` without the kind.
     #[test]
-    fn the_state_in_an_earlier_lock_gets_its_kind() {
-        let locked = compare::<Counter<u32>>("", true).expect("nothing is locked").expect("it is missing");
+    fn legacy_state_entry_is_upgraded_with_node_kind() {
+        let locked = compare::<Counter<u32>>("", true)
+            .expect("an empty file has no conflicts")
+            .expect("an entry is added");
         let earlier = locked.replace("(state:counter)", "(state)");
-        assert_eq!(compare::<Counter<u32>>(&earlier, false), Ok(None), "it is complete");
+        assert_eq!(compare::<Counter<u32>>(&earlier, false), Ok(None), "the old file counts as complete");
         assert!(compare::<Named>(&earlier, true).is_err_and(|why| why.contains("another kind")));
         assert_eq!(compare::<Counter<u32>>(&earlier, true), Ok(Some(locked.clone())));
         assert!(compare::<Named>(&locked, true).is_ok());
     }
 
     #[test]
-    fn a_state_of_another_type_fails() {
-        let locked = compare::<Counter<u32>>("", true).expect("nothing is locked").expect("it is missing");
+    fn changed_state_type_fails() {
+        let locked = compare::<Counter<u32>>("", true)
+            .expect("an empty file has no conflicts")
+            .expect("an entry is added");
         assert_eq!(compare::<Counter<u32>>(&locked, false), Ok(None));
-        let changed = compare::<Counter<(u32, u8)>>(&locked, false).expect_err("it has one more field");
+        let changed = compare::<Counter<(u32, u8)>>(&locked, false).expect_err("the state has a new field");
         assert!(changed.contains("`devts::Cbor`"), "{changed}");
-        assert_eq!(compare::<Counter<u32>>("", false), Ok(None), "a lock of an earlier release is complete");
+        assert_eq!(
+            compare::<Counter<u32>>("", false),
+            Ok(None),
+            "files from earlier releases have no state entry"
+        );
     }
 
     type ById = Takes<Holds<BTreeMap<Picky<27>, u32>>>;
     type SignedById = Takes<Holds<BTreeMap<Picky<27>, i64>>>;
 
-    /// Locks of earlier releases have another hash of such types, which is replaced.
+    /// Earlier releases computed a different fingerprint for these types. It is accepted, and upgraded.
     #[test]
-    fn map_values_are_compared_behind_keys_without_samples() {
+    fn map_value_type_is_compared_even_if_key_rejects_all_samples() {
         fn check<N: Node, Other: Node>(earlier: String) {
-            let locked = compare::<N>("", true).expect("nothing is locked").expect("one is missing");
+            let locked =
+                compare::<N>("", true).expect("an empty file has no conflicts").expect("an entry is added");
             assert_eq!(compare::<N>(&locked, false), Ok(None));
             assert!(compare::<Other>(&locked, false).is_err());
             assert_eq!(compare::<N>(&earlier, false), Ok(None));
             assert_eq!(compare::<N>(&earlier, true), Ok(Some(locked)));
         }
         type State<T> = Counter<BTreeMap<Picky<27>, T>>;
-        check::<ById, SignedById>(earlier_line("holds", "[str] -> ()"));
-        check::<State<u32>, State<i64>>(earlier_line("(state:counter)", "[str]"));
+        check::<ById, SignedById>(legacy_entry("holds", "[str] -> ()"));
+        check::<State<u32>, State<i64>>(legacy_entry("(state:counter)", "[str]"));
     }
 
-    /// It has only the hash of the text.
-    fn earlier_line(name: &str, text: &str) -> String {
+    /// Formats an entry as earlier releases did, with the hash of the schema but not the schema itself.
+    fn legacy_entry(name: &str, text: &str) -> String {
         format!("{name} 1 {:016x}\n", crate::shape::fnv1a(text.as_bytes()))
     }
 
-    /// The former hash of the map is today's hash of the list.
+    /// The legacy fingerprint of the map equals the current fingerprint of the list, which must not count as
+    /// a match.
     #[test]
-    fn a_line_with_a_text_has_no_former_hash() {
+    fn legacy_fingerprint_is_not_accepted_for_entry_with_schema() {
         let locked = compare::<Takes<Holds<Vec<String>>>>("", true)
-            .expect("nothing is locked")
-            .expect("it is missing");
-        assert!(locked.contains(earlier_line("holds", "[str] -> ()").trim_end()), "{locked}");
+            .expect("an empty file has no conflicts")
+            .expect("an entry is added");
+        assert!(locked.contains(legacy_entry("holds", "[str] -> ()").trim_end()), "{locked}");
         assert!(compare::<ById>(&locked, true).is_err());
-        let noted = earlier_line("holds", "[str] -> ()").replace('\n', " # a note");
+        let noted = legacy_entry("holds", "[str] -> ()").replace('\n', " # a note");
         assert_eq!(compare::<ById>(&noted, false), Ok(None));
     }
 
     #[test]
-    fn a_lock_without_texts_gets_them_only_if_it_is_written_anyway() {
-        let (holds, other) = (earlier_line("holds", "u32 -> ()"), earlier_line("other", "u8 -> ()"));
+    fn missing_schema_text_alone_does_not_rewrite_lock_file() {
+        let holds = legacy_entry("holds", "u32 -> ()");
+        let other = legacy_entry("other", "u8 -> ()");
         assert_eq!(compare::<Old>(&holds, true), Ok(None));
         assert!(compare::<New>(&holds, true).is_err());
-        let locked = compare::<Old>(&other, true).expect("it is the same").expect("one is missing");
-        let locked = compare::<Named>(&locked, true).expect("it is the same").expect("one is missing");
+        let locked =
+            compare::<Old>(&other, true).expect("the schema is unchanged").expect("an entry is added");
+        let locked =
+            compare::<Named>(&locked, true).expect("the schema is unchanged").expect("an entry is added");
         assert!(locked.ends_with(&(holds.replace('\n', " u32 -> ()\n") + &other)), "{locked}");
     }
 
@@ -357,26 +395,27 @@ mod tests {
     type Cutting = Takes<Holds<Code>>;
 
     #[test]
-    fn a_type_that_panics_for_a_short_text_fails() {
+    fn type_that_panics_on_sample_string_fails() {
         assert!(compare::<Cutting>("", true).is_err_and(|why| why.contains("has panicked")));
         assert!(compare::<Old>("", true).is_ok());
     }
 
     #[test]
-    fn a_lock_is_read_as_editors_and_shells_save_it() {
-        let locked = compare::<Old>("", true).expect("nothing is locked").expect("one is missing");
+    fn lock_file_parses_with_bom_crlf_and_utf16() {
+        let locked =
+            compare::<Old>("", true).expect("an empty file has no conflicts").expect("an entry is added");
         let typed = locked.to_uppercase().replace('\n', "\r\n");
         let utf16 = |to: fn(u16) -> [u8; 2]| format!("\u{feff}{typed}").encode_utf16().flat_map(to).collect();
         let marked = format!("\u{feff}{typed}").into_bytes();
         for saved in [typed.clone().into_bytes(), marked, utf16(u16::to_le_bytes), utf16(u16::to_be_bytes)] {
-            assert_eq!(compare::<Old>(&decode(&saved).expect("it is text"), true), Ok(None));
+            assert_eq!(compare::<Old>(&decode(&saved).expect("the encoding is supported"), true), Ok(None));
         }
-        assert_eq!(decode(b"caf\xE9"), None, "a code page is not guessed");
+        assert_eq!(decode(b"caf\xE9"), None, "legacy code pages are not supported");
     }
 
     #[cfg(feature = "cbor")]
     mod named {
-        use super::{Holds, Picky, Takes, compare, earlier_line};
+        use super::{Holds, Picky, Takes, compare, legacy_entry};
         use serde::{Deserialize, Serialize};
 
         #[derive(Serialize, Deserialize)]
@@ -402,9 +441,11 @@ mod tests {
 
         #[test]
         fn optional_fields_need_no_new_version() {
-            let locked = compare::<Before>("", true).expect("nothing is locked").expect("one is missing");
+            let locked = compare::<Before>("", true)
+                .expect("an empty file has no conflicts")
+                .expect("an entry is added");
             assert_eq!(compare::<Compatible>(&locked, true), Ok(None));
-            assert!(compare::<Changed>(&locked, true).is_err(), "who knows the old one does not send `b`");
+            assert!(compare::<Changed>(&locked, true).is_err(), "old senders omit the required field `b`");
             assert!(compare::<InPostcard>(&locked, true).is_err(), "the codec is part of the definition");
         }
 
@@ -428,18 +469,20 @@ mod tests {
         type TakesBy = Takes<Holds<AlsoBy, true>>;
         type TakesAt = Takes<Holds<AlsoAt, true>>;
 
-        /// Locks of earlier releases end at the id.
+        /// In earlier releases, the fingerprint covered the fields only up to the id.
         #[test]
-        fn required_fields_behind_an_id_are_compared() {
-            let lock = |earlier: &str| compare::<TakesBy>(earlier, true).expect("it is the same");
-            let locked = lock("").expect("it is missing");
+        fn required_fields_after_id_field_are_compared() {
+            let lock = |earlier: &str| compare::<TakesBy>(earlier, true).expect("the schema is unchanged");
+            let locked = lock("").expect("an entry is added");
             assert_eq!(compare::<TakesBy>(&locked, false), Ok(None));
             assert!(
                 compare::<TakesId>(&locked, false).is_err() && compare::<TakesAt>(&locked, false).is_err()
             );
-            let only_id = compare::<TakesId>("", true).expect("nothing is locked").expect("it is missing");
+            let only_id = compare::<TakesId>("", true)
+                .expect("an empty file has no conflicts")
+                .expect("an entry is added");
             assert!(compare::<TakesBy>(&only_id, false).is_err());
-            let earlier = earlier_line("holds", "named {id:str} -> ()");
+            let earlier = legacy_entry("holds", "named {id:str} -> ()");
             assert_eq!(compare::<TakesBy>(&earlier, false), Ok(None));
             assert_eq!(lock(&earlier), Some(locked));
             let with_text = format!("{} named {{id:str}} -> ()", earlier.trim_end());
@@ -457,7 +500,9 @@ mod tests {
 
         #[test]
         fn a_field_that_accepts_more_values_needs_no_new_version() {
-            let locked = compare::<OfNumber>("", true).expect("nothing is locked").expect("it is missing");
+            let locked = compare::<OfNumber>("", true)
+                .expect("an empty file has no conflicts")
+                .expect("an entry is added");
             assert_eq!(compare::<OfText>(&locked, false), Ok(None));
             assert!(compare::<OfCount>(&locked, false).is_err());
         }

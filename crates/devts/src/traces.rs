@@ -1,18 +1,24 @@
-//! W3C trace context on the wire.
+//! Integration with the `tracing` crate, including distributed traces.
 //!
-//! In a process that has installed a propagator, each message is preceded by a `devts.traceparent` event. It is
-//! sent even if it is empty: it then replaces the context of a previous message that was refused or had no
-//! handler, and keeps the message from sharing a turn, and so a span, with the previous one.
-//!
-//! A `tracestate` travels in one more event of the same type, ahead of the `traceparent`. A node that does not
-//! know `tracestate` cannot decode that event and uses the last one before the message, so it still continues
-//! the trace and reports no unknown event.
+//! With the `tracing` feature, handlers and requests run in spans. To continue a trace on the receiving node,
+//! install a propagator with `propagate_trace_context`. To keep background work out of the current trace, use
+//! [`untraced`].
+
+// Wire format: in a process that has installed a propagator, each message is preceded by a
+// `devts.traceparent` event. That event is sent even if the context is empty. It then replaces the context of
+// a previous message that was refused or had no handler, and keeps the message from sharing a turn, and
+// therefore a span, with the previous one.
+//
+// A `tracestate` is sent in an additional event of the same type, ahead of the `traceparent`. A node that
+// does not support `tracestate` cannot decode that event and uses the last one before the message, so it
+// still continues the trace and reports no unknown event.
 
 #[cfg(feature = "tracing")]
 mod propagator;
 #[cfg(feature = "tracing")]
 mod spans;
 
+pub use crate::sync::scope::untraced;
 #[cfg(feature = "tracing")]
 pub use propagator::{propagate_trace_context, propagate_traces};
 #[cfg(feature = "tracing")]
@@ -29,9 +35,9 @@ use crate::shape::{AnyValue, ToSend};
 
 /// The name of the events that carry the trace context of the next message.
 pub(crate) const TRACEPARENT: &str = "devts.traceparent";
-/// The longest `traceparent` that is accepted, in bytes. Version 0 has 55.
+/// The longest `traceparent` that is accepted, in bytes. A version 0 header is 55 bytes long.
 const MAX_TRACEPARENT: usize = 127;
-/// The longest `tracestate` that is passed on, in bytes. W3C requires at least 512.
+/// The longest `tracestate` that is propagated, in bytes. W3C requires support for at least 512.
 const MAX_TRACESTATE: usize = 2048;
 
 /// The W3C trace context of a message. Both fields are empty for a message outside of any trace.
@@ -42,7 +48,7 @@ pub(crate) struct TraceContext {
 }
 
 impl TraceContext {
-    /// The bodies of the events that precede the message.
+    /// Encodes the bodies of the events that precede the message.
     ///
     /// Context that does not fit into `max_message` is left out, so that tracing cannot make a message fail.
     pub(crate) fn encode(&self, max_message: usize) -> impl Iterator<Item = ToSend<'static, dyn AnyValue>> {
@@ -53,12 +59,14 @@ impl TraceContext {
         bodies.filter(move |body| body.len() <= max_message).map(ToSend::Encoded)
     }
 
-    /// Updates the context from the body of a received event. Invalid context starts a new trace, as W3C specifies.
+    /// Updates the context from the body of a received event. Invalid context starts a new trace, as W3C
+    /// specifies.
     pub(crate) fn receive(&mut self, body: &[u8]) {
         if let Ok((traceparent, tracestate)) = encode::decode(body) {
             *self = TraceContext { traceparent, tracestate };
         } else {
-            // The `tracestate` is kept only if it belongs to this `traceparent`, and not to a refused message.
+            // The `tracestate` is kept only if it belongs to this `traceparent`, and not to a refused
+            // message.
             let traceparent: String = encode::decode(body).unwrap_or_default();
             if traceparent != self.traceparent {
                 *self = TraceContext { traceparent, tracestate: String::new() };
@@ -70,7 +78,7 @@ impl TraceContext {
     }
 }
 
-/// Without the feature `tracing` a node sends no context and creates no spans.
+/// Stubs for builds without the `tracing` feature, in which a node sends no context and creates no spans.
 #[cfg(not(feature = "tracing"))]
 mod disabled {
     use super::TraceContext;

@@ -1,13 +1,17 @@
-//! Measures in virtual time how fast events reach all nodes, and their cost: in large clusters, with crashes, and beside slow nodes
-//! and links.
+//! Measures the latency and overhead of broadcasts in virtual time: in large clusters, with crashes, and with
+//! slow nodes and links.
 //!
 //! ```text
 //! cargo run --release -p devts-bench --example delivery                     200 nodes
-//! cargo run --release -p devts-bench --example delivery -- 32 64 200 1000   of each size: some minutes, and many for 1 000
-//! cargo run --release -p devts-bench --example delivery -- 32 64 200 svg    draws docs/reference/delivery.svg too
+//! cargo run --release -p devts-bench --example delivery -- 32 64 200 1000   these sizes; 1 000 is slow
+//! cargo run --release -p devts-bench --example delivery -- 32 64 200 svg    also writes delivery.svg
 //! ```
 
-#![allow(clippy::print_stdout, clippy::print_stderr, reason = "its output is its purpose")]
+#![allow(
+    clippy::print_stdout,
+    clippy::print_stderr,
+    reason = "this program reports its results on the terminal"
+)]
 
 mod beside;
 mod large;
@@ -20,7 +24,7 @@ use plot::{Panel, Scale, Series};
 use std::path::Path;
 use std::time::Duration;
 
-/// The smallest cluster. It needs receivers besides the emitters, and some of them are killed.
+/// The minimum cluster size. The cluster needs nodes besides the emitters, because some are killed.
 const LEAST: usize = 32;
 
 fn main() -> Result {
@@ -31,7 +35,7 @@ fn main() -> Result {
     if sizes.is_empty() {
         sizes.push(200);
     }
-    println!("| {EMITTERS} nodes emit twice a second, links of 1 ms | asked at 1 000 | measured |");
+    println!("| {EMITTERS} nodes emit twice per second, 1 ms links | target at 1 000 nodes | measured |");
     println!("|---|---|---|");
     let mut measured = Vec::new();
     for size in sizes {
@@ -49,38 +53,38 @@ fn main() -> Result {
 
 fn tell(large: &Large) {
     let nodes = large.nodes;
-    println!("| {nodes} nodes: copies of an event that a node gets | 1.1 | {:.3} |", large.copies);
-    println!("| {nodes} nodes: links from an emitter to the farthest | | {} |", large.depth);
-    println!("| {nodes} nodes: the last has it, p99 of events | 30 ms | {:?} |", large.last);
+    println!("| {nodes} nodes: copies of each event received per node | 1.1 | {:.3} |", large.copies);
+    println!("| {nodes} nodes: hops from an emitter to the farthest node | | {} |", large.depth);
+    println!("| {nodes} nodes: p99 latency to the last node | 30 ms | {:?} |", large.last);
     println!(
-        "| {nodes} nodes: the same while 1 % of them die each minute | 250 ms | {:?} |",
+        "| {nodes} nodes: p99 latency to the last node, with 1 % killed per minute | 250 ms | {:?} |",
         large.last_beside_deaths
     );
     println!(
-        "| {nodes} nodes: events that a survivor lacks, got twice or was told a gap for | 0 | {} |",
+        "| {nodes} nodes: missed events, duplicates and gaps at surviving nodes | 0 | {} |",
         large.wrong
     );
 }
 
 fn trouble() -> Result {
-    eprintln!("{RATE} events a second, and one that does not read");
+    eprintln!("measuring {RATE} events per second with one stalled reader");
     let (before, during) = beside::stuck()?;
     let change = (during.as_secs_f64() / before.as_secs_f64() - 1.0) * 100.0;
     println!(
-        "| one of five stops reading for a minute beside {RATE} events a second: p99 of the others | less than 20 % more | {before:?}, then {during:?}: {change:+.0} % |"
+        "| one of five nodes stalls for a minute at {RATE} events/s: p99 latency of the others | less than 20 % more | {before:?}, then {during:?}: {change:+.0} % |"
     );
     let bulk = (BULK.0 * BULK.1) >> 20;
     eprintln!("{bulk} MiB over 1 Mbit/s");
     let (longest, took) = beside::narrow()?;
     println!(
-        "| {bulk} MiB of events over a link of 1 Mbit/s: the longest of requests both ways meanwhile | 500 ms | {} ms, in {} minutes |",
+        "| {bulk} MiB of events over a 1 Mbit/s link: maximum latency of concurrent requests | 500 ms | {} ms, in {} minutes |",
         longest.as_millis(),
         took.as_secs() / 60
     );
     Ok(())
 }
 
-/// Draws the delay of the last node by the size of the cluster.
+/// Plots the latency to the last node against the cluster size.
 fn picture(measured: &[Large]) -> String {
     let line = |name: &str, colour, dashed, last: fn(&Large) -> Duration| Series {
         name: name.into(),

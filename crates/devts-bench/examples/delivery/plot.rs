@@ -4,12 +4,12 @@ use std::fmt::{Result, Write};
 
 const WIDTH: f64 = 760.0;
 const HEIGHT: f64 = 270.0;
-/// The position of a panel's lines.
+/// The bounds of a panel's plot area.
 const LEFT: f64 = 64.0;
 const RIGHT: f64 = 610.0;
 const TOP: f64 = 40.0;
 const BASE: f64 = 216.0;
-/// The shortest distance between two labels.
+/// The minimum vertical distance between two labels.
 const APART: f64 = 14.0;
 
 /// The scale of an axis.
@@ -28,7 +28,7 @@ impl Scale {
         }
     }
 
-    /// The values of the grid lines, from zero to `most` or just above.
+    /// Returns the values of the grid lines, from zero to at least `most`.
     fn ticks(self, most: f64) -> Vec<f64> {
         match self {
             Scale::Linear => {
@@ -62,10 +62,10 @@ pub(crate) struct Panel {
     pub(crate) series: Vec<Series>,
 }
 
-/// Draws several charts, one below the other.
+/// Renders the charts as an SVG document, stacked vertically.
 pub(crate) fn svg(panels: &[Panel]) -> String {
     let mut out = String::new();
-    write_all(&mut out, panels).expect("a string takes all that is written");
+    write_all(&mut out, panels).expect("writing to a string cannot fail");
     out
 }
 
@@ -92,43 +92,49 @@ impl Panel {
     fn write(&self, out: &mut String) -> Result {
         let ticks = self.up.ticks(self.points().map(|(_, up)| up).fold(0.1, f64::max));
         let frame = Frame::new(self, ticks.last().copied().unwrap_or(1.0));
-        let (title, below) = (self.title, self.below);
+        let title = self.title;
+        let below = self.below;
         writeln!(out, r#"<text x="{LEFT}" y="22" font-size="14">{title}</text>"#)?;
         for tick in ticks {
             let y = frame.y(tick);
             writeln!(out, r##"<path d="M{LEFT} {y:.1}H{RIGHT}" stroke="#ddd"/>"##)?;
-            let (x, y) = (LEFT - 8.0, y + 4.0);
+            let x = LEFT - 8.0;
+            let y = y + 4.0;
             writeln!(out, r#"<text x="{x}" y="{y:.1}" text-anchor="end">{}</text>"#, short(tick))?;
         }
         let mut across: Vec<f64> = self.points().map(|(across, _)| across).collect();
         across.sort_by(f64::total_cmp);
         across.dedup();
         for value in across {
-            let (x, y) = (frame.x(value), BASE + 18.0);
+            let x = frame.x(value);
+            let y = BASE + 18.0;
             writeln!(out, r#"<text x="{x:.1}" y="{y}" text-anchor="middle">{value}</text>"#)?;
         }
-        let (x, y) = ((LEFT + RIGHT) / 2.0, BASE + 38.0);
+        let x = (LEFT + RIGHT) / 2.0;
+        let y = BASE + 38.0;
         writeln!(out, r##"<text x="{x}" y="{y}" text-anchor="middle" fill="#555">{below}</text>"##)?;
         self.series.iter().try_for_each(|series| line(out, series, &frame))?;
         self.names(out, &frame)
     }
 
-    /// Draws the names of the series beside the ends of their lines, without overlaps.
+    /// Labels each series at the end of its line, avoiding overlaps.
     fn names(&self, out: &mut String, frame: &Frame) -> Result {
         let end = |series: &Series| series.points.last().map_or(BASE, |(_, up)| frame.y(*up));
         // If two lines end at the same height, the later series gets the higher label.
         let mut ends: Vec<(f64, &Series)> =
             self.series.iter().rev().map(|series| (end(series), series)).collect();
         ends.sort_by(|one, other| one.0.total_cmp(&other.0));
-        // The lowest label is at the base or above, the others follow upwards.
+        // Place labels from the bottom up, starting no lower than the baseline.
         let mut below = BASE + APART;
         for (y, _) in ends.iter_mut().rev() {
             *y = y.min(below - APART);
             below = *y;
         }
         for (y, series) in ends {
-            let (x, y) = (RIGHT + 8.0, y + 4.0);
-            let (name, colour) = (&series.name, series.colour);
+            let x = RIGHT + 8.0;
+            let y = y + 4.0;
+            let name = &series.name;
+            let colour = series.colour;
             writeln!(out, r#"<text x="{x}" y="{y:.1}" fill="{colour}">{name}</text>"#)?;
         }
         Ok(())
@@ -148,7 +154,7 @@ fn line(out: &mut String, series: &Series, frame: &Frame) -> Result {
     Ok(())
 }
 
-/// The positions of values in a chart.
+/// Maps data values to chart coordinates.
 struct Frame {
     across: Scale,
     up: Scale,
@@ -174,7 +180,7 @@ impl Frame {
     }
 }
 
-/// Formats a number with few digits.
+/// Formats a number compactly, with a k or M suffix if it is large.
 fn short(value: f64) -> String {
     match value {
         value if value >= 1e6 => format!("{:.0} M", value / 1e6),

@@ -1,4 +1,4 @@
-//! Checks one marked method, and collects what the generated code needs of it.
+//! Validates an annotated method and extracts what code generation needs from it.
 
 use proc_macro2::{Ident, Span};
 use quote::{ToTokens, quote};
@@ -10,7 +10,7 @@ use syn::{
 use super::{HOOKS, readable};
 use crate::errors::Errors;
 
-/// The role of a method, by its attribute.
+/// The role of a method, as given by its attribute.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Role {
     On,
@@ -36,7 +36,7 @@ impl Role {
         }
     }
 
-    /// An example of the right signature.
+    /// Returns an example of a valid signature, for error messages.
     fn example(self) -> &'static str {
         match self {
             Role::On => "#[on] fn name(&mut self, event: Event, cx: &mut Context<Self>)",
@@ -53,7 +53,7 @@ pub(super) struct Handler {
     pub(super) cfgs: Vec<Attribute>,
     pub(super) is_async: bool,
     pub(super) event: Type,
-    /// The type of its parameter `cx`, if it has one.
+    /// The type of the `cx` parameter, if the method has one.
     pub(super) context: Option<Type>,
     pub(super) output: ReturnType,
 }
@@ -77,14 +77,16 @@ impl Handler {
             context,
             output: method.sig.output.clone(),
         };
-        handler.refuse_second(others)?;
+        handler.reject_duplicate(others)?;
         Ok(handler)
     }
 
-    /// Finds a second handler for one event, since rustc's own error (E0119) would point at the macro.
+    /// Rejects a second handler for the same event, because rustc's own error (E0119) would point at the
+    /// macro.
     ///
-    /// rustc still reports aliases of one type. Methods under `#[cfg]` are skipped, since they can exclude each other.
-    fn refuse_second(&self, others: &[Handler]) -> syn::Result<()> {
+    /// Types are compared by their tokens, so duplicates through a type alias are left to rustc. Methods with
+    /// `#[cfg]` are skipped, because they may be mutually exclusive.
+    fn reject_duplicate(&self, others: &[Handler]) -> syn::Result<()> {
         let tokens = self.event.to_token_stream().to_string();
         let same = |other: &&Handler| {
             self.cfgs.is_empty()
@@ -92,34 +94,35 @@ impl Handler {
                 && other.event.to_token_stream().to_string() == tokens
         };
         let Some(first) = others.iter().find(same) else { return Ok(()) };
-        let (event, first) = (readable(&self.event), &first.name);
+        let event = readable(&self.event);
+        let first = &first.name;
         let text = format!("`{event}` has two handlers: `{first}` handles it already. Remove one of them");
         Err(syn::Error::new_spanned(&self.event, text))
     }
 }
 
-/// A method that returns or takes the node's state.
+/// A `#[snapshot]`, `#[restore]` or `#[merge]` method.
 pub(super) struct State {
     pub(super) role: Role,
     pub(super) name: Ident,
     pub(super) cfgs: Vec<Attribute>,
     /// The type of the state.
     pub(super) state: Type,
-    /// Whether it returns a `Result`.
+    /// Whether the method returns a `Result`.
     pub(super) fallible: bool,
-    /// The place for errors about the returned type.
+    /// The span at which errors about the return type are reported.
     pub(super) output: Span,
 }
 
 impl State {
     pub(super) fn read(role: Role, method: &ImplItemFn, others: &[State]) -> syn::Result<State> {
         let signature = &method.sig;
-        // Methods under `#[cfg]` can exclude each other.
-        let certain = cfgs(&method.attrs).is_empty();
-        let same = |other: &&State| other.role == role && certain && other.cfgs.is_empty();
+        // Methods with `#[cfg]` may be mutually exclusive, so they do not count as duplicates.
+        let is_unconditional = cfgs(&method.attrs).is_empty();
+        let same = |other: &&State| other.role == role && is_unconditional && other.cfgs.is_empty();
         if let Some(first) = others.iter().find(same) {
             let text = format!(
-                "duplicate `#[{}]`: `{}` has it already. Remove one of them",
+                "duplicate `#[{}]`: `{}` already has this attribute. Remove one of them",
                 role.name(),
                 first.name
             );
@@ -127,14 +130,14 @@ impl State {
         }
         if let Some(token) = signature.asyncness {
             let text =
-                "a method that returns or takes the state cannot wait: write `fn` instead of `async fn`";
+                "`snapshot`, `restore` and `merge` methods cannot be async: write `fn` instead of `async fn`";
             return Err(syn::Error::new(token.span(), text));
         }
         let parameters = parameters(role, signature)?;
         let returned = returned(&signature.output);
         let state = match role {
             Role::Snapshot => snapshot_state(signature, &parameters)?,
-            _ => taken_state(role, signature, &parameters)?,
+            _ => parameter_state(role, signature, &parameters)?,
         };
         Ok(State {
             role,
@@ -147,7 +150,8 @@ impl State {
     }
 }
 
-/// A snapshot needs a method that takes it, and the reverse.
+/// Checks that `#[snapshot]` comes with `#[restore]`, and that `#[restore]` and `#[merge]` come with
+/// `#[snapshot]`.
 pub(super) fn check_pairs(states: &[State], errors: &mut Errors) {
     let find = |role: Role| states.iter().find(|state| state.role == role);
     let mut need = |state: Option<&State>, other: Role| {
@@ -182,14 +186,14 @@ fn parameters(role: Role, signature: &Signature) -> syn::Result<Vec<PatType>> {
 
 fn check_receiver(role: Role, signature: &Signature) -> syn::Result<()> {
     let (wanted, mutable) = if role == Role::Snapshot { ("&self", false) } else { ("&mut self", true) };
-    let right = match signature.receiver() {
+    let is_valid = match signature.receiver() {
         // A handler that only reads can take `&self`.
         Some(Receiver { kind: ReceiverKind::Reference(_, _, token), .. }) => {
             token.is_some() == mutable || role == Role::On
         }
         _ => false,
     };
-    if right {
+    if is_valid {
         return Ok(());
     }
     let text = format!("`#[{}]` methods must take `{wanted}`: `{}`", role.name(), role.example());
@@ -257,7 +261,7 @@ fn snapshot_state(signature: &Signature, parameters: &[PatType]) -> syn::Result<
     }
 }
 
-fn taken_state(role: Role, signature: &Signature, parameters: &[PatType]) -> syn::Result<Type> {
+fn parameter_state(role: Role, signature: &Signature, parameters: &[PatType]) -> syn::Result<Type> {
     match parameters {
         [state] if !matches!(&*state.ty, Type::Reference(_)) => Ok((*state.ty).clone()),
         _ => {
@@ -279,12 +283,12 @@ fn returned(output: &ReturnType) -> Option<&Type> {
     }
 }
 
-/// Decides by the name of the type.
+/// Returns whether the type is named `Result`. A macro cannot resolve aliases.
 fn is_result(ty: &Type) -> bool {
     matches!(ty, Type::Path(path) if path.path.segments.last().is_some_and(|last| last.ident == "Result"))
 }
 
-/// The conditions of a method, which the code generated for it needs too.
+/// Returns the `#[cfg]` attributes, which must also be applied to the code generated for the item.
 pub(super) fn cfgs(attributes: &[Attribute]) -> Vec<Attribute> {
     attributes.iter().filter(|attribute| attribute.path().is_ident("cfg")).cloned().collect()
 }

@@ -1,4 +1,5 @@
-//! `#[devts::node("kind")]`. This file parses the impl, `method` checks each marked method, `expand` generates the code.
+//! The `#[devts::node("kind")]` attribute. This module parses the impl block, `method` validates each
+//! annotated method, and `expand` generates the code.
 
 mod expand;
 mod method;
@@ -16,22 +17,23 @@ const USAGE: &str = r#"#[devts::node("kind")]"#;
 const KIND_MAX: usize = 255;
 const HOOKS: [&str; 5] = ["joined", "peer", "gap", "rejected", "stopping"];
 
-/// The parts of one `impl Node`.
+/// A parsed `impl Node` block.
 struct Parts {
     krate: Path,
     kind: Expr,
-    /// The user's impl with the hooks only.
+    /// The user's impl block, reduced to its hooks.
     node: ItemImpl,
-    /// The marked methods without their attributes.
+    /// The annotated methods, with the devts attributes removed.
     methods: Vec<ImplItemFn>,
     handlers: Vec<Handler>,
     states: Vec<State>,
 }
 
-/// Generates the code. Wrong methods are kept as plain methods, so that their uses cause no further errors.
+/// Expands the attribute. Invalid methods are kept as plain methods, so that calls to them cause no follow-up
+/// errors.
 pub(crate) fn node(arguments: TokenStream, input: TokenStream) -> TokenStream {
     let mut errors = Errors::default();
-    let (krate, kind) = head(arguments, &mut errors);
+    let (krate, kind) = parse_arguments(arguments, &mut errors);
     let expansion = match target(&input) {
         Ok(node) => expand::expand(&split(krate, kind, node, &mut errors)),
         Err(error) => {
@@ -43,13 +45,15 @@ pub(crate) fn node(arguments: TokenStream, input: TokenStream) -> TokenStream {
     quote!(#errors #expansion)
 }
 
-fn head(arguments: TokenStream, errors: &mut Errors) -> (Path, Expr) {
-    let (mut krate, mut kind, mut computed) = (args::default_crate(), String::new(), None);
+fn parse_arguments(arguments: TokenStream, errors: &mut Errors) -> (Path, Expr) {
+    let mut krate = args::default_crate();
+    let mut kind = String::new();
+    let mut computed = None;
     let parser = |input: ParseStream| {
         let name = args::parse(input, errors, USAGE, |key, input, _| {
             if *key == "kind" {
                 input.parse::<Token![=]>()?;
-                computed = Some(input.parse::<Expr>()?); // of a generic node: each of its types has its own
+                computed = Some(input.parse::<Expr>()?); // lets each instantiation of a generic node have its own kind
                 return Ok(());
             }
             if *key != "crate" {
@@ -102,9 +106,10 @@ fn target(input: &TokenStream) -> syn::Result<ItemImpl> {
     }
 }
 
-/// The error for `#[on]` outside of `#[devts::node]`.
+/// Generates the error for an `#[on]` outside of `#[devts::node]`.
 ///
-/// The method is dropped. Otherwise rustc would only report that the trait has no such method.
+/// The method is removed from the output. Otherwise rustc would only report that the trait has no such
+/// method.
 pub(crate) fn stray(input: TokenStream) -> TokenStream {
     let text = format!(
         "`#[on]` works only inside of `{USAGE} impl Node for YourType {{ .. }}`: add `{USAGE}` to the impl"
@@ -118,14 +123,17 @@ fn misplaced(ident: &Ident) -> String {
     format!("`{USAGE}` must be placed on the impl, not on the type: `{USAGE} impl Node for {ident} {{ .. }}`")
 }
 
-/// Sorts the items of the impl. Unmarked methods stay in it, so that rustc reports a misspelt hook and suggests the right one.
+/// Separates the annotated methods from the other items of the impl block.
+///
+/// Methods without an attribute stay in the trait impl, so that rustc reports a misspelt hook and suggests
+/// the correct name.
 fn split(krate: Path, kind: Expr, mut node: ItemImpl, errors: &mut Errors) -> Parts {
     let items = std::mem::take(&mut node.items);
     let mut parts =
         Parts { krate, kind, node, methods: Vec::new(), handlers: Vec::new(), states: Vec::new() };
     for item in items {
         match item {
-            ImplItem::Fn(method) => sort(method, &mut parts, errors),
+            ImplItem::Fn(method) => classify_method(method, &mut parts, errors),
             other => parts.node.items.push(other),
         }
     }
@@ -133,8 +141,8 @@ fn split(krate: Path, kind: Expr, mut node: ItemImpl, errors: &mut Errors) -> Pa
     parts
 }
 
-fn sort(mut method: ImplItemFn, parts: &mut Parts, errors: &mut Errors) {
-    let marks = take_marks(&mut method.attrs);
+fn classify_method(mut method: ImplItemFn, parts: &mut Parts, errors: &mut Errors) {
+    let marks = take_role_attributes(&mut method.attrs);
     let Some((role, mark)) = marks.first() else {
         return keep(method, parts, errors);
     };
@@ -144,15 +152,16 @@ fn sort(mut method: ImplItemFn, parts: &mut Parts, errors: &mut Errors) {
     } else if !matches!(mark.meta, syn::Meta::Path(_)) {
         errors.at(mark, "this attribute takes no arguments: the parameter's type names the event");
     }
-    let judged = match role {
+    let parsed = match role {
         Role::On => Handler::read(&method, &parts.handlers).map(|handler| parts.handlers.push(handler)),
         state => State::read(*state, &method, &parts.states).map(|state| parts.states.push(state)),
     };
-    errors.keep(judged);
+    errors.keep(parsed);
     parts.methods.push(method);
 }
 
-/// Keeps an unmarked method, unless the macro generates it.
+/// Keeps a method without an attribute in the trait impl, or reports an error if the macro generates a method
+/// of that name.
 fn keep(method: ImplItemFn, parts: &mut Parts, errors: &mut Errors) {
     let name = &method.sig.ident;
     if name == "kind" || name == "events" {
@@ -162,8 +171,9 @@ fn keep(method: ImplItemFn, parts: &mut Parts, errors: &mut Errors) {
     parts.node.items.push(ImplItem::Fn(method));
 }
 
-/// Removes our attributes from a method: `#[on]` or `#[devts::on]`, and the others likewise.
-fn take_marks(attributes: &mut Vec<Attribute>) -> Vec<(Role, Attribute)> {
+/// Removes the devts attributes from a method and returns them. Both `#[on]` and `#[devts::on]` are
+/// recognised.
+fn take_role_attributes(attributes: &mut Vec<Attribute>) -> Vec<(Role, Attribute)> {
     let mut marks = Vec::new();
     attributes.retain(|attribute| match Role::of(attribute.path()) {
         Some(role) => {

@@ -1,4 +1,4 @@
-//! The writes of a [`KvHandle`], and the wait until all other nodes have handled them.
+//! The future of a write through a [`KvHandle`], which can also wait until the write is replicated.
 
 use super::entry::Version;
 use super::handle::KvHandle;
@@ -15,12 +15,17 @@ use std::pin::Pin;
 use std::task::Poll;
 use std::time::Duration;
 
-/// How long the others have to confirm a write. A silent member is declared failed within 4 s, and then nobody waits for it.
-const PATIENCE: Duration = Duration::from_secs(10);
-/// The first and the longest pause before a member is asked again.
-const PAUSES: [Duration; 2] = [Duration::from_millis(1), Duration::from_millis(50)];
+/// How long other members have to confirm a write. An unreachable member is declared failed within 4 s, and
+/// is no longer waited for after that.
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(10);
+/// The initial and the maximum backoff between two queries to a member.
+const BACKOFF: [Duration; 2] = [Duration::from_millis(1), Duration::from_millis(50)];
 
-/// The future of a write through a [`KvHandle`].
+/// The future of a write through a [`KvHandle`]. Set its options before awaiting it.
+///
+/// See [`KvHandle::put`] for errors and cancel safety.
+///
+/// # Examples
 ///
 /// ```
 /// use devts_nodes::{Kv, KvHandle};
@@ -48,12 +53,16 @@ impl<'a, T> Writing<'a, T> {
         Writing { kv, job, is_everywhere: false, output, running: None }
     }
 
-    /// Returns once all present `Kv` nodes have handled the write: then a read on any of them has it, or a later one. A node that fails meanwhile is not
-    /// waited for, and later ones join with the write.
+    /// Makes the write wait until every current `Kv` member has applied it. A read on any of them then
+    /// returns this write or a later one.
+    ///
+    /// A member that fails in the meantime is not waited for. Nodes that join later receive the write with
+    /// their snapshot.
     ///
     /// # Errors
     ///
-    /// `Unconfirmed` if a member has not answered within 10 s. The write stays, and reaches the member once it can.
+    /// The future returns [`KvError::Unconfirmed`] if a member has not confirmed the write within 10 s. The
+    /// write is not rolled back, and reaches that member eventually.
     pub fn everywhere(mut self) -> Writing<'a, T> {
         self.is_everywhere = true;
         self
@@ -61,8 +70,10 @@ impl<'a, T> Writing<'a, T> {
 }
 
 impl<'a> Writing<'a> {
-    /// Deletes the keys after this time on all nodes, unless they are written again or [touched](KvHandle::touch). Each write replaces the lifetime: one
-    /// without a `ttl` ends it.
+    /// Makes the keys expire on all nodes after `ttl`, unless they are written again or
+    /// [touched](KvHandle::touch).
+    ///
+    /// Every write replaces the TTL, so a later write without one makes the key permanent.
     pub fn ttl(mut self, ttl: Duration) -> Writing<'a> {
         if let Job::Write(_, lifetime) = &mut self.job {
             *lifetime = Some(ttl);
@@ -77,7 +88,9 @@ impl<T> Future for Writing<'_, T> {
     fn poll(mut self: Pin<&mut Self>, cx: &mut std::task::Context<'_>) -> Poll<Self::Output> {
         let this = &mut *self;
         let running = this.running.get_or_insert_with(|| {
-            let (kv, job, is_everywhere) = (this.kv, this.job.clone(), this.is_everywhere);
+            let kv = this.kv;
+            let job = this.job.clone();
+            let is_everywhere = this.is_everywhere;
             Box::pin(async move { write(kv, job, is_everywhere).await })
         });
         running.as_mut().poll(cx).map_ok(this.output)
@@ -92,59 +105,67 @@ impl<T> fmt::Debug for Writing<'_, T> {
 
 async fn write(kv: &KvHandle, job: Job, is_everywhere: bool) -> Result<bool, KvError> {
     loop {
-        let again = job.clone();
+        let attempt = job.clone();
         let turn = move |kv: &mut Kv, cx: &mut Context<Kv>| {
-            let had = kv.run_job(&again, cx)?;
-            let written = again.key().and_then(|key| Some((key.to_owned(), kv.store().entry(key)?.version)));
-            Ok((had, written))
+            let had_value = kv.run_job(&attempt, cx)?;
+            let written =
+                attempt.key().and_then(|key| Some((key.to_owned(), kv.store().entry(key)?.version)));
+            Ok((had_value, written))
         };
         match kv.node().with(turn).await? {
-            Ok((had, Some((key, version)))) if is_everywhere => {
-                return confirm(kv, &key, version).await.map(|()| had);
+            Ok((had_value, Some((key, version)))) if is_everywhere => {
+                return confirm(kv, &key, version).await.map(|()| had_value);
             }
-            Ok((had, _)) => return Ok(had),
-            Err(error @ KvError::Emit(_)) if error.is_retryable() => kv.room().await?,
+            Ok((had_value, _)) => return Ok(had_value),
+            Err(error @ KvError::Emit(_)) if error.is_retryable() => kv.wait_for_capacity().await?,
             Err(error) => return Err(error),
         }
     }
 }
 
-/// Waits until all present nodes have handled a write. Those that become ready meanwhile may lack it, too.
+/// Waits until every member has applied a write. The view is read again after each round, because a member
+/// that became ready in the meantime may be missing the write too.
 async fn confirm(kv: &KvHandle, key: &str, version: Version) -> Result<(), KvError> {
-    let (node, until) = (kv.node(), kv.node().now() + PATIENCE);
-    let (mut asked, mut missing) = (BTreeSet::from([node.id()]), Vec::new());
+    let node = kv.node();
+    let deadline = kv.node().now() + CONFIRM_TIMEOUT;
+    let mut queried = BTreeSet::from([node.id()]);
+    let mut missing = Vec::new();
     loop {
         let view = node.view();
-        let is_new = |member: &&Member| member.kind == Kv::kind() && member.ready && asked.insert(member.id);
+        let is_new =
+            |member: &&Member| member.kind == Kv::kind() && member.ready && queried.insert(member.id);
         let new: Vec<NodeId> = view.iter().filter(is_new).map(|member| member.id).collect();
         if new.is_empty() {
             return if missing.is_empty() { Ok(()) } else { Err(KvError::Unconfirmed(missing)) };
         }
-        let answers = join_all(new.iter().map(|member| has(kv, *member, key, version, until))).await;
-        missing.extend(new.into_iter().zip(answers).filter(|(_, has)| !has).map(|(member, _)| member));
+        let responses = join_all(new.iter().map(|member| has(kv, *member, key, version, deadline))).await;
+        missing.extend(new.into_iter().zip(responses).filter(|(_, has)| !has).map(|(member, _)| member));
     }
 }
 
-/// Asks a member until it has the write. Returns false if that takes too long.
-async fn has(kv: &KvHandle, member: NodeId, key: &str, version: Version, until: Duration) -> bool {
+/// Polls a member until it has applied the write or is gone. Returns `false` on timeout, or if this node
+/// stops.
+async fn has(kv: &KvHandle, member: NodeId, key: &str, version: Version, deadline: Duration) -> bool {
     use RequestError::{NoHandler, NotMember, PeerDown, PeerRestarted, Stopped};
-    let (node, [mut pause, longest]) = (kv.node(), PAUSES);
+    let node = kv.node();
+    let [mut backoff, max_backoff] = BACKOFF;
     loop {
-        let left = until.saturating_sub(node.now());
-        if left.is_zero() {
+        let remaining = deadline.saturating_sub(node.now());
+        if remaining.is_zero() {
             return false;
         }
-        match node.request(member, Has { key: key.into(), version }).timeout(left).await {
+        match node.request(member, Has { key: key.into(), version }).timeout(remaining).await {
             Ok(true) | Err(NotMember { .. } | PeerDown { .. } | PeerRestarted { .. }) => return true,
             Err(NoHandler { .. }) if has_value(kv, member, key).await => return true,
             Err(Stopped) => return false,
-            _ => node.sleep(pause).await,
+            _ => node.sleep(backoff).await,
         }
-        pause = longest.min(2 * pause);
+        backoff = max_backoff.min(2 * backoff);
     }
 }
 
-/// Whether a node of an earlier release has the same value as this one. It tells no versions.
+/// Returns whether a member has the same value as this node. This is the fallback for older releases, which
+/// cannot report versions.
 async fn has_value(kv: &KvHandle, member: NodeId, key: &str) -> bool {
     let theirs = RemoteKv::new(kv.node(), member).get(key).await;
     let ours = kv.get(key).await;

@@ -1,4 +1,4 @@
-//! The integration tests of the ready-made nodes, in one program.
+//! The integration tests of `devts-nodes`, compiled as a single binary.
 
 #![allow(clippy::unwrap_used, reason = "a test that panics has failed")]
 
@@ -11,25 +11,25 @@ mod expiry;
 #[path = "../../src/store/from_seeds.rs"]
 mod from_seeds;
 mod layers;
-mod lines;
+mod logs;
 mod on_disk;
 mod raft_core;
 mod remote_puts;
 mod simulated;
 mod store;
-mod store_copies;
+mod store_bootstrap;
+mod store_data_loss;
 mod store_disks;
 mod store_error_codes;
 mod store_events;
 mod store_faults;
 mod store_files;
-mod store_founding;
 mod store_hosts;
+mod store_large_states;
 mod store_leases;
-mod store_long_states;
 mod store_machine;
 mod store_mistakes;
-mod store_programs;
+mod store_mixed_versions;
 mod store_runs;
 mod store_scaling;
 mod store_schedule;

@@ -1,5 +1,6 @@
-//! Received bytes: splits them into frames, and calls the module that handles each. A peer that breaks the protocol loses this link, and
-//! its session if the fault was there.
+//! Decodes received bytes into frames and dispatches each frame to its component.
+//!
+//! A protocol violation closes the link. A violation within the session also ends the session.
 
 use super::detector::view_sync;
 use super::env::link::Phase;
@@ -18,7 +19,8 @@ use alloc::string::ToString;
 use bytes::Bytes;
 
 impl Engine {
-    /// Bytes have arrived, split anywhere. Closed links are ignored.
+    /// Processes bytes received on a link, which may be split at any point. Bytes for a closed link are
+    /// ignored.
     pub fn handle_received(&mut self, now: Instant, id: LinkId, bytes: Bytes) {
         self.set_now(now);
         self.take_bytes(id, bytes);
@@ -29,6 +31,7 @@ impl Engine {
         let Some(link) = self.env.links.get_mut(&id) else { return };
         link.decoder.push(bytes);
         let mut heard = false;
+        // Look the link up again for each frame, since the previous frame may have closed it.
         while let Some(link) = self.env.links.get_mut(&id) {
             match link.decoder.next() {
                 Ok(Some(frame)) => {
@@ -37,13 +40,14 @@ impl Engine {
                     self.settle();
                 }
                 Ok(None) => break,
-                // The refusal contains the ranges of both nodes.
+                // The refusal includes this node's version range, so that the peer can report both ranges.
                 Err(DecodeError::Version { .. }) => {
                     return handshake::refuse(&mut self.env, id, Refusal::Version);
                 }
                 Err(error) => return self.env.close_misbehaving(id, &error.to_string()),
             }
         }
+        // Only a complete frame is a sign of life.
         if heard {
             self.heard(id);
         }
@@ -52,7 +56,8 @@ impl Engine {
     fn heard(&mut self, id: LinkId) {
         let now = self.env.now;
         let Some(link) = self.env.links.get_mut(&id) else { return };
-        let (life, relayed) = (link.active_peer(), link.relayed);
+        let life = link.active_peer();
+        let relayed = link.relayed;
         let Some(node) = life.map(|life| life.node) else { return };
         if let Some(peer) = self.env.peers.get_mut(&node) {
             if peer.refuses {
@@ -74,14 +79,16 @@ impl Engine {
         let link = &self.env.links[&id];
         let phase = link.phase;
         if link.draining && !matches!(frame, Frame::Leave | Frame::Pipe { .. }) {
-            return; // It counts as a sign of life. Its content arrives again over the active link.
+            // The frame only counts as a sign of life. The peer resends its content on the active link.
+            return;
         }
         match frame {
             Frame::Hello(hello) if phase == Phase::Handshake => self.on_hello(id, *hello),
-            Frame::Hello(_) => self.env.close_misbehaving(id, "a second hello"),
-            // It could be of another cluster, and a refusal can end a join or stop this node.
+            Frame::Hello(_) => self.env.close_misbehaving(id, "sent a second Hello"),
+            // A refusal can abort a join or stop this node, so it is not accepted from an unidentified
+            // dialler, which might belong to another cluster.
             Frame::Refuse { .. } if phase == Phase::Handshake && !link.dialled => {
-                self.env.close_misbehaving(id, "a refusal before the hello");
+                self.env.close_misbehaving(id, "sent a refusal before Hello");
             }
             Frame::Refuse { reason, min_version, max_version, text, at } => {
                 self.on_refuse(id, reason, (min_version, max_version), text, at);
@@ -94,11 +101,11 @@ impl Engine {
                 handshake::on_resume(&mut self.env, &mut self.rpc, id, down, resume);
             }
             frame if link.is_active() => self.on_active(id, frame),
-            _ => self.env.close_misbehaving(id, "a frame before the link was in use"),
+            _ => self.env.close_misbehaving(id, "sent a frame before the handshake was complete"),
         }
     }
 
-    /// Handles a frame that only links in use carry.
+    /// Handles a frame that is valid only on an active link.
     fn on_active(&mut self, id: LinkId, frame: Frame) {
         let env = &mut self.env;
         match frame {
@@ -115,7 +122,7 @@ impl Engine {
                         rpc::session_updated(env, id, peer);
                     }
                 }
-                None => env.close_misbehaving(id, "data on a lane that does not exist"),
+                None => env.close_misbehaving(id, "sent data on an unknown lane"),
             },
             Frame::Have(entries) => self.events.on_have(env, id, entries),
             Frame::Behind { origin, upto, members, depth } => {
@@ -132,7 +139,12 @@ impl Engine {
             }
             Frame::Ack { received } => self.rpc.on_ack(env, id, received),
             Frame::Heartbeat => on_heartbeat(env, &mut self.events, id),
-            Frame::Alive => env.links.get_mut(&id).expect("the frame came over it").peer_is_relaxed = true,
+            Frame::Alive => {
+                env.links
+                    .get_mut(&id)
+                    .expect("the link that delivered the frame is still open")
+                    .peer_is_relaxed = true
+            }
             Frame::Reports(reports) => {
                 let due = self.detector.on_reports(env, id, &reports);
                 self.evaluate(due);
@@ -152,15 +164,18 @@ impl Engine {
         }
     }
 
-    /// A frame of a tunnel arrived, for this node or for the next one on its path.
+    /// Handles a tunnel frame, which is either for this node or to be forwarded.
     pub(super) fn on_relayed_frame(&mut self, id: LinkId, route: &Route, what: Piped) {
         let Some(link) = self.env.links.get(&id) else { return };
         let peer = link.active_peer().map(|life| life.node);
         if link.relayed {
-            return self.env.close_misbehaving(id, "a tunnel inside a tunnel");
+            return self.env.close_misbehaving(id, "sent a tunnel frame inside a tunnel");
         }
+        // Each hop verifies the previous one, so a frame cannot be injected in the middle of a path.
         if route.receiver() != Some(self.env.own_life().node) || route.sender() != peer {
-            return self.env.close_misbehaving(id, "a tunnel frame whose path does not go over this stream");
+            return self
+                .env
+                .close_misbehaving(id, "sent a tunnel frame whose path does not include this link");
         }
         match route.next() {
             None => self.on_tunnel_frame(route, what),
@@ -168,10 +183,10 @@ impl Engine {
         }
     }
 
-    /// A frame has reached the end of its path.
+    /// Handles a frame for a tunnel that ends at this node.
     pub(super) fn on_tunnel_frame(&mut self, route: &Route, what: Piped) {
         let known = self.relay.tunnels.by_connection.get(&(route.dialler(), route.number)).copied();
-        let known = known.filter(|link| self.relay.tunnels.of[link].path == route.way);
+        let known = known.filter(|link| self.relay.tunnels.by_link[link].path == route.way);
         match (known, what) {
             (Some(link), Piped::Bytes { offset, bytes }) => self.on_chunk(link, offset, bytes),
             (Some(link), Piped::Credit { upto }) => self.relay.on_tunnel_credit(&mut self.env, link, upto),
@@ -187,6 +202,8 @@ impl Engine {
                     None => forward::reply_backwards(&mut self.env, route, Piped::End { broken: None }),
                 }
             }
+            // The tunnel is unknown, for example after a restart. Notify the sender, so that it need not wait
+            // for a timeout.
             (None, Piped::Bytes { .. }) => {
                 forward::reply_backwards(&mut self.env, route, Piped::End { broken: None })
             }
@@ -196,20 +213,22 @@ impl Engine {
 
     fn on_chunk(&mut self, link: LinkId, offset: u64, bytes: Bytes) {
         let now = self.env.now;
-        let Some(tunnel) = self.relay.tunnels.of.get_mut(&link) else { return };
+        let Some(tunnel) = self.relay.tunnels.by_link.get_mut(&link) else { return };
         let end = tunnel.received + bytes.len() as u64;
         if offset != tunnel.received {
-            // Bytes were dropped or reordered where the next link changed.
+            // Bytes were dropped or reordered when a link on the path was replaced. Tunnels do not
+            // retransmit, so close this one and let the session resume on the next link.
             return self.relay.tunnel_failed(&mut self.env, link);
         }
         if end > tunnel.granted {
-            return self.env.close_misbehaving(link, "more bytes in a tunnel than it had credit for");
+            return self.env.close_misbehaving(link, "exceeded its flow control credit in a tunnel");
         }
         tunnel.received = end;
         tunnel.heard = now;
         if end + WINDOW / 2 >= tunnel.granted {
-            let (hop, route) = (tunnel.next_hop(), tunnel.route());
-            // With the next bytes it tries again.
+            let hop = tunnel.next_hop();
+            let route = tunnel.route();
+            // If the queue is full, the next chunk retries the grant.
             if forward::queue_for(&mut self.env, hop, route, Piped::Credit { upto: end + WINDOW }) {
                 tunnel.granted = end + WINDOW;
             }
@@ -218,10 +237,11 @@ impl Engine {
     }
 }
 
-/// Handles a hint.
+/// Handles the hint that the link's decoder has just read.
 fn on_hint(env: &mut Env, events: &mut EventDelivery, join: &mut Join, id: LinkId) {
-    let link = env.links.get_mut(&id).expect("the frame came over it");
+    let link = env.links.get_mut(&id).expect("the link that delivered the frame is still open");
     let hint = link.decoder.take_hint();
+    // During the handshake, accept only padding and the schema that precedes the peer's own claim.
     let may_be_early = |hint: &Hint| match hint {
         Hint::Padding { .. } => true,
         Hint::Info { of, .. } => link.peer().is_some_and(|life| life.node == *of),
@@ -245,11 +265,11 @@ fn on_hint(env: &mut Env, events: &mut EventDelivery, join: &mut Join, id: LinkI
     }
 }
 
-/// The peer expects acknowledgements and a heartbeat.
+/// Responds to a `Heartbeat` with pending acknowledgements or a heartbeat of our own.
 fn on_heartbeat(env: &mut Env, events: &mut EventDelivery, id: LinkId) {
     let now = env.now;
     events.forward_ack_request(env, id);
-    let link = env.links.get_mut(&id).expect("the frame came over it");
+    let link = env.links.get_mut(&id).expect("the link that delivered the frame is still open");
     link.peer_is_relaxed = false;
     if link.acks.any() {
         events.ack_now(env, id);

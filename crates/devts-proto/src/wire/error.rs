@@ -1,14 +1,14 @@
-//! Why the bytes of a link cannot be read. The link is then closed; the member stays in the view.
+//! Decoding errors. They close the link, but do not remove the member from the view.
 
 use super::{MAX_VERSION, MIN_VERSION};
 use crate::codec::CodecError;
 use core::fmt;
 
-/// Why the bytes of a link are not frames. The link must be closed.
+/// An error in the byte stream of a link, after which the link must be closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum DecodeError {
-    /// The first bytes are not a devts greeting, but another protocol or noise.
+    /// The stream does not start with a devts handshake.
     NotDevts,
     /// The two nodes have no protocol version in common.
     Version {
@@ -21,10 +21,10 @@ pub enum DecodeError {
     FrameTooLarge {
         /// The announced length.
         len: usize,
-        /// The limit at this point.
+        /// The maximum length in the current phase of the link.
         max: usize,
     },
-    /// A frame announces fewer bytes than a type and a checksum need.
+    /// A frame's announced length is too small for a type and a checksum.
     FrameTooShort {
         /// The announced length.
         len: usize,
@@ -33,13 +33,13 @@ pub enum DecodeError {
     GreetingTooLong,
     /// The checksum does not match the frame.
     Checksum,
-    /// The type of the frame is unknown, and not in the range that is ignored.
+    /// The frame type is unknown and not in the range of skippable hints.
     UnknownFrame(u8),
-    /// The frame is intact, but its content is invalid.
+    /// The frame's checksum is correct, but its body is invalid.
     Body {
         /// The frame's type.
         frame: u8,
-        /// The fault.
+        /// What is wrong with the body.
         error: CodecError,
     },
 }
@@ -55,16 +55,16 @@ impl fmt::Display for DecodeError {
                 "the peer speaks protocol versions {min} to {max}, this node {MIN_VERSION} to {MAX_VERSION}"
             ),
             DecodeError::FrameTooLarge { len, max } => {
-                write!(f, "a frame of {len} bytes was announced, {max} are allowed here")
+                write!(f, "frame length {len} exceeds the limit of {max} bytes")
             }
             DecodeError::FrameTooShort { len } => {
-                write!(f, "a frame of {len} bytes was announced, too few for a type and a checksum")
+                write!(f, "frame length {len} is too short for a type and a checksum")
             }
             DecodeError::GreetingTooLong => {
-                f.write_str("the peer sent too much before its hello was accepted")
+                f.write_str("the peer sent too much data before its Hello was accepted")
             }
             DecodeError::Checksum => {
-                f.write_str("a frame was damaged on its way: its checksum does not match")
+                f.write_str("a frame was damaged in transit: its checksum does not match")
             }
             DecodeError::UnknownFrame(frame) => {
                 write!(f, "frame type {frame:#04x} is unknown (does the peer run a newer version?)")

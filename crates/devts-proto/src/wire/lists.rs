@@ -1,4 +1,5 @@
-//! Frames that carry lists, split so that each fits. An empty list is still sent, since the receiver may wait for it.
+//! Encodes frames that carry lists, splitting long lists across frames. An empty list is still sent, since
+//! the receiver may be waiting for it.
 
 use super::encode::put_frame;
 use super::frame::Tag;
@@ -10,14 +11,14 @@ use crate::config::{MAX_CLAIMS, MAX_FRAME, MAX_REPORTS};
 use crate::id::{Life, NodeId};
 use alloc::vec::Vec;
 
-/// The part of a frame that the items of a list may take.
-const ROOM: usize = MAX_FRAME - 64;
-/// The most positions in one `Have`.
-const MAX_HAVE: usize = ROOM / POSITION;
-/// The most positions in one `Welcome`: three quarters of the room.
-const MAX_BASELINE: usize = ROOM / 4 * 3 / POSITION;
-/// The most donors in one `Welcome`: the last quarter.
-const MAX_DONORS: usize = ROOM / 4 / 8;
+/// The space available for list items in one frame.
+const LIST_CAPACITY: usize = MAX_FRAME - 64;
+/// Maximum number of positions per `Have` frame.
+const MAX_HAVE: usize = LIST_CAPACITY / POSITION;
+/// Maximum number of positions per `Welcome` frame, which take three quarters of the space.
+const MAX_BASELINE: usize = LIST_CAPACITY / 4 * 3 / POSITION;
+/// Maximum number of donors per `Welcome` frame, which take the remaining quarter.
+const MAX_DONORS: usize = LIST_CAPACITY / 4 / 8;
 
 /// Appends `Have` frames with all of `positions`.
 pub fn encode_have<I>(checksum: Checksum, out: &mut Vec<u8>, positions: I)
@@ -43,7 +44,7 @@ pub(super) fn encode_positions(
     }
 }
 
-/// Appends `Welcome` frames with all of `baseline` and `donors`; the last one says so.
+/// Appends `Welcome` frames with all of `baseline` and `donors`, and flags the final frame.
 pub fn encode_welcome<I>(checksum: Checksum, out: &mut Vec<u8>, baseline: I, donors: &[NodeId])
 where
     I: IntoIterator<Item = (Life, u64)>,
@@ -90,7 +91,7 @@ pub(super) fn encode_claims<'a>(
     });
 }
 
-/// Appends `Reports` frames with all of `reports`, at most [`MAX_REPORTS`] in each, which always fit.
+/// Appends `Reports` frames with all of `reports`. Each holds at most [`MAX_REPORTS`], which always fit.
 pub(super) fn encode_reports(checksum: Checksum, out: &mut Vec<u8>, mut reports: &[Report]) {
     loop {
         let (now, later) = reports.split_at(reports.len().min(MAX_REPORTS));
@@ -108,7 +109,7 @@ pub(super) fn encode_reports(checksum: Checksum, out: &mut Vec<u8>, mut reports:
 
 /// Appends `Types` frames with all of `entries`, the first of which has the index `first`.
 pub fn encode_types(checksum: Checksum, out: &mut Vec<u8>, origin: Life, first: u16, entries: &[TypeEntry]) {
-    debug_assert!(usize::from(first) + entries.len() <= 1 << 16, "an index has 16 bits");
+    debug_assert!(usize::from(first) + entries.len() <= 1 << 16, "type index exceeds 16 bits");
     let mut next = usize::from(first);
     split(entries, usize::MAX, put_entry, |count, entries| {
         put_frame(checksum, out, Tag::Types, |out| {
@@ -121,18 +122,20 @@ pub fn encode_types(checksum: Checksum, out: &mut Vec<u8>, origin: Life, first: 
     });
 }
 
-/// Collects encoded items, and calls `write` with them and their number whenever `most` are collected or the next one does not fit.
+/// Encodes items in groups of at most `most` that fit into a frame, and calls `write` with each group's count
+/// and bytes.
 fn split<T>(
     items: impl IntoIterator<Item = T>,
     most: usize,
     put: impl Fn(&mut Vec<u8>, T),
     mut write: impl FnMut(usize, &[u8]),
 ) {
-    let (mut gathered, mut count) = (Vec::with_capacity(256), 0);
+    let mut gathered = Vec::with_capacity(256);
+    let mut count = 0;
     for item in items {
         let before = gathered.len();
         put(&mut gathered, item);
-        if count == most || gathered.len() > ROOM {
+        if count == most || gathered.len() > LIST_CAPACITY {
             write(count, &gathered[..before]);
             gathered.drain(..before);
             count = 0;

@@ -1,47 +1,49 @@
-//! The bytes of the next write of a link. Short parts are copied into one buffer; long ones stay in their own memory, since a copy for each
-//! link would cost more than everything else.
+//! A buffer for vectored writes.
+//!
+//! Short parts are copied into one buffer. Long parts are shared by reference, since copying them for each
+//! link would dominate the cost of sending.
 
 use alloc::vec::Vec;
 use bytes::Bytes;
 
-/// Shorter parts are copied, which is faster.
+/// Minimum size of a shared part. Copying is faster for shorter parts.
 const LONG: usize = 8 * 1024;
 
-/// After this many short writes in a row, the buffer shrinks.
+/// Number of consecutive short writes after which the buffer shrinks.
 const SHRINK_AFTER: u32 = 16;
 
-/// Bytes to write, and the memory that holds them, if it can be shared.
+/// A payload to write, along with its backing buffer if that can be shared.
 #[derive(Clone, Copy, Debug)]
 pub struct Body<'a> {
-    /// The bytes.
+    /// The payload.
     pub bytes: &'a [u8],
-    /// The memory of which `bytes` is a part.
+    /// The buffer that contains `bytes`.
     pub memory: Option<&'a Bytes>,
 }
 
-/// See the module.
+/// The bytes of a link's next write.
 #[derive(Debug, Default)]
 pub struct Outgoing {
     bytes: Vec<u8>,
-    /// Shared parts, each with its offset in `bytes`. Ascending.
+    /// Shared parts, each with the offset in `bytes` at which it is inserted, in ascending order.
     shared: Vec<(usize, Bytes)>,
     shared_len: usize,
-    /// The number of short writes in a row.
+    /// The number of consecutive short writes.
     short: u32,
 }
 
 impl Outgoing {
-    /// The number of bytes.
+    /// Returns the total number of bytes.
     pub fn len(&self) -> usize {
         self.bytes.len() + self.shared_len
     }
 
-    /// Whether it is empty.
+    /// Returns whether there is nothing to write.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// Removes everything. The buffer shrinks towards `least` bytes while little is written.
+    /// Clears the content. While writes stay small, the buffer gradually shrinks to `least` bytes.
     pub fn reset(&mut self, least: usize) {
         let half = self.bytes.capacity() / 2;
         if self.bytes.len() >= half / 2 {
@@ -57,12 +59,12 @@ impl Outgoing {
         self.shared_len = 0;
     }
 
-    /// The buffer for parts that are copied.
+    /// Returns the buffer for copied parts.
     pub fn buffer(&mut self) -> &mut Vec<u8> {
         &mut self.bytes
     }
 
-    /// Appends a part, without a copy if it is long and its memory can be shared.
+    /// Appends a payload, without copying if it is long and its buffer can be shared.
     pub fn append(&mut self, body: Body<'_>) {
         match body.memory.filter(|_| body.bytes.len() >= LONG) {
             Some(memory) => self.lend(memory.slice_ref(body.bytes)),
@@ -70,16 +72,17 @@ impl Outgoing {
         }
     }
 
-    /// Appends bytes without a copy.
+    /// Appends bytes without copying them.
     pub fn lend(&mut self, bytes: Bytes) {
         self.shared_len += bytes.len();
         self.shared.push((self.bytes.len(), bytes));
     }
 
-    /// The bytes after the first `written` ones, in non-empty parts.
+    /// Returns the content after the first `written` bytes, as non-empty slices.
     pub fn rest(&self, written: usize) -> impl Iterator<Item = &[u8]> {
         let last = self.shared.last().map_or(0, |(at, _)| *at);
-        let (mut from, mut skip) = (0, written);
+        let mut from = 0;
+        let mut skip = written;
         let parts = self.shared.iter().flat_map(move |(at, shared)| {
             let before = &self.bytes[from..*at];
             from = *at;
@@ -92,7 +95,7 @@ impl Outgoing {
         })
     }
 
-    /// The bytes after the first `written` ones, in one piece.
+    /// Returns a contiguous copy of the content after the first `written` bytes.
     pub fn copy_rest(&self, written: usize) -> Vec<u8> {
         self.rest(written).collect::<Vec<_>>().concat()
     }
@@ -120,7 +123,11 @@ mod tests {
         for (len, memory) in [(LONG, Some(&memory)), (LONG - 1, Some(&memory)), (LONG, None)] {
             out.append(Body { bytes: &memory.map_or(&[7; 2 * LONG][..], |memory| memory)[..len], memory });
         }
-        assert_eq!((out.len(), out.bytes.len()), (3 * LONG - 1, 2 * LONG - 1), "one is shared");
+        assert_eq!(
+            (out.len(), out.bytes.len()),
+            (3 * LONG - 1, 2 * LONG - 1),
+            "only the first body is shared"
+        );
         assert!(out.copy_rest(0).iter().all(|byte| *byte == 7));
         out.reset(0);
         assert!(out.is_empty() && out.rest(0).next().is_none());
@@ -137,7 +144,7 @@ mod tests {
         let full = write(100_000);
         for _ in 0..2 {
             assert!((1..SHRINK_AFTER).all(|_| write(10) == full));
-            assert_eq!(write(full), full, "a long one begins the count again");
+            assert_eq!(write(full), full, "a long write resets the count");
         }
         assert!((1..SHRINK_AFTER).all(|_| write(10) == full));
         assert_eq!(write(10), full / 2);

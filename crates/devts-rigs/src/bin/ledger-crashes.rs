@@ -1,8 +1,8 @@
 //! `ledger-crashes KILLS`: tests that the `ledger` example loses no acknowledged write when its nodes crash.
 //!
-//! While a client books lines, three nodes are killed with SIGKILL at random moments, including during their
-//! startup. Every twentieth time, all three are killed at once. The exit code is 0 if every node has every
-//! acknowledged line at the end.
+//! While a client writes ledger entries, the three nodes are killed with SIGKILL at random moments, including
+//! during startup. Every twentieth time, all three are killed at once. The exit code is 0 if every node has
+//! every acknowledged entry at the end.
 //!
 //! ```sh
 //! cargo run --release -p devts-rigs --bin ledger-crashes 100
@@ -42,7 +42,7 @@ impl Node for Client {
     fn booked(&mut self, _: Booked) {}
 }
 
-/// Three free ports.
+/// Returns three free TCP ports.
 fn ports() -> Result<[u16; 3]> {
     let listeners = [(); 3].map(|()| TcpListener::bind("127.0.0.1:0"));
     let mut ports = [0; 3];
@@ -52,7 +52,7 @@ fn ports() -> Result<[u16; 3]> {
     Ok(ports)
 }
 
-/// The standard library has no other random numbers.
+/// Returns a random number, using `RandomState` to avoid a dependency.
 fn random() -> u64 {
     RandomState::new().build_hasher().finish()
 }
@@ -65,7 +65,8 @@ async fn storm(kills: u32, seeds: &str, client: Builder<Client>) -> Result {
         nodes.push(Process::start(address, &directory, seeds)?);
     }
     let client = client.await?;
-    let (mut booked, mut number) = (BTreeSet::new(), 0);
+    let mut booked = BTreeSet::new();
+    let mut number = 0;
     for kill in 1..=kills {
         let all = kill % 20 == 0;
         let pause = Duration::from_millis(random() % if all { 3000 } else { 300 });
@@ -93,7 +94,7 @@ fn ledgers(client: &NodeHandle<Client>) -> Vec<NodeId> {
     client.view().iter().filter(|member| member.kind == "ledger").map(|member| member.id).collect()
 }
 
-/// Books a line at a random node. Returns whether it was acknowledged.
+/// Writes an entry to one of the nodes, chosen round-robin. Returns whether the write was acknowledged.
 async fn book(client: &NodeHandle<Client>, number: u64) -> bool {
     let nodes = ledgers(client);
     match nodes.get(number as usize % nodes.len().max(1)) {
@@ -105,28 +106,31 @@ async fn book(client: &NodeHandle<Client>, number: u64) -> bool {
     }
 }
 
-/// Waits until all three nodes have every acknowledged line.
+/// Waits until all three nodes have every acknowledged entry.
 async fn compare(client: &NodeHandle<Client>, booked: &BTreeSet<u64>) -> Result {
     let mut missing = BTreeMap::new();
     for _ in 0..300 {
         missing.clear();
         for node in ledgers(client) {
-            let lacks = match client.request(node, Numbers).await {
+            let lost = match client.request(node, Numbers).await {
                 Ok(numbers) => booked.difference(&numbers).count(),
                 Err(_) => booked.len(),
             };
-            missing.insert(node, lacks);
+            missing.insert(node, lost);
         }
-        if missing.len() == 3 && missing.values().all(|lacks| *lacks == 0) {
+        if missing.len() == 3 && missing.values().all(|lost| *lost == 0) {
             say(format_args!("{} lines acknowledged, 0 lost", booked.len()));
             return Ok(());
         }
         client.sleep(Duration::from_millis(100)).await;
     }
-    Err(devts::Error::msg(format!("of {} acknowledged lines, nodes lack {missing:?}", booked.len())))
+    Err(devts::Error::msg(format!(
+        "acknowledged lines were lost: {} in total, missing per node: {missing:?}",
+        booked.len()
+    )))
 }
 
-/// A node in a process of its own.
+/// A ledger node that runs in a child process.
 struct Process {
     command: Command,
     child: Child,
@@ -134,14 +138,14 @@ struct Process {
 
 impl Process {
     fn start(address: &str, directory: &Path, seeds: &str) -> Result<Process> {
-        let own = directory.join(address.replace(['.', ':'], "-"));
+        let data_dir = directory.join(address.replace(['.', ':'], "-"));
         let mut command = Command::new(std::env::current_exe()?);
-        command.arg(address).arg(&own).arg(seeds).stderr(File::create(own.with_extension("log"))?);
+        command.arg(address).arg(&data_dir).arg(seeds).stderr(File::create(data_dir.with_extension("log"))?);
         let child = command.spawn()?;
         Ok(Process { command, child })
     }
 
-    /// Kills it, and half of the times again while it starts.
+    /// Kills and restarts the process. Half of the time, it is killed a second time during startup.
     fn restart(&mut self) -> Result {
         let id = self.child.id();
         let pauses = [0, id % 50];

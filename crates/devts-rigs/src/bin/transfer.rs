@@ -16,17 +16,17 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 const MIB: usize = 1 << 20;
-/// The pause between two bursts of a hundred events.
+/// The interval between bursts of 100 events.
 const TICK: Duration = Duration::from_millis(10);
-/// How long the joiner counts events after it has the state.
+/// How long the joiner keeps counting events after the state transfer.
 const LISTENS: Duration = Duration::from_secs(3);
 
-/// The only event, numbered by its emitter.
+/// An event with a sequence number.
 #[derive(Serialize, Deserialize, Event)]
 #[event("transfer.tick")]
 struct Tick(u64);
 
-/// The state that a joiner gets: a value, and the number of the last event before it.
+/// The state to transfer: a large value and the number of the last event that it includes.
 #[derive(Serialize, Deserialize)]
 struct State {
     value: Bytes,
@@ -35,7 +35,7 @@ struct State {
 
 struct Store {
     state: State,
-    /// How many events did not follow the one before.
+    /// The number of gaps and out-of-sequence events.
     wrong: u64,
     restored: Option<Instant>,
 }
@@ -96,11 +96,11 @@ async fn give(runtime: Arc<dyn Runtime>, size: usize) -> Result {
         node.with(|_, _| ()).await?;
         runtime.sleep(TICK).await;
     }
-    say(format_args!("donor: a state of {size} MiB, {} at most in memory", peak()));
+    say(format_args!("donor: a state of {size} MiB, {} peak memory", peak()));
     if joiner.wait()?.success() {
         Ok(())
     } else {
-        Err(Error::msg("the joiner lacks events or got some twice"))
+        Err(Error::msg("the joiner missed events or handled some twice"))
     }
 }
 
@@ -119,17 +119,13 @@ async fn join(runtime: Arc<dyn Runtime>, seed: &str) -> Result {
         node.with(|store, _| (store.state.value.len(), store.state.last, store.wrong)).await?;
     let took = restored - start;
     let speed = size as f64 / 1e6 / took.as_secs_f64();
-    say(format_args!(
-        "joiner: {} MiB in {took:.2?}, {speed:.0} MB/s, {} at most in memory",
-        size / MIB,
-        peak()
-    ));
-    say(format_args!("{} events since then, {wrong} lost or twice", last - first));
+    say(format_args!("joiner: {} MiB in {took:.2?}, {speed:.0} MB/s, {} peak memory", size / MIB, peak()));
+    say(format_args!("{} events since then, {wrong} lost or duplicated", last - first));
     node.stop().await?;
     if wrong == 0 && last > first { Ok(()) } else { Err(Error::msg("events are missing")) }
 }
 
-/// The peak memory of this process, where the kernel reports it.
+/// Returns the peak memory usage of this process, if the kernel reports it.
 fn peak() -> String {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let kib = status

@@ -1,5 +1,7 @@
-//! Random runs of a whole cluster: five to twenty nodes, and five virtual minutes of random faults, events, sends and requests.
-//! All promises are checked. The smoke test runs a few seeds, the example `soak` any number.
+//! Implements the randomized cluster test. By default, 5 to 20 nodes exchange events, sends and requests for
+//! five virtual minutes under random faults, while all guarantees are checked.
+//!
+//! The smoke test runs a few seeds, and the `soak` example runs any number.
 
 mod bound;
 mod gaps;
@@ -7,7 +9,7 @@ mod nodes;
 mod silence;
 mod traffic;
 
-use bound::{Bound, Bounded};
+use bound::{Watchdog, WatchedRun};
 use devts::sim::{Fault, Faults, Gaps, MachineId, Observed, Plan, Run, Seeds, Sim, Summary};
 use devts::{Config, Life, Node, NodeHandle};
 use devts_sim::check::LifeId;
@@ -18,16 +20,17 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use traffic::{Traffic, traffic};
 
-/// The deadline of a request, and how much later its end can be recorded: its node can be suspended for 20 s, or overloaded.
+/// The request timeout, and the slack allowed in recording a request's completion. The slack covers a caller
+/// that is paused for 20 s or starved of CPU.
 const DEADLINE: Duration = Duration::from_secs(3);
 const SLACK: Duration = Duration::from_secs(30);
 
-/// The record of one run, which its nodes, traffic and checkers share.
+/// The checkers and counters of one run, shared by its nodes and its workload.
 #[derive(Clone, Debug)]
-pub(crate) struct Record(Arc<Kept>);
+pub(crate) struct Record(Arc<RecordInner>);
 
 #[derive(Debug)]
-struct Kept {
+struct RecordInner {
     calls: Mutex<Calls>,
     numbers: AtomicU64,
     gaps: Mutex<gaps::Gaps>,
@@ -36,20 +39,20 @@ struct Kept {
 impl Record {
     fn new() -> Record {
         let calls = Mutex::new(Calls::new(SLACK));
-        Record(Arc::new(Kept { calls, numbers: AtomicU64::new(1), gaps: Mutex::default() }))
+        Record(Arc::new(RecordInner { calls, numbers: AtomicU64::new(1), gaps: Mutex::default() }))
     }
 
-    /// The next number for a send or request.
+    /// Allocates a unique number for a send or request.
     pub(crate) fn number(&self) -> u64 {
         self.0.numbers.fetch_add(1, Relaxed)
     }
 
-    /// The checker of sends and requests.
+    /// Returns the checker for sends and requests.
     pub(crate) fn calls(&self) -> MutexGuard<'_, Calls> {
         self.0.calls.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The checker of gaps.
+    /// Returns the gap checker.
     pub(crate) fn gaps(&self) -> MutexGuard<'_, gaps::Gaps> {
         self.0.gaps.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -58,33 +61,34 @@ impl Record {
 /// The size of a run.
 #[derive(Clone, Copy, Debug)]
 pub struct Size {
-    /// The least and the greatest number of nodes.
+    /// The minimum and maximum number of nodes.
     pub nodes: (usize, usize),
-    /// How long faults last.
+    /// The length of the fault injection phase.
     pub lasting: Duration,
-    /// The mean pause between two messages in the whole cluster.
+    /// The mean interval between messages, across the whole cluster.
     pub pause: Duration,
-    /// One of this many messages can be long.
+    /// One in this many messages may be large.
     pub long: u64,
 }
 
 impl Size {
-    /// Five to twenty nodes, five minutes.
+    /// Five to twenty nodes for five minutes.
     pub const SMOKE: Size = Size {
         nodes: (5, 20),
         lasting: Duration::from_secs(300),
         pause: Duration::from_millis(250),
         long: 50,
     };
-    /// Nine nodes, the most with which all observe each other.
+    /// Nine nodes: the largest cluster in which every node monitors every other node.
     pub const NINE: Size = Size { nodes: (9, 9), ..Size::SMOKE };
-    /// The most nodes in a full mesh.
+    /// The largest full mesh.
     pub const LARGE: Size = Size { nodes: (64, 64), ..Size::SMOKE };
-    /// A thousand nodes on rings, for a minute. During a large cut, each second of it takes minutes of real time.
+    /// A thousand nodes in a ring overlay, for one minute. During a large partition, each virtual second
+    /// takes minutes of real time.
     pub const HUGE: Size =
         Size { nodes: (1000, 1000), long: 1000, lasting: Duration::from_secs(60), ..Size::SMOKE };
 
-    /// For how many seconds of real time a run may make no progress.
+    /// Returns the watchdog timeout, in seconds of real time.
     fn bound(self) -> u32 {
         match self.nodes.1 {
             ..=20 => 120,
@@ -94,14 +98,14 @@ impl Size {
     }
 }
 
-/// The names of the two kinds of runs.
+/// Returns the name of the stateful or stateless variant, for messages.
 pub fn name(with_state: bool) -> &'static str {
     if with_state { "with a state" } else { "without a state" }
 }
 
-/// Runs nodes with a state, or without one.
+/// Runs the test with stateful or stateless nodes.
 pub fn run(seeds: Seeds, size: Size, with_state: bool) -> Result<Summary, Box<devts::sim::Failure>> {
-    let bound = &Bound::new(name(with_state), size.bound());
+    let bound = &Watchdog::new(name(with_state), size.bound());
     if with_state {
         seeds.run(|sim: &mut Sim<Stateful>| scenario(sim, bound, size, Stateful))
     } else {
@@ -109,14 +113,14 @@ pub fn run(seeds: Seeds, size: Size, with_state: bool) -> Result<Summary, Box<de
     }
 }
 
-/// Variations of a run. Each applies to a part of the seeds only, since it could hide bugs.
+/// Variations of a run. Each applies to only some seeds, because it could mask other bugs.
 #[derive(Clone, Copy, Debug)]
 struct Variation {
-    /// Windows and histories have their smallest sizes, so they fill up and unacknowledged events are lost.
+    /// Use the minimum window and history sizes, so that they fill up and unacknowledged events are lost.
     narrow: bool,
-    /// All nodes start at once, and half of them cannot reach their seed address.
+    /// Start all nodes at once, with about half of them unable to reach their seed address.
     cold: bool,
-    /// The largest full mesh. Larger views use rings.
+    /// The size of the largest full mesh. Larger clusters use the ring overlay.
     full_mesh: usize,
 }
 
@@ -124,7 +128,7 @@ impl Variation {
     fn config(self) -> Config {
         let mut config = Config::lan();
         config.engine.full_mesh = self.full_mesh;
-        // Long enough to occur, and short enough for the end of a run.
+        // Keep flap damping long enough to be exercised, but short enough for the cluster to settle.
         config.engine.steady_after = Duration::from_secs(3);
         if self.narrow {
             config.engine.history = 1 << 20;
@@ -134,7 +138,8 @@ impl Variation {
         config
     }
 
-    /// Nodes that cannot reach their seed start clusters of their own, which must merge.
+    /// Configures the faults. In a cold start, nodes that cannot reach their seed found separate clusters,
+    /// which must merge later.
     fn start<N: Node>(self, sim: &mut Sim<N>, count: usize, size: Size) {
         sim.faults(Faults::all());
         sim.lasting(size.lasting);
@@ -154,18 +159,18 @@ impl Variation {
 
 fn apart(rest: Plan, lost: Vec<MachineId>, until: Duration) -> Plan {
     let cut = Fault::partition([MachineId(0)], lost.clone());
-    let mend = Fault::Mend { from: [MachineId(0)].into(), to: lost.into(), both: true };
-    let start = Plan::new().at(Duration::ZERO, cut).at(until, mend);
+    let repair = Fault::Mend { from: [MachineId(0)].into(), to: lost.into(), both: true };
+    let start = Plan::new().at(Duration::ZERO, cut).at(until, repair);
     rest.steps.into_iter().fold(start, |plan, step| plan.at(step.at, step.fault))
 }
 
 fn scenario<N: Node + AsMut<EventLog> + AsRef<EventLog>>(
     sim: &mut Sim<N>,
-    bound: &Bound,
+    bound: &Watchdog,
     size: Size,
     wrap: fn(EventLog) -> N,
 ) {
-    let bounded = bound.begins(sim.seed());
+    let watched_run = bound.register(sim.seed());
     let (least, most) = size.nodes;
     let count = least + (sim.random() % (most - least + 1) as u64) as usize;
     let full_mesh = match sim.seed() % 6 {
@@ -173,20 +178,21 @@ fn scenario<N: Node + AsMut<EventLog> + AsRef<EventLog>>(
         3 => 9,
         _ => 64,
     };
-    let (narrow, cold) = (sim.random().is_multiple_of(4), sim.random().is_multiple_of(4));
+    let narrow = sim.random().is_multiple_of(4);
+    let cold = sim.random().is_multiple_of(4);
     let variation = Variation { narrow, cold, full_mesh };
     let record = Record::new();
-    let own = record.clone();
+    let node_record = record.clone();
     let run = sim.joining(count, move |place| {
         let me = LifeId::new(place.node() as u16, place.start() as u16 - 1);
-        devts::join(place.seeds(), wrap(EventLog::new(me, own.clone()))).config(variation.config())
+        devts::join(place.seeds(), wrap(EventLog::new(me, node_record.clone()))).config(variation.config())
     });
     variation.start(sim, count, size);
     sim.gaps(Gaps::Allowed);
     let summaries = sim.observe(|node: &N| node.as_ref().summary());
     calls_hold(sim, &run, &record, summaries.clone());
     events_hold(sim, summaries);
-    protocol_holds(sim, &run, bounded);
+    protocol_holds(sim, &run, watched_run);
     if !variation.narrow {
         gaps_hold(sim, &run, &record);
     }
@@ -197,7 +203,8 @@ fn scenario<N: Node + AsMut<EventLog> + AsRef<EventLog>>(
 }
 
 fn calls_hold<N: Node>(sim: &mut Sim<N>, run: &Run<N>, record: &Record, summaries: Observed<NodeSummary>) {
-    let (calls, now) = (record.clone(), run.clone());
+    let calls = record.clone();
+    let now = run.clone();
     sim.always("calls arrive at most once and in order, and end in time", {
         let calls = calls.clone();
         move || match calls.calls().violations().first() {
@@ -232,17 +239,17 @@ fn events_hold<N: Node>(sim: &mut Sim<N>, summaries: Observed<NodeSummary>) {
 }
 
 /// Checks that no node reports a protocol violation, and that dead members are removed.
-fn protocol_holds<N: Node>(sim: &mut Sim<N>, run: &Run<N>, bounded: Bounded) {
+fn protocol_holds<N: Node>(sim: &mut Sim<N>, run: &Run<N>, watched_run: WatchedRun) {
     let mut silence = silence::Silence::default();
     sim.always(
         "a dead node is removed from some view within 30 s",
-        once_a_second(run.clone(), move |run| silence.wrong(run)),
+        once_a_second(run.clone(), move |run| silence.check(run)),
     );
     let broken = |node: &NodeHandle<N>| node.counted().engine.misbehaved > 0;
     sim.always(
         "no node breaks the protocol",
         once_a_second(run.clone(), move |run| {
-            bounded.is_at(run.now());
+            watched_run.record_progress(run.now());
             match run.running().iter().find(|node| broken(node)) {
                 None => Ok(()),
                 Some(node) => Err(format!("n{} has closed a link because of a violation", node.id().get())),
@@ -251,7 +258,7 @@ fn protocol_holds<N: Node>(sim: &mut Sim<N>, run: &Run<N>, bounded: Bounded) {
     );
 }
 
-/// Limits an expensive check to once a second.
+/// Wraps an expensive check so that it runs at most once per virtual second.
 fn once_a_second<N: Node>(
     run: Run<N>,
     mut look: impl FnMut(&Run<N>) -> Result<(), String>,
@@ -267,12 +274,13 @@ fn once_a_second<N: Node>(
 }
 
 fn gaps_hold<N: Node>(sim: &mut Sim<N>, run: &Run<N>, record: &Record) {
-    let (run, record) = (run.clone(), record.clone());
+    let run = run.clone();
+    let record = record.clone();
     sim.always("gaps name only events that no member of the view has", move || {
         let lives = |life: Life| {
             let node = run.running().into_iter().find(|node| node.id() == life.node);
             node.is_some_and(|node| node.view().iter().any(|member| member.life() == life))
         };
-        record.gaps().wrong(run.now(), lives)
+        record.gaps().check(run.now(), lives)
     });
 }

@@ -1,25 +1,27 @@
-//! Checks that a dead node is removed from some view in time, even if its machine is silent.
+//! Checks that a dead node is removed from at least one view in time, even if its machine sends no connection
+//! resets.
 
 use devts::sim::Run;
 use devts::{Life, Node, NodeHandle, View};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Much longer than a member can be silent. A single node can be suspended or overloaded for as long, but not all of them.
-const MISSED: Duration = Duration::from_secs(30);
+/// The deadline for detecting a failure, which is far longer than the failure detector's timeout. One node
+/// can be paused or starved for this long, but not all nodes.
+const DETECTION_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The end of each machine's last life.
+/// Tracks each node's latest incarnation and when it was last seen running.
 #[derive(Debug, Default)]
 pub(crate) struct Silence {
     lives: BTreeMap<u64, (Life, Duration)>,
 }
 
 impl Silence {
-    /// Describes a dead node that all views still contain after [`MISSED`].
-    pub(crate) fn wrong<N: Node>(&mut self, run: &Run<N>) -> Result<(), String> {
+    /// Returns an error if a node has been dead for [`DETECTION_TIMEOUT`] and is still in every view.
+    pub(crate) fn check<N: Node>(&mut self, run: &Run<N>) -> Result<(), String> {
         let now = run.now();
         let views: Vec<View> = run.running().iter().map(|node| self.seen(node, now)).collect();
-        let long = |since: Duration| now.saturating_sub(since) >= MISSED;
+        let long = |since: Duration| now.saturating_sub(since) >= DETECTION_TIMEOUT;
         let everywhere = |life: Life| views.iter().all(|view| has(view, life));
         let mut dead = self.lives.values().filter(|(_, since)| long(*since));
         match dead.find(|(life, _)| !views.is_empty() && everywhere(*life)) {

@@ -1,4 +1,5 @@
-//! The traffic of a random run: events to all, sends and requests. Nodes can die meanwhile.
+//! Generates the workload of the randomized test: broadcasts, sends and requests, from nodes that can crash
+//! at any time.
 
 use super::nodes::{EventLog, Message, Request, UnansweredRequest, pair};
 use super::{DEADLINE, Record};
@@ -8,22 +9,22 @@ use devts_sim::check::LifeId;
 use devts_sim::check::calls::Answer;
 use std::time::Duration;
 
-/// One run's traffic.
+/// The parameters of one run's workload.
 pub(crate) struct Traffic<N> {
     pub(crate) run: Run<N>,
     pub(crate) record: Record,
     pub(crate) pause: Duration,
-    /// One of this many messages can be long.
+    /// One in this many messages may be large.
     pub(crate) long: u64,
-    /// The end of the traffic.
+    /// The time at which the workload stops.
     pub(crate) lasting: Duration,
 }
 
-/// The length of normal notes, at most. Longer ones are sent in fragments.
+/// The maximum size of a normal note. Large notes exercise fragmentation.
 const USUAL: u64 = 2_000;
 const LONG: u64 = 150_000;
 
-/// The number of sends in a burst.
+/// The maximum number of additional sends in a burst.
 const MANY: u64 = 150;
 
 pub(crate) async fn traffic<N: Node + AsMut<EventLog> + AsRef<EventLog>>(traffic: Traffic<N>) -> Result {
@@ -31,24 +32,25 @@ pub(crate) async fn traffic<N: Node + AsMut<EventLog> + AsRef<EventLog>>(traffic
     let quiet = quiet(&run, lasting);
     while !run.is_over() {
         let pause = pause.as_millis() as u64;
-        // Most pauses are short and some are long, so there are bursts and silence.
+        // Mix short and occasional long delays, to get both bursts and idle periods.
         let pause = if run.below(4) == 0 { run.below(pause * 6) } else { run.below(pause) };
         run.sleep(Duration::from_millis(pause)).await;
-        let (kind, other, length) =
-            (run.below(100), run.below(run.len() as u64) as usize, length(&run, long));
+        let kind = run.below(100);
+        let other = run.below(run.len() as u64) as usize;
+        let length = length(&run, long);
         let Some(node) = run.pick() else { continue };
         match kind {
             0..60 if run.now() >= quiet[node.id().get() as usize - 1] => {}
             0..60 => emit_notes(&run, node, length),
             60..80 => send_messages(&run, &record, node, other, length),
-            _ => ask(&run, &record, node, other),
+            _ => request_once(&run, &record, node, other),
         }
     }
     Ok(())
 }
 
-/// The time after which each machine emits nothing more, for half of them before the end. So their last events must arrive
-/// without later ones.
+/// Returns the time at which each machine stops emitting. About half of them stop early, which checks that
+/// their last events are delivered without any later event to reveal the loss.
 fn quiet<N: Node>(run: &Run<N>, lasting: Duration) -> Vec<Duration> {
     let most = lasting.as_secs();
     let until = |_| if run.below(2) == 0 { lasting } else { Duration::from_secs(run.below(most)) };
@@ -60,22 +62,24 @@ fn length<N: Node>(run: &Run<N>, long: u64) -> usize {
     run.below(most) as usize
 }
 
-/// Emits a note, or sometimes several at once, so that some share a run and snapshots fall between others.
+/// Emits a note, or occasionally a burst, so that some notes are batched together and some snapshots are
+/// taken mid-burst.
 fn emit_notes<N: Node + AsMut<EventLog>>(run: &Run<N>, node: NodeHandle<N>, length: usize) {
     let count = if run.below(25) == 0 { 2 + run.below(10) } else { 1 };
-    let (own, pause) = (run.clone(), Duration::from_millis(run.below(60)));
+    let handle = run.clone();
+    let pause = Duration::from_millis(run.below(60));
     run.spawn(async move {
         for _ in 0..count {
             emit_note(&node, length).await;
-            own.sleep(pause).await;
+            handle.sleep(pause).await;
         }
         Ok(())
     });
 }
 
 async fn emit_note<N: Node + AsMut<EventLog>>(node: &NodeHandle<N>, length: usize) {
-    // If the node dies before this call runs, no note was emitted.
-    let _spoken = node
+    // If the node dies before the closure runs, no note is emitted, so the error can be ignored.
+    let _emitted = node
         .with(move |node, cx| {
             let note = node.as_mut().emit_note(vec![7; length]);
             cx.emit(note).is_ok()
@@ -83,7 +87,8 @@ async fn emit_note<N: Node + AsMut<EventLog>>(node: &NodeHandle<N>, length: usiz
         .await;
 }
 
-/// The lives of two different running nodes.
+/// Returns the incarnations of a sender and a receiver, or `None` unless they are two different running
+/// nodes.
 async fn lives<N: Node + AsRef<EventLog>>(
     run: &Run<N>,
     from: &NodeHandle<N>,
@@ -96,7 +101,7 @@ async fn lives<N: Node + AsRef<EventLog>>(
     Some((from, to, id))
 }
 
-/// Sends a message, or sometimes many, at once or one after the other, so that some are on their way when a link is lost.
+/// Sends a message, or occasionally a burst, so that some messages are in flight when a link fails.
 fn send_messages<N: Node + AsRef<EventLog>>(
     run: &Run<N>,
     record: &Record,
@@ -104,19 +109,21 @@ fn send_messages<N: Node + AsRef<EventLog>>(
     to: usize,
     length: usize,
 ) {
-    // Never more than fit into the outgoing buffer, since senders that wait for room continue in any order.
+    // A burst must fit into the outgoing buffer, because senders that wait for capacity resume in arbitrary
+    // order.
     let many = run.below(30) == 0 && length <= USUAL as usize;
     let count = if many { 2 + run.below(MANY) } else { 1 };
     let pause = if run.below(2) == 0 { 0 } else { 1 + run.below(50) };
-    let (own, record) = (run.clone(), record.clone());
+    let handle = run.clone();
+    let record = record.clone();
     run.spawn(async move {
-        let mut between = lives(&own, &node, to).await;
+        let mut between = lives(&handle, &node, to).await;
         for _ in 0..count {
             let Some(pair_of_lives) = between else { return Ok(()) };
-            own.spawn(deliver(record.clone(), node.clone(), pair_of_lives, length));
+            handle.spawn(deliver(record.clone(), node.clone(), pair_of_lives, length));
             if pause > 0 {
-                own.sleep(Duration::from_millis(pause)).await;
-                between = lives(&own, &node, to).await;
+                handle.sleep(Duration::from_millis(pause)).await;
+                between = lives(&handle, &node, to).await;
             }
         }
         Ok(())
@@ -129,7 +136,8 @@ async fn deliver<N: Node>(
     (from, to, id): (LifeId, LifeId, NodeId),
     length: usize,
 ) -> Result {
-    // The first poll accepts the message, and nothing happens before it, so the numbers are in order.
+    // There is no await between taking the number and the first poll, which accepts the message, so numbers
+    // match the send order.
     let number = record.number();
     record.calls().sent(from, to, number);
     let sent =
@@ -140,13 +148,14 @@ async fn deliver<N: Node>(
     Ok(())
 }
 
-fn ask<N: Node + AsRef<EventLog>>(run: &Run<N>, record: &Record, node: NodeHandle<N>, to: usize) {
-    let (own, record) = (run.clone(), record.clone());
+fn request_once<N: Node + AsRef<EventLog>>(run: &Run<N>, record: &Record, node: NodeHandle<N>, to: usize) {
+    let handle = run.clone();
+    let record = record.clone();
     run.spawn(async move {
-        let Some((from, _, id)) = lives(&own, &node, to).await else { return Ok(()) };
+        let Some((from, _, id)) = lives(&handle, &node, to).await else { return Ok(()) };
         let number = record.number();
-        record.calls().asked(number, from, own.now() + DEADLINE);
-        let unanswered = own.below(4) == 0;
+        record.calls().asked(number, from, handle.now() + DEADLINE);
+        let unanswered = handle.below(4) == 0;
         let result = match unanswered {
             true => node.request(id, UnansweredRequest { number }).timeout(DEADLINE).await,
             false => node.request(id, Request { number }).timeout(DEADLINE).await,
@@ -156,7 +165,7 @@ fn ask<N: Node + AsRef<EventLog>>(run: &Run<N>, record: &Record, node: NodeHandl
             Ok(_) => return Err(devts::Error::msg("the reply belongs to another request")),
             Err(_) => Answer::Failed,
         };
-        record.calls().answered(number, answer, own.now());
+        record.calls().answered(number, answer, handle.now());
         Ok(())
     });
 }

@@ -1,4 +1,5 @@
-//! Faults that scenarios cannot express: damaged bytes, connections that do not come from nodes, and unknown events.
+//! Tests faults that scenario scripts cannot express: corrupted bytes, connections from clients that are not
+//! nodes, and unknown events.
 
 use devts::rt::{Accepted, BoxFuture, Listener, Runtime, Stream, Transport};
 use devts::{Builder, Context, Event, Node, NodeHandle, NodeId, PeerEvent, Rejected, RequestError};
@@ -18,7 +19,8 @@ const MS: Duration = Duration::from_millis(1);
 const S: Duration = Duration::from_secs(1);
 const PORT: u16 = 4000;
 
-// ---- the nodes ---------------------------------------------------------------------------------------------------------
+// ---- the nodes
+// ---------------------------------------------------------------------------------------------------------
 
 #[derive(Serialize, Deserialize, Event)]
 #[event("test.note")]
@@ -70,7 +72,7 @@ async fn receivers(world: &World, count: usize) -> Vec<NodeHandle<Receiver>> {
     nodes
 }
 
-/// Waits until the condition holds, for a limited virtual time.
+/// Polls until the condition holds, and panics if that takes longer than `bound` in virtual time.
 async fn until<F: Future<Output = bool>>(
     world: &World,
     bound: Duration,
@@ -79,7 +81,7 @@ async fn until<F: Future<Output = bool>>(
 ) {
     let late = world.now() + bound;
     while !holds().await {
-        assert!(world.now() < late, "not within {bound:?}: {what}");
+        assert!(world.now() < late, "timed out after {bound:?} waiting until {what}");
         world.sleep(20 * MS).await;
     }
 }
@@ -97,20 +99,20 @@ async fn all_received(world: &World, nodes: &[NodeHandle<Receiver>], numbers: u6
             .await;
             assert!(
                 received().await.unwrap().into_iter().eq(0..numbers),
-                "node {} got the notes of node {from} not once and in order",
+                "node {} did not receive the notes of node {from} exactly once and in order",
                 node.id()
             );
         }
     }
 }
 
-async fn nobody_failed(nodes: &[NodeHandle<Receiver>]) {
+async fn assert_no_member_failed(nodes: &[NodeHandle<Receiver>]) {
     for node in nodes {
         assert_eq!(node.with(|node, _| node.failed.clone()).await.unwrap(), []);
     }
 }
 
-/// Runs the test in worlds of several random seeds.
+/// Runs a test with three different random seeds.
 fn in_worlds<F: Future<Output = ()>>(test: impl Fn(World) -> F) {
     for seed in 1..=3 {
         let world = World::new(seed);
@@ -119,9 +121,9 @@ fn in_worlds<F: Future<Output = ()>>(test: impl Fn(World) -> F) {
     }
 }
 
-// ---- damaged bytes -----------------------------------------------------------------------------------------------------
+// ---- corrupted bytes --------------------------------------------------------------------------------------
 
-/// The network interface of a machine, which sometimes damages a bit in what is read.
+/// A transport that occasionally flips a bit in the received data.
 #[derive(Clone, Debug)]
 struct Damaging {
     inner: Arc<dyn Transport>,
@@ -161,7 +163,8 @@ impl Damaging {
 
 impl Transport for Damaging {
     fn listen(&self, address: SocketAddr) -> BoxFuture<io::Result<Box<dyn Listener>>> {
-        let (this, listening) = (self.clone(), self.inner.listen(address));
+        let this = self.clone();
+        let listening = self.inner.listen(address);
         Box::pin(async move {
             let inner = listening.await?;
             Ok(Box::new(DamagingListener { inner, damaging: this }) as Box<dyn Listener>)
@@ -169,7 +172,8 @@ impl Transport for Damaging {
     }
 
     fn connect(&self, address: SocketAddr) -> BoxFuture<io::Result<Box<dyn Stream>>> {
-        let (this, connecting) = (self.clone(), self.inner.connect(address));
+        let this = self.clone();
+        let connecting = self.inner.connect(address);
         Box::pin(async move { Ok(this.wrap(connecting.await?)) })
     }
 
@@ -227,10 +231,10 @@ impl futures_io::AsyncWrite for Damaged {
     }
 }
 
-/// n2 reads a flipped bit every few kilobytes. Each closes a link, but no event is damaged or lost, and no member is declared
-/// failed.
+/// n2 receives a flipped bit every few kilobytes. Each flip closes a link, but no event is corrupted or lost,
+/// and no member is declared failed.
 #[test]
-fn flipped_bits_damage_no_event_and_fail_no_member() {
+fn bit_flips_corrupt_no_event_and_cause_no_member_failure() {
     in_worlds(async |world| {
         let mut nodes = receivers(&world, 1).await;
         let machine = world.machine("n2");
@@ -240,7 +244,8 @@ fn flipped_bits_damage_no_event_and_fail_no_member() {
         until(&world, 5 * S, "all are members", async || nodes.iter().all(|node| node.view().len() == 3))
             .await;
         for node in &nodes {
-            // n2 had to join twice if its link broke meanwhile, and the others saw the end of its first life.
+            // If n2's link broke during its join, it joined again and the other nodes saw its first
+            // incarnation fail. Ignore those failures.
             node.with(|node, _| node.failed.clear()).await.unwrap();
         }
         for number in 0..3000 {
@@ -250,15 +255,17 @@ fn flipped_bits_damage_no_event_and_fail_no_member() {
             world.sleep(20 * MS).await;
         }
         all_received(&world, &nodes, 3000).await;
-        nobody_failed(&nodes).await;
+        assert_no_member_failed(&nodes).await;
         let flipped = damaging.damage.lock().unwrap().flipped;
         assert!(flipped > 20, "{flipped} bits were flipped");
     });
 }
 
-// ---- silent connections ------------------------------------------------------------------------------------------------
+// ---- silent connections
+// ------------------------------------------------------------------------------------------------
 
-/// Opens connections to a node that send nothing, or a byte a second, and records how long each lasts.
+/// Repeatedly opens a connection that sends nothing, or one byte per second, and records how long the node
+/// keeps it open.
 async fn silent(machine: Machine, to: SocketAddr, trickle: bool, held: Arc<Mutex<Vec<Duration>>>) {
     loop {
         let Ok(mut stream) = machine.transport().connect(to).await else {
@@ -286,14 +293,14 @@ async fn silent(machine: Machine, to: SocketAddr, trickle: bool, held: Arc<Mutex
     }
 }
 
-/// 320 connections from 20 addresses send nothing, or a byte a second. Each is closed after 5 s, and a member can join
-/// meanwhile.
+/// 320 connections from 20 addresses send nothing, or one byte per second. Each must be closed after 5 s, and
+/// a new member must be able to join in the meantime.
 #[test]
 fn silent_connections_are_closed_after_five_seconds() {
     in_worlds(|world| connect_silently(world, 20));
 }
 
-/// More silent connections than the 1 024 that a node accepts.
+/// Opens more silent connections than the node's limit of 1 024.
 #[test]
 fn a_thousand_silent_connections_do_not_prevent_a_join() {
     in_worlds(|world| connect_silently(world, 70));
@@ -324,18 +331,19 @@ async fn connect_silently(world: World, clients: usize) {
         world.sleep(50 * MS).await;
     }
     all_received(&world, &nodes, 200).await;
-    nobody_failed(&nodes).await;
+    assert_no_member_failed(&nodes).await;
     let held = held.lock().unwrap();
     let longest = held.iter().max().unwrap();
     assert!(held.len() > 16 * clients, "{} connections were closed", held.len());
-    assert!(*longest <= 5 * S + 100 * MS, "one was held for {longest:?}");
+    assert!(*longest <= 5 * S + 100 * MS, "a connection stayed open for {longest:?}");
 }
 
-// ---- clocks ------------------------------------------------------------------------------------------------------------
+// ---- clocks
+// ------------------------------------------------------------------------------------------------------------
 
-/// For an hour one clock is 1 % fast and another 1 % slow, and no member is suspected.
+/// One clock runs 1 % fast and another 1 % slow for an hour, and no member is suspected.
 #[test]
-fn clocks_of_different_speed_cause_no_suspicion() {
+fn clock_drift_causes_no_suspicion() {
     in_worlds(async |world| {
         let nodes = receivers(&world, 3).await;
         for (node, per_mille) in [(MachineId(1), 10), (MachineId(2), -10)] {
@@ -346,20 +354,21 @@ fn clocks_of_different_speed_cause_no_suspicion() {
             let why = node.why(other.id()).await.unwrap().to_string();
             assert!(!why.contains("suspected") && !why.contains("down"), "{why}");
         }
-        nobody_failed(&nodes).await;
+        assert_no_member_failed(&nodes).await;
     });
 }
 
-// ---- unknown events ----------------------------------------------------------------------------------------------------
+// ---- unknown events
+// ----------------------------------------------------------------------------------------------------
 
-/// A node that emits events which the others do not know.
+/// A node that emits events for which its peers have no handler.
 struct UnknownEmitter;
 
 #[devts::node("emitter")]
 impl Node for UnknownEmitter {}
 
-/// A request without a handler gets an error. An unknown event is reported once to its receiver and counted. The link stays
-/// open for known events.
+/// A request without a handler fails with an error. Unknown events are counted and reported once to the
+/// receiver, and the link stays open for known events.
 #[test]
 fn events_without_a_handler_are_reported_once_and_keep_the_link_open() {
     in_worlds(async |world| {
@@ -388,6 +397,6 @@ fn events_without_a_handler_are_reported_once_and_keep_the_link_open() {
             assert!(node.counted().unknown >= 100);
         }
         assert_eq!(nodes[0].counted().engine.links_up, links);
-        nobody_failed(&nodes).await;
+        assert_no_member_failed(&nodes).await;
     });
 }

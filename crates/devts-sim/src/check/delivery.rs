@@ -1,4 +1,4 @@
-//! Checks the delivery of events, during a run and at its end.
+//! Checks the delivery guarantees of events, both during a run and at its end.
 
 #[cfg(test)]
 mod tests;
@@ -8,29 +8,33 @@ pub use violation::Violation;
 
 use super::LifeId;
 
-/// How many violations are kept. Later ones are only counted, since one mistake can repeat a million times.
-const KEPT: usize = 100;
+/// The maximum number of violations to store. Further violations are only counted, because a single bug can
+/// trigger millions of them.
+const MAX_VIOLATIONS: usize = 100;
 
 /// Whether a run may have gaps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Gaps {
-    /// A gap replaces the events that it names.
+    /// Events may be lost as long as they are reported as a gap.
     Allowed,
-    /// Each gap is a [`Violation::GapForbidden`]. For runs in which no node is away for longer than the histories last.
+    /// Every gap is a [`Violation::GapForbidden`]. Use this for runs in which no node is disconnected for
+    /// longer than its peers retain events.
     Forbidden,
 }
 
-/// Checks that every node handles the events of each origin once and in order, or gets a gap for them.
+/// Checks that every node handles each origin's events exactly once and in order, or is notified of a gap.
 ///
-/// Record everything in the order in which it happens: an event before it is handled, the join of a node before anything else
-/// of it. The events of an origin are numbered from 1. After a violation the checker continues as if it were right, so one
-/// mistake gives one violation.
+/// Record all operations in the order in which they occur: an emit before the event is handled, and a node's
+/// join before anything else that it does. Each origin's sequence numbers start at 1. After a violation the
+/// checker accepts the offending operation and continues, so that one bug does not cause a cascade of
+/// violations.
 ///
 /// ```
 /// use devts_sim::check::LifeId;
 /// use devts_sim::check::delivery::{Delivery, Gaps};
 ///
-/// let (n1, n3) = (LifeId::new(0, 0), LifeId::new(2, 0));
+/// let n1 = LifeId::new(0, 0);
+/// let n3 = LifeId::new(2, 0);
 /// let mut delivery = Delivery::new();
 /// delivery.joined(n3, []);
 /// (1..=9).for_each(|number| delivery.emitted(n1, number));
@@ -42,14 +46,14 @@ pub enum Gaps {
 /// ```
 #[derive(Clone, Debug, Default)]
 pub struct Delivery {
-    /// By machine and boot: the place in `lives` plus one, or 0.
-    places: Vec<Vec<u32>>,
+    /// Maps a machine and boot number to an index into `lives` plus one. 0 means unknown.
+    indexes: Vec<Vec<u32>>,
     lives: Vec<Life>,
-    /// Counts emissions and joins, to compare their order.
+    /// A logical clock that orders emits and joins.
     step: u64,
     gaps: Vec<Violation>,
     violations: Vec<Violation>,
-    /// The number of violations that were not kept.
+    /// The number of violations that were not stored.
     more: u64,
 }
 
@@ -57,11 +61,13 @@ pub struct Delivery {
 struct Life {
     id: LifeId,
     emitted: u64,
-    /// The step of its last emission.
-    spoke: u64,
+    /// The logical time of the incarnation's latest emit.
+    last_emit: u64,
+    /// The logical time at which the incarnation joined.
     joined: Option<u64>,
     stopped: bool,
-    /// By the origin's place: the last event that it handled, restored, got a gap for, or does not need.
+    /// For each origin, the highest sequence number that is accounted for: handled, restored from a snapshot,
+    /// reported as a gap, or emitted before the join.
     known: Vec<u64>,
 }
 
@@ -71,14 +77,15 @@ impl Delivery {
         Delivery::default()
     }
 
-    /// Records that `origin` emitted the event with this number.
+    /// Records that `origin` emitted the event with this sequence number.
     pub fn emitted(&mut self, origin: LifeId, number: u64) {
-        let place = self.place(origin);
+        let index = self.index(origin);
         self.step += 1;
-        let life = &mut self.lives[place];
-        let (before, stopped) = (life.emitted, life.stopped);
+        let life = &mut self.lives[index];
+        let before = life.emitted;
+        let stopped = life.stopped;
         life.emitted = number.max(before);
-        life.spoke = self.step;
+        life.last_emit = self.step;
         if number != before + 1 {
             self.report(Violation::Numbered { origin, number, after: before });
         }
@@ -87,24 +94,26 @@ impl Delivery {
         }
     }
 
-    /// Records that `receiver` joined. It does not get the events up to the numbers in `baseline`.
+    /// Records that `receiver` joined. It is not expected to handle events up to the sequence numbers in
+    /// `baseline`.
     pub fn joined(&mut self, receiver: LifeId, baseline: impl IntoIterator<Item = (LifeId, u64)>) {
-        let place = self.place(receiver);
+        let index = self.index(receiver);
         self.step += 1;
-        if self.lives[place].joined.replace(self.step).is_some() {
+        if self.lives[index].joined.replace(self.step).is_some() {
             self.report(Violation::JoinedTwice { receiver });
         }
-        self.raise(receiver, baseline);
+        self.advance_to(receiver, baseline);
     }
 
-    /// Records that `receiver` took `count` events of `origin`, starting with `first`, even if it has no handler for them.
+    /// Records that `receiver` consumed `count` events from `origin`, starting at `first`. Include events for
+    /// which the receiver has no handler.
     pub fn handled(&mut self, receiver: LifeId, origin: LifeId, first: u64, count: u64) {
         if let Some(more) = count.checked_sub(1) {
             self.account(receiver, origin, first, first + more, true);
         }
     }
 
-    /// Records that `receiver` got a gap for the events `first` to `last` of `origin`.
+    /// Records that `receiver` was notified of a gap covering `first..=last` from `origin`.
     pub fn gap(&mut self, receiver: LifeId, origin: LifeId, first: u64, last: u64) {
         if last < first {
             return self.report(Violation::EmptyGap { receiver, origin, first, last });
@@ -113,31 +122,34 @@ impl Delivery {
         self.gaps.push(Violation::GapForbidden { receiver, origin, first, last });
     }
 
-    /// Records that `receiver` restored or merged a snapshot with the events up to these numbers.
+    /// Records that `receiver` restored or merged a snapshot with the given version vector.
     ///
-    /// Later events that it has handled already still count.
+    /// Events beyond the vector that the receiver has already handled still count as handled.
     pub fn restored(&mut self, receiver: LifeId, vector: impl IntoIterator<Item = (LifeId, u64)>) {
-        let place = self.place(receiver);
-        if self.may(place, || "restored a state".to_owned()) {
-            self.raise(receiver, vector);
+        let index = self.index(receiver);
+        if self.check_active(index, || "restored a state".to_owned()) {
+            self.advance_to(receiver, vector);
         }
     }
 
-    /// Records that `life` left or crashed.
+    /// Records that the process `life` left the cluster or crashed.
     pub fn stopped(&mut self, life: LifeId) {
-        let place = self.place(life);
-        self.lives[place].stopped = true;
+        let index = self.index(life);
+        self.lives[index].stopped = true;
     }
 
-    /// The violations so far, the oldest first, at most a hundred. [`finish`](Delivery::finish) also counts the others.
+    /// Returns the first 100 violations found so far, oldest first. [`finish`](Delivery::finish) also reports
+    /// how many more there were.
     pub fn violations(&self) -> &[Violation] {
         &self.violations
     }
 
-    /// Checks the end of a run, once all faults have ended and nothing is on its way, and returns all violations.
+    /// Runs the final checks and returns all violations. Call this once all faults are healed and no events
+    /// are in flight.
     ///
-    /// Each life in `alive` must have all events of the others, or gaps for them. Of an origin that has ended, all lives that
-    /// joined before its last event must have the same events.
+    /// Every process in `alive` must have handled all events from the other live processes, or been notified
+    /// of a gap. For an origin that has exited, all processes that joined before its last emit must agree on
+    /// its events.
     pub fn finish(&self, alive: &[LifeId], rule: Gaps) -> Vec<Violation> {
         let mut found = self.violations.clone();
         if rule == Gaps::Forbidden {
@@ -147,11 +159,11 @@ impl Delivery {
             alive.iter().filter_map(|id| self.life(*id)).filter(|l| !l.stopped).collect();
         let absent = alive.iter().filter(|id| self.life(**id).is_none_or(|life| life.joined.is_none()));
         found.extend(absent.map(|receiver| Violation::NeverJoined { receiver: *receiver }));
-        for (place, origin) in self.lives.iter().enumerate() {
+        for (index, origin) in self.lives.iter().enumerate() {
             if alive.contains(&origin.id) {
-                found.extend(receivers.iter().filter_map(|receiver| lost(receiver, origin, place)));
+                found.extend(receivers.iter().filter_map(|receiver| lost(receiver, origin, index)));
             } else {
-                found.extend(disagreements(&receivers, origin, place));
+                found.extend(disagreements(&receivers, origin, index));
             }
         }
         if self.more > 0 {
@@ -160,40 +172,43 @@ impl Delivery {
         found
     }
 
-    /// Records events or a gap. They must follow directly on what the receiver has.
+    /// Records a range of events that was handled or reported as a gap. The range must directly follow the
+    /// receiver's position.
     fn account(&mut self, receiver: LifeId, origin: LifeId, first: u64, last: u64, came: bool) {
-        let (to, of) = (self.place(receiver), self.place(origin));
-        let emitted = self.lives[of].emitted;
-        let slot = self.lives[to].knows_mut(of);
+        let receiver_index = self.index(receiver);
+        let origin_index = self.index(origin);
+        let emitted = self.lives[origin_index].emitted;
+        let slot = self.lives[receiver_index].knows_mut(origin_index);
         let known = *slot;
         *slot = known.max(last.min(emitted));
         let usual = first == known + 1 && last <= emitted;
-        let life = &self.lives[to];
+        let life = &self.lives[receiver_index];
         if usual && life.joined.is_some() && !life.stopped {
             return;
         }
-        let deed = || format!("{} {first} of {origin}", if came { "handled" } else { "got a gap for" });
-        if !self.may(to, deed) {
+        let describe = || format!("{} {first} of {origin}", if came { "handled" } else { "got a gap for" });
+        if !self.check_active(receiver_index, describe) {
             return;
         }
         if last > emitted || first == 0 {
             self.report(Violation::FromNowhere { receiver, origin, first, last, emitted, came });
         } else if first <= known {
             let twice = Violation::Twice { receiver, origin, number: first, known };
-            let told = Violation::GapOfKnown { receiver, origin, first, last, known };
-            self.report(if came { twice } else { told });
+            let gap_of_known = Violation::GapOfKnown { receiver, origin, first, last, known };
+            self.report(if came { twice } else { gap_of_known });
         } else if first > known + 1 && receiver != origin {
-            // A node handles only those of its own events that it also sends to itself, so the others are no gap.
+            // A node handles only those of its own events that it also delivers to itself, so skipping its
+            // own events is not a violation.
             self.report(Violation::OutOfOrder { receiver, origin, number: first, after: known, came });
         }
     }
 
-    fn raise(&mut self, receiver: LifeId, vector: impl IntoIterator<Item = (LifeId, u64)>) {
-        let to = self.place(receiver);
+    fn advance_to(&mut self, receiver: LifeId, vector: impl IntoIterator<Item = (LifeId, u64)>) {
+        let receiver_index = self.index(receiver);
         for (origin, last) in vector {
-            let of = self.place(origin);
-            let emitted = self.lives[of].emitted;
-            let known = self.lives[to].knows_mut(of);
+            let origin_index = self.index(origin);
+            let emitted = self.lives[origin_index].emitted;
+            let known = self.lives[receiver_index].knows_mut(origin_index);
             *known = (*known).max(last.min(emitted));
             if last > emitted {
                 self.report(Violation::VectorFromNowhere { receiver, origin, last, emitted });
@@ -201,20 +216,22 @@ impl Delivery {
         }
     }
 
-    /// Checks that a life has joined and not ended.
-    fn may(&mut self, place: usize, deed: impl Fn() -> String) -> bool {
-        let life = &self.lives[place];
-        let (life, joined, stopped) = (life.id, life.joined.is_some(), life.stopped);
+    /// Returns whether the incarnation has joined and not yet stopped, and reports a violation otherwise.
+    fn check_active(&mut self, index: usize, describe: impl Fn() -> String) -> bool {
+        let life = &self.lives[index];
+        let joined = life.joined.is_some();
+        let stopped = life.stopped;
+        let life = life.id;
         if stopped {
-            self.report(Violation::AfterStop { life, what: deed() });
+            self.report(Violation::AfterStop { life, what: describe() });
         } else if !joined {
-            self.report(Violation::BeforeJoining { life, what: deed() });
+            self.report(Violation::BeforeJoining { life, what: describe() });
         }
         joined && !stopped
     }
 
     fn report(&mut self, violation: Violation) {
-        if self.violations.len() < KEPT {
+        if self.violations.len() < MAX_VIOLATIONS {
             self.violations.push(violation);
         } else {
             self.more += 1;
@@ -222,27 +239,35 @@ impl Delivery {
     }
 
     fn life(&self, id: LifeId) -> Option<&Life> {
-        let place = *self.places.get(usize::from(id.machine))?.get(usize::from(id.boot))?;
-        self.lives.get((place as usize).checked_sub(1)?)
+        let index = *self.indexes.get(usize::from(id.machine))?.get(usize::from(id.boot))?;
+        self.lives.get((index as usize).checked_sub(1)?)
     }
 
-    fn place(&mut self, id: LifeId) -> usize {
-        let (machine, boot) = (usize::from(id.machine), usize::from(id.boot));
-        match self.places.get(machine).and_then(|boots| boots.get(boot)) {
-            Some(place) if *place > 0 => *place as usize - 1,
+    fn index(&mut self, id: LifeId) -> usize {
+        let machine = usize::from(id.machine);
+        let boot = usize::from(id.boot);
+        match self.indexes.get(machine).and_then(|boots| boots.get(boot)) {
+            Some(index) if *index > 0 => *index as usize - 1,
             _ => self.add(id, machine, boot),
         }
     }
 
     fn add(&mut self, id: LifeId, machine: usize, boot: usize) -> usize {
-        if self.places.len() <= machine {
-            self.places.resize(machine + 1, Vec::new());
+        if self.indexes.len() <= machine {
+            self.indexes.resize(machine + 1, Vec::new());
         }
-        let boots = &mut self.places[machine];
+        let boots = &mut self.indexes[machine];
         if boots.len() <= boot {
             boots.resize(boot + 1, 0);
         }
-        self.lives.push(Life { id, emitted: 0, spoke: 0, joined: None, stopped: false, known: Vec::new() });
+        self.lives.push(Life {
+            id,
+            emitted: 0,
+            last_emit: 0,
+            joined: None,
+            stopped: false,
+            known: Vec::new(),
+        });
         boots[boot] = self.lives.len() as u32;
         self.lives.len() - 1
     }
@@ -261,28 +286,33 @@ impl Life {
     }
 }
 
-fn lost(receiver: &Life, origin: &Life, place: usize) -> Option<Violation> {
-    let known = receiver.knows(place);
+fn lost(receiver: &Life, origin: &Life, index: usize) -> Option<Violation> {
+    let known = receiver.knows(index);
     let owed = receiver.joined.is_some() && receiver.id != origin.id && known < origin.emitted;
-    let (receiver, origin, last) = (receiver.id, origin.id, origin.emitted);
-    owed.then_some(Violation::Lost { receiver, origin, first: known + 1, last })
+    owed.then_some(Violation::Lost {
+        receiver: receiver.id,
+        origin: origin.id,
+        first: known + 1,
+        last: origin.emitted,
+    })
 }
 
-/// Finds lives that had joined before the last event of an ended origin, but have fewer of its events than others.
-fn disagreements(receivers: &[&Life], origin: &Life, place: usize) -> Vec<Violation> {
-    let there = |life: &&&Life| life.joined.is_some_and(|joined| joined < origin.spoke);
-    let witnesses: Vec<&&Life> = receivers.iter().filter(there).collect();
-    let Some(most) = witnesses.iter().max_by_key(|life| (life.knows(place), std::cmp::Reverse(life.id)))
+/// Finds receivers that joined before a stopped origin's last emit but have seen fewer of its events than
+/// another receiver has.
+fn disagreements(receivers: &[&Life], origin: &Life, index: usize) -> Vec<Violation> {
+    let joined_in_time = |life: &&&Life| life.joined.is_some_and(|joined| joined < origin.last_emit);
+    let witnesses: Vec<&&Life> = receivers.iter().filter(joined_in_time).collect();
+    let Some(most) = witnesses.iter().max_by_key(|life| (life.knows(index), std::cmp::Reverse(life.id)))
     else {
         return Vec::new();
     };
-    let less = witnesses.iter().filter(|life| life.knows(place) < most.knows(place));
+    let less = witnesses.iter().filter(|life| life.knows(index) < most.knows(index));
     let disagree = |life: &&&Life| Violation::Disagree {
         origin: origin.id,
         receiver: life.id,
-        last: life.knows(place),
+        last: life.knows(index),
         other: most.id,
-        most: most.knows(place),
+        most: most.knows(index),
     };
     less.map(disagree).collect()
 }

@@ -1,4 +1,5 @@
-//! A directory on a simulated disk, as nodes see it. The disk has no directories, so their names begin with its path.
+//! Implements `devts_rt::Disk` for a directory on a simulated disk. The disk has no real directories, so the
+//! path is used as a prefix of each file name.
 
 use super::{Disk, File};
 use std::fmt;
@@ -49,7 +50,8 @@ impl devts_rt::Disk for Folder {
     }
 
     fn lock(&self, name: &str) -> io::Result<devts_rt::Lock> {
-        let (disk, path) = (self.disk.clone(), self.path(name));
+        let disk = self.disk.clone();
+        let path = self.path(name);
         let mut state = disk.lock();
         if !state.locked.insert(path.clone()) {
             return Err(io::ErrorKind::WouldBlock.into());
@@ -60,7 +62,7 @@ impl devts_rt::Disk for Folder {
     }
 }
 
-/// A name that a process has locked. The end of the process unlocks it, too.
+/// A file lock, which is released when it is dropped or when its process exits.
 struct Locked {
     disk: Disk,
     path: String,
@@ -78,7 +80,7 @@ impl Drop for Locked {
 
 impl devts_rt::File for File {
     fn read(&self) -> io::Result<Vec<u8>> {
-        let mut content = vec![0; usize::try_from(self.len()?).expect("a simulated file is short")];
+        let mut content = vec![0; usize::try_from(self.len()?).expect("a simulated file is at most 1 GiB")];
         self.read_exact_at(0, &mut content)?;
         Ok(content)
     }

@@ -1,19 +1,20 @@
-//! The file names of a disk: the current ones, and those that survive a power loss.
+//! Models a disk's directory entries: the current entries, and those that would survive a power loss.
 
 use super::Loss;
 use crate::Rng;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The kernel writes back older changes than these. It also bounds the memory of removed files.
+/// The maximum number of unsynced directory changes. The kernel writes older changes back, which also bounds
+/// the memory held by removed files.
 const WRITE_BACK: usize = 64;
 
 #[derive(Clone, Default)]
 pub(super) struct Names {
     /// The current names.
-    shown: BTreeMap<String, u64>,
+    current: BTreeMap<String, u64>,
     /// The names that survive a power loss.
     durable: BTreeMap<String, u64>,
-    /// The changes between them, oldest first.
+    /// The unsynced changes, oldest first.
     changes: Vec<Change>,
 }
 
@@ -57,11 +58,11 @@ impl Change {
 
 impl Names {
     pub(super) fn get(&self, name: &str) -> Option<u64> {
-        self.shown.get(name).copied()
+        self.current.get(name).copied()
     }
 
     pub(super) fn list(&self) -> Vec<String> {
-        self.shown.keys().cloned().collect()
+        self.current.keys().cloned().collect()
     }
 
     pub(super) fn create(&mut self, name: &str, file: u64) {
@@ -85,19 +86,19 @@ impl Names {
     }
 
     fn change(&mut self, change: Change) {
-        change.apply(&mut self.shown);
+        change.apply(&mut self.current);
         self.changes.push(change);
         if self.changes.len() > WRITE_BACK {
             self.changes.remove(0).apply(&mut self.durable);
         }
     }
 
-    /// Whether a file has a name.
+    /// Returns whether a directory entry refers to `file`.
     pub(super) fn has(&self, file: u64) -> bool {
-        self.shown.values().any(|shown| *shown == file)
+        self.current.values().any(|current| *current == file)
     }
 
-    /// Whether a file has a name, or can have one after a power loss.
+    /// Returns whether a directory entry refers to `file`, or could do so after a power loss.
     pub(super) fn may_have(&self, file: u64) -> bool {
         let changing = self.changes.iter().any(|change| change.file() == file);
         changing || self.has(file) || self.durable.values().any(|durable| *durable == file)
@@ -105,10 +106,10 @@ impl Names {
 
     pub(super) fn sync_all(&mut self) {
         self.changes.clear();
-        self.durable.clone_from(&self.shown);
+        self.durable.clone_from(&self.current);
     }
 
-    /// Makes the changes of this file durable, and the earlier changes of its names.
+    /// Makes the directory changes for `file` durable, together with all earlier changes to the same names.
     pub(super) fn sync(&mut self, file: u64) {
         let mut names: BTreeSet<String> = BTreeSet::new();
         let mut durable = Vec::new();
@@ -126,7 +127,8 @@ impl Names {
         self.changes = rest;
     }
 
-    /// Loses random changes. With a lost one, all later changes of its names are lost.
+    /// Discards a random subset of the unsynced changes. If a change is lost, so are all later changes to the
+    /// same names.
     pub(super) fn crash(&mut self, loss: Loss, rng: &mut Rng) {
         let mut lost: BTreeSet<String> = BTreeSet::new();
         for change in std::mem::take(&mut self.changes) {
@@ -141,6 +143,6 @@ impl Names {
                 change.apply(&mut self.durable);
             }
         }
-        self.shown.clone_from(&self.durable);
+        self.current.clone_from(&self.durable);
     }
 }

@@ -1,4 +1,4 @@
-//! Draws a plan: one fault after the other, each with its end.
+//! Generates a random plan, one fault at a time, together with the step that repairs each fault.
 
 use std::time::Duration;
 
@@ -10,8 +10,8 @@ use crate::rng::Rng;
 /// Milliseconds since the start of the plan.
 type Ms = u64;
 
-/// A ring or a chain has at most this many groups of machines. Longer ones do not occur in real networks.
-const PARTS: usize = 20;
+/// The maximum number of groups in a ring or chain. Real networks do not have longer ones.
+const MAX_GROUPS: usize = 20;
 
 pub(super) struct Draft {
     rng: Rng,
@@ -20,8 +20,8 @@ pub(super) struct Draft {
     most_down: usize,
     every: Ms,
     during: Ms,
-    /// For each machine, the end of its crash or pause.
-    away: Vec<Option<Ms>>,
+    /// For each machine, the time at which it recovers from its latest crash or pause.
+    down_until: Vec<Option<Ms>>,
     plan: Plan,
 }
 
@@ -38,17 +38,17 @@ impl Draft {
             most_down: faults.most_down_of(machines),
             every: whole_ms(faults.every).max(100),
             during: whole_ms(during),
-            away: vec![None; machines],
+            down_until: vec![None; machines],
             plan: Plan::new(),
         }
     }
 
-    /// Draws faults until there is no time left.
+    /// Generates faults until the time limit is reached.
     pub(super) fn plan(mut self) -> Plan {
         let mut at = self.gap();
         while at < self.during && !self.kinds.is_empty() {
-            let one = self.below(self.kinds.len());
-            self.add(self.kinds[one], at);
+            let index = self.below(self.kinds.len());
+            self.add(self.kinds[index], at);
             at = at.saturating_add(self.gap());
         }
         self.plan
@@ -57,8 +57,8 @@ impl Draft {
     fn add(&mut self, kind: FaultKind, at: Ms) {
         match kind {
             FaultKind::Split | FaultKind::Isolate | FaultKind::Bridge | FaultKind::Pair => self.cut(kind, at),
-            FaultKind::Ring => self.cut_many(at, &Fault::ring(self.machines.min(PARTS))),
-            FaultKind::Chain => self.cut_many(at, &Fault::chain(self.machines.min(PARTS))),
+            FaultKind::Ring => self.cut_many(at, &Fault::ring(self.machines.min(MAX_GROUPS))),
+            FaultKind::Chain => self.cut_many(at, &Fault::chain(self.machines.min(MAX_GROUPS))),
             FaultKind::OneWay => self.cut_one_way(at),
             FaultKind::Flap => self.flap(at),
             FaultKind::Loss => self.lose(at),
@@ -75,7 +75,7 @@ impl Draft {
         }
     }
 
-    // ---- between machines ---------------------------------------------------------------------------------------
+    // ---- network faults -----------------------------------------------------------------------------------
 
     fn cut(&mut self, kind: FaultKind, at: Ms) {
         let (from, to) = self.sides(kind);
@@ -91,18 +91,20 @@ impl Draft {
 
     fn cut_between(&mut self, at: Ms, end: Ms, from: Nodes, to: Nodes, both: bool) {
         self.step(at, Fault::Cut { from: from.clone(), to: to.clone(), both });
-        self.mend(end, from, to, both);
+        self.repair(end, from, to, both);
     }
 
-    /// Cuts the network into a ring or a chain, which ends with a `heal`.
+    /// Partitions the network into a ring or chain, and schedules a `heal` to repair it.
     fn cut_many(&mut self, at: Ms, cuts: &[Fault]) {
         let end = self.end(at, 1_000, 60_000);
         let all = Nodes::all(self.machines);
         let whole = |parts: &Nodes| -> Nodes {
-            all.iter().filter(|machine| parts.contains(MachineId(machine.0 % PARTS))).collect()
+            all.iter().filter(|machine| parts.contains(MachineId(machine.0 % MAX_GROUPS))).collect()
         };
         for cut in cuts {
-            let Fault::Cut { from, to, both } = cut else { unreachable!("rings and chains are cuts") };
+            let Fault::Cut { from, to, both } = cut else {
+                unreachable!("`ring` and `chain` only return partitions")
+            };
             self.step(at, Fault::Cut { from: whole(from), to: whole(to), both: *both });
         }
         self.step(end, Fault::Heal);
@@ -110,7 +112,8 @@ impl Draft {
 
     fn flap(&mut self, at: Ms) {
         let (from, to) = self.any_sides();
-        let (up, down) = (self.span(500, 20_000), self.span(500, 20_000));
+        let up = self.span(500, 20_000);
+        let down = self.span(500, 20_000);
         let time = self.end(at, 5_000, 120_000) - at;
         self.step(at, Fault::Flap { from, to, up: ms(up), down: ms(down), time: ms(time) });
     }
@@ -121,7 +124,7 @@ impl Draft {
         let percent = 5 + u8::try_from(self.rng.below(36)).expect("below 36");
         let end = self.end(at, 1_000, 60_000);
         self.step(at, Fault::Lose { from: from.clone(), to: to.clone(), both, percent });
-        self.mend(end, from, to, both);
+        self.repair(end, from, to, both);
     }
 
     fn slow(&mut self, at: Ms) {
@@ -131,9 +134,10 @@ impl Draft {
         let jitter = if self.rng.percent(50) { latency / 4 } else { 0 };
         let rate = if self.rng.percent(25) { Some(self.span(12, 1_250) * 1_000) } else { None };
         let end = self.end(at, 1_000, 60_000);
-        let (latency, jitter) = (ms(latency), ms(jitter));
+        let latency = ms(latency);
+        let jitter = ms(jitter);
         self.step(at, Fault::Slow { from: from.clone(), to: to.clone(), both, latency, jitter, rate });
-        self.mend(end, from, to, both);
+        self.repair(end, from, to, both);
     }
 
     fn reset(&mut self, at: Ms) {
@@ -141,13 +145,14 @@ impl Draft {
         self.step(at, Fault::Reset { from, to });
     }
 
-    /// Ends the faults between two sides, or sometimes all network faults.
-    fn mend(&mut self, at: Ms, from: Nodes, to: Nodes, both: bool) {
+    /// Schedules the repair of the link between two sides. One time in four, the whole network is healed
+    /// instead.
+    fn repair(&mut self, at: Ms, from: Nodes, to: Nodes, both: bool) {
         let fault = if self.rng.percent(25) { Fault::Heal } else { Fault::Mend { from, to, both } };
         self.step(at, fault);
     }
 
-    /// Two random sides.
+    /// Picks two random disjoint sets of machines.
     fn any_sides(&mut self) -> (Nodes, Nodes) {
         let kind = [FaultKind::Split, FaultKind::Isolate, FaultKind::Pair][self.below(3)];
         let (from, to) = self.sides(kind);
@@ -172,12 +177,12 @@ impl Draft {
         (ids.into(), second.into())
     }
 
-    /// True, but sometimes false if one-way faults are enabled.
+    /// Decides whether a fault is symmetric. It always is unless one-way faults are enabled.
     fn both_ways(&mut self) -> bool {
         !(self.kinds.contains(&FaultKind::OneWay) && self.rng.percent(40))
     }
 
-    // ---- to one machine -----------------------------------------------------------------------------------------
+    // ---- machine faults -----------------------------------------------------------------------------------
 
     fn crash(&mut self, at: Ms, power: bool) {
         let Some(node) = self.present(at, 1).pop() else { return };
@@ -195,7 +200,7 @@ impl Draft {
         }
     }
 
-    /// Kills one machine repeatedly, soon after each start.
+    /// Kills one machine repeatedly, shortly after each restart.
     fn crash_loop(&mut self, at: Ms) {
         let Some(node) = self.present(at, 1).pop() else { return };
         let mut at = at;
@@ -212,14 +217,14 @@ impl Draft {
     fn die(&mut self, node: MachineId, at: Ms, end: Ms, power: bool) {
         self.step(at, if power { Fault::PowerOff { node } } else { Fault::Kill { node } });
         self.step(end, Fault::Start { node });
-        self.away[node.0] = Some(end);
+        self.down_until[node.0] = Some(end);
     }
 
     fn pause(&mut self, at: Ms) {
         let Some(node) = self.present(at, 1).pop() else { return };
         let end = self.end(at, 100, 20_000);
         self.step(at, Fault::Pause { node, time: ms(end - at) });
-        self.away[node.0] = Some(end);
+        self.down_until[node.0] = Some(end);
     }
 
     fn starve(&mut self, at: Ms) {
@@ -238,10 +243,10 @@ impl Draft {
         self.step(end, Fault::ClockRate { node, per_mille: 0 });
     }
 
-    /// Sets a wall clock forwards or back, and sometimes corrects it later.
+    /// Steps a wall clock forwards or backwards, and corrects it later half of the time.
     fn wall_jump(&mut self, at: Ms) {
         let node = self.node();
-        let size = i64::try_from(self.span(1_000, 86_400_000)).expect("a day fits");
+        let size = i64::try_from(self.span(1_000, 86_400_000)).expect("a day in milliseconds fits in an i64");
         let by_ms = if self.rng.percent(50) { size } else { -size };
         self.step(at, Fault::WallJump { node, by_ms });
         if self.rng.percent(50) {
@@ -261,33 +266,35 @@ impl Draft {
         MachineId(self.below(self.machines))
     }
 
-    /// Random running machines, at most `wanted`, that can go down at this time.
+    /// Picks up to `wanted` random running machines that can go down at `at` without exceeding `most_down`.
     fn present(&mut self, at: Ms, wanted: usize) -> Vec<MachineId> {
-        let away = |until: &Option<Ms>| until.is_some_and(|until| until >= at);
-        let free = self.most_down.saturating_sub(self.away.iter().filter(|until| away(until)).count());
+        let is_down = |until: &Option<Ms>| until.is_some_and(|until| until >= at);
+        let free =
+            self.most_down.saturating_sub(self.down_until.iter().filter(|until| is_down(until)).count());
         let mut ids = self.shuffled();
-        ids.retain(|id| !away(&self.away[id.0]));
+        ids.retain(|id| !is_down(&self.down_until[id.0]));
         ids.truncate(free.min(wanted));
         ids
     }
 
-    // ---- numbers ------------------------------------------------------------------------------------------------
+    // ---- random values ------------------------------------------------------------------------------------
 
     fn step(&mut self, at: Ms, fault: Fault) {
         self.plan.insert(ms(at), fault);
     }
 
-    /// A random end for a fault that begins at `at`, before the end of the plan.
+    /// Picks the end time of a fault that starts at `at`, no later than the end of the plan.
     fn end(&mut self, at: Ms, least: Ms, most: Ms) -> Ms {
         (at + self.span(least, most)).min(self.during)
     }
 
-    /// A random time to the next fault.
+    /// Picks the interval until the next fault.
     fn gap(&mut self) -> Ms {
         (1 + self.rng.below(self.every / 50)).saturating_mul(100)
     }
 
-    /// A random, rounded number of this range. Each doubling is equally likely, so there are short and long ones.
+    /// Picks a rounded value in `least..=most`. The distribution is roughly log-uniform, so that both short
+    /// and long durations are common.
     fn span(&mut self, least: Ms, most: Ms) -> Ms {
         let doublings = (most / least).ilog2() + 1;
         let base = least << self.rng.below(u64::from(doublings));
@@ -297,10 +304,10 @@ impl Draft {
     }
 
     fn below(&mut self, bound: usize) -> usize {
-        usize::try_from(self.rng.below(bound as u64)).expect("below a usize")
+        usize::try_from(self.rng.below(bound as u64)).expect("the bound fits in a usize")
     }
 
-    /// All machines in random order.
+    /// Returns all machines in random order.
     fn shuffled(&mut self) -> Vec<MachineId> {
         let mut ids: Vec<MachineId> = (0..self.machines).map(MachineId).collect();
         for last in (1..ids.len()).rev() {
@@ -310,17 +317,17 @@ impl Draft {
     }
 }
 
-/// Selects each kind with a chance of one half, and at least one.
+/// Selects each kind with probability 1/2, but at least one kind.
 fn swarm(rng: &mut Rng, all: Vec<FaultKind>) -> Vec<FaultKind> {
     let some: Vec<FaultKind> = all.iter().copied().filter(|_| rng.percent(50)).collect();
     if some.is_empty() && !all.is_empty() {
-        let one = usize::try_from(rng.below(all.len() as u64)).expect("below a usize");
-        return vec![all[one]];
+        let index = usize::try_from(rng.below(all.len() as u64)).expect("the bound fits in a usize");
+        return vec![all[index]];
     }
     some
 }
 
-/// The number of machines that this kind needs.
+/// Returns the minimum number of machines that this kind of fault requires.
 fn least(kind: FaultKind) -> usize {
     match kind {
         FaultKind::Ring => 4,
@@ -335,7 +342,7 @@ fn ms(ms: Ms) -> Duration {
     Duration::from_millis(ms)
 }
 
-/// Converts a time to milliseconds, at most a year.
+/// Converts a duration to milliseconds, capped at one year.
 fn whole_ms(time: Duration) -> Ms {
-    u64::try_from(time.min(crate::fault::LONGEST).as_millis()).expect("a year fits")
+    u64::try_from(time.min(crate::fault::LONGEST).as_millis()).expect("a year in milliseconds fits in a u64")
 }

@@ -1,7 +1,8 @@
-//! A connection: two halves, one for each direction, and two ends. It behaves like TCP under cuts, packet loss, crashes and power losses.
+//! Simulates a TCP connection under partitions, packet loss, crashes and power losses. A connection has two
+//! endpoints and one `Half` for each direction.
 
 use super::half::{Half, Segment};
-use super::{NetDue, RETRIES, back_off};
+use super::{NetDue, RETRIES, backoff};
 use crate::shared::State;
 use crate::time::{Due, NEVER, Nanos};
 use crate::trace::{What, hash_bytes};
@@ -10,14 +11,14 @@ use std::io;
 use std::net::SocketAddr;
 use std::task::{Poll, Waker};
 
-/// The state of one end.
+/// The state of one endpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Held {
-    /// A process uses it.
+    /// The socket is held by a process.
     Open,
-    /// The process dropped it or was killed, and the kernel closes it.
+    /// The process dropped the socket or was killed, so the kernel closes the connection.
     Dropped,
-    /// Its machine has lost power.
+    /// The machine lost power, so the peer is not notified.
     Silent,
 }
 
@@ -37,13 +38,14 @@ impl End {
     }
 }
 
-/// A connection. Half 0 leads from end 0 to end 1, half 1 back.
+/// A connection. Half 0 carries data from endpoint 0 to endpoint 1, and half 1 carries data in the other
+/// direction.
 #[derive(Debug)]
 pub(super) struct Conn {
     pub(super) ends: [End; 2],
     pub(super) halves: [Half; 2],
-    /// It begins with a TLS record: its bytes are random, and only their number follows from the random seed. `None`
-    /// until something is written.
+    /// Whether the first write was a TLS record, or `None` before the first write. Ciphertext is not
+    /// determined by the random seed, so only its length is traced.
     encrypted: Option<bool>,
 }
 
@@ -57,14 +59,14 @@ impl Conn {
         (self.ends[half].machine, self.ends[1 - half].machine)
     }
 
-    /// Whether no end uses it and no bytes are on their way.
+    /// Returns whether both endpoints are closed and no data is in flight.
     fn is_over(&self) -> bool {
         let gone = self.ends.iter().all(|end| end.held != Held::Open);
         gone && self.halves.iter().all(Half::is_empty)
     }
 }
 
-// ---- what a process does ---------------------------------------------------------------------------------------
+// ---- socket operations ------------------------------------------------------------------------------------
 
 impl State {
     pub(super) fn new_conn(&mut self, ends: [End; 2]) -> u32 {
@@ -72,7 +74,7 @@ impl State {
         u32::try_from(self.net.conns.len() - 1).expect("fewer than 2^32 connections in a run")
     }
 
-    /// Reads arrived bytes at an end.
+    /// Reads received bytes from an endpoint.
     pub(super) fn read(
         &mut self,
         id: u32,
@@ -89,7 +91,7 @@ impl State {
         let len = half.read(out, &mut net.spare);
         if len > 0 {
             half.unacknowledged += len;
-            if half.unheard.is_none() {
+            if half.ack_retries.is_none() {
                 self.acknowledge(id, incoming);
             }
             return Poll::Ready(Ok(len));
@@ -98,14 +100,14 @@ impl State {
             Some(kind) => Poll::Ready(Err(kind.into())),
             None if half.ended || out.is_empty() => Poll::Ready(Ok(0)),
             None => {
-                let old = keep(&mut half.reader, waker);
-                self.waste.extend(old);
+                let old = store_waker(&mut half.reader, waker);
+                self.wakers_to_drop.extend(old);
                 Poll::Pending
             }
         }
     }
 
-    /// Writes as many bytes at an end as fit.
+    /// Writes as many bytes to an endpoint as the send window allows.
     pub(super) fn write(
         &mut self,
         id: u32,
@@ -113,7 +115,8 @@ impl State {
         parts: &[io::IoSlice<'_>],
         waker: &Waker,
     ) -> Poll<io::Result<usize>> {
-        let (most, unsent) = (self.at_once(id, end), self.unsent(id, end));
+        let most = self.max_segment(id, end);
+        let unsent = self.unsent(id, end);
         let Some(conn) = self.net.conn(id) else {
             return Poll::Ready(Err(io::ErrorKind::BrokenPipe.into()));
         };
@@ -125,19 +128,19 @@ impl State {
         if half.closed {
             return Poll::Ready(Err(io::ErrorKind::BrokenPipe.into()));
         }
-        let room = half.room().min(most).min((UNSENT as usize).saturating_sub(unsent));
+        let capacity = half.capacity().min(most).min((UNSENT as usize).saturating_sub(unsent));
         if parts.iter().all(|part| part.is_empty()) {
             return Poll::Ready(Ok(0));
         }
-        if room == 0 {
-            let old = keep(&mut half.writer, waker);
-            self.waste.extend(old);
+        if capacity == 0 {
+            let old = store_waker(&mut half.writer, waker);
+            self.wakers_to_drop.extend(old);
             return Poll::Pending;
         }
         let mut bytes = self.net.spare.pop().unwrap_or_default();
         bytes.clear();
         for part in parts {
-            let left = room - bytes.len();
+            let left = capacity - bytes.len();
             bytes.extend_from_slice(&part[..part.len().min(left)]);
         }
         let len = bytes.len();
@@ -146,20 +149,21 @@ impl State {
         Poll::Ready(Ok(len))
     }
 
-    /// The largest segment. On a path with low bandwidth bytes arrive in small segments, as with TCP.
-    fn at_once(&mut self, id: u32, end: u8) -> usize {
+    /// Returns the maximum segment size. On a path with limited bandwidth, data arrives in small segments, as
+    /// with TCP.
+    fn max_segment(&mut self, id: u32, end: u8) -> usize {
         const SEGMENT: u64 = 1460;
         let Some((from, to)) = self.net.conn(id).map(|conn| conn.way(end)) else { return 0 };
         let rate = self.net.path(from, to).rate;
         rate.map_or(usize::MAX, |rate| (rate / 100).max(SEGMENT) as usize)
     }
 
-    /// The bytes that wait for the path, because it is busy or cut.
+    /// Returns the number of bytes queued at the sender because the path is busy or partitioned.
     fn unsent(&mut self, id: u32, end: u8) -> usize {
         let now = self.now;
         let Some((from, to)) = self.net.conn(id).map(|conn| conn.way(end)) else { return 0 };
         let path = *self.net.path(from, to);
-        let half = &self.net.conn(id).expect("it is there").halves[usize::from(end)];
+        let half = &self.net.conn(id).expect("the connection exists").halves[usize::from(end)];
         if path.is_cut() {
             return half.stalled_lens().sum();
         }
@@ -168,7 +172,7 @@ impl State {
     }
 
     fn record_write(&mut self, id: u32, end: u8, bytes: &[u8]) {
-        let conn = self.net.conn(id).expect("it is written to");
+        let conn = self.net.conn(id).expect("the connection exists");
         let (from, to) = conn.way(end);
         let encrypted = *conn.encrypted.get_or_insert(bytes.starts_with(&[0x16, 0x03]));
         let hash = if encrypted { 0 } else { hash_bytes(bytes) };
@@ -176,7 +180,7 @@ impl State {
         self.record(What::Write { machine: from as u16, to: to as u16, len, hash });
     }
 
-    /// Closes the sending direction of an end.
+    /// Shuts down the write side of an endpoint.
     pub(super) fn close(&mut self, id: u32, end: u8) {
         let Some(conn) = self.net.conn(id) else { return };
         let half = &mut conn.halves[usize::from(end)];
@@ -185,8 +189,8 @@ impl State {
         }
     }
 
-    /// Drops an end. As with TCP, unread bytes cause a reset.
-    pub(super) fn let_go(&mut self, id: u32, end: u8) {
+    /// Closes an endpoint. As with TCP, closing it with unread data resets the connection.
+    pub(super) fn close_socket(&mut self, id: u32, end: u8) {
         let Some(conn) = self.net.conn(id) else { return };
         let side = usize::from(end);
         if conn.ends[side].held != Held::Open {
@@ -198,7 +202,7 @@ impl State {
         incoming.discard();
         let broken = conn.ends[side].broken.is_some();
         let old = [incoming.reader.take(), conn.halves[side].writer.take()];
-        self.waste.extend(old.into_iter().flatten());
+        self.wakers_to_drop.extend(old.into_iter().flatten());
         match (broken, unread) {
             (true, _) => {}
             (false, true) => self.transmit(id, end, Segment::Reset),
@@ -207,19 +211,19 @@ impl State {
         self.forget(id);
     }
 
-    /// Marks an end as silent after a power loss. The peer gets no message.
+    /// Abandons an endpoint after a power loss, without notifying the peer.
     pub(super) fn silence(&mut self, id: u32, end: u8) {
         let Some(conn) = self.net.conn(id) else { return };
         let side = usize::from(end);
         conn.ends[side].held = Held::Silent;
-        conn.halves[side].break_off();
+        conn.halves[side].abort();
         conn.halves[1 - side].discard();
         let old = [conn.halves[1 - side].reader.take(), conn.halves[side].writer.take()];
-        self.waste.extend(old.into_iter().flatten());
+        self.wakers_to_drop.extend(old.into_iter().flatten());
         self.forget(id);
     }
 
-    /// Breaks a connection with an error at both ends.
+    /// Fails a connection with an error at both endpoints.
     pub(super) fn break_conn(&mut self, id: u32, kind: io::ErrorKind) {
         self.break_end(id, 0, kind);
         self.break_end(id, 1, kind);
@@ -233,7 +237,7 @@ impl State {
     }
 }
 
-// ---- what the network does -------------------------------------------------------------------------------------
+// ---- packet delivery --------------------------------------------------------------------------------------
 
 impl State {
     /// Sends a segment, or queues it if the half is stalled.
@@ -244,25 +248,25 @@ impl State {
             return conn.halves[side].push(NEVER, segment);
         }
         if !self.passes(from, to) {
-            let half = &mut self.net.conn(id).expect("it is there").halves[side];
+            let half = &mut self.net.conn(id).expect("the connection exists").halves[side];
             half.stalled = Some(0);
             half.push(NEVER, segment);
-            self.put(self.now + back_off(0), Due::Net(NetDue::Retry { conn: id, half: end }));
+            self.put(self.now + backoff(0), Due::Net(NetDue::Retry { conn: id, half: end }));
             return;
         }
         let len = if let Segment::Bytes(bytes) = &segment { bytes.len() } else { 0 };
         let at = self.arrival(id, end, len);
-        self.net.conn(id).expect("it is there").halves[side].push(at, segment);
+        self.net.conn(id).expect("the connection exists").halves[side].push(at, segment);
         self.expect(id, end);
     }
 
-    /// The arrival time of a segment that is sent now.
+    /// Returns the arrival time of a segment that is sent now.
     fn arrival(&mut self, id: u32, end: u8, len: usize) -> Nanos {
-        let (from, to) = self.net.conn(id).expect("it is there").way(end);
+        let (from, to) = self.net.conn(id).expect("the connection exists").way(end);
         let travel = self.travel(from, to);
         let Some(rate) = self.net.path(from, to).rate else { return self.now + travel };
         let now = self.now;
-        let half = &mut self.net.conn(id).expect("it is there").halves[usize::from(end)];
+        let half = &mut self.net.conn(id).expect("the connection exists").halves[usize::from(end)];
         half.busy_until = half.busy_until.max(now) + len as u64 * 1_000_000_000 / rate.max(1);
         half.busy_until + travel
     }
@@ -281,7 +285,8 @@ impl State {
     pub(super) fn arrive(&mut self, id: u32, end: u8) {
         let now = self.now;
         let Some(conn) = self.net.conn(id) else { return };
-        let (side, other) = (usize::from(end), 1 - usize::from(end));
+        let side = usize::from(end);
+        let other = 1 - usize::from(end);
         conn.halves[side].expected = None;
         let to = conn.ends[other].machine;
         if conn.ends[other].held == Held::Silent {
@@ -303,7 +308,8 @@ impl State {
         self.forget(id);
     }
 
-    /// Handles a segment for a machine that has lost power. Once restarted, its kernel does not know the connection.
+    /// Handles a segment for an endpoint whose machine lost power. If the machine has rebooted, it does not
+    /// know the connection and responds with a reset. Otherwise the sender retransmits.
     fn arrive_without_power(&mut self, id: u32, end: u8, to: usize) {
         if self.machines[to].up {
             self.answer_with_reset(id, end);
@@ -311,13 +317,14 @@ impl State {
         }
         let Some(conn) = self.net.conn(id) else { return };
         conn.halves[usize::from(end)].hold();
-        self.put(self.now + back_off(0), Due::Net(NetDue::Retry { conn: id, half: end }));
+        self.put(self.now + backoff(0), Due::Net(NetDue::Retry { conn: id, half: end }));
     }
 
-    /// Lets the kernel of an end without a process answer with a reset, once.
+    /// Sends a reset in response to data for a closed endpoint, unless the sender has already been reset or
+    /// closed.
     fn answer_with_reset(&mut self, id: u32, end: u8) {
         let Some(conn) = self.net.conn(id) else { return };
-        conn.halves[usize::from(end)].break_off();
+        conn.halves[usize::from(end)].abort();
         let ended =
             conn.halves[usize::from(1 - end)].closed && conn.ends[usize::from(end)].held != Held::Open;
         if conn.ends[usize::from(end)].broken.is_none() && !ended {
@@ -325,12 +332,12 @@ impl State {
         }
     }
 
-    /// Breaks the connection at one end.
+    /// Fails the connection at one endpoint and wakes its reader and writer.
     fn break_end(&mut self, id: u32, end: u8, kind: io::ErrorKind) {
         let Some(conn) = self.net.conn(id) else { return };
         let side = usize::from(end);
         conn.ends[side].broken.get_or_insert(kind);
-        conn.halves[side].break_off();
+        conn.halves[side].abort();
         let woken = [conn.halves[1 - side].reader.take(), conn.halves[side].writer.take()];
         self.woken.extend(woken.into_iter().flatten());
     }
@@ -345,22 +352,23 @@ impl State {
         };
         if self.passes(way.0, way.1) {
             let lens: Vec<usize> =
-                self.net.conn(id).expect("it is there").halves[side].stalled_lens().collect();
+                self.net.conn(id).expect("the connection exists").halves[side].stalled_lens().collect();
             let times = lens.into_iter().map(|len| self.arrival(id, end, len));
             let mut times: Vec<Nanos> = times.collect();
             (1..times.len()).for_each(|index| times[index] = times[index].max(times[index - 1]));
-            self.net.conn(id).expect("it is there").halves[side].unstall(times);
+            self.net.conn(id).expect("the connection exists").halves[side].unstall(times);
             return self.expect(id, end);
         }
         if attempt >= RETRIES {
             self.break_end(id, end, io::ErrorKind::TimedOut);
             return self.forget(id);
         }
-        self.net.conn(id).expect("it is there").halves[side].stalled = Some(attempt + 1);
-        self.put(self.now + back_off(attempt + 1), Due::Net(NetDue::Retry { conn: id, half: end }));
+        self.net.conn(id).expect("the connection exists").halves[side].stalled = Some(attempt + 1);
+        self.put(self.now + backoff(attempt + 1), Due::Net(NetDue::Retry { conn: id, half: end }));
     }
 
-    /// Acknowledges read bytes to the writer of a half. If the path back is cut, it is tried again later.
+    /// Acknowledges the bytes read from a half, which frees the writer's window. Retries with backoff while
+    /// the reverse path is partitioned.
     pub(super) fn acknowledge(&mut self, id: u32, end: u8) {
         let side = usize::from(end);
         let Some((from, to)) = self.net.conn(id).map(|conn| conn.way(end)) else { return };
@@ -369,28 +377,29 @@ impl State {
         let half = &mut conn.halves[side];
         if reaches {
             half.outstanding -= std::mem::take(&mut half.unacknowledged);
-            half.unheard = None;
+            half.ack_retries = None;
             let writer = half.writer.take();
             return self.wake(writer);
         }
-        let attempt = half.unheard.map_or(0, |attempt| attempt + 1);
-        half.unheard = Some(attempt);
+        let attempt = half.ack_retries.map_or(0, |attempt| attempt + 1);
+        half.ack_retries = Some(attempt);
         if attempt > RETRIES {
             return self.break_end(id, end, io::ErrorKind::TimedOut);
         }
-        self.put(self.now + back_off(attempt), Due::Net(NetDue::Acknowledge { conn: id, half: end }));
+        self.put(self.now + backoff(attempt), Due::Net(NetDue::Acknowledge { conn: id, half: end }));
     }
 
-    // ---- all connections of a machine, or of a pair ------------------------------------------------------------
+    // ---- operations on many connections -------------------------------------------------------------------
 
-    /// The connections whose two ends, as machine and life, are `wanted`.
+    /// Returns the connections whose endpoints, given as machine and incarnation, satisfy `wanted`.
     pub(crate) fn conns_of(&self, wanted: impl Fn(&[(usize, u32); 2]) -> bool) -> Vec<u32> {
         let ends = |conn: &Conn| conn.ends.each_ref().map(|end| (end.machine, end.life));
         let conns = self.net.conns.iter().enumerate().filter_map(|(id, conn)| Some((id, conn.as_deref()?)));
         conns.filter(|(_, conn)| wanted(&ends(conn))).map(|(id, _)| id as u32).collect()
     }
 
-    /// Ends all connections of a machine: its kernel closes them, or with `silent` nothing is sent.
+    /// Closes all connections of a machine. If `silent` is set, as after a power loss, the peers are not
+    /// notified.
     pub(crate) fn end_conns(&mut self, machine: usize, silent: bool) {
         for id in self.conns_of(|ends| ends.iter().any(|end| end.0 == machine)) {
             for end in [0, 1] {
@@ -401,7 +410,7 @@ impl State {
                 match (holds, silent) {
                     (false, _) => {}
                     (true, true) => self.silence(id, end),
-                    (true, false) => self.let_go(id, end),
+                    (true, false) => self.close_socket(id, end),
                 }
             }
         }
@@ -419,8 +428,8 @@ impl State {
     }
 }
 
-/// Stores a waker, and returns the previous one, to be dropped without the lock.
-pub(super) fn keep(place: &mut Option<Waker>, waker: &Waker) -> Option<Waker> {
+/// Stores a waker and returns the previous one, which the caller must drop after releasing the lock.
+pub(super) fn store_waker(place: &mut Option<Waker>, waker: &Waker) -> Option<Waker> {
     if place.as_ref().is_some_and(|known| known.will_wake(waker)) {
         return None;
     }

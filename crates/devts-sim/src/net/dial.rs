@@ -1,7 +1,7 @@
-//! Listening, dialling and accepting.
+//! Simulates connection establishment: listening, connecting and accepting.
 
 use super::NetDue;
-use super::conn::{End, keep};
+use super::conn::{End, store_waker};
 use crate::shared::{State, ip_of, machine_of};
 use crate::time::{Due, Nanos};
 use std::collections::VecDeque;
@@ -9,11 +9,12 @@ use std::io;
 use std::net::SocketAddr;
 use std::task::{Poll, Waker};
 
-/// The first packet of a dial is sent again after this, then after twice the previous pause (RFC 6298).
-const AGAIN: Nanos = 1_000_000_000;
-/// The number of retransmissions, as Linux's `tcp_syn_retries`: a dial without an answer fails after two minutes.
-const AGAINS: u32 = 6;
-/// How many connections can wait to be accepted, as with tokio and async-io.
+/// The initial SYN retransmission timeout, which doubles after each attempt (RFC 6298).
+const SYN_TIMEOUT: Nanos = 1_000_000_000;
+/// The number of SYN retransmissions, as in Linux's `tcp_syn_retries`. An unanswered connection attempt fails
+/// after about two minutes.
+const SYN_RETRIES: u32 = 6;
+/// The length of the accept queue, as in tokio and async-io.
 const BACKLOG: usize = 1024;
 
 /// A listening port.
@@ -37,28 +38,30 @@ pub(super) struct Dial {
 
 #[derive(Debug)]
 enum Stage {
-    /// Its packet waits to be sent.
+    /// The SYN is waiting to be sent or retransmitted.
     Sending,
-    /// Its packet is on the way.
+    /// The SYN is in flight.
     Travelling,
-    /// The answer is on the way.
+    /// The response is in flight.
     Answered(Result<u32, io::ErrorKind>),
-    /// The answer has arrived.
+    /// The response has arrived.
     Done(Result<u32, io::ErrorKind>),
 }
 
-// ---- listening -------------------------------------------------------------------------------------------------
+// ---- listening
+// -------------------------------------------------------------------------------------------------
 
 impl State {
-    /// Binds a port of a machine. Port 0 takes a free one. Loopback and unspecified addresses mean the machine's own.
+    /// Binds a port on a machine. Port 0 selects a free port. 127.0.0.1 and the unspecified address stand for
+    /// the machine's own address.
     pub(super) fn listen(&mut self, machine: usize, life: u32, at: SocketAddr) -> io::Result<SocketAddr> {
-        let own = ip_of(machine);
-        let means_own = at.ip() == own || at.ip().is_unspecified() || at.ip() == ip_of(0);
+        let machine_ip = ip_of(machine);
+        let means_own = at.ip() == machine_ip || at.ip().is_unspecified() || at.ip() == ip_of(0);
         if !means_own {
             return Err(io::ErrorKind::AddrNotAvailable.into());
         }
         let port = if at.port() == 0 { self.free_port(machine) } else { at.port() };
-        let address = SocketAddr::new(own, port);
+        let address = SocketAddr::new(machine_ip, port);
         if self.net.listening.contains_key(&address) {
             return Err(io::ErrorKind::AddrInUse.into());
         }
@@ -78,7 +81,7 @@ impl State {
         }
     }
 
-    /// Accepts the next connection of a port.
+    /// Accepts the next pending connection on a port.
     pub(super) fn accept(
         &mut self,
         at: SocketAddr,
@@ -95,8 +98,8 @@ impl State {
                 Poll::Ready(Ok((conn, from.unwrap_or(at))))
             }
             None => {
-                let old = keep(&mut listening.waker, waker);
-                self.waste.extend(old);
+                let old = store_waker(&mut listening.waker, waker);
+                self.wakers_to_drop.extend(old);
                 Poll::Pending
             }
         }
@@ -107,10 +110,10 @@ impl State {
         if self.net.listening.get(&at).is_none_or(|listening| listening.life != life) {
             return;
         }
-        let listening = self.net.listening.remove(&at).expect("it is there");
-        self.waste.extend(listening.waker);
+        let listening = self.net.listening.remove(&at).expect("the listener exists");
+        self.wakers_to_drop.extend(listening.waker);
         for conn in listening.backlog {
-            self.let_go(conn, 1);
+            self.close_socket(conn, 1);
         }
     }
 
@@ -123,10 +126,10 @@ impl State {
     }
 }
 
-// ---- dialling --------------------------------------------------------------------------------------------------
+// ---- connecting -------------------------------------------------------------------------------------------
 
 impl State {
-    /// Starts a dial, and returns its number.
+    /// Starts a connection attempt and returns its id.
     pub(super) fn dial(&mut self, machine: usize, life: u32, to: SocketAddr) -> u32 {
         let source = SocketAddr::new(ip_of(machine), self.free_port(machine));
         let dial = Dial { from: (machine, life), source, to, attempt: 0, stage: Stage::Sending, waker: None };
@@ -140,10 +143,11 @@ impl State {
         self.net.dials.get_mut(id as usize)?.as_mut()
     }
 
-    /// Sends the packet of a dial, or lets it arrive.
+    /// Advances a connection attempt by sending its SYN, or by delivering the SYN that is in flight.
     pub(super) fn dial_arrives(&mut self, id: u32) {
         let Some(dial) = self.dialled(id) else { return };
-        let (from, to) = (dial.from.0, dial.to);
+        let from = dial.from.0;
+        let to = dial.to;
         match dial.stage {
             Stage::Sending => {
                 dial.stage = Stage::Travelling;
@@ -153,55 +157,56 @@ impl State {
                         let at = self.now + self.travel(from, target);
                         self.put(at, Due::Net(NetDue::Dial { dial: id }));
                     }
-                    _ => self.dial_again(id),
+                    _ => self.retry_dial(id),
                 }
             }
-            Stage::Travelling => self.dial_meets(id),
+            Stage::Travelling => self.receive_syn(id),
             Stage::Answered(_) | Stage::Done(_) => {}
         }
     }
 
-    /// Schedules the next attempt of a dial, or gives up.
-    fn dial_again(&mut self, id: u32) {
+    /// Schedules a SYN retransmission, or a timeout error after the last attempt.
+    fn retry_dial(&mut self, id: u32) {
         let Some(dial) = self.dialled(id) else { return };
-        let pause = AGAIN << dial.attempt;
+        let timeout = SYN_TIMEOUT << dial.attempt;
         dial.attempt += 1;
-        if dial.attempt > AGAINS {
+        if dial.attempt > SYN_RETRIES {
             dial.stage = Stage::Answered(Err(io::ErrorKind::TimedOut));
-            return self.put(self.now + pause, Due::Net(NetDue::Answer { dial: id }));
+            return self.put(self.now + timeout, Due::Net(NetDue::Answer { dial: id }));
         }
         dial.stage = Stage::Sending;
-        self.put(self.now + pause, Due::Net(NetDue::Dial { dial: id }));
+        self.put(self.now + timeout, Due::Net(NetDue::Dial { dial: id }));
     }
 
-    /// Handles the arrival of a dial at its target.
-    fn dial_meets(&mut self, id: u32) {
+    /// Handles a SYN arriving at the target machine.
+    fn receive_syn(&mut self, id: u32) {
         let Some(dial) = self.dialled(id) else { return };
         let ((from, from_life), source, to) = (dial.from, dial.source, dial.to);
-        let target = machine_of(to.ip(), self.machines.len()).expect("it was sent there");
+        let target =
+            machine_of(to.ip(), self.machines.len()).expect("the SYN was sent to an existing machine");
         let at = SocketAddr::new(ip_of(target), to.port());
         let dead = self.machines[target].silent;
         let full = self.net.listening.get(&at).is_some_and(|listening| listening.backlog.len() >= BACKLOG);
         if dead || full || !self.passes(target, from) {
-            return self.dial_again(id);
+            return self.retry_dial(id);
         }
         let result = match self.net.listening.get(&at).map(|listening| listening.life) {
             None => Err(io::ErrorKind::ConnectionRefused),
             Some(life) => {
                 let conn = self.new_conn([End::new(from, from_life, source), End::new(target, life, at)]);
-                let listening = self.net.listening.get_mut(&at).expect("it is there");
+                let listening = self.net.listening.get_mut(&at).expect("the listener exists");
                 listening.backlog.push_back(conn);
                 let waker = listening.waker.take();
                 self.wake(waker);
                 Ok(conn)
             }
         };
-        self.dialled(id).expect("it is there").stage = Stage::Answered(result);
+        self.dialled(id).expect("the dial exists").stage = Stage::Answered(result);
         let at = self.now + self.travel(target, from);
         self.put(at, Due::Net(NetDue::Answer { dial: id }));
     }
 
-    /// Handles the arrival of the answer.
+    /// Handles the response to a SYN arriving at the initiator.
     pub(super) fn dial_answered(&mut self, id: u32) {
         let Some(dial) = self.dialled(id) else { return };
         if let Stage::Answered(result) = dial.stage {
@@ -211,7 +216,7 @@ impl State {
         }
     }
 
-    /// Returns the result of a dial. The caller owns the connection.
+    /// Polls a connection attempt. On success the caller takes ownership of the connection.
     pub(super) fn poll_dial(&mut self, id: u32, waker: &Waker) -> Poll<io::Result<u32>> {
         let Some(dial) = self.dialled(id) else {
             return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
@@ -220,17 +225,17 @@ impl State {
             self.net.dials[id as usize] = None;
             return Poll::Ready(result.map_err(io::Error::from));
         }
-        let old = keep(&mut dial.waker, waker);
-        self.waste.extend(old);
+        let old = store_waker(&mut dial.waker, waker);
+        self.wakers_to_drop.extend(old);
         Poll::Pending
     }
 
-    /// Cancels a dial.
+    /// Cancels a connection attempt, closing the connection if it was already established.
     pub(super) fn drop_dial(&mut self, id: u32) {
         let Some(dial) = self.net.dials.get_mut(id as usize).and_then(Option::take) else { return };
-        self.waste.extend(dial.waker);
+        self.wakers_to_drop.extend(dial.waker);
         if let Stage::Answered(Ok(conn)) | Stage::Done(Ok(conn)) = dial.stage {
-            self.let_go(conn, 0);
+            self.close_socket(conn, 0);
         }
     }
 }

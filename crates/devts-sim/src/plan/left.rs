@@ -1,4 +1,4 @@
-//! Computes which faults of a plan never end.
+//! Computes which faults are still active at the end of a plan.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -6,16 +6,16 @@ use std::fmt;
 use super::Plan;
 use crate::fault::{Fault, MachineId, Nodes};
 
-/// The faults that remain at the end of a plan. Wall clocks that were set do not count.
+/// The faults that are still active at the end of a plan. Wall clock jumps are not included.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Left {
     /// Machines that are killed or powered off.
     pub down: BTreeSet<MachineId>,
-    /// Cut paths, as sender and receiver.
+    /// Partitioned paths, as `(sender, receiver)` pairs.
     pub cut: BTreeSet<(MachineId, MachineId)>,
-    /// Slow paths, as sender and receiver.
+    /// Slow paths, as `(sender, receiver)` pairs.
     pub slow: BTreeSet<(MachineId, MachineId)>,
-    /// Paths that lose packets, as sender and receiver.
+    /// Lossy paths, as `(sender, receiver)` pairs.
     pub lossy: BTreeSet<(MachineId, MachineId)>,
     /// Machines whose clocks run fast or slow.
     pub clocks: BTreeSet<MachineId>,
@@ -24,7 +24,8 @@ pub struct Left {
 }
 
 impl Plan {
-    /// The faults that remain at the end of the plan. Only without any can a cluster be expected to recover.
+    /// Returns the faults that are still active at the end of the plan. A cluster can only be expected to
+    /// recover if there are none.
     ///
     /// ```
     /// let plan = devts_sim::Plan::parse("at 1s cut n1 to n2\nat 2s kill n3\nat 3s heal", 3)?;
@@ -39,12 +40,12 @@ impl Plan {
 }
 
 impl Left {
-    /// Whether no fault remains.
+    /// Returns `true` if no fault is still active.
     pub fn is_nothing(&self) -> bool {
         *self == Left::default()
     }
 
-    /// Whether `other` contains all these faults.
+    /// Returns `true` if these faults are a subset of `other`.
     pub fn is_within(&self, other: &Left) -> bool {
         self.down.is_subset(&other.down)
             && self.cut.is_subset(&other.cut)
@@ -82,7 +83,7 @@ impl Left {
     }
 }
 
-/// All paths between the two sides, as sender and receiver.
+/// Returns all paths between the two sides, as `(sender, receiver)` pairs.
 fn directions(from: &Nodes, to: &Nodes, both: bool) -> impl Iterator<Item = (MachineId, MachineId)> {
     let there = move |a: MachineId| to.iter().map(move |b| (a, b));
     from.iter().flat_map(there).flat_map(move |(a, b)| [Some((a, b)), both.then_some((b, a))]).flatten()
@@ -109,7 +110,7 @@ impl fmt::Display for Left {
             links("cut", &self.cut),
             links("slow", &self.slow),
             links("lossy", &self.lossy),
-            nodes("out of time", &self.clocks),
+            nodes("with clock drift", &self.clocks),
             nodes("with a full disk", &self.full),
         ]
         .concat();
@@ -127,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn ended_faults_do_not_remain() {
+    fn only_unrepaired_faults_remain() {
         assert_eq!(left("at 1s cut n1,n2 from n3\nat 2s mend n1 from n3"), "n2 to n3 cut, n3 to n2 cut");
         assert_eq!(
             left("at 1s lose 5% n1 to n2\nat 1s slow n1 to n2 latency 1s\nat 2s mend n1 to n2"),
@@ -136,14 +137,14 @@ mod tests {
         assert_eq!(left("at 1s cut n1 from n2\nat 2s mend n1 to n2"), "n2 to n1 cut");
         assert_eq!(
             left("at 1s clock n1 fast 5 per mille\nat 1s disk full n2"),
-            "n1 out of time, n2 with a full disk"
+            "n1 with clock drift, n2 with a full disk"
         );
         assert_eq!(left("at 1s clock n1 fast 5 per mille\nat 2s clock n1 true"), "nothing");
         assert_eq!(left("at 1s pause n1 for 5s\nat 1s wall n1 +1h\nat 1s reset n1 from n2"), "nothing");
     }
 
     #[test]
-    fn fewer_remaining_faults_are_contained_in_more() {
+    fn is_within_checks_for_a_subset_of_faults() {
         let more = Plan::parse("at 1s kill n1\nat 2s cut n1 from n2", 2).unwrap().left();
         let less = Plan::parse("at 1s kill n1", 2).unwrap().left();
         assert!(less.is_within(&more) && !more.is_within(&less));

@@ -1,4 +1,4 @@
-//! Prints plans, steps, faults and times in the text form that `read` parses.
+//! Formats plans, steps, faults and durations in the text format that `read` parses.
 
 use std::fmt;
 use std::time::Duration;
@@ -51,7 +51,9 @@ impl fmt::Display for Fault {
             Fault::DiskFull { node, full: true } => write!(f, "disk full {node}"),
             Fault::DiskFull { node, full: false } => write!(f, "disk free {node}"),
             Fault::Flap { from, to, up, down, time } => {
-                let (up, down, time) = (Plain(*up), Plain(*down), Plain(*time));
+                let up = Plain(*up);
+                let down = Plain(*down);
+                let time = Plain(*time);
                 write!(f, "flap {from} from {to} up {up} down {down} for {time}")
             }
         }
@@ -65,7 +67,7 @@ fn slow_extras(f: &mut fmt::Formatter<'_>, jitter: Duration, rate: Option<u64>) 
     rate.map_or(Ok(()), |rate| write!(f, " rate {rate}"))
 }
 
-/// `A from B` for both directions, `A to B` for one.
+/// Formats the sides of a network fault: `A from B` if it is symmetric, and `A to B` otherwise.
 struct Sides<'a>(&'a Nodes, &'a Nodes, bool);
 
 impl fmt::Display for Sides<'_> {
@@ -75,12 +77,14 @@ impl fmt::Display for Sides<'_> {
     }
 }
 
-/// A time as in plans and stories: `250ms`, `12.5s`, `10m`, `24h`. Seconds up to ten minutes, so that times are easy to compare.
+/// Formats a duration as in a plan: `250ms`, `12.5s`, `10m` or `24h`. Durations under ten minutes are not
+/// converted to minutes, which makes them easier to compare.
 pub(crate) struct Plain(pub(crate) Duration);
 
 impl fmt::Display for Plain {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (seconds, nanos) = (self.0.as_secs(), self.0.subsec_nanos());
+        let seconds = self.0.as_secs();
+        let nanos = self.0.subsec_nanos();
         match (seconds, nanos) {
             (0, 0) => write!(f, "0s"),
             (0, n) if n % 1_000_000 == 0 => write!(f, "{}ms", n / 1_000_000),
@@ -100,7 +104,7 @@ mod tests {
     use crate::plan::words::time;
 
     #[test]
-    fn times_are_printed_plainly() {
+    fn durations_round_trip_through_text() {
         let table = [
             (0, "0s"),
             (1, "1ns"),

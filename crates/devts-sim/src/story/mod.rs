@@ -1,4 +1,5 @@
-//! Parses a test scenario from text into a [`Story`]. Nothing in devts runs one.
+//! Parses a test scenario from text into a [`Story`]. This module is only a parser: devts does not run these
+//! scenarios.
 //!
 //! ```text
 //! nodes 3
@@ -10,7 +11,8 @@
 //! at the end every event was handled once by everybody
 //! ```
 //!
-//! Each line is a [`Setting`], a [`Step`] or an [`Expectation`]. Faults, times and machines are written as in a [`Plan`](crate::Plan).
+//! Each line is a [`Setting`], a [`Step`] or an [`Expectation`]. Faults, times and machines are written as in
+//! a [`Plan`](crate::Plan).
 
 mod check;
 mod contradict;

@@ -1,4 +1,5 @@
-//! The marks on the rows: events, gaps, view changes, notes, ends and starts. Overlapping marks become one.
+//! Draws the marks on each row: events, gaps, view changes, notes, stops and starts. Overlapping marks are
+//! merged.
 
 use std::collections::BTreeMap;
 
@@ -6,18 +7,18 @@ use super::axis::seconds;
 use super::draw::Picture;
 use super::facts::{Emitted, Gap, Handled, Note, View};
 use super::glyph;
-use super::spans::Turn;
+use super::spans::Transition;
 use super::svg::Svg;
 use crate::trace::Change;
 
-/// Up to this many marks of a kind have their own tooltips.
+/// The maximum number of marks of each kind that get individual tooltips.
 const VIEWS: usize = 1000;
 const GAPS: usize = 250;
 const NOTES: usize = 150;
-const TURNS: usize = 200;
-/// The highest number of marks of a kind.
+const TRANSITIONS: usize = 200;
+/// The maximum number of marks of one kind.
 const MAX_MARKS: usize = 6000;
-/// The shortest distance between two marks in pixels.
+/// The minimum distance between two marks, in pixels.
 const APART: f64 = 3.0;
 
 pub(super) fn draw(svg: &mut Svg, picture: &Picture<'_>) {
@@ -26,7 +27,7 @@ pub(super) fn draw(svg: &mut Svg, picture: &Picture<'_>) {
     gaps(svg, picture);
     views(svg, picture);
     notes(svg, picture);
-    turns(svg, picture);
+    transitions(svg, picture);
 }
 
 /// A mark for one or more items that are close together.
@@ -36,7 +37,8 @@ struct Mark {
     tip: String,
 }
 
-/// Draws marks for items. Close items with the same key share one. With too many marks for tooltips, a class is one path.
+/// Draws marks for `items`, merging nearby items with the same key. If there would be more than `tooltip`
+/// marks, they are combined into one path per CSS class, without tooltips.
 fn scatter<T, K: Ord>(
     svg: &mut Svg,
     items: &[T],
@@ -64,7 +66,8 @@ fn scatter<T, K: Ord>(
     paths.iter().for_each(|(class, path)| svg.path(class, path, ""));
 }
 
-/// Groups items that have the same key and lie within some pixels. Each group is sorted by time.
+/// Groups items that have the same key and fall into the same bucket of width `pixels`. Each group is sorted
+/// by time.
 fn grouped<T, K: Ord>(items: &[T], key: impl Fn(&T) -> (K, f64), pixels: f64) -> Vec<Vec<&T>> {
     let mut groups: BTreeMap<(K, i64), Vec<&T>> = BTreeMap::new();
     for item in items {
@@ -79,11 +82,12 @@ fn handled(svg: &mut Svg, picture: &Picture<'_>) {
     let radius = layout.radius(0.09, 1.4, 3.2);
     for Handled { at, lane, origin, first, last } in facts.handled.get().unwrap_or_default() {
         let dot = glyph::dot(layout.x(*at), layout.on_bar(*lane, 0.58), radius);
-        let (name, origin) = (facts.name(*lane), facts.name(*origin));
+        let name = facts.name(*lane);
+        let origin = facts.name(*origin);
         svg.path(
             "handled",
             &dot,
-            &format!("{}: {name} handled {} of {origin}", seconds(*at), row(*first, *last)),
+            &format!("{}: {name} handled {} from {origin}", seconds(*at), row(*first, *last)),
         );
     }
 }
@@ -102,7 +106,7 @@ fn gaps(svg: &mut Svg, picture: &Picture<'_>) {
     scatter(svg, &facts.gaps, key, GAPS, |gaps| {
         let Gap { at, lane, .. } = *gaps[0];
         let shape = glyph::stroke(layout.x(at), layout.on_bar(lane, 0.36), 0.6 * layout.bar());
-        let tooltip = |gap: &&Gap| format!("{} of {}", row(gap.first, gap.last), facts.name(gap.origin));
+        let tooltip = |gap: &&Gap| format!("{} from {}", row(gap.first, gap.last), facts.name(gap.origin));
         let tip =
             format!("{}: {} missed {}", seconds(at), facts.name(lane), listed(gaps.iter().map(tooltip)));
         Mark { class: "gap", shape, tip }
@@ -124,7 +128,7 @@ fn views(svg: &mut Svg, picture: &Picture<'_>) {
     });
 }
 
-/// The CSS class of a view change.
+/// Returns the CSS class for a view change.
 pub(super) fn class(change: Change) -> &'static str {
     match change {
         Change::Joined | Change::Updated => "joined",
@@ -135,7 +139,8 @@ pub(super) fn class(change: Change) -> &'static str {
     }
 }
 
-/// The symbol of a view change: a triangle that points up for a present member, and down for an absent one.
+/// Returns the symbol for a view change: a triangle that points up if the member is present, and down
+/// otherwise.
 pub(super) fn shape(change: Change, x: f64, y: f64, radius: f64) -> String {
     match change {
         Change::Joined | Change::Rejoined | Change::Updated => glyph::up(x, y, radius),
@@ -159,42 +164,47 @@ fn notes(svg: &mut Svg, picture: &Picture<'_>) {
     });
 }
 
-fn turns(svg: &mut Svg, picture: &Picture<'_>) {
+fn transitions(svg: &mut Svg, picture: &Picture<'_>) {
     let Picture { facts, layout, lives, .. } = picture;
     let each = lives.iter().enumerate();
-    let turns: Vec<(usize, u64, Turn)> =
-        each.flat_map(|(lane, lives)| lives.turns.iter().map(move |&(at, turn)| (lane, at, turn))).collect();
+    let transitions: Vec<(usize, u64, Transition)> = each
+        .flat_map(|(lane, lives)| {
+            lives.transitions.iter().map(move |&(at, transition)| (lane, at, transition))
+        })
+        .collect();
     let radius = layout.radius(0.2, 3.0, 7.0);
-    let key = |(lane, at, turn): &(usize, u64, Turn)| ((*turn, *lane), layout.x(*at));
-    scatter(svg, &turns, key, TURNS, |turns| {
-        let (lane, at, turn) = *turns[0];
-        let times = match turns.len() {
+    let key = |(lane, at, transition): &(usize, u64, Transition)| ((*transition, *lane), layout.x(*at));
+    scatter(svg, &transitions, key, TRANSITIONS, |transitions| {
+        let (lane, at, transition) = *transitions[0];
+        let times = match transitions.len() {
             1 => String::new(),
-            many => format!(", and {} times more soon after", many - 1),
+            many => format!(" ({} more times shortly after)", many - 1),
         };
-        let (_, class, verb) =
-            KINDS_OF_TURNS.into_iter().find(|(known, ..)| *known == turn).expect("the table has all turns");
+        let (_, class, verb) = TRANSITION_STYLES
+            .into_iter()
+            .find(|(known, ..)| *known == transition)
+            .expect("the table lists every variant");
         let tip = format!("{}: {} {verb}{times}", seconds(at), facts.name(lane));
-        let shape = turn_shape(turn, layout.x(at), layout.middle(lane), radius);
+        let shape = transition_shape(transition, layout.x(at), layout.middle(lane), radius);
         Mark { class, shape, tip }
     });
 }
 
-/// All starts and ends in the order of the legend, each with its CSS class and its verb.
-pub(super) const KINDS_OF_TURNS: [(Turn, &str, &str); 4] = [
-    (Turn::Killed, "killed", "was killed"),
-    (Turn::PowerOff, "off", "lost its power"),
-    (Turn::Stopped, "stopped", "stopped"),
-    (Turn::Started, "started", "started again"),
+/// The CSS class and label of each kind of start and stop, in legend order.
+pub(super) const TRANSITION_STYLES: [(Transition, &str, &str); 4] = [
+    (Transition::Killed, "killed", "was killed"),
+    (Transition::PowerOff, "off", "lost power"),
+    (Transition::Stopped, "stopped", "stopped"),
+    (Transition::Started, "started", "restarted"),
 ];
 
-/// The symbol of a start or an end.
-pub(super) fn turn_shape(turn: Turn, x: f64, y: f64, radius: f64) -> String {
-    match turn {
-        Turn::Stopped => glyph::square(x, y, 0.7 * radius),
-        Turn::PowerOff => glyph::square(x, y, 0.8 * radius),
-        Turn::Killed => glyph::cross(x, y, radius),
-        Turn::Started => glyph::right(x, y, radius),
+/// Returns the symbol for a start or stop.
+pub(super) fn transition_shape(transition: Transition, x: f64, y: f64, radius: f64) -> String {
+    match transition {
+        Transition::Stopped => glyph::square(x, y, 0.7 * radius),
+        Transition::PowerOff => glyph::square(x, y, 0.8 * radius),
+        Transition::Killed => glyph::cross(x, y, radius),
+        Transition::Started => glyph::right(x, y, radius),
     }
 }
 
@@ -202,7 +212,7 @@ fn row(first: u64, last: u64) -> String {
     if first == last { first.to_string() } else { format!("{first}..{last}") }
 }
 
-/// Lists the first items, and the number of the others.
+/// Joins the first six items and appends the number of omitted items.
 fn listed(items: impl ExactSizeIterator<Item = String>) -> String {
     let count = items.len();
     let shown: Vec<String> = items.take(6).collect();

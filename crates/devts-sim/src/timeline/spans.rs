@@ -1,11 +1,11 @@
-//! Converts faults into spans of time and moments for a picture.
+//! Converts a sequence of faults into the time ranges and instants that the timeline draws.
 
 use std::collections::BTreeSet;
 
 use super::nanos;
 use crate::fault::{Fault, Nodes};
 
-/// The kind of a fault in a picture, with its own shade and legend.
+/// The kind of a fault in a timeline. Each kind has its own shading and legend entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum SpanKind {
     /// A partition.
@@ -18,7 +18,7 @@ pub enum SpanKind {
     Flapping,
     /// A suspended process.
     Paused,
-    /// An overloaded processor.
+    /// CPU starvation.
     Starved,
     /// A fast or slow clock.
     Clock,
@@ -43,10 +43,10 @@ pub(super) struct Span {
     pub(super) text: String,
 }
 
-/// A start or an end of a machine's life.
+/// A machine's start or stop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Turn {
-    /// The node ended by itself.
+pub(super) enum Transition {
+    /// The node stopped on its own.
     Stopped,
     Killed,
     PowerOff,
@@ -57,8 +57,8 @@ pub(super) enum Turn {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Moment {
     pub(super) at: u64,
-    /// What it does to the machines, if it starts or ends them.
-    pub(super) turn: Option<Turn>,
+    /// The start or stop that the fault causes, if any.
+    pub(super) transition: Option<Transition>,
     pub(super) lanes: Vec<usize>,
     pub(super) text: String,
 }
@@ -70,14 +70,14 @@ pub(super) struct Faults {
     pub(super) moments: Vec<Moment>,
 }
 
-/// A fault that has not ended yet.
+/// A fault that is still active.
 struct Open {
     span: Span,
-    /// The paths that it still affects.
+    /// The network paths that the fault still affects.
     pairs: BTreeSet<(usize, usize)>,
 }
 
-/// Converts faults, which must be sorted by time.
+/// Collects faults, which must be added in chronological order.
 pub(super) struct Reader {
     until: u64,
     open: Vec<Open>,
@@ -104,9 +104,9 @@ impl Reader {
             Fault::Slow { .. } => self.replace(at, SpanKind::Slow, fault),
             Fault::Lose { .. } => self.replace(at, SpanKind::Lossy, fault),
             Fault::Flap { .. } => self.replace(at, SpanKind::Flapping, fault),
-            Fault::Kill { .. } => self.down(at, Turn::Killed, fault),
-            Fault::PowerOff { .. } => self.down(at, Turn::PowerOff, fault),
-            Fault::Start { .. } => self.moment(at, Some(Turn::Started), fault),
+            Fault::Kill { .. } => self.down(at, Transition::Killed, fault),
+            Fault::PowerOff { .. } => self.down(at, Transition::PowerOff, fault),
+            Fault::Start { .. } => self.moment(at, Some(Transition::Started), fault),
             Fault::Pause { .. } => self.begin(at, SpanKind::Paused, fault),
             Fault::Starve { .. } => self.begin(at, SpanKind::Starved, fault),
             Fault::ClockRate { per_mille, .. } => self.state(at, SpanKind::Clock, fault, *per_mille != 0),
@@ -115,30 +115,30 @@ impl Reader {
         }
     }
 
-    /// Adds a fault of which only the text is known.
+    /// Adds a fault that could not be parsed, as a label only.
     pub(super) fn text(&mut self, at: u64, text: &str) {
-        let moment = Moment { at, turn: None, lanes: Vec::new(), text: text.to_string() };
+        let moment = Moment { at, transition: None, lanes: Vec::new(), text: text.to_string() };
         self.faults.moments.push(moment);
     }
 
-    /// Returns all faults. Those without an end last until the end of the run.
+    /// Returns all faults. Faults that were never repaired extend to the end of the run.
     pub(super) fn finish(mut self) -> Faults {
         self.end(self.until, |_| true);
         self.faults.spans.sort_by(|a, b| (a.from, a.to, &a.lanes).cmp(&(b.from, b.to, &b.lanes)));
         self.faults
     }
 
-    fn moment(&mut self, at: u64, turn: Option<Turn>, fault: &Fault) {
+    fn moment(&mut self, at: u64, transition: Option<Transition>, fault: &Fault) {
         let lanes = lanes(&fault.nodes());
-        self.faults.moments.push(Moment { at, turn, lanes, text: fault.to_string() });
+        self.faults.moments.push(Moment { at, transition, lanes, text: fault.to_string() });
     }
 
-    /// Adds a crash, which also ends the faults of the process.
-    fn down(&mut self, at: u64, turn: Turn, fault: &Fault) {
+    /// Adds a crash, which also cancels any pause or starvation of the process.
+    fn down(&mut self, at: u64, transition: Transition, fault: &Fault) {
         let lanes = lanes(&fault.nodes());
         let of_process = [SpanKind::Paused, SpanKind::Starved];
         self.end(at, |open| of_process.contains(&open.span.kind) && open.span.lanes == lanes);
-        self.moment(at, Some(turn), fault);
+        self.moment(at, Some(transition), fault);
     }
 
     fn begin(&mut self, at: u64, kind: SpanKind, fault: &Fault) {
@@ -154,13 +154,14 @@ impl Reader {
         self.open.push(Open { span, pairs: pairs(fault) });
     }
 
-    /// Adds a network fault, which replaces one of its kind between the same machines.
+    /// Adds a network fault, replacing any fault of the same kind on the same paths.
     fn replace(&mut self, at: u64, kind: SpanKind, fault: &Fault) {
         self.part(at, &pairs(fault), |span| span.kind == kind);
         self.begin(at, kind, fault);
     }
 
-    /// Adds or ends a fault that has a value for its end, such as a full disk.
+    /// Handles a fault that toggles a machine's state, such as a full disk: closes the previous span, and
+    /// opens a new span if the state is faulty.
     fn state(&mut self, at: u64, kind: SpanKind, fault: &Fault, wrong: bool) {
         let lanes = lanes(&fault.nodes());
         self.end(at, |open| open.span.kind == kind && open.span.lanes == lanes);
@@ -169,7 +170,7 @@ impl Reader {
         }
     }
 
-    /// Removes paths from faults, and ends those without any left.
+    /// Removes `pairs` from the matching active faults, and closes the faults that have no paths left.
     fn part(&mut self, at: u64, pairs: &BTreeSet<(usize, usize)>, which: impl Fn(&Span) -> bool) {
         let mut over = vec![false; self.open.len()];
         for (open, over) in self.open.iter_mut().zip(&mut over) {
@@ -194,7 +195,7 @@ fn lanes(nodes: &Nodes) -> Vec<usize> {
     nodes.iter().map(|id| id.0).collect()
 }
 
-/// The paths that a fault affects.
+/// Returns the directed paths that a fault affects.
 fn pairs(fault: &Fault) -> BTreeSet<(usize, usize)> {
     let Some((from, to, both)) = fault.link() else { return BTreeSet::new() };
     let there = from.iter().flat_map(|a| to.iter().map(move |b| (a.0, b.0)));
@@ -222,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cut_ends_by_heal_or_with_its_last_pair() {
+    fn partition_span_closes_on_heal_or_when_all_paths_are_repaired() {
         assert_eq!(read("at 1s cut n1 from n2\nat 5s heal"), [(SpanKind::Cut, 1, 5)]);
         assert_eq!(read("at 1s cut n1 from n2"), [(SpanKind::Cut, 1, 100)]);
         let half = "at 1s cut n1 from n2\nat 5s mend n1 to n2";
@@ -232,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn slowness_ends_by_other_slowness_and_not_by_loss() {
+    fn slow_link_span_is_replaced_by_another_but_not_by_packet_loss() {
         let plan =
             "at 1s slow n1 from n2 latency 1s\nat 3s lose 5% n1 from n2\nat 4s slow n1 from n2 latency 2s";
         let spans = [(SpanKind::Slow, 1, 4), (SpanKind::Lossy, 3, 100), (SpanKind::Slow, 4, 100)];
@@ -240,14 +241,14 @@ mod tests {
     }
 
     #[test]
-    fn process_faults_end_with_the_process() {
+    fn pause_span_closes_when_the_process_crashes() {
         assert_eq!(read("at 1s pause n1 for 9s"), [(SpanKind::Paused, 1, 10)]);
         assert_eq!(read("at 1s pause n1 for 9s\nat 2s kill n2\nat 4s kill n1"), [(SpanKind::Paused, 1, 4)]);
         assert_eq!(read("at 1s pause n1 for 3s\nat 9s power off n1"), [(SpanKind::Paused, 1, 4)]);
     }
 
     #[test]
-    fn clocks_and_disks_are_wrong_until_they_are_right() {
+    fn clock_and_disk_spans_last_until_repaired() {
         let plan = "at 1s clock n1 fast 5 per mille\nat 2s clock n1 slow 5 per mille\nat 4s clock n1 true";
         assert_eq!(read(plan), [(SpanKind::Clock, 1, 2), (SpanKind::Clock, 2, 4)]);
         assert_eq!(read("at 1s disk full n1\nat 3s disk free n2"), [(SpanKind::DiskFull, 1, 100)]);

@@ -1,4 +1,4 @@
-//! Compares two runs of one random seed, and describes their first difference.
+//! Compares two runs with the same random seed and describes where they diverge.
 
 use std::fmt;
 use std::sync::Arc;
@@ -6,58 +6,58 @@ use std::sync::Arc;
 use super::line::{Line, Name, Seconds, What};
 use super::lines::Lines;
 
-/// Lines shown before the first difference.
+/// The number of common lines to show before the first difference.
 const BEFORE: u64 = 2;
-/// Lines of each run shown from the first difference on.
+/// The number of lines of each run to show, starting at the first difference.
 const SHOWN: usize = 3;
 
-/// The comparison of a run in progress with one that has ended.
+/// Compares a run in progress with a completed run.
 #[derive(Debug)]
 pub(super) struct Comparison {
     first: Arc<Lines>,
-    parted: Option<Parted>,
+    divergence: Option<Divergence>,
 }
 
 /// The first difference, and the following lines of the second run.
 #[derive(Debug)]
-struct Parted {
+struct Divergence {
     index: u64,
     second: Vec<Line>,
 }
 
 impl Comparison {
     pub(super) fn new(first: Arc<Lines>) -> Comparison {
-        Comparison { first, parted: None }
+        Comparison { first, divergence: None }
     }
 
     pub(super) fn see(&mut self, index: u64, line: Line) {
-        if let Some(parted) = &mut self.parted {
-            if parted.second.len() < SHOWN {
-                parted.second.push(line);
+        if let Some(divergence) = &mut self.divergence {
+            if divergence.second.len() < SHOWN {
+                divergence.second.push(line);
             }
             return;
         }
         let same = match self.first.get(index) {
             Some(first) => *first == line,
-            None => !self.first.is_whole(), // not kept: the hash shows a difference
+            None => !self.first.is_whole(), // the line was not stored, so rely on the final hash
         };
         if !same {
-            self.parted = Some(Parted { index, second: vec![line] });
+            self.divergence = Some(Divergence { index, second: vec![line] });
         }
     }
 
     pub(super) fn difference(&self, len: u64, hash: u64) -> Option<Difference> {
-        match &self.parted {
-            Some(parted) => Some(self.parted_at(parted.index, parted.second.clone(), len)),
-            None if len < self.first.kept() => Some(self.parted_at(len, Vec::new(), len)),
+        match &self.divergence {
+            Some(divergence) => Some(self.difference_at(divergence.index, divergence.second.clone(), len)),
+            None if len < self.first.kept() => Some(self.difference_at(len, Vec::new(), len)),
             None if (len, hash) != (self.first.len(), self.first.hash()) => {
-                Some(Difference { beyond: true, ..self.parted_at(self.first.kept(), Vec::new(), len) })
+                Some(Difference { beyond: true, ..self.difference_at(self.first.kept(), Vec::new(), len) })
             }
             None => None,
         }
     }
 
-    fn parted_at(&self, index: u64, second: Vec<Line>, len: u64) -> Difference {
+    fn difference_at(&self, index: u64, second: Vec<Line>, len: u64) -> Difference {
         Difference {
             index,
             before: self.first.before(index, BEFORE),
@@ -69,22 +69,24 @@ impl Comparison {
     }
 }
 
-/// The first difference between two runs of one random seed.
+/// The point at which two runs with the same random seed diverge.
 ///
-/// It means that something in the run does not follow from the seed. Its text lists the usual causes.
+/// A difference means that the run depends on something other than the seed. The `Display` output lists the
+/// usual causes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Difference {
-    /// The number of the first different line, from 0.
+    /// The index of the first line that differs.
     pub index: u64,
     /// The last two common lines.
     pub before: Vec<Line>,
-    /// The first different line of the first run and up to two later ones. Empty if that run ended here.
+    /// Up to three lines of the first run, starting at `index`. Empty if that run had already finished.
     pub first: Vec<Line>,
-    /// The first different line of the second run and up to two later ones. Empty if that run ended here.
+    /// Up to three lines of the second run, starting at `index`. Empty if that run had already finished.
     pub second: Vec<Line>,
     /// The number of lines of each run.
     pub lengths: [u64; 2],
-    /// The difference is in lines that were not kept. `index` is the first of these.
+    /// Whether the runs diverge only after the stored lines. If so, `index` is the first line that was not
+    /// stored.
     pub beyond: bool,
 }
 
@@ -95,11 +97,11 @@ impl fmt::Display for Difference {
         } else {
             self.head(f)?
         }
-        write!(f, "{} {CAUSES}", self.judgement())
+        write!(f, "{} {CAUSES}", self.diagnosis())
     }
 }
 
-const CAUSES: &str = "The usual causes are the order of a HashMap or HashSet, SystemTime or Instant, other random \
+const CAUSES: &str = "The usual causes are iterating over a HashMap or HashSet, SystemTime or Instant, unseeded random \
 numbers, and threads: use BTreeMap or BTreeSet, cx.now(), cx.random() and cx.spawn() instead.";
 
 impl Difference {
@@ -107,10 +109,10 @@ impl Difference {
         let [first, second] = self.lengths;
         writeln!(
             f,
-            "two runs of one seed differ after line {} of the trace, the last one that was kept.",
+            "two runs of one seed differ after line {} of the trace, which is the last stored line.",
             self.index
         )?;
-        writeln!(f, "They have {first} and {second} lines: keep more to see the difference.")
+        writeln!(f, "The traces have {first} and {second} lines. Store more lines to see the difference.")
     }
 
     fn head(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -141,14 +143,15 @@ impl Difference {
         Ok(())
     }
 
-    /// Whether the two lines have the same time.
-    fn at_once(&self) -> bool {
+    /// Returns whether the two differing lines have the same timestamp.
+    fn same_time(&self) -> bool {
         self.first.first().map(|line| line.at) == self.second.first().map(|line| line.at)
     }
 
-    /// What the two lines show about the cause.
-    fn judgement(&self) -> String {
-        let (first, second) = (self.first.first(), self.second.first());
+    /// Describes what the two differing lines reveal about the cause.
+    fn diagnosis(&self) -> String {
+        let first = self.first.first();
+        let second = self.second.first();
         let machine = [second, first].into_iter().flatten().find_map(|line| line.what.machine());
         let place =
             machine.map_or("Something".to_string(), |machine| format!("Something on {}", Name(machine)));
@@ -156,12 +159,12 @@ impl Difference {
             (
                 Some(What::Write { machine, to, len, .. }),
                 Some(What::Write { machine: m, to: t, len: l, .. }),
-            ) if (machine, to, len) == (m, t, l) && self.at_once() => {
-                " (equally many bytes to the same peer, but different ones)"
+            ) if (machine, to, len) == (m, t, l) && self.same_time() => {
+                " (both runs wrote the same number of bytes to the same peer, but the content differs)"
             }
-            (Some(a), Some(b)) if a == b => " (the same line, but at another time)",
+            (Some(a), Some(b)) if a == b => " (the same event occurred at a different time)",
             _ => "",
         };
-        format!("{place} does not follow from the seed{seen}.")
+        format!("{place} is not determined by the seed{seen}.")
     }
 }

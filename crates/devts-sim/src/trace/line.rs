@@ -1,16 +1,16 @@
-//! One line of a trace.
+//! Defines the lines of a trace and their text format.
 
 use std::fmt;
 
-/// Stands for no machine, instead of a machine's number.
+/// A placeholder machine index for activity that does not belong to any machine.
 pub const NOBODY: u16 = u16::MAX;
 
-/// What happened.
+/// The event that a trace line records.
 ///
-/// `machine`, `to`, `about` and `origin` are numbers of machines from 0, printed as n1, n2 and so on. `boot` is the number of the
-/// machine's life, from 1.
+/// `machine`, `to`, `about` and `origin` are machine indexes starting at 0, and are displayed as n1, n2 and
+/// so on. `boot` counts the starts on a machine, from 1.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(missing_docs, reason = "the text of a variant names its fields")]
+#[expect(missing_docs, reason = "the fields are described in the docs of their variants")]
 pub enum What {
     /// A task was polled. `machine` can be [`NOBODY`](crate::NOBODY).
     Poll { task: u32, machine: u16 },
@@ -19,14 +19,14 @@ pub enum What {
         machine: u16,
         to: u16,
         len: u32,
-        /// Their [`hash_bytes`](crate::hash_bytes).
+        /// The [`hash_bytes`](crate::hash_bytes) of the data.
         hash: u64,
     },
-    /// A fault was applied. Contains its text form.
+    /// A fault was applied. Contains the fault in the syntax of a plan.
     Fault(Box<str>),
-    /// A note of the test.
+    /// A note added by the test.
     Note {
-        /// The machine concerned, or [`NOBODY`].
+        /// The machine that the note is about, or [`NOBODY`].
         machine: u16,
         text: Box<str>,
     },
@@ -34,11 +34,11 @@ pub enum What {
     Emitted { machine: u16, boot: u16, seq: u64 },
     /// A node handled `count` consecutive events, at least one.
     Handled { machine: u16, origin: u16, origin_boot: u16, first: u64, count: u32 },
-    /// A node got a gap: it will not receive these events.
+    /// A node was notified of a gap: it will never receive these events.
     Gap { machine: u16, origin: u16, origin_boot: u16, first: u64, last: u64 },
     /// A node joined.
     Joined { machine: u16, boot: u16 },
-    /// A node ended, by itself or by a fault.
+    /// A node stopped, either on its own or because of a fault.
     Stopped { machine: u16, boot: u16 },
     /// The view of a node changed.
     Member { machine: u16, about: u16, change: Change },
@@ -46,12 +46,12 @@ pub enum What {
     Failed(Box<str>),
 }
 
-/// A change of a member in a node's view.
+/// A change to a member's status in a node's view.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Change {
-    /// The member is new in the view.
+    /// The member was added to the view.
     Joined,
-    /// The member published other information about itself.
+    /// The member updated its info.
     Updated,
     /// The member left the cluster.
     Left,
@@ -64,7 +64,7 @@ pub enum Change {
 }
 
 impl What {
-    /// Whether this is a fact: anything but a poll or a write.
+    /// Returns `true` for high-level events, that is, for anything other than a task poll or a stream write.
     ///
     /// ```
     /// use devts_sim::What;
@@ -76,7 +76,7 @@ impl What {
         !matches!(self, What::Poll { .. } | What::Write { .. })
     }
 
-    /// The machine on which it happened.
+    /// Returns the machine on which the event occurred, if any.
     ///
     /// ```
     /// use devts_sim::{NOBODY, What};
@@ -100,7 +100,7 @@ impl What {
         (machine != NOBODY).then_some(machine)
     }
 
-    /// The content of the line as three numbers. Texts are hashed.
+    /// Packs the event into three words for hashing. Strings are replaced by their hash and length.
     #[inline]
     pub(super) fn words(&self) -> [u64; 3] {
         let text = |kind, machine, text: &str| {
@@ -109,8 +109,8 @@ impl What {
         match *self {
             What::Poll { task, machine } => [pack(0, machine, 0, 0), u64::from(task), 0],
             What::Write { machine, to, len, hash } => [pack(1, machine, to, 0), u64::from(len), hash],
-            What::Fault(ref said) => text(2, NOBODY, said),
-            What::Note { machine, text: ref said } => text(3, machine, said),
+            What::Fault(ref content) => text(2, NOBODY, content),
+            What::Note { machine, text: ref content } => text(3, machine, content),
             What::Emitted { machine, boot, seq } => [pack(4, machine, boot, 0), seq, 0],
             What::Handled { machine, origin, origin_boot, first, count } => {
                 [pack(5, machine, origin, origin_boot), first, u64::from(count)]
@@ -121,7 +121,7 @@ impl What {
             What::Joined { machine, boot } => [pack(7, machine, boot, 0), 0, 0],
             What::Stopped { machine, boot } => [pack(8, machine, boot, 0), 0, 0],
             What::Member { machine, about, change } => [pack(9, machine, about, change as u16), 0, 0],
-            What::Failed(ref said) => text(10, NOBODY, said),
+            What::Failed(ref content) => text(10, NOBODY, content),
         }
     }
 }
@@ -131,7 +131,7 @@ fn pack(kind: u16, a: u16, b: u16, c: u16) -> u64 {
     u64::from(kind) << 48 | u64::from(a) << 32 | u64::from(b) << 16 | u64::from(c)
 }
 
-/// A line of a trace. It prints as `12.345s n3 handled 17..19 of n1`.
+/// A line of a trace, displayed as, for example, `12.345s n3 handled 17..19 of n1`.
 ///
 /// ```
 /// use devts_sim::{Change, Line, What};
@@ -143,7 +143,7 @@ fn pack(kind: u16, a: u16, b: u16, c: u16) -> u64 {
 pub struct Line {
     /// The virtual time in nanoseconds.
     pub at: u64,
-    /// What happened.
+    /// The recorded event.
     pub what: What,
 }
 
@@ -166,10 +166,22 @@ impl fmt::Display for What {
             What::Emitted { machine, boot, seq } => write!(f, "{} emitted {seq}", Life(machine, boot)),
             What::Handled { machine, origin, origin_boot, first, count } => {
                 let last = first.saturating_add(u64::from(count).saturating_sub(1));
-                write!(f, "{} handled {} of {}", Name(machine), Row(first, last), Life(origin, origin_boot))
+                write!(
+                    f,
+                    "{} handled {} of {}",
+                    Name(machine),
+                    SeqRange(first, last),
+                    Life(origin, origin_boot)
+                )
             }
             What::Gap { machine, origin, origin_boot, first, last } => {
-                write!(f, "{} missed {} of {}", Name(machine), Row(first, last), Life(origin, origin_boot))
+                write!(
+                    f,
+                    "{} missed {} of {}",
+                    Name(machine),
+                    SeqRange(first, last),
+                    Life(origin, origin_boot)
+                )
             }
             What::Joined { machine, boot } => write!(f, "{} joined", Life(machine, boot)),
             What::Stopped { machine, boot } => write!(f, "{} stopped", Life(machine, boot)),
@@ -182,7 +194,7 @@ impl fmt::Display for What {
 }
 
 impl Change {
-    /// The change as a verb that follows the member's name: `joined`, `is suspect`.
+    /// Returns a verb phrase to follow the member's name, such as `joined` or `is suspect`.
     ///
     /// ```
     /// assert_eq!(devts_sim::Change::Rejoined.verb(), "rejoined");
@@ -199,7 +211,7 @@ impl Change {
     }
 }
 
-/// The name of a machine: n1, n2 and so on.
+/// Formats a machine index as n1, n2 and so on.
 pub(super) struct Name(pub(super) u16);
 
 impl fmt::Display for Name {
@@ -211,7 +223,7 @@ impl fmt::Display for Name {
     }
 }
 
-/// A machine and its life, which is only printed if it is not the first.
+/// Formats a machine, followed by its start number if it has been restarted.
 struct Life(u16, u16);
 
 impl fmt::Display for Life {
@@ -224,15 +236,15 @@ impl fmt::Display for Life {
 }
 
 /// An inclusive range of sequence numbers.
-struct Row(u64, u64);
+struct SeqRange(u64, u64);
 
-impl fmt::Display for Row {
+impl fmt::Display for SeqRange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.0 == self.1 { write!(f, "{}", self.0) } else { write!(f, "{}..{}", self.0, self.1) }
     }
 }
 
-/// Nanoseconds, printed as seconds without trailing zeros.
+/// Formats nanoseconds as seconds without trailing zeros.
 pub(super) struct Seconds(pub(super) u64);
 
 impl fmt::Display for Seconds {

@@ -10,15 +10,17 @@ use crate::trace::What;
 use std::time::Duration;
 
 impl World {
-    /// Applies a fault now. A fault that does not apply has no effect, such as killing a machine that is down.
+    /// Applies a fault immediately. A fault that is not applicable, such as killing a machine that is already
+    /// down, has no effect.
     ///
-    /// [`Fault::Start`] begins a new life of the machine. The caller starts the process on it, with the handle of [`World::at`].
+    /// [`Fault::Start`] only boots the machine. To start a process on it, obtain a new handle from
+    /// [`World::at`].
     ///
     /// ```
     /// use devts_sim::{Fault, MachineId, World};
     ///
     /// let world = World::new(1);
-    /// let (first, _) = (world.machine("n1"), world.machine("n2"));
+    /// let [first, _second] = ["n1", "n2"].map(|name| world.machine(name));
     /// world.apply(&Fault::Kill { node: MachineId(0) }).unwrap();
     /// assert!(!first.is_up());
     /// assert!(world.apply(&Fault::Kill { node: MachineId(2) }).is_err());
@@ -26,7 +28,8 @@ impl World {
     ///
     /// # Errors
     ///
-    /// When the fault names an unknown machine, or has an impossible value. Nothing is changed then.
+    /// Returns an error, without changing anything, if the fault names an unknown machine or has an invalid
+    /// parameter.
     pub fn apply(&self, fault: &Fault) -> Result<(), FaultError> {
         let (dead, disk) = self.shared.with(|state| {
             fault.check(state.machines.len())?;
@@ -35,7 +38,7 @@ impl World {
                 state.machines.iter().map(|machine| (machine.up, machine.life)).collect()
             };
             let before = lives(state);
-            state.suffer(fault);
+            state.inject(fault);
             let after = lives(state);
             let died = |machine: usize, life| before[machine] == (true, life) && !after[machine].0;
             let dead = state.tasks.take_if(|owner| owner.is_some_and(|(machine, life)| died(machine, life)));
@@ -45,7 +48,7 @@ impl World {
             };
             Ok((dead, disk))
         })?;
-        // Dropped without the lock, since the tasks own streams and timers.
+        // Drop the killed tasks outside of the lock, because their streams and timers lock the world on drop.
         if let Some(disk) = disk.filter(|_| !dead.is_empty()) {
             disk.forget_changes(|| drop(dead));
         }
@@ -54,7 +57,7 @@ impl World {
 }
 
 impl State {
-    fn suffer(&mut self, fault: &Fault) {
+    fn inject(&mut self, fault: &Fault) {
         let now = self.now;
         match fault {
             Fault::Cut { from, to, both } => {
@@ -62,9 +65,9 @@ impl State {
             }
             Fault::Heal => {
                 let all = Nodes::all(self.machines.len());
-                self.mend(&all, &all, true);
+                self.repair(&all, &all, true);
             }
-            Fault::Mend { from, to, both } => self.mend(from, to, *both),
+            Fault::Mend { from, to, both } => self.repair(from, to, *both),
             Fault::Slow { from, to, both, latency, jitter, rate } => {
                 self.each(from, to, *both, |state, from, to| {
                     let path = state.net.path_mut(from, to);
@@ -77,8 +80,8 @@ impl State {
             Fault::Reset { from, to } => {
                 self.each(from, to, false, |state, from, to| state.reset_between(from, to));
             }
-            Fault::Kill { node } => self.die(node.0, false),
-            Fault::PowerOff { node } => self.die(node.0, true),
+            Fault::Kill { node } => self.crash(node.0, false),
+            Fault::PowerOff { node } => self.crash(node.0, true),
             Fault::Start { node } => {
                 self.start(node.0);
             }
@@ -114,8 +117,9 @@ impl State {
         }
     }
 
-    fn mend(&mut self, from: &Nodes, to: &Nodes, both: bool) {
-        let (latency, jitter) = (nanos(self.settings.latency), nanos(self.settings.jitter));
+    fn repair(&mut self, from: &Nodes, to: &Nodes, both: bool) {
+        let latency = nanos(self.settings.latency);
+        let jitter = nanos(self.settings.jitter);
         let rate = self.settings.rate;
         self.each(from, to, both, |state, from, to| {
             let path = state.net.path_mut(from, to);
@@ -123,8 +127,8 @@ impl State {
             (path.latency, path.jitter, path.rate) = (latency, jitter, rate);
         });
         let sides = |one: usize, other: usize| from.contains(MachineId(one)) && to.contains(MachineId(other));
-        let mended = |(one, other): (usize, usize)| sides(one, other) || (both && sides(other, one));
-        self.net.flaps.iter_mut().for_each(|flap| flap.pairs.retain(|pair| !mended(*pair)));
+        let repaired = |(one, other): (usize, usize)| sides(one, other) || (both && sides(other, one));
+        self.net.flaps.iter_mut().for_each(|flap| flap.pairs.retain(|pair| !repaired(*pair)));
     }
 
     fn begin_flap(&mut self, from: &Nodes, to: &Nodes, (up, down, time): (Duration, Duration, Duration)) {
@@ -135,16 +139,16 @@ impl State {
         self.flap(self.net.flaps.len() - 1);
     }
 
-    /// Kills the process of a machine, and with `silent` also its kernel.
-    fn die(&mut self, machine: usize, silent: bool) {
+    /// Kills the process on a machine. If `silent` is set, the machine also loses power.
+    fn crash(&mut self, machine: usize, silent: bool) {
         let was_up = std::mem::replace(&mut self.machines[machine].up, false);
-        // A machine with a killed process can still lose its power.
+        // A machine can lose power even after its process has been killed.
         self.machines[machine].silent |= silent;
         if silent {
             let mut rng = self.machines[machine].rng.fork();
             self.machines[machine].disk.crash(&mut rng);
         } else {
-            // Files that the dead process still holds must not write any more.
+            // Invalidate the file handles that the killed process still holds.
             self.machines[machine].disk.detach();
         }
         if !was_up {

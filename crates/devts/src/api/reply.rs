@@ -1,5 +1,6 @@
-//! Answers to requests: in the turn, or later through a token. A dropped token answers with an error, so no requester
-//! waits in vain.
+//! Sends the responses to requests, either during the turn or later through a [`Reply`] token.
+//!
+//! Dropping a token responds with an error, so that the requester does not have to wait for its timeout.
 
 use crate::Error;
 use crate::encode::{self, Codec, Encode, EncodeError};
@@ -16,17 +17,17 @@ use std::fmt;
 use std::marker::PhantomData;
 use std::sync::Arc;
 
-/// Of a handler that does not name the type of its replies: they are not read back.
+/// The reply check for handlers without a declared reply type. It accepts every reply.
 pub(crate) const UNTYPED: (ReadBack, Check) = (|_, _, _| Ok(true), Check::Passed);
 
-/// The duty to answer one request.
+/// Responds to one request exactly once. If it is dropped first, it responds with an error.
 pub(crate) struct Replier {
     core: Arc<Core>,
-    /// The encoding of the request, used for the reply too.
+    /// The codec of the request, which is also used for the reply.
     codec: Codec,
-    /// When the requester stops waiting, if it is another node.
+    /// The deadline of a remote requester. `Instant::NEVER` for a local one.
     deadline: Instant,
-    /// How the reply is read back, and whether it always is.
+    /// The function that test-decodes the reply, and whether every reply must be checked.
     pub(crate) read: (ReadBack, Check),
     to: Option<To>,
 }
@@ -50,20 +51,20 @@ impl Replier {
         Replier { core, codec, read: UNTYPED, deadline: Instant::NEVER, to: Some(To::Own(tx)) }
     }
 
-    /// Whether the requester still waits, as far as this node can know.
+    /// Returns whether the requester is still waiting, as far as this node can tell.
     fn is_awaited(&self) -> bool {
         match &self.to {
             Some(To::Peer(peer, _)) => {
-                let is_there =
+                let is_member =
                     self.core.views.view().member(peer.node).is_some_and(|member| member.life() == *peer);
-                is_there && Instant::from_origin(self.core.runtime.now()) < self.deadline
+                is_member && Instant::from_origin(self.core.runtime.now()) < self.deadline
             }
             Some(To::Own(tx)) => !tx.is_closed(),
             None => false,
         }
     }
 
-    /// The request of a peer, if it came from one.
+    /// Returns the requester and the request id, if the request came from another node.
     pub(crate) fn request(&self) -> Option<(Life, RequestId)> {
         match self.to {
             Some(To::Peer(peer, request)) => Some((peer, request)),
@@ -73,11 +74,13 @@ impl Replier {
 
     /// Sends the reply.
     pub(crate) fn answer(mut self, reply: &dyn AnyValue) {
-        let (codec, read) = (self.codec, self.read);
-        // Encoding may fail or panic; dropping `self` then answers with an error.
+        let codec = self.codec;
+        let read = self.read;
+        // If encoding panics, `self` is dropped, which responds with an error.
         let in_place = (read.1 == Check::Passed).then(|| self.put(&ToSend::InPlace(codec, reply)));
         let answered = match in_place {
-            // It may lack a field in CBOR, and is read back then.
+            // Encoding in place also fails if CBOR skips a field. The slow path encodes into a buffer and
+            // checks whether the result can be decoded.
             None | Some(Err(EncodeError::Serde(_))) => {
                 let reply = shape::encoded(reply, codec, read).map_err(EncodeError::Serde);
                 reply.and_then(|reply| self.put(&ToSend::Encoded(reply)))
@@ -86,14 +89,14 @@ impl Replier {
         };
         match answered {
             Ok(()) => self.to = None,
-            Err(error) => self.refuse_now(Outcome::Remote, &unanswerable(&error)),
+            Err(error) => self.refuse_now(Outcome::Remote, &encode_error_message(&error)),
         }
     }
 
     fn put(&mut self, reply: &ToSend<'_, dyn AnyValue + '_>) -> Result<(), EncodeError> {
         match self.to {
             Some(To::Peer(to, request)) => self.answer_peer(to, request, reply),
-            Some(To::Own(_)) => self.answer_own(reply),
+            Some(To::Own(_)) => self.answer_local(reply),
             None => Ok(()),
         }
     }
@@ -107,24 +110,27 @@ impl Replier {
         Ok(())
     }
 
-    fn answer_own(&mut self, reply: &impl Encode) -> Result<(), EncodeError> {
+    fn answer_local(&mut self, reply: &impl Encode) -> Result<(), EncodeError> {
         let mut body = Vec::new();
         encode::append(&mut body, [], reply, usize::MAX / 2)?;
         if let Some(To::Own(tx)) = self.to.take() {
-            self.tell_own(tx, Ok(Bytes::from(body)));
+            self.deliver_local(tx, Ok(Bytes::from(body)));
         }
         Ok(())
     }
 
-    /// Passes a reply to a caller of this node: at once, or with those to other nodes if they wait for the disk.
-    fn tell_own(&self, tx: Sender<Replied>, reply: Replied) {
+    /// Delivers a reply to a local requester.
+    ///
+    /// With a journal, the reply goes through the driver, so that it waits for the fsync like replies to
+    /// other nodes.
+    fn deliver_local(&self, tx: Sender<Replied>, reply: Replied) {
         match self.core.log {
             Some(_) => self.core.command(Command::ReplyOwn { tx, reply }),
             None => tx.send(reply),
         }
     }
 
-    /// Answers with an error.
+    /// Responds with an error.
     pub(crate) fn refuse(mut self, outcome: Outcome, text: &str) {
         self.refuse_now(outcome, text);
     }
@@ -144,14 +150,14 @@ impl Replier {
                     Outcome::Busy => RequestError::Busy,
                     _ => RequestError::Remote(text.into()),
                 };
-                self.tell_own(tx, Err(error));
+                self.deliver_local(tx, Err(error));
             }
             None => {}
         }
     }
 }
 
-fn unanswerable(error: &EncodeError) -> String {
+fn encode_error_message(error: &EncodeError) -> String {
     match error {
         EncodeError::TooLarge { len, max } => {
             format!("the reply is {len} bytes long, and the limit is {max}")
@@ -178,14 +184,15 @@ impl fmt::Debug for Replier {
     }
 }
 
-/// The token to answer a request after its turn: see [`crate::Context::defer`].
+/// A token for responding to a request after its turn has finished. Created by
+/// [`Context::defer`](crate::Context::defer).
 ///
-/// Dropping it answers with an error.
+/// Dropping the token responds with an error.
 #[derive(Debug)]
 #[must_use = "dropping it answers the request with an error"]
 pub struct Reply<R> {
     replier: Option<Replier>,
-    /// Keeps the handler's span open until the request is answered.
+    /// Keeps the handler's span open until the response is sent.
     scope: Scope,
     reply: PhantomData<fn(R)>,
 }
@@ -199,7 +206,7 @@ impl<R: Serialize> Reply<R> {
     /// request's trace. Use it for requests that wait in a queue and are served by a later turn.
     ///
     /// ```
-    /// # use devts::{Context, Event, Reply};
+    /// # use devts::{Context, Event, handlers::Reply};
     /// # #[derive(serde::Serialize, serde::Deserialize, Event)]
     /// # #[event("shop.shipped")]
     /// # struct Shipped(u64);
@@ -215,8 +222,10 @@ impl<R: Serialize> Reply<R> {
         self.scope.resume(work)
     }
 
-    /// Whether a requester waits. `false` for emitted and sent events, and after the requester's timeout. A node that keeps tokens for long
-    /// can drop those that nobody waits for.
+    /// Returns whether a requester is still waiting for the reply.
+    ///
+    /// This is `false` if the event was not a request, or if the request has timed out. A node that holds
+    /// tokens for a long time can use it to discard stale ones.
     pub fn is_awaited(&self) -> bool {
         self.replier.as_ref().is_some_and(Replier::is_awaited)
     }
@@ -228,7 +237,7 @@ impl<R: Serialize> Reply<R> {
         }
     }
 
-    /// Answers with an error, which the requester gets as text.
+    /// Responds with an error, which the requester receives as text.
     pub fn fail(self, error: impl Into<Error>) {
         if let Some(replier) = self.replier {
             self.scope.enter(|| replier.refuse(Outcome::Remote, &error.into().line()));

@@ -1,4 +1,4 @@
-//! `request`: one event to one node, and its reply.
+//! The future and the errors of `request`, which sends an event to one node and waits for the reply.
 
 use crate::Event;
 use crate::api::send;
@@ -9,7 +9,7 @@ use crate::message::bytes::sharing;
 use crate::node_core::outgoing::AnyEvent;
 use crate::node_core::turn;
 use crate::node_core::{Core, OwnRequest};
-use crate::queues::command::{CallKind, Command, Replied, Request as Ask};
+use crate::queues::command::{CallKind, Command, Replied, Request as RequestCommand};
 use crate::queues::outbox::Refused;
 use crate::sync::oneshot::{Receiver, oneshot};
 use crate::sync::scope::Scope;
@@ -28,11 +28,13 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-/// Why a request has no reply.
+/// An error from [`Cluster::request`](crate::Cluster::request).
+///
+/// Use [`may_have_run`](RequestError::may_have_run) to decide whether it is safe to retry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum RequestError {
-    /// No reply came within the timeout. The handler may have run.
+    /// No reply arrived within the timeout. The handler may have run.
     Timeout {
         /// The receiver.
         to: NodeId,
@@ -41,8 +43,10 @@ pub enum RequestError {
         /// The timeout.
         after: Duration,
     },
-    /// The request could not be sent within the timeout: there was no connection to the peer, it took no more calls, or
-    /// earlier events still waited for this node's disk. The handler did not run and will not.
+    /// The request could not be sent within the timeout. The handler did not run, and will not.
+    ///
+    /// Either there was no connection to the peer, the peer applied backpressure, or earlier events were
+    /// still waiting for this node's disk.
     Unreachable {
         /// The receiver.
         to: NodeId,
@@ -56,7 +60,7 @@ pub enum RequestError {
         /// The receiver.
         to: NodeId,
     },
-    /// A new process of the peer replaced the one that was asked. The handler may have run.
+    /// The peer restarted before it responded. The handler may have run.
     PeerRestarted {
         /// The receiver.
         to: NodeId,
@@ -68,12 +72,13 @@ pub enum RequestError {
         /// The event's wire name.
         name: &'static str,
     },
-    /// The peer has too many requests of this node, or is stopping. The handler did not run.
+    /// The peer has too many pending requests from this node, or is stopping. The handler did not run.
     Busy {
         /// The receiver.
         to: NodeId,
     },
-    /// This turn would have waited forever: for itself, or in a cycle of turns. The handler may still run.
+    /// The calling turn would wait forever, either for its own node or in a cycle with turns of other nodes.
+    /// The handler may still run.
     Deadlock {
         /// The receiver.
         to: NodeId,
@@ -92,27 +97,28 @@ pub enum RequestError {
         /// The receiver.
         to: NodeId,
     },
-    /// The outgoing buffer for this peer is full. Only turns get this error; other callers wait.
+    /// The outgoing buffer for this peer is full. Only returned inside a turn; other callers wait for
+    /// capacity.
     Full {
         /// The receiver.
         to: NodeId,
     },
-    /// The event is longer than the limit.
+    /// The encoded event exceeds the size limit.
     TooLarge {
-        /// Its encoded length.
+        /// The encoded length in bytes.
         len: usize,
-        /// `Config::engine.max_message`.
+        /// The limit, `Config::engine.max_message`.
         max: usize,
     },
-    /// The event's `Serialize` failed.
+    /// The event could not be serialized.
     Encode(CodecError),
     /// The event's `NAME` is not a valid wire name.
     Name(&'static str),
-    /// The reply cannot be decoded: the two nodes define the event differently.
+    /// The reply could not be decoded, because the two nodes define it differently.
     Decode {
         /// The receiver.
         to: NodeId,
-        /// The error of the decoder.
+        /// The decoding error.
         source: DecodeError,
     },
     /// This node is stopping or has stopped.
@@ -131,16 +137,18 @@ impl RequestError {
         }
     }
 
-    /// Whether the timeout passed.
+    /// Returns `true` if the request timed out.
     pub fn is_timeout(&self) -> bool {
         matches!(self, RequestError::Timeout { .. } | RequestError::Unreachable { .. })
     }
 
-    /// Whether the handler may have run, or may still run. If not, the same request can be sent again, or to another
-    /// node, without running twice.
+    /// Returns `true` if the handler may have run, or may still run.
+    ///
+    /// If this is `false`, the request can be retried, on the same or another node, without the risk of
+    /// running twice.
     ///
     /// ```
-    /// # use devts::{NodeId, RequestError};
+    /// # use devts::{NodeId, errors::RequestError};
     /// let to = NodeId::new(7).expect("not zero");
     /// assert!(RequestError::PeerDown { to }.may_have_run());
     /// assert!(!RequestError::Busy { to }.may_have_run());
@@ -165,13 +173,13 @@ impl RequestError {
         }
     }
 
-    /// Whether the same call may succeed later. The handler did not run.
+    /// Returns `true` if the handler did not run, and retrying the same call may succeed.
     pub fn is_retryable(&self) -> bool {
         use RequestError::{Busy, Full, NotMember, Unreachable};
         matches!(self, Busy { .. } | Full { .. } | NotMember { .. } | Unreachable { .. })
     }
 
-    /// The receiver, if the error concerns it.
+    /// Returns the peer that the error relates to, if any.
     pub fn peer(&self) -> Option<NodeId> {
         use RequestError::{Encode, Name, Stopped, TooLarge};
         match self {
@@ -199,36 +207,37 @@ impl fmt::Display for RequestError {
             }
             RequestError::Unreachable { to, name, after } => write!(
                 f,
-                "`{name}` could not be sent to node {to} within {after:?}: no connection, it takes no more calls, or \
-                 this node's disk is behind; its handler did not run"
+                "`{name}` could not be sent to node {to} within {after:?}: there is no connection, the node \
+                 is overloaded, or this node's disk is behind; its handler did not run"
             ),
             RequestError::PeerDown { to } => write!(f, "node {to} failed or left; its handler may have run"),
             RequestError::PeerRestarted { to } => {
                 write!(
                     f,
-                    "node {to} restarted before it answered; the handler may have run in its earlier process"
+                    "node {to} restarted before it responded; the handler may have run before the restart"
                 )
             }
             RequestError::NoHandler { to, name } if name.starts_with("devts.") => {
                 write!(
                     f,
-                    "node {to} runs a release of devts that does not answer `{name}`: ask another member, or upgrade this one"
+                    "node {to} runs a release of devts that does not support `{name}`: query another \
+                     member, or upgrade that node"
                 )
             }
             RequestError::NoHandler { to, name } => {
                 write!(
                     f,
-                    "node {to} has no handler for `{name}` in this version: ask a node of another kind, or \
-                     upgrade this one"
+                    "node {to} has no handler for `{name}` in this version: send the request to a node of \
+                     another kind, or upgrade that node"
                 )
             }
             RequestError::Busy { to } => {
-                write!(f, "node {to} has too many requests of this node, or is stopping: try again later")
+                write!(f, "node {to} has too many requests from this node, or is stopping: retry later")
             }
             RequestError::Deadlock { to, name } => write!(
                 f,
-                "deadlock: this turn would wait forever for `{name}` of node {to}, because turns wait for \
-                 each other; use `Context::then`"
+                "deadlock: this turn would wait forever for `{name}` on node {to}, because turns are \
+                 waiting for each other; use `Context::then`"
             ),
             RequestError::Remote { to, text } => write!(f, "node {to} answered with an error: {text}"),
             RequestError::NotMember { to } => send::not_member(f, *to),
@@ -258,26 +267,26 @@ impl StdError for RequestError {
     }
 }
 
-/// The future of [`crate::Cluster::request`].
-#[must_use = "nothing is asked until this is awaited"]
+/// The future returned by [`Cluster::request`](crate::Cluster::request).
+#[must_use = "the request is not sent until this is awaited"]
 pub struct Request<'a, E: Event> {
-    /// Until it is accepted.
+    /// The event, until the outbox has accepted it.
     event: Option<E>,
-    question: Question<'a>,
+    pending: PendingRequest<'a>,
 }
 
-/// The event is moved out and never pinned.
+/// The future never pins the event.
 impl<E: Event> Unpin for Request<'_, E> {}
 
 impl<'a, E: Event> Request<'a, E> {
     pub(crate) fn new(core: &'a Arc<Core>, to: NodeId, event: E) -> Request<'a, E> {
         let name = event.named().map_or(E::NAME, |(name, _)| name);
-        Request { event: Some(event), question: Question::new(core, to, name) }
+        Request { event: Some(event), pending: PendingRequest::new(core, to, name) }
     }
 
-    /// Sets the timeout. Default `Config::request_timeout` (5 s).
+    /// Sets the timeout of this request. The default is `Config::request_timeout` (5 s).
     pub fn timeout(mut self, timeout: Duration) -> Request<'a, E> {
-        self.question.timeout = timeout;
+        self.pending.timeout = timeout;
         self
     }
 }
@@ -286,37 +295,38 @@ impl<E: Event> Future for Request<'_, E> {
     type Output = Result<E::Reply, RequestError>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let Request { event, question } = &mut *self;
-        let reply = question.poll(event.as_ref().map(AnyEvent::new), cx);
-        if !matches!(question.state, State::Unsent) {
+        let Request { event, pending } = &mut *self;
+        let reply = pending.poll(event.as_ref().map(AnyEvent::new), cx);
+        if !matches!(pending.state, State::Unsent) {
             *event = None;
         }
         let body = ready!(reply)?;
         let decode = || E::CODEC.decode(&body);
         let reply = if body.len() > MAX_RUN { sharing(&body, decode) } else { decode() };
-        Poll::Ready(reply.map_err(|source| RequestError::Decode { to: question.to, source }))
+        Poll::Ready(reply.map_err(|source| RequestError::Decode { to: pending.to, source }))
     }
 }
 
 impl<E: Event> fmt::Debug for Request<'_, E> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Request {{ {} to {} }}", self.question.name, self.question.to)
+        write!(f, "Request {{ {} to {} }}", self.pending.name, self.pending.to)
     }
 }
 
-/// A request without its type.
-struct Question<'a> {
+/// The part of a request that does not depend on the event type, so that it is compiled only once.
+struct PendingRequest<'a> {
     core: &'a Arc<Core>,
     to: NodeId,
     name: &'static str,
     timeout: Duration,
     state: State,
     caller: WaitingCaller<'a>,
-    /// Measures the timeout until the engine has the request, and for requests to this node itself.
+    /// Enforces the timeout until the engine takes over the request, and for requests to this node itself.
     timer: Option<BoxFuture<()>>,
-    /// The end of the timeout, once that has begun.
+    /// The deadline, which is set on the first poll.
     deadline: Option<Instant>,
-    /// The span `request`. It is created by the first poll, so that `request(..).instrument(span)` sets its parent.
+    /// The `request` span. It is created on the first poll, so that `request(..).instrument(span)` sets its
+    /// parent.
     scope: Option<Scope>,
 }
 
@@ -326,9 +336,9 @@ enum State {
     Done,
 }
 
-impl<'a> Question<'a> {
-    fn new(core: &'a Arc<Core>, to: NodeId, name: &'static str) -> Question<'a> {
-        Question {
+impl<'a> PendingRequest<'a> {
+    fn new(core: &'a Arc<Core>, to: NodeId, name: &'static str) -> PendingRequest<'a> {
+        PendingRequest {
             core,
             to,
             name,
@@ -342,11 +352,12 @@ impl<'a> Question<'a> {
     }
 
     fn timer(&mut self) -> &mut BoxFuture<()> {
-        let (core, timeout) = (self.core, self.timeout);
+        let core = self.core;
+        let timeout = self.timeout;
         self.timer.get_or_insert_with(|| core.runtime.sleep(timeout))
     }
 
-    fn late(&self) -> RequestError {
+    fn timed_out(&self) -> RequestError {
         RequestError::Timeout { to: self.to, name: self.name, after: self.timeout }
     }
 
@@ -354,7 +365,7 @@ impl<'a> Question<'a> {
         RequestError::Unreachable { to: self.to, name: self.name, after: self.timeout }
     }
 
-    /// Asks, and waits for the encoded reply. `event` is the question until it is accepted.
+    /// Sends the request and waits for the encoded reply. `event` is `Some` until the outbox has accepted it.
     fn poll(
         &mut self,
         event: Option<AnyEvent<'_>>,
@@ -364,12 +375,12 @@ impl<'a> Question<'a> {
         let reply = scope.enter(|| self.poll_reply(event, cx));
         self.scope = Some(scope);
         if reply.is_pending() {
-            self.core.driver.release(); // the caller may block its thread until then
+            self.core.driver.release(); // flush now: the caller may block its thread while it waits
         }
         reply
     }
 
-    /// Queues the request. `Pending` while there is no room.
+    /// Queues the request. Returns `Pending` while the outbox is full.
     fn poll_accepted(
         &mut self,
         event: &AnyEvent<'_>,
@@ -381,19 +392,20 @@ impl<'a> Question<'a> {
         }
         let (tx, rx) = oneshot();
         let call = self.core.next_call();
-        let (core, timeout) = (self.core, self.timeout);
+        let core = self.core;
+        let timeout = self.timeout;
         let deadline =
             *self.deadline.get_or_insert_with(|| Instant::from_origin(core.runtime.now()) + timeout);
-        let ask = Ask { call, deadline, in_turn, tx };
-        match self.core.call(self.to, event, &mut Some(CallKind::Request(ask)), self.caller.caller(cx)) {
+        let command = RequestCommand { call, deadline, in_turn, tx };
+        match self.core.call(self.to, event, &mut Some(CallKind::Request(command)), self.caller.caller(cx)) {
             Ok(()) => {
                 let own = (self.to == self.core.node).then(|| OwnRequest::new(self.core));
                 self.state = State::Waiting(call, rx, own);
                 Poll::Ready(Ok(()))
             }
             Err(Refused::Wait) => {
-                let late = self.timer().poll_unpin(cx);
-                late.map(|()| Err(self.unreachable()))
+                let timed_out = self.timer().poll_unpin(cx);
+                timed_out.map(|()| Err(self.unreachable()))
             }
             Err(refused) => Poll::Ready(Err(RequestError::new(refused, self.to))),
         }
@@ -407,25 +419,26 @@ impl<'a> Question<'a> {
         if let Some(event) = event {
             ready!(self.poll_accepted(&event, cx))?;
         }
-        let State::Waiting(_, rx, own) = &mut self.state else {
-            panic!("a request is polled after it was answered")
-        };
-        // The engine measures the timeout once it has the request. Before that the request may wait for this node's disk.
+        let State::Waiting(_, rx, own) = &mut self.state else { panic!("`Request` polled after completion") };
+        // The engine enforces the timeout once it has the request. With a journal, the request may first wait
+        // for an fsync, and our own timer has to cover that time.
         let is_own = own.is_some();
-        let is_measured = !is_own && (self.core.log.is_none() || rx.has_begun());
+        let engine_has_timer = !is_own && (self.core.log.is_none() || rx.has_begun());
         match rx.poll_unpin(cx) {
             Poll::Ready(reply) => {
                 self.state = State::Done;
                 Poll::Ready(self.reply(reply))
             }
-            Poll::Pending if is_measured => {
+            Poll::Pending if engine_has_timer => {
                 self.timer = None;
                 Poll::Pending
             }
             Poll::Pending => {
                 ready!(self.timer().poll_unpin(cx));
                 match &self.state {
-                    _ if is_own => Poll::Ready(Err(self.late())),
+                    _ if is_own => Poll::Ready(Err(self.timed_out())),
+                    // Report `Unreachable` only if the request can still be withdrawn. If the engine has
+                    // taken it in the meantime, the handler may run, and the engine reports the outcome.
                     State::Waiting(_, rx, _) if rx.give_up() => Poll::Ready(Err(self.unreachable())),
                     _ => Poll::Pending,
                 }
@@ -434,11 +447,12 @@ impl<'a> Question<'a> {
     }
 
     fn reply(&self, reply: Option<Replied>) -> Result<Bytes, RequestError> {
-        let (to, name) = (self.to, self.name);
+        let to = self.to;
+        let name = self.name;
         Err(match reply {
             Some(Ok(body)) => return Ok(body),
             None => RequestError::Stopped,
-            Some(Err(Failure::Timeout)) => self.late(),
+            Some(Err(Failure::Timeout)) => self.timed_out(),
             Some(Err(Failure::Unreachable)) => self.unreachable(),
             Some(Err(Failure::PeerDown)) => RequestError::PeerDown { to },
             Some(Err(Failure::PeerRestarted)) => RequestError::PeerRestarted { to },
@@ -451,7 +465,7 @@ impl<'a> Question<'a> {
     }
 }
 
-impl Drop for Question<'_> {
+impl Drop for PendingRequest<'_> {
     fn drop(&mut self) {
         if let State::Waiting(call, ..) = self.state {
             self.core.command(Command::Cancel { to: self.to, call });

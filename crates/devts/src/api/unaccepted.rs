@@ -1,11 +1,12 @@
-//! Waiting for room in the outgoing buffer: what the futures of `emit`, `send`, `request` and `open` share.
+//! Waiting for capacity in the outgoing buffer, shared by the futures of `emit`, `send`, `request` and
+//! `open`.
 
 use crate::node_core::Core;
 use crate::node_core::turn;
 use crate::queues::outbox::{Caller, Refused};
 use std::task::{Context, Poll};
 
-/// A caller that may have to wait for room. Dropping it gives up its place among the others.
+/// A caller that may have to wait for capacity. Dropping it removes it from the wait queue.
 #[derive(Debug)]
 pub(crate) struct WaitingCaller<'a> {
     core: &'a Core,
@@ -17,10 +18,12 @@ impl<'a> WaitingCaller<'a> {
         WaitingCaller { core, key: None }
     }
 
-    /// Whether the future is polled in a turn, or by a caller that may wait.
+    /// Classifies the caller by where the future is being polled: in a turn, which must not wait, in one of
+    /// the node's tasks, or outside of the node.
     #[inline]
     pub(crate) fn caller<'b>(&'b mut self, cx: &'b Context<'_>) -> Caller<'b> {
-        let (key, waker) = (&mut self.key, cx.waker());
+        let key = &mut self.key;
+        let waker = cx.waker();
         match turn::on_thread(self.core) {
             Some(mark) if mark.task.is_some() => Caller::Task { key, waker },
             Some(_) => Caller::Turn,
@@ -28,9 +31,10 @@ impl<'a> WaitingCaller<'a> {
         }
     }
 
-    /// Apart from `drop`, which the compiler then puts into the loop of a caller that never waits.
+    /// Kept out of line, so that `drop` is small enough to be inlined on the fast path, where the caller
+    /// never waits.
     #[cold]
-    fn give_up(&self, key: u64) {
+    fn leave_wait_queue(&self, key: u64) {
         self.core.outbox().forget(key);
     }
 }
@@ -39,19 +43,19 @@ impl Drop for WaitingCaller<'_> {
     #[inline]
     fn drop(&mut self) {
         if let Some(key) = self.key {
-            self.give_up(key);
+            self.leave_wait_queue(key);
         }
     }
 }
 
-/// An event that is not accepted yet.
+/// An event that the outbox has not accepted yet.
 #[derive(Debug)]
 pub(crate) struct Unaccepted<'a, E> {
     event: Option<E>,
     caller: WaitingCaller<'a>,
 }
 
-/// The event is moved out and never pinned.
+/// The event is never pinned; it is moved out on completion.
 impl<E> Unpin for Unaccepted<'_, E> {}
 
 impl<'a, E> Unaccepted<'a, E> {
@@ -63,26 +67,27 @@ impl<'a, E> Unaccepted<'a, E> {
         self.caller.core
     }
 
-    /// Passes the event to `accept`, and waits while that returns [`Refused::Wait`]. Afterwards the event must be [taken](Unaccepted::take).
+    /// Passes the event to `accept`, and returns `Pending` while that returns [`Refused::Wait`]. Once this is
+    /// ready, the caller must [take](Unaccepted::take) the event.
     #[inline]
     pub(crate) fn poll(
         &mut self,
         cx: &Context<'_>,
         accept: impl FnOnce(&Core, &E, Caller<'_>) -> Result<(), Refused>,
     ) -> Poll<Result<(), Refused>> {
-        let event = self.event.as_ref().expect("not polled after its end");
+        let event = self.event.as_ref().expect("future polled after completion");
         match accept(self.caller.core, event, self.caller.caller(cx)) {
             Err(Refused::Wait) => {
-                self.caller.core.driver.release(); // the caller may block its thread until there is room
+                self.caller.core.driver.release(); // flush now: the caller may block its thread while it waits
                 Poll::Pending
             }
             result => Poll::Ready(result),
         }
     }
 
-    /// Takes the event out, once.
+    /// Moves the event out. Panics if called twice.
     #[inline]
     pub(crate) fn take(&mut self) -> E {
-        self.event.take().expect("not polled after its end")
+        self.event.take().expect("future polled after completion")
     }
 }

@@ -1,4 +1,4 @@
-//! Why a directory cannot be used.
+//! Errors from opening a data directory.
 
 use super::directory::TAKE_OVER;
 use devts_rt::is_full;
@@ -7,50 +7,51 @@ use std::fmt;
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 
-/// Why the data in a directory cannot be used. Nothing in it was changed.
+/// An error from opening a data directory. The directory is left unchanged.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum DataError {
-    /// A call to the file system failed.
+    /// A file system operation failed.
     Io {
         /// The file, or the directory itself.
         file: String,
-        /// The error of the operating system.
+        /// The underlying I/O error.
         source: io::Error,
     },
-    /// Another node uses the directory, in this process or another.
+    /// The directory is locked by another node, in this process or another.
     InUse,
     /// The data belongs to another cluster, kind or node.
     Other {
-        /// What differs.
+        /// Which part of the identity differs.
         what: Belongs,
-        /// To which the data belongs.
+        /// The value that is stored in the directory.
         found: String,
-        /// That of this node.
+        /// The value that this node is configured with.
         own: String,
     },
-    /// A newer version of devts has written the data.
+    /// The data was written by a newer version of devts.
     Newer {
-        /// Its format.
+        /// The format version of the data.
         format: String,
     },
-    /// A file was changed by something else than devts, or the disk has lost a part of it.
+    /// A file is corrupt: it was modified outside of devts, or the disk lost part of it.
     Damaged {
-        /// The file.
+        /// The name of the corrupt file.
         file: String,
-        /// The offset of the first byte that is not as it was written.
+        /// The byte offset at which the corruption starts.
         at: u64,
     },
-    /// Parts are missing, as in a copy of the directory that was made while its node ran.
+    /// A file is missing or truncated, for example because the directory was copied while its node was
+    /// running.
     Incomplete {
         /// The first file that is missing or too short, or `log-*` if the whole log is missing.
         file: String,
     },
-    /// Files of two directories were put into one.
+    /// The directory contains files from two different data directories.
     Mixed {
-        /// A file of the one.
+        /// A file from the first directory.
         file: String,
-        /// A file of the other.
+        /// A file from the second directory.
         other: String,
     },
     /// A running node of another cluster, kind or node id uses the directory, in this process or another.
@@ -58,22 +59,22 @@ pub enum DataError {
         /// The kind of the running node.
         kind: String,
     },
-    /// The directory is a copy of that of a running node, so both have the same node id.
+    /// The directory is a copy of a running node's directory, so both have the same node id.
     Copied {
         /// The address of the running node.
         address: SocketAddr,
     },
 }
 
-/// To what a directory belongs.
+/// The part of a directory's identity that does not match the node. See [`DataError::Other`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Belongs {
-    /// To the cluster of this name.
+    /// The cluster name.
     Cluster,
-    /// To nodes of this kind.
+    /// The node kind.
     Kind,
-    /// To the node with this id.
+    /// The node id.
     Node,
 }
 
@@ -83,7 +84,7 @@ impl DataError {
         move |source| DataError::Io { file, source }
     }
 
-    /// Whether the same directory can be opened later, without a change of it or of the settings.
+    /// Returns whether a later attempt may succeed without changes to the directory or the configuration.
     pub(crate) fn is_retryable(&self) -> bool {
         match self {
             DataError::Io { source, .. } => !matches!(
@@ -95,29 +96,29 @@ impl DataError {
     }
 }
 
-const FROM_OTHERS: &str = "move the directory away, and the node gets the state from other members. If there are none, put a backup in \
-                           its place";
+const RECOVERY_HINT: &str = "move the directory away so that the node fetches the state from other members. \
+    If there are none, restore a backup";
 
 impl fmt::Display for DataError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             DataError::Io { file, source } if is_full(source) => {
-                write!(f, "the disk has no room for {file}: make some")
+                write!(f, "cannot write {file} because the disk is full: free some space")
             }
             DataError::Io { file, source } => match source.kind() {
-                ErrorKind::NotADirectory => f.write_str("the path leads to a file: give that of a directory"),
+                ErrorKind::NotADirectory => {
+                    f.write_str("the path is not a directory: configure a directory instead")
+                }
                 ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem => write!(
                     f,
-                    "cannot write {file}: let the user of this process write there, or use another directory"
+                    "cannot write {file}: grant this process write access, or use another directory"
                 ),
                 _ => write!(f, "cannot read or write {file}"),
             },
-            DataError::InUse => {
-                f.write_str(
-                    "another node uses the directory: stop it, or give each node its own. In the same process `stop` ends it, and not the drop of its \
-                     handle",
-                )
-            }
+            DataError::InUse => f.write_str(
+                "another node uses the directory: stop it, or give each node its own. Within one \
+                     process, call `stop`: dropping a handle does not stop its node",
+            ),
             DataError::Other { what, found, own } => {
                 let what = match what {
                     Belongs::Cluster => "cluster",
@@ -126,21 +127,24 @@ impl fmt::Display for DataError {
                 };
                 write!(
                     f,
-                    "the data belongs to {what} {found}, and this node has {what} {own}: use another directory, or the other {what}. If \
-                     this node is to have the data, create an empty file `{TAKE_OVER}` in the directory"
+                    "the data belongs to {what} {found}, but this node has {what} {own}: use another \
+                     directory, or change the {what}. To take over the data, create an empty file \
+                     `{TAKE_OVER}` in the directory"
                 )
             }
             DataError::Newer { format } => {
                 write!(
                     f,
-                    "the data has format {format}, which is newer than this program: use a newer version"
+                    "the data has format {format}, which is newer than this binary supports: use a newer \
+                     version"
                 )
             }
-            DataError::Damaged { file, at } => write!(f, "`{file}` is damaged at byte {at}: {FROM_OTHERS}"),
+            DataError::Damaged { file, at } => write!(f, "`{file}` is damaged at byte {at}: {RECOVERY_HINT}"),
             DataError::Incomplete { file } => write!(
                 f,
-                "`{file}` or its end is missing, as in a copy that was made while the node ran: copy the directory again while it \
-                 is stopped. Without a whole copy move the directory away, and the node gets the state from other members"
+                "`{file}` is missing or truncated, possibly because the directory was copied while the node \
+                 was running: copy it again while the node is stopped. If there is no complete copy, move \
+                 the directory away so that the node fetches the state from other members"
             ),
             DataError::Shared { kind } => write!(
                 f,
@@ -155,7 +159,8 @@ impl fmt::Display for DataError {
             DataError::Mixed { file, other } => {
                 write!(
                     f,
-                    "`{file}` and `{other}` come from two directories: copy the files of one into an empty directory"
+                    "`{file}` and `{other}` come from two directories: copy the files of only one of them \
+                     into an empty directory"
                 )
             }
         }

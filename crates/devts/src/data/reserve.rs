@@ -1,6 +1,6 @@
-//! A file that keeps room on the disk, for commits that find it full.
+//! A placeholder file that reserves disk space. It is deleted when a commit finds the disk full.
 
-use super::directory::no_room;
+use super::directory::emfile_as_disk_full;
 use devts_proto::rng::Rng;
 use devts_rt::Disk;
 use std::io;
@@ -12,7 +12,8 @@ pub(super) const RESERVE: &str = "reserve";
 #[derive(Debug)]
 pub(super) struct Reserve {
     disk: Arc<dyn Disk>,
-    /// Its content follows from this number. It is random, since some file systems compress files, and store equal ones once.
+    /// The random seed for the file's content. Random content defeats compression and deduplication by the
+    /// file system.
     seed: u64,
     len: u64,
     /// Whether the file is missing.
@@ -39,17 +40,17 @@ impl Reserve {
         }
         let mut content = vec![0; self.len as usize];
         Rng::new(self.seed).fill(&mut content);
-        let file = self.disk.open(RESERVE).map_err(no_room)?;
+        let file = self.disk.open(RESERVE).map_err(emfile_as_disk_full)?;
         let written = file.write_at(0, &content).and_then(|()| file.sync());
         written.inspect_err(|_| _ = self.disk.remove(RESERVE))?;
         self.is_low = false;
         Ok(())
     }
 
-    /// Removes the file. Returns whether that has made room.
-    pub(super) fn give_up(&mut self) -> bool {
-        let had_room = !self.is_low && self.len > 0 && self.disk.remove(RESERVE).is_ok();
-        self.is_low |= had_room;
-        had_room
+    /// Deletes the file. Returns whether that freed any space.
+    pub(super) fn release(&mut self) -> bool {
+        let has_freed = !self.is_low && self.len > 0 && self.disk.remove(RESERVE).is_ok();
+        self.is_low |= has_freed;
+        has_freed
     }
 }

@@ -1,5 +1,7 @@
-//! The task that owns the user's node and runs its turns, one at a time. It waits only for the mailbox, for
-//! handlers and for a log that is too long, never for the driver, for credit or for a peer.
+//! The dispatch task, which owns the user's node and runs its turns one at a time.
+//!
+//! It waits only for the mailbox, for handlers, and for the journal's write buffer to drain. It never waits
+//! for the driver, for credit or for a peer, so it cannot deadlock with them.
 
 pub(crate) mod any_node;
 mod backlog;
@@ -19,7 +21,7 @@ use crate::api::handle::BoxTurn;
 use crate::contents::{Contents, Gap};
 use crate::data::Recovered;
 use crate::members::member::PeerEvent;
-use crate::node_core::turn::{Guarded, Mark, pause};
+use crate::node_core::turn::{Guarded, Mark, yield_now};
 use crate::node_core::{Cause, Core};
 use crate::queues::command::{Command, Consumed};
 use crate::queues::mailbox::Item;
@@ -34,65 +36,70 @@ use std::any::Any;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
-use stop::LastMessages;
-use store::OnDisk;
+use stop::DrainLimit;
+use store::Persistence;
 use table::{Handler, Targets};
 use traces::TraceContexts;
 use transfer::{JoinPoint, StateRequest, StateTransfer};
 use unreadable::Unreadable;
 
-/// How long turns may keep other tasks waiting, such as the driver with its heartbeats: they may share the thread.
-const PAUSE_AFTER: Duration = Duration::from_millis(1);
-/// Other tasks run after so many items and calls in any case. The replies to them leave in one write, and the callers work on them during the next turns.
-const PAUSE_EVERY: usize = 16;
-/// Credit is returned in portions of this many bytes. A quarter of the smallest receive window would do.
-const CREDIT_PORTION: usize = 64 * 1024;
-/// Credit is returned at once after turns that take this long, so that the engine sees their progress.
+/// Dispatch yields after this long. It may share a thread with the driver, which has to send heartbeats.
+const YIELD_AFTER: Duration = Duration::from_millis(1);
+/// Dispatch also yields after this many items and calls. Their responses go out in one write, and the callers
+/// process them while the next turns run.
+const YIELD_EVERY: usize = 16;
+/// Credit is returned in batches of this many bytes. Anything up to a quarter of the smallest receive window
+/// would work.
+const CREDIT_BATCH: usize = 64 * 1024;
+/// After a turn that takes this long, credit is returned immediately, so that the engine sees that the node
+/// is making progress.
 const SLOW_TURN: Duration = Duration::from_millis(100);
 
-/// The dispatch task, see the module.
+/// The state of the dispatch task.
 pub(crate) struct Dispatch {
     node: Box<dyn AnyNode>,
     hooks: StateHooks,
     core: Arc<Core>,
     targets: Targets,
-    /// This node's life, once it is a member.
+    /// This node's incarnation. `None` until it is a member.
     life: Option<Life>,
-    /// The `joined` hook has run.
+    /// Whether the `joined` hook has completed.
     joined: bool,
-    /// The events that the state contains. Of this node's own events it counts only those from a restored snapshot. The outbox counts all.
+    /// The events that the state contains. This node's own events appear here only if they came in a restored
+    /// snapshot. The outbox tracks the rest.
     contents: Contents,
     backlog: Backlog,
-    /// The time after the last turn or look into the mailbox, on the runtime's clock.
+    /// The runtime's clock, cached after the last turn or mailbox poll.
     now: Duration,
-    /// When other tasks could run last, on the same clock.
-    others_ran: Duration,
-    /// The items and calls that were handled since then. Turns that always send to this node itself never find the mailbox empty.
+    /// When dispatch last yielded.
+    last_yield: Duration,
+    /// The number of items and calls handled since the last yield. A node that keeps messaging itself never
+    /// finds its mailbox empty, so it has to yield explicitly.
     handled: usize,
     /// The items that were just taken from the mailbox.
     arrived: VecDeque<Item>,
-    /// The items that wait for a snapshot.
+    /// Items that are held back until the state is complete.
     held: VecDeque<Item>,
     transfer: StateTransfer,
-    /// Handled bytes whose credit is not returned yet.
+    /// The bytes that have been handled, but whose credit has not been returned yet.
     consumed: Consumed,
-    /// Set when dispatch must end.
+    /// Set when dispatch must exit.
     ended: Option<Cause>,
     /// Whether the first `Item::Stop` has arrived.
     stopping: bool,
-    own_messages: LastMessages,
-    /// Whether the hook `stopping` has run.
+    drain_limit: DrainLimit,
+    /// Whether the `stopping` hook has run.
     has_run_last_hook: bool,
-    /// What an earlier process has stored, until this one has repeated it.
+    /// The data recovered from the journal. Taken when it is replayed.
     stored: Option<Recovered>,
     unreadable: Unreadable,
     trace_contexts: TraceContexts,
-    on_disk: OnDisk,
-    /// Must be the last field, so that it reports the end after all others are dropped.
+    persistence: Persistence,
+    /// Must be the last field, so that the exit is reported only after all other fields are dropped.
     _end: ReportEnd,
 }
 
-/// Reports the end of dispatch, also after a panic or an abort.
+/// Reports that dispatch has exited, even after a panic or an abort.
 struct ReportEnd(Arc<Core>);
 
 impl Drop for ReportEnd {
@@ -118,7 +125,7 @@ impl Dispatch {
             contents: Contents::default(),
             backlog: Backlog::default(),
             now: core.runtime.now(),
-            others_ran: core.runtime.now(),
+            last_yield: core.runtime.now(),
             handled: 0,
             arrived: VecDeque::new(),
             held: VecDeque::new(),
@@ -126,12 +133,12 @@ impl Dispatch {
             consumed: Consumed::default(),
             ended: None,
             stopping: false,
-            own_messages: LastMessages::default(),
+            drain_limit: DrainLimit::default(),
             has_run_last_hook: false,
             stored,
             unreadable: Unreadable::default(),
             trace_contexts: TraceContexts::new(),
-            on_disk: OnDisk::default(),
+            persistence: Persistence::default(),
             _end: ReportEnd(core.clone()),
             core,
         }
@@ -140,7 +147,7 @@ impl Dispatch {
     /// Runs turns until the node stops.
     pub(crate) async fn run(mut self) {
         if let Some(stored) = self.stored.take() {
-            self.begin_with(stored).await;
+            self.replay_journal(stored).await;
         }
         while self.ended.is_none() {
             if self.backlog.is_empty() || self.core.mailbox.has_others() {
@@ -148,7 +155,7 @@ impl Dispatch {
                 let waited = self.core.mailbox.swap(&mut self.arrived, left).await;
                 self.now = self.core.runtime.now();
                 if waited {
-                    (self.handled, self.others_ran) = (0, self.now);
+                    (self.handled, self.last_yield) = (0, self.now);
                 }
                 self.backlog.append(&mut self.arrived, self.now);
             }
@@ -158,7 +165,7 @@ impl Dispatch {
             self.take(item).await;
             self.end_item().await;
             if self.joined {
-                self.node.after_turn(); // before that the node has no state
+                self.node.after_turn(); // the state is not valid before the join
             }
             if self.backlog.is_empty() && self.consumed.sum > 0 {
                 self.return_credit();
@@ -167,8 +174,8 @@ impl Dispatch {
                 break;
             }
             self.answer_state_requests();
-            if self.handled >= PAUSE_EVERY || self.now >= self.others_ran + PAUSE_AFTER {
-                self.pause().await;
+            if self.handled >= YIELD_EVERY || self.now >= self.last_yield + YIELD_AFTER {
+                self.yield_now().await;
             }
         }
         if let Some(cause) = self.ended.take() {
@@ -177,11 +184,11 @@ impl Dispatch {
         }
     }
 
-    /// Lets other tasks run.
-    async fn pause(&mut self) {
-        pause(&self.core, self.now >= self.others_ran + PAUSE_AFTER).await;
+    /// Yields to other tasks.
+    async fn yield_now(&mut self) {
+        yield_now(&self.core, self.now >= self.last_yield + YIELD_AFTER).await;
         self.now = self.core.runtime.now();
-        (self.handled, self.others_ran) = (0, self.now);
+        (self.handled, self.last_yield) = (0, self.now);
     }
 
     async fn take(&mut self, item: Item) {
@@ -193,7 +200,7 @@ impl Dispatch {
                 self.begin(life, donors, JoinPoint { baseline, state_existed, was_away }).await;
             }
             Item::Types { origin, first, entries } => self.learn_types(origin, first, entries),
-            Item::Shape { of, shape } => self.learn_shape(of, &shape).await,
+            Item::StateSchema { of, schema } => self.learn_state_schema(of, &schema).await,
             Item::Rank { of, rank } => self.learn_rank(of, rank),
             Item::OwnTypes(entries) => self.learn_own_types(entries),
             Item::Events { origin, first, count, events, via } => {
@@ -211,7 +218,7 @@ impl Dispatch {
                 }
                 self.core.log.iter().for_each(|log| log.forget(origin));
                 self.targets.forget(origin);
-                self.trace_contexts.retain(|(of, _), _| *of != Some(origin));
+                self.trace_contexts.retain(|(sender, _), _| *sender != Some(origin));
                 self.transfer.forget(origin);
             }
             Item::Calls { from, ty, first, more } => self.calls((from, ty), first, more).await,
@@ -222,21 +229,23 @@ impl Dispatch {
             Item::OwnCall { ty, body, reply } => self.own_call(ty, body, reply).await,
             Item::Peer(event) => {
                 self.peer(event).await;
-                self.heal();
+                self.try_fill_gaps();
             }
             Item::Rejected(rejected) => self.rejected(rejected, false).await,
             Item::Job(job) => self.job(job).await,
-            Item::StateAsked { from, ask, vector, merge, deadline } => {
-                self.state_asked(StateRequest { from, ask, vector, merge, deadline }).await;
+            Item::SnapshotRequested { from, request_id, vector, merge, deadline } => {
+                self.on_snapshot_request(StateRequest { from, request_id, vector, merge, deadline }).await;
             }
-            Item::StateGiven { from, ask, vector, forgotten, state } => {
-                self.state_given(from, ask, vector, &forgotten, &state).await
+            Item::SnapshotReceived { from, request_id, vector, forgotten, state } => {
+                self.on_snapshot_received(from, request_id, vector, &forgotten, &state).await
             }
-            Item::StateArriving { from, ask, received, len } => {
-                self.state_arriving(from, ask, (received, len));
+            Item::SnapshotProgress { from, request_id, received, len } => {
+                self.on_snapshot_progress(from, request_id, (received, len));
             }
-            Item::StateLate { ask } => self.state_late(ask).await,
-            Item::StateRefused { from, ask, why } => self.state_refused(from, ask, why).await,
+            Item::SnapshotTimeout { request_id } => self.on_snapshot_timeout(request_id).await,
+            Item::SnapshotRefused { from, request_id, why } => {
+                self.on_snapshot_refused(from, request_id, why).await
+            }
             Item::RetryDonors => self.retry_donors().await,
             Item::CheckStateRequests => {}
             Item::Exchanged => self.exchanged().await,
@@ -246,13 +255,17 @@ impl Dispatch {
         }
     }
 
-    /// Whether an item may have its turns. They wait while the state is missing or incomplete, except those of the events that complete it.
+    /// Returns whether an item may run now.
+    ///
+    /// Turns are held back while the state is missing or incomplete. The exception is events that complete
+    /// the state.
     fn may_run(&self, item: &Item) -> bool {
-        // Of two nodes that merge each other's state, each waits until the other has handled its own events. A merge replaces no change.
+        // Two nodes that merge each other's state each wait for the other to handle its own events, so
+        // holding these back would deadlock. Running them is safe, because a merge never overwrites a change.
         if item.is_own() && self.transfer.is_merging() {
             return self.joined;
         }
-        // A snapshot would replace what an event changes.
+        // Restoring a snapshot would overwrite whatever a turn changes now.
         let awaits_snapshot = self.transfer.awaits_snapshot() || !self.has_events_before_join();
         let completes_state = matches!(item, Item::Types { .. }) || item.is_of_events();
         !awaits_snapshot && (self.joined || (self.transfer.is_exchanging() && completes_state))
@@ -260,11 +273,11 @@ impl Dispatch {
 
     async fn hold(&mut self, mut item: Item) {
         let is_peer_event = matches!(item, Item::Peer(_));
-        // Emitters do not wait for the snapshot.
+        // Return the credit early, so that emitters are not blocked while we wait for a snapshot.
         if let Some((via, len)) = self.core.mailbox.prepay(&mut item, self.core.config.held()) {
             self.consumed(via, len, 0);
         }
-        // The first view contains all earlier changes.
+        // Membership changes before the join are dropped, because the first view already reflects them.
         if self.life.is_some() || !is_peer_event {
             self.held.push_back(item);
         }
@@ -273,7 +286,7 @@ impl Dispatch {
         }
     }
 
-    /// Lets the held closures and messages of this node to itself have their turns, before all others.
+    /// Moves the held closures and self-addressed messages to the front of the backlog.
     fn release_own_items(&mut self) {
         let held = std::mem::take(&mut self.held).into_iter();
         let (mut own, others) = held.partition(Item::is_own);
@@ -281,25 +294,25 @@ impl Dispatch {
         self.backlog.put_back(&mut own);
     }
 
-    /// Lets the held items have their turns, before all others.
+    /// Moves all held items to the front of the backlog.
     fn release(&mut self) {
         self.backlog.put_back(&mut self.held);
     }
 
     /// Puts an item into the mailbox after a delay.
-    fn push_after(&self, pause: Duration, item: Item) {
+    fn push_after(&self, delay: Duration, item: Item) {
         let core = self.core.clone();
         self.core.tasks.spawn(async move {
-            core.runtime.sleep(pause).await;
+            core.runtime.sleep(delay).await;
             core.mailbox.push(item);
         });
     }
 
-    // ---- credit ----------------------------------------------------------------------------------------------
+    // ---- Credit ----
 
     fn consumed(&mut self, via: NodeId, events: usize, calls: usize) {
         self.consumed.add(via, events, calls);
-        if self.consumed.sum >= CREDIT_PORTION || self.now >= self.others_ran + SLOW_TURN {
+        if self.consumed.sum >= CREDIT_BATCH || self.now >= self.last_yield + SLOW_TURN {
             self.return_credit();
         }
     }
@@ -316,26 +329,28 @@ impl Dispatch {
         woken.wake();
     }
 
-    // ---- hooks and jobs --------------------------------------------------------------------------------------
+    // ---- Hooks and closures ----
 
-    /// Runs a hook or job. It is about `from`, or about this node. Returns `None` if it panicked.
+    /// Runs a hook or closure as a turn, attributed to `from` or else to this node. Returns `None` if it
+    /// panicked.
     async fn turn<T>(
         &mut self,
         from: Option<Life>,
         name: &'static str,
         turn: impl for<'a> FnOnce(&'a mut dyn AnyNode) -> BoxTurn<'a, T>,
     ) -> Option<T> {
-        let own = self.life.unwrap_or(Life { node: self.core.node, boot: 0 });
-        *self.node.turn() = Turn::new(from.unwrap_or(own));
-        self.on_disk.may_change = true;
+        let me = self.life.unwrap_or(Life { node: self.core.node, boot: 0 });
+        *self.node.turn() = Turn::new(from.unwrap_or(me));
+        self.persistence.may_change = true;
         self.core.pulse.beat();
         self.core.pulse.set(Some(name.into()));
-        let (mark, future) = (Mark::new(&self.core), turn(&mut *self.node));
+        let mark = Mark::new(&self.core);
+        let future = turn(&mut *self.node);
         let result = Guarded::new(&self.core, &mut self.now, (name, mark), future).await;
         self.finish_turn(result)
     }
 
-    /// Ends a hook or job. Returns `None` if it panicked.
+    /// Completes the turn of a hook or closure. Returns `None` if it panicked.
     fn finish_turn<T>(&mut self, result: Result<T, String>) -> Option<T> {
         self.core.pulse.set(None);
         match result {
@@ -359,7 +374,8 @@ impl Dispatch {
         self.turn(None, "hook `peer`", |node| node.peer(event)).await;
     }
 
-    /// `as_usual`: this is no reason for a warning.
+    /// Runs the `rejected` hook. `as_usual` marks an expected rejection that should not be logged as a
+    /// warning.
     async fn rejected(&mut self, rejected: crate::Rejected, as_usual: bool) {
         self.core.log_line(Level::Debug, "devts::node", &rejected);
         self.turn(None, "hook `rejected`", |node| {
@@ -395,10 +411,10 @@ impl Dispatch {
     }
 }
 
-/// Whether an item waits for a complete state. Items that run turns do.
+/// Returns whether an item has to wait for a complete state. This applies to all items that run turns.
 fn waits_for_state(item: &Item) -> bool {
     match item {
-        Item::Types { .. } // they may follow the end of the same life
+        Item::Types { .. } // must not overtake a `Forgotten` for the same origin
         | Item::Events { .. }
         | Item::OwnEvents { .. }
         | Item::Gap { .. }
@@ -412,13 +428,13 @@ fn waits_for_state(item: &Item) -> bool {
         | Item::Job(_) => true,
         Item::Joined { .. }
         | Item::OwnTypes(_)
-        | Item::Shape { .. }
+        | Item::StateSchema { .. }
         | Item::Rank { .. }
-        | Item::StateAsked { .. }
-        | Item::StateGiven { .. }
-        | Item::StateArriving { .. }
-        | Item::StateLate { .. }
-        | Item::StateRefused { .. }
+        | Item::SnapshotRequested { .. }
+        | Item::SnapshotReceived { .. }
+        | Item::SnapshotProgress { .. }
+        | Item::SnapshotTimeout { .. }
+        | Item::SnapshotRefused { .. }
         | Item::RetryDonors
         | Item::Exchanged
         | Item::CheckStateRequests

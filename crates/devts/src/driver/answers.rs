@@ -1,4 +1,5 @@
-//! Answers the questions of members about this node and what it knows. The driver does this itself, so a long turn delays no answer.
+//! Responds to diagnostic queries from members. The driver does this itself, so that a long turn cannot delay
+//! a response.
 
 use super::Driver;
 use super::accept::Budget;
@@ -13,41 +14,42 @@ use devts_proto::{Instant, Life, NodeId};
 use serde::Serialize;
 use std::collections::BTreeMap;
 
-/// So many answers at once, and then so many each second. In a cluster of 2 000 nodes each takes milliseconds.
+/// The maximum number of responses per second, and the burst size. In a cluster of 2 000 nodes, each response
+/// takes milliseconds to build.
 const RATE: u32 = 50;
 
-/// The questions of members, and the rate of the answers.
+/// The state for serving diagnostic queries.
 #[derive(Debug, Default)]
 pub(super) struct Answers {
-    /// The short ids that members have given to the questions.
-    asked: BTreeMap<Life, Vec<(Topic, u16)>>,
+    /// The type index that each member has assigned to each query.
+    query_types: BTreeMap<Life, Vec<(Topic, u16)>>,
     budget: Budget<RATE>,
 }
 
 impl Answers {
-    /// The engine has forgotten this life. If it returns, it sends its types again.
+    /// Drops the type indexes of a forgotten incarnation. It resends its types if it reconnects.
     pub(super) fn forget(&mut self, life: Life) {
-        self.asked.remove(&life);
+        self.query_types.remove(&life);
     }
 
     fn topic(&self, from: Life, ty: u16) -> Option<Topic> {
-        self.asked.get(&from)?.iter().find(|(_, id)| *id == ty).map(|(topic, _)| *topic)
+        self.query_types.get(&from)?.iter().find(|(_, id)| *id == ty).map(|(topic, _)| *topic)
     }
 }
 
 impl Driver {
-    /// Remembers which short ids of a member are questions.
-    pub(super) fn learn_questions(&mut self, from: Life, first: u16, entries: &[TypeEntry]) {
+    /// Records which of a member's event types are diagnostic queries.
+    pub(super) fn learn_queries(&mut self, from: Life, first: u16, entries: &[TypeEntry]) {
         for (entry, id) in entries.iter().zip(first..=u16::MAX) {
             let Some(topic) = Topic::of(&entry.name) else { continue };
-            let ids = self.answers.asked.entry(from).or_default();
+            let ids = self.answers.query_types.entry(from).or_default();
             ids.retain(|(known, _)| *known != topic);
             ids.push((topic, id));
         }
     }
 
-    /// Answers a call if it is a question. Returns `false` if it is a call for a handler.
-    pub(super) fn answer_question(&mut self, now: Instant, from: Life, call: &Call, cost: usize) -> bool {
+    /// Responds to a call if it is a diagnostic query. Returns `false` if the call is for a handler.
+    pub(super) fn answer_query(&mut self, now: Instant, from: Life, call: &Call, cost: usize) -> bool {
         let Call::Request { request, ty, body, .. } = call else { return false };
         let Some(topic) = self.answers.topic(from, *ty) else { return false };
         let may_answer = topic == Topic::Echo || self.answers.budget.take(now);
@@ -61,14 +63,13 @@ impl Driver {
         true
     }
 
-    /// The encoded answer, or why there is none.
+    /// Returns the encoded response to a query, or an error message.
     pub(super) fn answer(&self, now: Instant, topic: Topic, body: &[u8]) -> Result<Vec<u8>, String> {
         match topic {
             Topic::Nodes => encoded(&self.known_nodes(now)),
             Topic::Why => {
-                let question: Result<AskWhy, DecodeError> = Codec::Cbor.decode(body);
-                let AskWhy { node } =
-                    question.map_err(|error| format!("cannot decode the question: {error}"))?;
+                let query: Result<AskWhy, DecodeError> = Codec::Cbor.decode(body);
+                let AskWhy { node } = query.map_err(|error| format!("cannot decode the query: {error}"))?;
                 encoded(&WhyFrom::new(self.core.node, &self.why(now, node)))
             }
             Topic::Echo => encoded(&()),
@@ -96,5 +97,5 @@ impl Driver {
 }
 
 fn encoded(answer: &impl Serialize) -> Result<Vec<u8>, String> {
-    In(Codec::Cbor, answer).to_vec().map_err(|error| format!("cannot encode the answer: {error}"))
+    In(Codec::Cbor, answer).to_vec().map_err(|error| format!("cannot encode the response: {error}"))
 }

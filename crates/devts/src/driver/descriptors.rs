@@ -1,4 +1,5 @@
-//! Warnings about the process's limit of file descriptors, each once for a process. Every connection needs a descriptor.
+//! Warns about the file descriptor limit, since every connection needs a descriptor. Each warning is logged
+//! once per process.
 
 use crate::Config;
 use crate::node_core::Core;
@@ -9,7 +10,7 @@ use std::sync::Once;
 /// `EMFILE` on Unix systems.
 const TOO_MANY_OPEN_FILES: i32 = 24;
 
-/// Warns if connections to the other members may need more descriptors than there are.
+/// Warns if the connections to other members may exceed the descriptor limit.
 pub(crate) fn check(config: &Config) {
     static WARNED: Once = Once::new();
     let needed = needed(config);
@@ -17,32 +18,35 @@ pub(crate) fn check(config: &Config) {
         WARNED.call_once(|| {
             log::warn!(
                 target: "devts::transport",
-                "this process may open only {limit} files (`ulimit -n`), and a node can need {needed} connections"
+                "this process may open only {limit} files (`ulimit -n`), but a node may need {needed} \
+                 connections"
             );
         });
     }
 }
 
-/// A link to each member to which a node keeps one, and a second connection while the first one is silent.
+/// Estimates the descriptors needed: one per link in a full mesh, plus one for a replacement while that link
+/// is unresponsive.
 fn needed(config: &Config) -> usize {
     config.connections.min(config.engine.full_mesh.saturating_mul(2))
 }
 
-/// Warns if a connection failed because the process has no descriptor left.
+/// Warns if a connection failed because the process is out of descriptors.
 pub(crate) fn failed(core: &Core, error: &io::Error) {
     static WARNED: Once = Once::new();
     if error.raw_os_error() == Some(TOO_MANY_OPEN_FILES) {
         WARNED.call_once(|| {
             let limit = limit().map_or(String::new(), |limit| format!(", now {limit}"));
             let text = format!(
-                "no file descriptor is left for a connection: raise the limit of this process (`ulimit -n`{limit})"
+                "no file descriptor is left for a connection: raise the limit of this process (`ulimit \
+                 -n`{limit})"
             );
             core.log_line(Level::Warn, "devts::transport", text);
         });
     }
 }
 
-/// The soft limit, where the system has it as text.
+/// Returns the soft limit on systems that have `/proc`.
 fn limit() -> Option<usize> {
     parse(&std::fs::read_to_string("/proc/self/limits").ok()?)
 }
@@ -57,7 +61,7 @@ mod tests {
     use super::parse;
 
     #[test]
-    fn the_soft_limit_is_read() {
+    fn soft_descriptor_limit_is_parsed() {
         let limits = "Limit                     Soft Limit           Hard Limit           Units     \n\
                       Max processes             95956                95956                processes \n\
                       Max open files            1024                 524288               files     \n";

@@ -1,4 +1,5 @@
-//! Nodes that wait for others, or have lost them. Both log it, and a node without a majority may stop.
+//! Detects that a node is still waiting to join, or has lost its peers. Logs both cases, and stops a node in
+//! a minority if it is configured to.
 
 use super::Driver;
 use crate::StopError;
@@ -10,20 +11,20 @@ use devts_proto::Instant;
 use log::Level;
 use std::time::Duration;
 
-/// The least time between two log lines of a node that is alone.
+/// The minimum interval between warnings that a node is alone.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
-/// A founder has no majority until the others have joined.
+/// The lower bound for `minority_timeout`. A founder has no majority until the other nodes have joined.
 const LEAST_MINORITY_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How long a joiner waits in silence, and the time between two log lines about it.
+/// The delay before a joiner first logs what it is waiting for, and the interval between such lines.
 const WAITS_SILENTLY: Duration = Duration::from_secs(1);
 const WAITS_BETWEEN: Duration = Duration::from_secs(5);
 
 /// How long this node has been isolated.
 #[derive(Debug, Default)]
 pub(super) struct Isolation {
-    /// When a joiner logs next what it waits for.
+    /// When a joiner next logs what it is waiting for.
     waits_until: Option<Instant>,
     alone_since: Option<Instant>,
     reported_at: Instant,
@@ -31,7 +32,7 @@ pub(super) struct Isolation {
 }
 
 impl Driver {
-    /// Checks for isolation, about once a second.
+    /// Checks for isolation. Called about once per second.
     pub(super) fn watch_isolation(&mut self, now: Instant) {
         if !self.joined {
             *lock(&self.core.joiners) = self.engine.joiners().collect();
@@ -44,7 +45,7 @@ impl Driver {
 
     fn report_waiting(&mut self, now: Instant) {
         let until = *self.isolation.waits_until.get_or_insert(now + WAITS_SILENTLY);
-        // If another process has this node's id, the log says already that this one waits for its end.
+        // The wait for a process with the same node id has already been logged.
         if now < until || lock(&self.core.duplicate).is_some() {
             return;
         }
@@ -72,7 +73,8 @@ impl Driver {
         let others = self.seeds.iter().map(|seed| seed.name.as_str()).filter(is_other);
         let others = self.core.seeds_with_faults(others, |_| true);
         if !others.is_empty() {
-            let (minutes, others) = (now.since(since).as_secs() / 60, others.join(", "));
+            let minutes = now.since(since).as_secs() / 60;
+            let others = others.join(", ");
             let text = format!(
                 "alone in its cluster for {minutes} min, and still dialling its seed addresses: {others}"
             );
@@ -82,7 +84,8 @@ impl Driver {
 
     /// Stops a node that has been without a majority of the expected nodes for too long.
     fn stop_in_minority(&mut self, now: Instant) {
-        let (core, expected) = (&self.core, self.core.config.engine.expect);
+        let core = &self.core;
+        let expected = self.core.config.engine.expect;
         let members = self.engine.view().filter(|claim| claim.kind == core.kind).count();
         if core.on_minority == OnMinority::Continue || members > expected / 2 {
             self.isolation.minority_since = None;
@@ -90,7 +93,9 @@ impl Driver {
         }
         let since = *self.isolation.minority_since.get_or_insert(now);
         let timeout = core.config.minority_timeout.max(LEAST_MINORITY_TIMEOUT);
-        // A node that joins in the first half is in its own second half when this one has restarted, and refuses it.
+        // Admit joiners only in the first half of the timeout. By the time this node has stopped and
+        // restarted, such a joiner is in its own second half and refuses it, so a minority cannot keep itself
+        // alive.
         self.engine.admit_joiners(now.since(since) < timeout / 2);
         if now.since(since) >= timeout {
             let error = StopError::Minority { members, expected };
@@ -100,13 +105,15 @@ impl Driver {
     }
 }
 
-/// What a joiner waits for that has met so many nodes, itself included.
+/// Describes what a joiner is waiting for. `here` is the number of nodes that it has found, including itself.
 fn awaited(expected: usize, here: usize) -> String {
     let majority = expected / 2 + 1;
     match expected {
         0 => "a member".into(),
         _ if here < majority => format!("{majority} of {expected} expected nodes, {here} so far"),
-        _ => format!("{majority} of {expected} expected nodes to agree on the start, {here} are here"),
+        _ => format!(
+            "{majority} of {expected} expected nodes to agree on founding the cluster, {here} present"
+        ),
     }
 }
 
@@ -115,8 +122,8 @@ mod tests {
     use super::awaited;
 
     #[test]
-    fn a_joiner_that_has_met_enough_others_waits_for_their_votes() {
+    fn waiting_message_changes_once_a_majority_is_present() {
         assert_eq!(awaited(3, 1), "2 of 3 expected nodes, 1 so far");
-        assert_eq!(awaited(3, 3), "2 of 3 expected nodes to agree on the start, 3 are here");
+        assert_eq!(awaited(3, 3), "2 of 3 expected nodes to agree on founding the cluster, 3 present");
     }
 }

@@ -1,4 +1,5 @@
-//! Binds the cluster port and finds the advertised address. Retries names that do not resolve until the join timeout.
+//! Binds the cluster port and determines the advertised address. Names that do not resolve are retried until
+//! the join timeout.
 
 use crate::JoinError;
 use crate::address::{can_be_dialled, parse};
@@ -11,14 +12,15 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
-/// The pause between two lookups of a name that does not resolve.
+/// The retry delay for a name that does not resolve.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 /// The configured addresses, as `host:port`.
 pub(crate) struct ListenAddresses {
     bind: String,
     advertise: Option<String>,
-    /// Whether links are encrypted, or the user has accepted plaintext.
+    /// Whether a non-loopback address may be bound: links are encrypted, or the user has opted into
+    /// plaintext.
     may_be_public: bool,
 }
 
@@ -45,7 +47,8 @@ pub(crate) struct Resolver<'a> {
     pub(crate) until: Duration,
 }
 
-/// Binds first and resolves the advertised name after that: some name services publish a name only once its port is open.
+/// Binds the listener and then resolves the advertised name. The order matters, because some name services
+/// publish a name only once its port is open.
 pub(crate) async fn listen(
     addresses: ListenAddresses,
     resolver: Resolver<'_>,
@@ -61,25 +64,35 @@ pub(crate) async fn listen(
     Ok((listener, address))
 }
 
-/// The address that other nodes most likely reach: no link-local one, of the bound family, the bound address itself if it is among them, and no loopback
-/// address unless that is bound.
+/// Picks the address that other nodes are most likely to reach.
+///
+/// In order of priority, it prefers an address that is not link-local, has the bound address family, equals
+/// the bound address, and is a loopback address only if the bound address is one.
 pub(super) fn best(all: &[SocketAddr], bound: SocketAddr) -> Option<SocketAddr> {
     let differs = |address: &&SocketAddr| {
-        let (ip, own) = (address.ip(), bound.ip());
-        (is_link_local(ip), ip.is_ipv4() != own.is_ipv4(), ip != own, ip.is_loopback() != own.is_loopback())
+        let ip = address.ip();
+        let bound_ip = bound.ip();
+        (
+            is_link_local(ip),
+            ip.is_ipv4() != bound_ip.is_ipv4(),
+            ip != bound_ip,
+            ip.is_loopback() != bound_ip.is_loopback(),
+        )
     };
     all.iter().filter(|address| can_be_dialled(**address)).min_by_key(differs).copied()
 }
 
-/// Whether the address needs an interface, which other nodes cannot know.
+/// Returns whether the address is link-local. Such an address needs an interface id, which other nodes cannot
+/// know.
 pub(super) fn is_link_local(ip: IpAddr) -> bool {
     matches!(ip, IpAddr::V6(ip) if ip.is_unicast_link_local())
 }
 
-/// `localhost` often names `::1` first, but a port alone as a seed address means 127.0.0.1.
-fn put_first_what_ports_mean(all: &mut [SocketAddr]) {
-    let of_this_machine = |address: &SocketAddr| address.ip() == Ipv4Addr::LOCALHOST;
-    if let Some(place) = all.iter().position(of_this_machine).filter(|_| all[0].ip().is_loopback()) {
+/// Moves 127.0.0.1 ahead of other loopback addresses. `localhost` often resolves to `::1` first, but a seed
+/// address that is only a port means 127.0.0.1.
+fn prefer_ipv4_localhost(all: &mut [SocketAddr]) {
+    let is_ipv4_localhost = |address: &SocketAddr| address.ip() == Ipv4Addr::LOCALHOST;
+    if let Some(place) = all.iter().position(is_ipv4_localhost).filter(|_| all[0].ip().is_loopback()) {
         all[..=place].rotate_right(1);
     }
 }
@@ -88,7 +101,7 @@ impl Resolver<'_> {
     /// Binds the first address of the name that belongs to this machine.
     async fn bind(&self, addresses: &ListenAddresses) -> Result<Box<dyn Listener>, JoinError> {
         let mut all = self.resolve("bind", &addresses.bind).await?;
-        put_first_what_ports_mean(&mut all);
+        prefer_ipv4_localhost(&mut all);
         let may_be_bound = |address: &SocketAddr| address.ip().is_loopback() || addresses.may_be_public;
         let first = all[0];
         if !may_be_bound(&first) {
@@ -101,7 +114,7 @@ impl Resolver<'_> {
         for address in all.into_iter().filter(may_be_bound) {
             match self.transport.listen(address).await {
                 Ok(listener) => return Ok(listener),
-                // Another process may have been started with the same name.
+                // Do not try the next address: another process may have been started with the same name.
                 Err(source) if source.kind() == io::ErrorKind::AddrInUse => {
                     return Err(JoinError::Bind { address, source });
                 }
@@ -111,7 +124,7 @@ impl Resolver<'_> {
         Err(failure.expect("the first address was tried"))
     }
 
-    /// The addresses of `host:port`, at least one.
+    /// Resolves `host:port` to at least one address.
     async fn resolve(&self, what: &'static str, name: &str) -> Result<Vec<SocketAddr>, JoinError> {
         let mut failure: Option<io::Error> = None;
         loop {
@@ -140,11 +153,11 @@ impl Resolver<'_> {
 
 #[cfg(test)]
 mod tests {
-    use super::{best, put_first_what_ports_mean};
+    use super::{best, prefer_ipv4_localhost};
     use std::net::SocketAddr;
 
     #[test]
-    fn of_the_addresses_of_localhost_the_one_of_seed_ports_is_bound() {
+    fn binding_localhost_prefers_ipv4() {
         for (named, first) in [
             (&["[::1]:7", "127.0.0.1:7"][..], "127.0.0.1:7"),
             (&["127.0.1.1:7", "[::1]:7"], "127.0.1.1:7"),
@@ -152,13 +165,13 @@ mod tests {
             (&["10.0.0.1:7", "127.0.0.1:7"], "10.0.0.1:7"),
         ] {
             let mut all: Vec<SocketAddr> = named.iter().map(|address| address.parse().unwrap()).collect();
-            put_first_what_ports_mean(&mut all);
+            prefer_ipv4_localhost(&mut all);
             assert_eq!((all[0].to_string().as_str(), all.len()), (first, named.len()));
         }
     }
 
     #[test]
-    fn the_bound_family_is_advertised() {
+    fn advertised_address_prefers_the_bound_family() {
         let table = [
             (
                 "0.0.0.0:7",

@@ -1,5 +1,8 @@
-//! Writes values in the format of [postcard](https://postcard.jamesmunns.com/wire-format), straight into the message. Fails if no node could
-//! decode the value: if it is nested too deep, or if a field is left out, which postcard cannot mark.
+//! Serializes values in the [postcard](https://postcard.jamesmunns.com/wire-format) format, directly into the
+//! message buffer.
+//!
+//! It rejects values that could not be decoded: those that are nested too deeply, and those that skip a
+//! field, which postcard cannot represent.
 
 use super::lossless::Lost;
 use super::{CodecError, InPlace, readable};
@@ -13,21 +16,22 @@ use std::fmt::{Display, Write};
 
 type Result<T = (), E = Error> = std::result::Result<T, E>;
 
-/// Appends a value. Returns the number of bytes above the limit.
+/// Appends a value. Returns the number of bytes by which it exceeds the size limit.
 #[inline]
 pub(super) fn write<T: Serialize + ?Sized>(value: &T, out: InPlace<'_>) -> Result<usize, CodecError> {
     readable::begin_message();
-    let (depth, mut message) = (out.depth, Message { out, lost: None });
+    let depth = out.depth;
+    let mut message = Message { out, lost: None };
     match value.serialize(Writer { message: &mut message, depth }) {
         Ok(()) => Ok(message.out.over),
         Err(error) => Err(CodecError::lost(message.lost, CodecError::of_postcard(error))),
     }
 }
 
-/// The message to which all parts of a value are written.
+/// The output that all nested serializers share.
 struct Message<'a> {
     out: InPlace<'a>,
-    /// Why the value is refused, because the errors of postcard have no room for it.
+    /// The reason for a rejection, which postcard's error type cannot carry.
     lost: Option<Lost>,
 }
 
@@ -38,32 +42,33 @@ impl Message<'_> {
         Err(Error::SerdeSerCustom)
     }
 
-    /// Appends a number in groups of 7 bits, the lowest first. The highest bit of a byte marks that more follow.
+    /// Appends a LEB128 varint.
     #[inline]
-    fn number(&mut self, value: u64) {
+    fn varint(&mut self, value: u64) {
         if value >> 56 != 0 {
-            return self.long_number(value.into());
+            return self.long_varint(value.into());
         }
         let groups = spread(value);
         let before_last = (63 - (groups | 1).leading_zeros()) & !7; // in bits
-        let more = MORE & ((1 << before_last) - 1);
+        let more = CONTINUATION & ((1 << before_last) - 1);
         self.out.extend_short((groups | more).to_le_bytes(), before_last as usize / 8 + 1);
     }
 
-    /// The same for a number that may be longer.
-    fn long_number(&mut self, mut value: u128) {
+    /// Appends a varint that may have more than 56 bits.
+    fn long_varint(&mut self, mut value: u128) {
         while value >> 56 != 0 {
-            self.out.extend(&(spread(value as u64) | MORE).to_le_bytes());
+            self.out.extend(&(spread(value as u64) | CONTINUATION).to_le_bytes());
             value >>= 56;
         }
-        self.number(value as u64);
+        self.varint(value as u64);
     }
 }
 
-/// The highest bit of each byte.
-const MORE: u64 = 0x8080_8080_8080_8080;
+/// The continuation bit of each varint byte.
+const CONTINUATION: u64 = 0x8080_8080_8080_8080;
 
-/// Moves each 7 of the lowest 56 bits into a byte of their own, all at once: halves first, then quarters, then eighths.
+/// Spreads the low 56 bits over eight bytes, 7 bits each. It avoids a loop by splitting into halves, then
+/// quarters, then eighths.
 #[inline]
 fn spread(bits: u64) -> u64 {
     let halves = (bits & 0x0fff_ffff) | ((bits & 0x00ff_ffff_f000_0000) << 4);
@@ -74,12 +79,12 @@ fn spread(bits: u64) -> u64 {
 /// Writes one value.
 struct Writer<'a, 'b> {
     message: &'a mut Message<'b>,
-    /// How many values may still be nested here. For types without recursion the compiler knows it.
+    /// The remaining nesting depth. For non-recursive types, the compiler can constant-fold it.
     depth: u32,
 }
 
 impl<'a, 'b> Writer<'a, 'b> {
-    /// Writes the parts of a value, which are one level deeper.
+    /// Starts a compound value, one nesting level deeper.
     #[inline]
     fn parts(self, name: &'static str) -> Result<Parts<'a, 'b>> {
         match self.depth.checked_sub(1) {
@@ -88,26 +93,26 @@ impl<'a, 'b> Writer<'a, 'b> {
         }
     }
 
-    /// The same for a variant of an enum.
+    /// Starts an enum variant.
     #[inline]
     fn variant(self, index: u32, name: &'static str) -> Result<Parts<'a, 'b>> {
-        self.message.number(index.into());
+        self.message.varint(index.into());
         self.parts(name)
     }
 
-    /// The same for a list, whose length must be known.
+    /// Starts a sequence or map. Its length must be known.
     #[inline]
     fn list(self, len: Option<usize>) -> Result<Parts<'a, 'b>> {
-        self.message.number(len.ok_or(Error::SerializeSeqLengthUnknown)? as u64);
+        self.message.varint(len.ok_or(Error::SerializeSeqLengthUnknown)? as u64);
         self.parts("")
     }
 }
 
-/// Writes the parts of a value, one after the other.
+/// Serializes the parts of a compound value in order.
 struct Parts<'a, 'b> {
     message: &'a mut Message<'b>,
     depth: u32,
-    /// The name of the struct, for the error.
+    /// The name of the struct, for error messages.
     name: &'static str,
 }
 
@@ -118,7 +123,7 @@ impl<'b> Parts<'_, 'b> {
     }
 }
 
-/// Methods for numbers: signed ones begin with those near zero.
+/// Implements the varint methods. Signed integers are zigzag encoded.
 macro_rules! numbers {
     ($($unsigned:ident($u:ty) $signed:ident($i:ty) $write:ident)*) => {$(
         #[inline]
@@ -133,7 +138,7 @@ macro_rules! numbers {
     )*};
 }
 
-/// Methods for values that are written as these bytes.
+/// Implements the methods for fixed-size values.
 macro_rules! bytes {
     ($($method:ident($value:ident: $type:ty) $bytes:expr;)*) => {$(
         #[inline]
@@ -156,10 +161,10 @@ impl<'a, 'b> Serializer for Writer<'a, 'b> {
     type SerializeStructVariant = Parts<'a, 'b>;
 
     numbers! {
-        serialize_u16(u16) serialize_i16(i16) number
-        serialize_u32(u32) serialize_i32(i32) number
-        serialize_u64(u64) serialize_i64(i64) number
-        serialize_u128(u128) serialize_i128(i128) long_number
+        serialize_u16(u16) serialize_i16(i16) varint
+        serialize_u32(u32) serialize_i32(i32) varint
+        serialize_u64(u64) serialize_i64(i64) varint
+        serialize_u128(u128) serialize_i128(i128) long_varint
     }
 
     bytes! {
@@ -172,7 +177,7 @@ impl<'a, 'b> Serializer for Writer<'a, 'b> {
 
     #[inline]
     fn serialize_bytes(self, value: &[u8]) -> Result {
-        self.message.number(value.len() as u64);
+        self.message.varint(value.len() as u64);
         self.message.out.extend(value);
         Ok(())
     }
@@ -289,7 +294,7 @@ impl<'a, 'b> Serializer for Writer<'a, 'b> {
     }
 }
 
-/// Parts without field names.
+/// Implements the compound serializer traits that have no field names.
 macro_rules! parts {
     ($($trait:ident { $($method:ident),* })*) => {$(
         impl $trait for Parts<'_, '_> {
@@ -317,7 +322,7 @@ parts! {
     SerializeMap { serialize_key, serialize_value }
 }
 
-/// Fields of structs, of which none may be left out.
+/// Implements the struct serializer traits, which reject skipped fields.
 macro_rules! fields {
     ($($trait:ident)*) => {$(
         impl $trait for Parts<'_, '_> {
@@ -351,7 +356,7 @@ mod tests {
     use std::collections::BTreeMap;
     use std::fmt;
 
-    fn is_as_in_postcard(value: &impl Serialize) {
+    fn assert_matches_postcard(value: &impl Serialize) {
         let mut out = vec![7];
         let len = append(&mut out, [], value, 1 << 20);
         let expected = postcard::to_allocvec(value).unwrap();
@@ -359,12 +364,12 @@ mod tests {
     }
 
     #[test]
-    fn numbers_of_every_length() {
+    fn varints_of_every_length_match_postcard() {
         let around = |bit: u32| [(1u128 << bit) - 1, 1 << bit, (1 << bit) + 1, !(1 << bit), 0x55 << bit >> 3];
         for value in (0..128).flat_map(around) {
-            is_as_in_postcard(&(value, value as u64, value as u32, value as u16, value as u8));
-            is_as_in_postcard(&(value as i128, value as i64, value as i32, value as i16, value as i8));
-            is_as_in_postcard(&(value as usize, value as f64, value as f32, value & 1 == 0));
+            assert_matches_postcard(&(value, value as u64, value as u32, value as u16, value as u8));
+            assert_matches_postcard(&(value as i128, value as i64, value as i32, value as i16, value as i8));
+            assert_matches_postcard(&(value as usize, value as f64, value as f32, value & 1 == 0));
         }
     }
 
@@ -386,12 +391,12 @@ mod tests {
     struct Nothing;
 
     #[test]
-    fn values_of_every_kind() {
+    fn compound_values_match_postcard() {
         let text = "ä".repeat(200);
         let list = vec![Any::Unit, Any::Wrapped(Some('ß')), Any::Wrapped(None), Any::Tuple(Some(()), &text)];
         let map = BTreeMap::from([(3, Wrapped(-1)), (300, Wrapped(1 << 30))]);
-        is_as_in_postcard(&Any::Named { list, map, bytes: vec![1, 2, 3].into() });
-        is_as_in_postcard(&(Pair(Nothing, 5), format_args!("{:?} {}", Some(1), 2)));
+        assert_matches_postcard(&Any::Named { list, map, bytes: vec![1, 2, 3].into() });
+        assert_matches_postcard(&(Pair(Nothing, 5), format_args!("{:?} {}", Some(1), 2)));
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! The members as this node sees them: views, their versions, and streams of changes.
+//! Versioned views of the cluster's members, and streams of membership changes.
 
 use crate::members::member::{Member, PeerEvent};
 use crate::sync::feed::{Fed, FeedQueue};
@@ -12,11 +12,11 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::task::{Context, Poll, ready};
 
-/// The longest queue of changes for one reader of [`Membership`]. Beyond it the reader gets
-/// [`MembershipEvent::Lagged`].
-const LAG: usize = 1024;
+/// The maximum number of changes queued for one [`Membership`] subscriber. A subscriber that falls further
+/// behind receives [`MembershipEvent::Lagged`].
+const MAX_QUEUED_CHANGES: usize = 1024;
 
-/// All live members at one moment, this node included, ordered by id. Cheap to clone.
+/// An immutable list of all live members, including this node, ordered by id. Cloning is cheap.
 #[derive(Clone)]
 pub struct View(Arc<(u64, Vec<Member>)>);
 
@@ -25,9 +25,10 @@ impl View {
         View(Arc::new((version, members)))
     }
 
-    /// Applies a change. The first view may contain it already, so changes of an older life are ignored.
+    /// Applies a change. The initial view may already be ahead of the change, so changes to an older
+    /// incarnation of a member are ignored.
     fn apply(&mut self, event: &PeerEvent) {
-        let (member, stays) = match event {
+        let (member, is_live) = match event {
             PeerEvent::Joined(member) | PeerEvent::Updated(member) | PeerEvent::Rejoined(member) => {
                 (member, true)
             }
@@ -35,7 +36,7 @@ impl View {
             PeerEvent::Incompatible(_) | PeerEvent::DuplicateId { .. } => return,
         };
         let (_, members) = Arc::make_mut(&mut self.0);
-        match (members.binary_search_by_key(&member.id, |known| known.id), stays) {
+        match (members.binary_search_by_key(&member.id, |known| known.id), is_live) {
             (Ok(at), _) if member.boot < members[at].boot => {}
             (Ok(at), true) => members[at] = member.clone(),
             (Ok(at), false) => _ = members.remove(at),
@@ -48,19 +49,19 @@ impl View {
         Arc::make_mut(&mut self.0).0 = version;
     }
 
-    /// Whether this event changes nothing in the view but the digest of a `Kv`.
+    /// Returns whether this event changes only the digest of a `Kv`.
     fn is_digest_update(&self, event: &PeerEvent) -> bool {
         let PeerEvent::Updated(member) = event else { return false };
         self.member(member.id).is_some_and(|previous| member.is_digest_update_of(previous))
     }
 
-    /// The version of this view. Each change that [`Membership`] reports raises it by one. Other nodes count
-    /// differently.
+    /// Returns the version of this view, which increases by one with each change that [`Membership`] reports.
+    /// Versions are not comparable between nodes.
     pub fn version(&self) -> u64 {
         self.0.0
     }
 
-    /// The member with this id.
+    /// Returns the member with this id, if it is in the view.
     pub fn member(&self, id: NodeId) -> Option<&Member> {
         self.binary_search_by_key(&id, |member| member.id).ok().map(|index| &self[index])
     }
@@ -81,38 +82,45 @@ impl fmt::Debug for View {
     }
 }
 
-/// An item of the stream [`Membership`].
+/// An item of the [`Membership`] stream.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub enum MembershipEvent {
     /// The current view. Always the first item.
     Snapshot(View),
-    /// One change.
+    /// A membership change.
     Changed {
         /// The change.
         event: PeerEvent,
-        /// The version of the view that contains it.
+        /// The version of the view after this change.
         version: u64,
     },
-    /// The reader was too slow: more than 1 024 changes waited and were dropped. Later changes follow this view.
+    /// The subscriber fell more than 1024 changes behind, and these were dropped. Contains the current view,
+    /// to which later changes apply.
     Lagged(View),
 }
 
-/// A stream of the members and their changes: see [`crate::Cluster::membership`]. Ends when the node stops.
+/// A stream of membership changes, returned by [`Cluster::membership`](crate::Cluster::membership). It ends
+/// when the node stops.
 #[derive(Debug)]
 pub struct Membership {
     first: Option<View>,
     changes: Arc<Changes>,
-    /// The version of the view in the last [`MembershipEvent::Lagged`]. A change that it contains can still arrive.
-    contained: u64,
+    /// The version of the view in the last [`MembershipEvent::Lagged`]. Changes up to this version may still
+    /// arrive in the queue, and are skipped.
+    resumed_at: u64,
     views: Arc<Views>,
 }
 
-/// The changes that wait for one reader, each with its version.
+/// The changes queued for one subscriber, each with its version.
 type Changes = FeedQueue<(PeerEvent, u64)>;
 
 impl Membership {
-    /// The next item. `None` when the node has stopped.
+    /// Waits for the next item. Returns `None` once the node has stopped.
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is cancel safe.
     pub async fn next(&mut self) -> Option<MembershipEvent> {
         std::future::poll_fn(|cx| self.poll(cx)).await
     }
@@ -122,23 +130,25 @@ impl Membership {
             return Poll::Ready(Some(MembershipEvent::Snapshot(view)));
         }
         loop {
-            match ready!(self.changes.poll_next(u64::MAX, cx)).expect("no change is later") {
-                Some(Fed::Item((_, version))) if version <= self.contained => {
+            match ready!(self.changes.poll_next(u64::MAX, cx))
+                .expect("nothing is held back with a limit of `u64::MAX`")
+            {
+                Some(Fed::Item((_, version))) if version <= self.resumed_at => {
                     lock(&self.views.0).dropped += 1
                 }
                 Some(Fed::Item((event, version))) => {
                     return Poll::Ready(Some(MembershipEvent::Changed { event, version }));
                 }
                 Some(Fed::Lagged(_)) => {
-                    // The view contains all changes that wait now.
+                    // The current view already includes all queued changes, so discard them.
                     let mut dropped = 0;
                     while let Poll::Ready(Ok(Some(change))) = self.changes.poll_next(u64::MAX, cx) {
                         dropped += u64::from(matches!(change, Fed::Item(_)));
                     }
-                    let mut shown = lock(&self.views.0);
-                    shown.dropped += dropped;
-                    self.contained = shown.view.version();
-                    return Poll::Ready(Some(MembershipEvent::Lagged(shown.view.clone())));
+                    let mut state = lock(&self.views.0);
+                    state.dropped += dropped;
+                    self.resumed_at = state.view.version();
+                    return Poll::Ready(Some(MembershipEvent::Lagged(state.view.clone())));
                 }
                 None => return Poll::Ready(None),
             }
@@ -154,83 +164,86 @@ impl Stream for Membership {
     }
 }
 
-/// The current view and its readers.
+/// The current view and its subscribers.
 #[derive(Debug)]
-pub(crate) struct Views(Mutex<Shown>);
+pub(crate) struct Views(Mutex<ViewState>);
 
 #[derive(Debug)]
-struct Shown {
+struct ViewState {
     view: View,
-    readers: Vec<Weak<Changes>>,
-    /// The number of changes that slow readers have lost.
+    subscribers: Vec<Weak<Changes>>,
+    /// The number of changes dropped because subscribers were too slow.
     dropped: u64,
-    /// The number of digest updates. The engine's versions count them, but those that readers see do not.
+    /// The number of digest updates so far. The engine's versions include them, so they are subtracted to
+    /// keep the versions that subscribers see consecutive.
     unreported: u64,
     closed: bool,
 }
 
-impl Shown {
-    fn readers(&self) -> Vec<Arc<Changes>> {
-        self.readers.iter().filter_map(Weak::upgrade).collect()
+impl ViewState {
+    fn subscribers(&self) -> Vec<Arc<Changes>> {
+        self.subscribers.iter().filter_map(Weak::upgrade).collect()
     }
 }
 
 impl Views {
     pub(crate) fn new() -> Arc<Views> {
         let view = View::new(0, Vec::new());
-        Arc::new(Views(Mutex::new(Shown {
+        Arc::new(Views(Mutex::new(ViewState {
             view,
-            readers: Vec::new(),
+            subscribers: Vec::new(),
             dropped: 0,
             unreported: 0,
             closed: false,
         })))
     }
 
-    /// The current view.
+    /// Returns the current view.
     pub(crate) fn view(&self) -> View {
         lock(&self.0).view.clone()
     }
 
-    /// A stream that starts with the current view.
+    /// Subscribes to changes. The stream starts with the current view.
     pub(crate) fn watch(self: &Arc<Views>) -> Membership {
-        let changes = Arc::new(Changes::new(LAG));
-        let mut shown = lock(&self.0);
-        shown.readers.retain(|reader| reader.strong_count() > 0);
-        shown.readers.push(Arc::downgrade(&changes));
-        let (view, closed) = (shown.view.clone(), shown.closed);
-        drop(shown);
+        let changes = Arc::new(Changes::new(MAX_QUEUED_CHANGES));
+        let mut state = lock(&self.0);
+        state.subscribers.retain(|subscriber| subscriber.strong_count() > 0);
+        state.subscribers.push(Arc::downgrade(&changes));
+        let view = state.view.clone();
+        let closed = state.closed;
+        drop(state);
         if closed {
             changes.close();
         }
-        Membership { first: Some(view), changes, contained: 0, views: self.clone() }
+        Membership { first: Some(view), changes, resumed_at: 0, views: self.clone() }
     }
 
-    /// Publishes the first view, and the changes for its readers.
+    /// Publishes the initial view, and passes `changes` to the subscribers.
     pub(crate) fn begin(&self, view: View, changes: &[(PeerEvent, u64)]) {
-        let mut shown = lock(&self.0);
-        shown.view = view;
-        shown.unreported = 0;
-        self.notify(shown, changes);
+        let mut state = lock(&self.0);
+        state.view = view;
+        state.unreported = 0;
+        self.notify(state, changes);
     }
 
-    /// Applies changes to the view and publishes each with its version. Digest updates only change the view.
+    /// Applies changes to the view and publishes each with its version. Digest updates are applied, but not
+    /// published.
     pub(crate) fn change(&self, version: u64, changes: &[(PeerEvent, u64)]) {
-        let mut shown = lock(&self.0);
+        let mut state = lock(&self.0);
         let mut reported = Vec::new();
         for (event, version) in changes {
-            match shown.view.is_digest_update(event) {
-                true => shown.unreported += 1,
-                false => reported.push((event.clone(), version - shown.unreported)),
+            match state.view.is_digest_update(event) {
+                true => state.unreported += 1,
+                false => reported.push((event.clone(), version - state.unreported)),
             }
-            shown.view.apply(event);
+            state.view.apply(event);
         }
-        let version = version - shown.unreported;
-        shown.view.set_version(version);
-        self.notify(shown, &reported);
+        let version = version - state.unreported;
+        state.view.set_version(version);
+        self.notify(state, &reported);
     }
 
-    /// Whether the last of these changes, none of which is published yet, is only a digest update.
+    /// Returns whether the last of these unpublished changes is only a digest update.
     pub(crate) fn ends_with_digest_update(&self, pending: &[(PeerEvent, u64)]) -> bool {
         let Some(((last @ PeerEvent::Updated(member), _), earlier)) = pending.split_last() else {
             return false;
@@ -245,38 +258,46 @@ impl Views {
         }
     }
 
-    /// Queues changes for all readers. Releases the lock first, since a waker may run its reader at once.
-    fn notify(&self, shown: MutexGuard<'_, Shown>, changes: &[(PeerEvent, u64)]) {
-        let readers = shown.readers();
-        drop(shown);
-        let push =
-            |reader: &Arc<Changes>| changes.iter().map(|change| reader.push(change.clone(), 1)).sum::<u64>();
-        let dropped: u64 = readers.iter().map(push).sum();
+    /// Queues changes for all subscribers. The lock is released first, because a waker may poll its
+    /// subscriber immediately.
+    fn notify(&self, state: MutexGuard<'_, ViewState>, changes: &[(PeerEvent, u64)]) {
+        let subscribers = state.subscribers();
+        drop(state);
+        let push = |subscriber: &Arc<Changes>| {
+            changes.iter().map(|change| subscriber.push(change.clone(), 1)).sum::<u64>()
+        };
+        let dropped: u64 = subscribers.iter().map(push).sum();
         lock(&self.0).dropped += dropped;
     }
 
-    /// The queue lengths of all readers, for the statistics.
+    /// Returns statistics about the subscribers' queues.
     pub(crate) fn queue(&self) -> Queue {
-        let shown = lock(&self.0);
-        let (readers, dropped) = (shown.readers(), shown.dropped);
-        drop(shown);
-        Queue::new("membership", Unit::Items, Some(LAG), readers.iter().map(|reader| reader.bytes()))
-            .dropped(dropped)
+        let state = lock(&self.0);
+        let subscribers = state.subscribers();
+        let dropped = state.dropped;
+        drop(state);
+        Queue::new(
+            "membership",
+            Unit::Items,
+            Some(MAX_QUEUED_CHANGES),
+            subscribers.iter().map(|subscriber| subscriber.bytes()),
+        )
+        .dropped(dropped)
     }
 
-    /// Ends the streams once they are read, because the node has stopped.
+    /// Closes all streams when the node has stopped. Subscribers still receive the changes that are queued.
     pub(crate) fn close(&self) {
-        let mut shown = lock(&self.0);
-        shown.closed = true;
-        let readers = shown.readers();
-        drop(shown);
-        readers.iter().for_each(|reader| reader.close());
+        let mut state = lock(&self.0);
+        state.closed = true;
+        let subscribers = state.subscribers();
+        drop(state);
+        subscribers.iter().for_each(|subscriber| subscriber.close());
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{LAG, MembershipEvent, PeerEvent, View, Views, lock};
+    use super::{MAX_QUEUED_CHANGES, MembershipEvent, PeerEvent, View, Views, lock};
     use crate::members::member::tests::member;
     use futures_util::FutureExt;
 
@@ -285,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn a_snapshot_then_each_change() {
+    fn stream_yields_snapshot_and_then_changes() {
         let views = Views::new();
         change(&views, 1, 1);
         let mut stream = views.watch();
@@ -302,17 +323,17 @@ mod tests {
     }
 
     #[test]
-    fn a_dropped_stream_leaves_nothing_behind() {
+    fn dropped_streams_are_unregistered() {
         let views = Views::new();
         let streams = [(); 3].map(|()| views.watch());
-        assert_eq!(lock(&views.0).readers().len(), 3);
+        assert_eq!(lock(&views.0).subscribers().len(), 3);
         drop(streams);
         let _another = views.watch();
-        assert_eq!(lock(&views.0).readers.len(), 1);
+        assert_eq!(lock(&views.0).subscribers.len(), 1);
     }
 
     #[test]
-    fn a_view_in_use_never_changes() {
+    fn existing_view_is_unaffected_by_later_changes() {
         let views = Views::new();
         (1..=3).for_each(|number| change(&views, 4 - number, number));
         let before = views.view();
@@ -325,26 +346,29 @@ mod tests {
     }
 
     #[test]
-    fn an_old_life_does_not_replace_a_newer_one() {
-        let (views, mut younger) = (Views::new(), member(1));
-        younger.boot = 2;
-        views.begin(View::new(2, vec![younger.clone()]), &[]);
+    fn changes_to_older_incarnation_are_ignored() {
+        let views = Views::new();
+        let mut restarted = member(1);
+        restarted.boot = 2;
+        views.begin(View::new(2, vec![restarted.clone()]), &[]);
         views.change(2, &[(PeerEvent::Updated(member(1)), 1), (PeerEvent::Failed(member(1)), 1)]);
-        assert_eq!(*views.view(), [younger]);
+        assert_eq!(*views.view(), [restarted]);
     }
 
     #[test]
-    fn a_slow_reader_continues_with_the_newest_view() {
+    fn lagging_subscriber_resumes_from_latest_view() {
         let views = Views::new();
         let mut stream = views.watch();
-        let (changes, last) = (stream.changes.clone(), LAG as u64 + 5);
+        let changes = stream.changes.clone();
+        let last = MAX_QUEUED_CHANGES as u64 + 5;
         (1..=last).for_each(|version| change(&views, 1, version));
-        assert_eq!((views.queue().held, views.queue().dropped), (LAG, 5));
+        assert_eq!((views.queue().held, views.queue().dropped), (MAX_QUEUED_CHANGES, 5));
         let mut next = || stream.next().now_or_never().flatten();
         assert!(matches!(next(), Some(MembershipEvent::Snapshot(_))));
         assert!(matches!(next(), Some(MembershipEvent::Lagged(view)) if view.version() == last));
         assert_eq!((views.queue().held, views.queue().dropped), (0, last));
-        // A change is queued after the view has it, so a reader can get the view in between.
+        // A change is applied to the view before it is queued, so it can arrive after a `Lagged` view that
+        // already includes it.
         changes.push((PeerEvent::Joined(member(1)), last), 1);
         change(&views, 1, last + 1);
         assert!(matches!(next(), Some(MembershipEvent::Changed { version, .. }) if version == last + 1));

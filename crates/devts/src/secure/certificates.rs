@@ -1,7 +1,8 @@
-//! A node's certificate, its key and the certificates of the authorities: read from files, and again while nodes run.
+//! Loads a node's certificate chain, private key and trusted CAs from PEM files, and reloads them while the
+//! node runs.
 
 use super::authorities::{Authorities, common_name, names};
-use super::verify::Shown;
+use super::verify::Credentials;
 use crate::date::format_utc;
 use crate::sync::lock;
 use crate::text;
@@ -19,23 +20,26 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use webpki::EndEntityCert;
 
-/// The limit of a node's certificate and those of the authorities below the root. They fit one handshake message.
+/// The maximum size of a node's certificate chain, chosen so that it fits into one handshake message.
 const MAX_CHAIN: usize = 12 * 1024;
 
-/// The certificate of this node and the authorities (CAs) of the cluster, for [`crate::Builder::security`]. Links are then
-/// encrypted, and only nodes with a valid certificate of these authorities can join.
+/// This node's certificate and the cluster's certificate authorities (CAs), for mutual TLS.
 ///
-/// All files are in PEM. A certificate with the URI name `urn:devts:node:ID` is valid for the node with this id only. `ID` has 16
-/// hexadecimal digits, as devts shows ids. If it names one node, [`crate::Builder::node_id`] can be left out.
+/// Pass this to [`Builder::security`](crate::Builder::security) to encrypt all links, and to admit only nodes
+/// with a valid certificate from one of the CAs.
 ///
-/// Running nodes read the files again every minute, so a certificate is renewed without a restart. If a new file is damaged, or other nodes
-/// would refuse its certificate now, a node logs a warning and keeps what it has. It also warns before its certificate, or that of an authority
-/// between it and the root, expires.
+/// All files are in PEM format. A certificate with the URI name `urn:devts:node:ID` is valid only for the
+/// node with that id, where `ID` is the 16 hexadecimal digits that devts prints. If the certificate names
+/// exactly one node, [`Builder::node_id`](crate::Builder::node_id) can be omitted.
 ///
-/// In simulated tests use Ed25519 keys. Other signatures vary in length, so a run could not be repeated.
+/// Running nodes reload the files every minute, so certificates can be renewed without a restart. If a new
+/// file is corrupt, or peers would currently reject the new certificate, the node logs a warning and keeps
+/// using the old one. It also warns before its certificate or an intermediate certificate expires.
+///
+/// Use Ed25519 keys in simulations. Other signatures vary in length, which makes runs non-deterministic.
 ///
 /// ```no_run
-/// # use devts::{Certificates, Node, Result};
+/// # use devts::{Node, Result, security::Certificates};
 /// # struct Quiet;
 /// # #[devts::node("quiet")] impl Node for Quiet {}
 /// # async fn run() -> Result {
@@ -61,30 +65,30 @@ struct Files {
 }
 
 struct Live {
-    /// How often the files were read.
+    /// The number of successful reloads.
     reads: u64,
     loaded: Arc<Loaded>,
 }
 
-/// The content of the files.
+/// The parsed contents of the three files.
 pub(super) struct Loaded {
-    /// As they were read, to notice changes.
-    texts: [Vec<u8>; 3],
+    /// The unparsed contents, to detect changes.
+    contents: [Vec<u8>; 3],
     pub(super) authorities: Arc<Authorities>,
-    /// The certificate with its key.
-    pub(super) own: Arc<CertifiedKey>,
-    /// The ids to which the certificate is bound, if it is.
+    /// This node's certificate chain and private key.
+    pub(super) certified_key: Arc<CertifiedKey>,
+    /// The node ids that the certificate is bound to. Empty if it is valid for any node.
     nodes: Vec<NodeId>,
 }
 
-/// Does not show the key.
+/// Omits the private key.
 impl fmt::Debug for Loaded {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Loaded").field("nodes", &self.nodes).finish_non_exhaustive()
     }
 }
 
-/// Does not show the key.
+/// Omits the private key.
 impl fmt::Debug for Certificates {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Certificates {:?}", self.0.files)
@@ -92,13 +96,15 @@ impl fmt::Debug for Certificates {
 }
 
 impl Certificates {
-    /// Reads the certificates of the authorities, the certificate of this node, and its key.
+    /// Loads the CA certificates, this node's certificate, and its private key.
     ///
-    /// The first file can have several authorities: nodes with a certificate of any of them can join. Authorities between a root
-    /// and the node belong into the second file.
+    /// `authorities` may contain several root certificates, and nodes with a certificate from any of them can
+    /// join. Intermediate certificates belong in the `certificate` file.
     ///
     /// # Errors
-    /// If a file cannot be read or is damaged, or if the three do not fit together.
+    ///
+    /// Fails if a file cannot be read or parsed, if the key does not match the certificate, or if the
+    /// certificate does not chain to one of the CAs.
     pub fn from_files(
         authorities: impl AsRef<Path>,
         certificate: impl AsRef<Path>,
@@ -111,18 +117,20 @@ impl Certificates {
         Ok(Certificates(Arc::new(Inner { files, live: Mutex::new(live) })))
     }
 
-    /// Reads the files again for running nodes. Keeps what it has if they are damaged.
+    /// Reloads the files. On error, the previous contents stay in use.
     pub(crate) fn reload(&self) -> Result<(), CertificateError> {
         let loaded = self.0.files.load()?;
         let mut live = lock(&self.0.live);
         live.reads += 1;
-        if live.loaded.texts != loaded.texts {
+        if live.loaded.contents != loaded.contents {
             live.loaded = Arc::new(loaded);
         }
         Ok(())
     }
 
-    /// Checks whether a running node can replace its certificate by a new one. Several nodes of a process can share the files.
+    /// Checks whether `node` may switch from the `old` certificate to the `new` one.
+    ///
+    /// This is separate from `reload`, because several nodes in one process can share the same files.
     pub(super) fn check_renewal(
         &self,
         old: &Loaded,
@@ -138,42 +146,43 @@ impl Certificates {
         Err(CertificateError::new(&self.0.files.certificate, why))
     }
 
-    /// The file with the node's certificate.
+    /// Returns the path of the node's certificate.
     pub(super) fn file(&self) -> &Path {
         &self.0.files.certificate
     }
 
-    /// The content of the files.
+    /// Returns the most recently loaded contents.
     pub(super) fn loaded(&self) -> Arc<Loaded> {
         lock(&self.0.live).loaded.clone()
     }
 
-    /// How often the files were read.
+    /// Returns the number of successful reloads.
     pub(super) fn reads(&self) -> u64 {
         lock(&self.0.live).reads
     }
 
-    /// The ids to which the certificate is bound. None if it is valid for any node.
+    /// Returns the node ids that the certificate is bound to. Empty if it is valid for any node.
     pub(crate) fn nodes(&self) -> Vec<NodeId> {
         lock(&self.0.live).loaded.nodes.clone()
     }
 }
 
 impl Loaded {
-    /// The certificate that ends first, and its validity.
-    pub(super) fn first_end(&self, now: Duration) -> (String, Range<Duration>) {
-        let (certificate, validity) = self.authorities.first_end(&self.own.cert, now);
+    /// Returns a description of the certificate in the chain that expires first, and its validity period.
+    pub(super) fn first_expiry(&self, now: Duration) -> (String, Range<Duration>) {
+        let (certificate, validity) = self.authorities.first_expiry(&self.certified_key.cert, now);
         let name = match common_name(certificate) {
-            _ if *certificate == self.own.cert[0] => "this node's certificate".into(),
+            _ if *certificate == self.certified_key.cert[0] => "this node's certificate".into(),
             Some(name) => format!("the certificate of the authority `{name}`"),
             None => "the certificate of an authority".into(),
         };
         (name, validity)
     }
 
-    /// Why other nodes refuse the certificate now. `None` if they accept it.
+    /// Returns the reason why peers would reject the certificate at time `now`, or `None` if they would
+    /// accept it.
     pub(super) fn refusal(&self, now: Duration) -> Option<String> {
-        let (name, validity) = self.first_end(now);
+        let (name, validity) = self.first_expiry(now);
         if validity.end < now {
             return Some(format!("{name} expired at {}", format_utc(validity.end)));
         }
@@ -188,13 +197,13 @@ impl Loaded {
 
 impl Files {
     fn load(&self) -> Result<Loaded, CertificateError> {
-        let texts = [read(&self.authorities)?, read(&self.certificate)?, read(&self.key)?];
-        let authorities = certificates(&self.authorities, &texts[0])?;
+        let contents = [read(&self.authorities)?, read(&self.certificate)?, read(&self.key)?];
+        let authorities = certificates(&self.authorities, &contents[0])?;
         let authorities = Authorities::new(&authorities).map_err(|error| {
             CertificateError::new(&self.authorities, format!("a certificate is damaged ({error:?})"))
         })?;
-        let key = key(&self.key, &texts[2])?;
-        let chain = self.own_chain(certificates(&self.certificate, &texts[1])?, &*key)?;
+        let key = key(&self.key, &contents[2])?;
+        let chain = self.leaf_first(certificates(&self.certificate, &contents[1])?, &*key)?;
         let refuse = |why: String| CertificateError::new(&self.certificate, why);
         self.check_chain(&authorities, &chain).map_err(refuse)?;
         let nodes: Option<Vec<NodeId>> = bound_ids(&names(&chain[0])).into_iter().collect();
@@ -204,38 +213,39 @@ impl Files {
             ))
         })?;
         Ok(Loaded {
-            texts,
+            contents,
             authorities: Arc::new(authorities),
-            own: Arc::new(CertifiedKey::new(chain, key)),
+            certified_key: Arc::new(CertifiedKey::new(chain, key)),
             nodes,
         })
     }
 
-    /// The certificates with that of the key first, wherever it was in the file.
-    fn own_chain(
+    /// Moves the certificate that matches `key` to the front of the chain, wherever it was in the file.
+    fn leaf_first(
         &self,
         mut chain: Vec<CertificateDer<'static>>,
         key: &dyn SigningKey,
     ) -> Result<Vec<CertificateDer<'static>>, CertificateError> {
         let public = key.public_key();
-        let fits = |own: &CertificateDer<'_>| {
-            EndEntityCert::try_from(own).is_ok_and(|own| Some(own.subject_public_key_info()) == public)
+        let matches_key = |leaf: &CertificateDer<'_>| {
+            EndEntityCert::try_from(leaf).is_ok_and(|leaf| Some(leaf.subject_public_key_info()) == public)
         };
-        let own = chain.iter().position(fits).ok_or_else(|| {
-            let why = match chain.iter().find_map(|own| EndEntityCert::try_from(own).err()) {
+        let leaf = chain.iter().position(matches_key).ok_or_else(|| {
+            let why = match chain.iter().find_map(|leaf| EndEntityCert::try_from(leaf).err()) {
                 Some(webpki::Error::UnsupportedCertVersion) => {
-                    "it has a certificate of an outdated version: sign one with a `subjectAltName`".into()
+                    "it contains a certificate older than X.509 v3: issue one with a `subjectAltName`".into()
                 }
                 Some(error) => format!("it has a damaged certificate ({error:?})"),
                 None => format!("no certificate in it belongs to the key in {}", self.key.display()),
             };
             CertificateError::new(&self.certificate, why)
         })?;
-        chain[..=own].rotate_right(1);
+        chain[..=leaf].rotate_right(1);
         Ok(chain)
     }
 
-    /// The error is why other nodes would refuse these certificates. Their dates are not checked, since the clock may be wrong.
+    /// Checks that peers would accept this chain. Validity periods are ignored, because the local clock may
+    /// be wrong.
     fn check_chain(
         &self,
         authorities: &Authorities,
@@ -243,19 +253,20 @@ impl Files {
     ) -> Result<(), String> {
         if chain.iter().map(|certificate| certificate.len()).sum::<usize>() > MAX_CHAIN {
             return Err(
-                "its certificates have more than 12 KiB: leave out those that are in no path to the root"
+                "its certificates have more than 12 KiB: remove those that are not on a path to the root"
                     .into(),
             );
         }
-        let shown = |is_server| Shown { own: &chain[0], intermediates: &chain[1..], is_server };
-        let checked = [true, false].map(|is_server| authorities.verify_at_any_time(&shown(is_server)));
+        let credentials = |is_server| Credentials { leaf: &chain[0], intermediates: &chain[1..], is_server };
+        let checked = [true, false].map(|is_server| authorities.verify_at_any_time(&credentials(is_server)));
         match checked.into_iter().collect::<Result<(), _>>() {
             Ok(()) => Ok(()),
             Err(webpki::Error::UnknownIssuer | webpki::Error::InvalidSignatureForPublicKey) => {
                 Err(format!("no authority in {} has signed it", self.authorities.display()))
             }
             Err(webpki::Error::CaUsedAsEndEntity) => {
-                Err("it is the certificate of an authority (CA:TRUE): sign another one for the node".into())
+                Err("it is the certificate of an authority (CA:TRUE): issue a separate one for the node"
+                    .into())
             }
             Err(webpki::Error::RequiredEkuNotFoundContext(_)) => {
                 Err("its extended key usage must have both `serverAuth` and `clientAuth`".into())
@@ -265,7 +276,7 @@ impl Files {
     }
 }
 
-/// The lines of a file without the spaces around them, in UTF-8 or another encoding that extends ASCII.
+/// Reads a file, converts it from UTF-16 if necessary, and trims the whitespace around each line.
 fn read(path: &Path) -> Result<Vec<u8>, CertificateError> {
     let bytes = std::fs::read(path).map_err(|source| CertificateError {
         source: Some(source),
@@ -275,10 +286,10 @@ fn read(path: &Path) -> Result<Vec<u8>, CertificateError> {
     Ok(bytes.split(|byte| b"\r\n".contains(byte)).map(<[u8]>::trim_ascii).collect::<Vec<_>>().join(&b'\n'))
 }
 
-/// The certificates in a file, at least one.
+/// Parses the certificates in a PEM file. Fails if there are none.
 fn certificates(path: &Path, text: &[u8]) -> Result<Vec<CertificateDer<'static>>, CertificateError> {
     let all = CertificateDer::pem_slice_iter(text).collect::<Result<Vec<_>, _>>();
-    let all = all.map_err(|error| CertificateError::new(path, damage(&error)))?;
+    let all = all.map_err(|error| CertificateError::new(path, describe_pem_error(&error)))?;
     match all.is_empty() {
         false => Ok(all),
         true => Err(CertificateError::new(
@@ -298,16 +309,16 @@ fn key(path: &Path, text: &[u8]) -> Result<Arc<dyn SigningKey>, CertificateError
             "there is no private key in it. It must be in PEM, with a line `-----BEGIN PRIVATE KEY-----`"
                 .into()
         }
-        error => damage(&error),
+        error => describe_pem_error(&error),
     });
     let key = key.map_err(|why| CertificateError::new(path, why))?;
-    let why = unusable(&key);
+    let why = key_rejection_reason(&key);
     let key = default_provider().key_provider.load_private_key(key);
     key.map_err(|_| CertificateError::new(path, why))
 }
 
-/// Why a key cannot be used if the library refuses it. The library does not say.
-fn unusable(key: &PrivateKeyDer<'_>) -> &'static str {
+/// Returns the most likely reason for rustls to reject this key, since its own error has no details.
+fn key_rejection_reason(key: &PrivateKeyDer<'_>) -> &'static str {
     const RSA: [u8; 9] = [0x2A, 0x86, 0x48, 0x86, 0xF7, 0x0D, 1, 1, 1];
     const ELLIPTIC: [u8; 7] = [0x2A, 0x86, 0x48, 0xCE, 0x3D, 2, 1];
     const ED25519: [u8; 3] = [0x2B, 0x65, 0x70];
@@ -318,15 +329,15 @@ fn unusable(key: &PrivateKeyDer<'_>) -> &'static str {
         _ if names(&RSA) => RSA_KEY,
         _ if names(&ELLIPTIC) => ELLIPTIC_KEY,
         _ if names(&ED25519) => "its Ed25519 key is damaged: copy it again",
-        _ => "its key is of an unknown kind: make one of the kind Ed25519, ECDSA or RSA",
+        _ => "its key is of an unknown kind: generate an Ed25519, ECDSA or RSA key",
     }
 }
 
 const RSA_KEY: &str = "its RSA key is damaged, or does not have 2048 to 8192 bits";
-const ELLIPTIC_KEY: &str = "its ECDSA key is damaged, or is for another curve than P-256, P-384 and P-521";
+const ELLIPTIC_KEY: &str = "its ECDSA key is damaged, or uses a curve other than P-256, P-384 or P-521";
 
-/// What is wrong with a file in PEM.
-fn damage(error: &pem::Error) -> String {
+/// Describes a PEM parsing error.
+fn describe_pem_error(error: &pem::Error) -> String {
     match error {
         pem::Error::MissingSectionEnd { .. } => "it is cut off: a line `-----END ..` is missing".into(),
         pem::Error::IllegalSectionStart { .. } => {
@@ -337,13 +348,13 @@ fn damage(error: &pem::Error) -> String {
     }
 }
 
-/// Certificates could not be used. The text never contains a key.
+/// An error from loading [`Certificates`]. The message never contains key material.
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct CertificateError {
-    /// The file.
+    /// The file that caused the error.
     pub file: PathBuf,
-    /// What is wrong, and what to do.
+    /// A description of the problem, and how to fix it.
     pub why: String,
     source: Option<io::Error>,
 }

@@ -1,10 +1,11 @@
-//! Derives a key pair from the cluster's key, and checks the public keys of peers.
+//! Derives an Ed25519 key pair from the cluster key, and verifies the public keys of peers.
 //!
-//! Nodes show raw public keys. With certificates all of them would hold the private key of the authority, which adds no security, but clocks
-//! and expiry. rustls has no external pre-shared keys.
+//! rustls does not support external pre-shared keys, so nodes authenticate with raw public keys instead.
+//! Deriving certificates would add no security, since every node would hold the CA's private key, but it
+//! would introduce expiry and a dependency on clocks.
 
 use super::keys::Key;
-use super::verify::{Shown, Trust};
+use super::verify::{Credentials, Trust};
 use crate::sync::lock;
 use rustls::client::danger::HandshakeSignatureValid;
 use rustls::client::{AlwaysResolvesClientRawPublicKeys, ResolvesClientCert};
@@ -16,20 +17,20 @@ use rustls::sign::CertifiedKey;
 use rustls::{CertificateError, DigitallySignedStruct, Error, SignatureScheme};
 use std::sync::{Arc, Mutex};
 
-/// The PKCS #8 header before the 32 bytes of an Ed25519 key.
+/// The PKCS #8 header that precedes the 32 bytes of an Ed25519 private key.
 const PKCS8: [u8; 16] = [0x30, 0x2E, 2, 1, 0, 0x30, 5, 6, 3, 0x2B, 0x65, 0x70, 4, 0x22, 4, 0x20];
 
-/// An Ed25519 key pair, the same on every node that has the cluster's key.
+/// An Ed25519 key pair. All nodes derive the same pair from the same cluster key.
 pub(super) struct Pair(Arc<CertifiedKey>);
 
 impl Pair {
     pub(super) fn new(key: &Key) -> Pair {
-        let suite = cipher_suite::TLS13_AES_128_GCM_SHA256.tls13().expect("it is a suite of TLS 1.3");
+        let suite = cipher_suite::TLS13_AES_128_GCM_SHA256.tls13().expect("this is a TLS 1.3 suite");
         let hkdf = suite.hkdf_provider.extract_from_secret(Some(b"devts/1"), &key.0);
         let secret = hkdf.expand_block(&[b"link identity"]);
         let pkcs8 = PrivatePkcs8KeyDer::from([&PKCS8, secret.as_ref()].concat());
-        let pair = any_eddsa_type(&pkcs8).expect("32 bytes are an Ed25519 key");
-        let public = pair.public_key().expect("it has one").to_vec();
+        let pair = any_eddsa_type(&pkcs8).expect("any 32 bytes are a valid Ed25519 key");
+        let public = pair.public_key().expect("an Ed25519 key has a public key").to_vec();
         Pair(Arc::new(CertifiedKey::new(vec![public.into()], pair)))
     }
 
@@ -46,7 +47,7 @@ impl Pair {
     }
 }
 
-/// The public keys that peers may prove. Changes also apply to pending handshakes.
+/// The public keys that peers may authenticate with. Replacing them also affects handshakes in progress.
 #[derive(Debug)]
 pub(super) struct TrustedKeys {
     keys: Mutex<Vec<CertificateDer<'static>>>,
@@ -74,18 +75,18 @@ impl Trust for TrustedKeys {
         true
     }
 
-    fn check(&self, peer: &Shown<'_>, _: UnixTime) -> Result<(), Error> {
-        self.check_key(peer.own)
+    fn check(&self, peer: &Credentials<'_>, _: UnixTime) -> Result<(), Error> {
+        self.check_key(peer.leaf)
     }
 
     fn check_signature(
         &self,
         message: &[u8],
-        own: &CertificateDer<'_>,
+        leaf: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.check_key(own)?; // it may have been removed during the handshake
-        let key = SubjectPublicKeyInfoDer::from(own.as_ref());
+        self.check_key(leaf)?; // the key may have been removed during the handshake
+        let key = SubjectPublicKeyInfoDer::from(leaf.as_ref());
         verify_tls13_signature_with_raw_key(message, &key, signature, &self.algorithms)
     }
 

@@ -1,4 +1,4 @@
-//! The keys of a cluster: their text form, their files and variables, and their replacement while nodes run.
+//! Cluster keys: their text format, loading from files and environment variables, and rotation at run time.
 
 use crate::sync::lock;
 use crate::{address, text};
@@ -8,29 +8,34 @@ use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::sync::{Arc, Mutex};
 
-/// The prefix of a key's text, with the version of the format.
+/// The prefix of an encoded key, which includes the format version.
 const PREFIX: &str = "devtskey1_";
-/// The number of a key's hex digits.
+/// The number of hex digits in a key.
 const DIGITS: usize = 64;
-/// The number of hex digits of the checksum after them.
+/// The number of hex digits in the checksum that follows the key.
 const CHECKSUM_DIGITS: usize = 8;
-/// The limit of keys. A rotation needs two.
+/// The maximum number of keys in a keyring. A rotation needs two.
 const MAX_KEYS: usize = 16;
 
-/// One secret, which all nodes of a cluster have. It is random and no password: an attacker who records one handshake could try all passwords.
+/// A secret shared by all nodes of a cluster.
+///
+/// It must be random rather than a password, because a single recorded handshake would allow an offline
+/// dictionary attack.
 #[derive(Clone, PartialEq, Eq)]
 pub(super) struct Key(pub(super) [u8; 32]);
 
 impl Key {
-    /// Parses the text form, in upper or lower case.
+    /// Parses an encoded key, ignoring case.
     fn parse(text: &str) -> Result<Key, &'static str> {
         let text = text.to_ascii_lowercase();
         let digits = text.strip_prefix(PREFIX).ok_or(
-            "it does not begin with `devtskey1_`. Passwords are no keys: make a key with `devts keygen`",
+            "it does not begin with `devtskey1_`. A password cannot be used as a key: generate one with `devts keygen`",
         )?;
         if digits.len() != DIGITS + CHECKSUM_DIGITS || !digits.bytes().all(|digit| digit.is_ascii_hexdigit())
         {
-            return Err("the key is incomplete or damaged: 72 hex digits follow `devtskey1_`. Copy it again");
+            return Err(
+                "the key is incomplete or damaged: 72 hex digits must follow `devtskey1_`. Copy it again",
+            );
         }
         let byte = |at: usize| u8::from_str_radix(&digits[at..at + 2], 16).expect("these are hex digits");
         let key = Key(std::array::from_fn(|index| byte(2 * index)));
@@ -45,7 +50,7 @@ impl Key {
     }
 }
 
-/// The text form.
+/// Formats the key as [`Key::parse`] expects it. The output contains the secret.
 impl fmt::Display for Key {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(PREFIX)?;
@@ -54,18 +59,22 @@ impl fmt::Display for Key {
     }
 }
 
-/// The secret keys of a cluster, for [`crate::Builder::security`]. Links are then encrypted, and only nodes with
-/// one of the keys can join.
+/// The shared secret keys of a cluster.
 ///
-/// A node proves the first key and accepts peers with any of the keys. So keys can be replaced while the cluster runs:
-/// give all nodes `old,new`, then `new,old`, then `new`. Running nodes read a key file again every minute, and apply a
-/// [`Keyring::replace`] within a second.
+/// Pass this to [`Builder::security`](crate::Builder::security) to encrypt all links, and to admit only nodes
+/// that have one of the keys. Generate a key with `devts keygen` or [`Keyring::generate`]. In a key file,
+/// keys are separated by commas, spaces or line breaks, and `#` starts a comment.
 ///
-/// `devts keygen` makes a key. Key files may have comments (`#`) and blank lines; commas, spaces or lines separate
-/// keys.
+/// # Key rotation
+///
+/// A node authenticates with the first key, and accepts peers that use any of its keys. To rotate a key
+/// without downtime, roll out `old,new` to all nodes, then `new,old`, and finally `new`. Running nodes reload
+/// a key file every minute, and apply [`Keyring::replace`] within a second.
+///
+/// # Examples
 ///
 /// ```
-/// # use devts::{Keyring, Node, Result};
+/// # use devts::{Node, Result, security::Keyring};
 /// # struct Quiet;
 /// # #[devts::node("quiet")] impl Node for Quiet {}
 /// # fn main() -> Result { devts::block_on(async {
@@ -88,15 +97,16 @@ struct Inner {
 }
 
 struct Live {
-    /// The number of changes.
+    /// Incremented whenever the keys change.
     generation: u64,
-    /// At least one.
+    /// The current keys. Never empty.
     keys: Vec<Key>,
-    /// The keys in the file when it was last read, so that an unchanged file does not undo [`Keyring::replace`].
+    /// The keys in the file when it was last read, so that an unchanged file does not undo
+    /// [`Keyring::replace`].
     read: Vec<Key>,
 }
 
-/// Does not show the secrets.
+/// Omits the keys.
 impl fmt::Debug for Keyring {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Keyring {{ keys: {}, file: {:?} }}", lock(&self.0.live).keys.len(), self.0.file)
@@ -104,19 +114,21 @@ impl fmt::Debug for Keyring {
 }
 
 impl Keyring {
-    /// Reads the keys of a file. Running nodes read it again every minute.
+    /// Loads the keys from a file. Running nodes reload the file every minute.
     ///
     /// # Errors
-    /// If the file cannot be read, has no key, or one that is damaged.
+    ///
+    /// Fails if the file cannot be read, contains no key, or contains a malformed key.
     pub fn from_file(path: impl AsRef<Path>) -> Result<Keyring, KeyError> {
         let path = path.as_ref();
         Ok(Keyring::new(read(path)?, Some(path.into())))
     }
 
-    /// Reads the keys from an environment variable, such as `DEVTS_KEYS`.
+    /// Loads the keys from an environment variable, such as `DEVTS_KEYS`.
     ///
     /// # Errors
-    /// If the variable is not set, has no key, or one that is damaged.
+    ///
+    /// Fails if the variable is not set, contains no key, or contains a malformed key.
     pub fn from_env(variable: &str) -> Result<Keyring, KeyError> {
         let from = || format!("the environment variable {variable}");
         let value = std::env::var_os(variable).ok_or_else(|| KeyError::new(from(), "it is not set"))?;
@@ -128,27 +140,31 @@ impl Keyring {
         Keyring(Arc::new(Inner { file, live: Mutex::new(Live { generation: 0, read: keys.clone(), keys }) }))
     }
 
-    /// A new random key, as text.
+    /// Generates a random key, and returns it in text form.
     ///
     /// # Errors
-    /// If the system has no random numbers.
+    ///
+    /// Fails if the system's random number generator is unavailable.
     pub fn generate() -> io::Result<String> {
         let mut key = Key([0; 32]);
         super::settings::fill_random(&mut key.0)?;
         Ok(key.to_string())
     }
 
-    /// Replaces the keys by those in the text. All nodes that joined with this keyring or a clone of it use them within a
-    /// second. Links that used a removed key are closed and dialled again, without losing events.
+    /// Replaces all keys with those in `keys`.
+    ///
+    /// Nodes that joined with this keyring, or a clone of it, switch within a second. Links that were
+    /// authenticated with a removed key are reconnected, without losing events.
     ///
     /// # Errors
-    /// If the text has no key or a damaged one. The old keys stay in use then.
+    ///
+    /// Fails if `keys` contains no key or a malformed key. The old keys then stay in use.
     pub fn replace(&self, keys: &str) -> Result<(), KeyError> {
         self.set(parse(keys, || "the new keys".into())?);
         Ok(())
     }
 
-    /// Reads the key file again, if there is one. Keeps the current keys if it is missing or damaged.
+    /// Reloads the key file, if there is one. On error, the current keys stay in use.
     pub(crate) fn reload(&self) -> Result<(), KeyError> {
         let Some(path) = &self.0.file else { return Ok(()) };
         let keys = read(path)?;
@@ -158,7 +174,7 @@ impl Keyring {
         Ok(())
     }
 
-    /// Whether the keys are from a file, which may change.
+    /// Returns whether the keys came from a file, which needs to be reloaded periodically.
     pub(crate) fn is_from_file(&self) -> bool {
         self.0.file.is_some()
     }
@@ -170,7 +186,7 @@ impl Keyring {
         }
     }
 
-    /// The number of changes, and the keys. This node proves the first one.
+    /// Returns the generation and the keys. This node authenticates with the first key.
     pub(super) fn keys(&self) -> (u64, Vec<Key>) {
         let live = lock(&self.0.live);
         (live.generation, live.keys.clone())
@@ -181,7 +197,7 @@ impl Keyring {
     }
 }
 
-/// Keys as text, as `devts keygen` prints them. Commas, spaces or lines separate several.
+/// Parses keys in the format that `devts keygen` prints, separated by commas, spaces or line breaks.
 impl FromStr for Keyring {
     type Err = KeyError;
 
@@ -198,7 +214,7 @@ fn read(path: &Path) -> Result<Vec<Key>, KeyError> {
     parse(&text, from)
 }
 
-/// The keys of a text, without repetitions.
+/// Parses a list of keys and removes duplicates. `from` describes the source for error messages.
 fn parse(text: &str, from: impl Fn() -> String) -> Result<Vec<Key>, KeyError> {
     let mut keys = Vec::new();
     for (index, line) in text.lines().enumerate() {
@@ -212,21 +228,21 @@ fn parse(text: &str, from: impl Fn() -> String) -> Result<Vec<Key>, KeyError> {
         }
     }
     match keys.len() {
-        0 => Err(KeyError::new(from(), "there is no key in it: make one with `devts keygen`")),
+        0 => Err(KeyError::new(from(), "there is no key in it: generate one with `devts keygen`")),
         1..=MAX_KEYS => Ok(keys),
         _ => Err(KeyError::new(from(), "it has more than 16 keys: delete those that no node uses any more")),
     }
 }
 
-/// Keys could not be read. The text never contains a secret.
+/// An error from loading a [`Keyring`]. The message never contains a key.
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct KeyError {
-    /// What was read: a file, a variable or a text.
+    /// The source of the keys: a file, an environment variable or a string.
     pub from: String,
-    /// The line with the fault, counted from 1.
+    /// The 1-based number of the offending line.
     pub line: Option<usize>,
-    /// What is wrong, and what to do.
+    /// A description of the problem, and how to fix it.
     pub why: &'static str,
     source: Option<io::Error>,
 }
@@ -262,13 +278,14 @@ mod tests {
     }
 
     #[test]
-    fn a_key_file_gives_the_same_keys_however_it_was_saved() {
-        let (one, two) = (key(0xAB).to_string(), key(2).to_string());
+    fn key_file_parses_in_all_supported_encodings_and_layouts() {
+        let first = key(0xAB).to_string();
+        let second = key(2).to_string();
         let texts = [
-            format!("{one}\n{two}\n"),
-            format!("{one},{two}"),
-            format!("# cluster \"orders\"\r\n\r\n  {one}  # since May\r\n{two}\r\n\r\n"),
-            format!("\"{}\" {two} {one}", one.to_uppercase()),
+            format!("{first}\n{second}\n"),
+            format!("{first},{second}"),
+            format!("# cluster \"orders\"\r\n\r\n  {first}  # since May\r\n{second}\r\n\r\n"),
+            format!("\"{}\" {second} {first}", first.to_uppercase()),
         ];
         let path = std::env::temp_dir().join(format!("devts-keys-{}", std::process::id()));
         for text in texts {
@@ -291,7 +308,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unchanged_file_does_not_undo_a_replacement() {
+    fn reloading_unchanged_file_keeps_replaced_keys() {
         let path = std::env::temp_dir().join(format!("devts-replaced-keys-{}", std::process::id()));
         std::fs::write(&path, key(1).to_string()).unwrap();
         let keys = Keyring::from_file(&path).unwrap();
@@ -300,12 +317,12 @@ mod tests {
         assert!(keys.keys().1 == [key(2)]);
         std::fs::write(&path, key(3).to_string()).unwrap();
         keys.reload().unwrap();
-        assert!(keys.keys().1 == [key(3)], "a changed file counts");
+        assert!(keys.keys().1 == [key(3)], "a changed file replaces the keys");
         std::fs::remove_file(&path).unwrap();
     }
 
     #[test]
-    fn a_damaged_key_is_refused_with_its_line() {
+    fn malformed_key_is_rejected_with_line_number() {
         let good = key(7).to_string();
         let flipped = good.replacen('7', "8", 1);
         let cases = [
@@ -320,18 +337,23 @@ mod tests {
         for (text, expected) in cases {
             let error = parse(&text, || "keys".into()).err().expect(expected).to_string();
             assert!(error.contains(expected), "{error}");
-            assert!(!error.contains(&good[PREFIX.len()..][..8]), "a secret in {error}");
+            assert!(!error.contains(&good[PREFIX.len()..][..8]), "the error leaks the key: {error}");
         }
     }
 
     #[test]
-    fn new_keys_differ_and_no_debug_text_shows_them() {
-        let (one, two) = (Keyring::generate().unwrap(), Keyring::generate().unwrap());
-        assert_ne!(one, two);
-        let keys: Keyring = one.parse().unwrap();
-        assert!(!format!("{keys:?}").contains(&one[PREFIX.len()..][..8]));
-        keys.replace(&format!("{two},{one}")).unwrap();
+    fn generated_keys_are_unique_and_hidden_from_debug_output() {
+        let first = Keyring::generate().unwrap();
+        let second = Keyring::generate().unwrap();
+        assert_ne!(first, second);
+        let keys: Keyring = first.parse().unwrap();
+        assert!(!format!("{keys:?}").contains(&first[PREFIX.len()..][..8]));
+        keys.replace(&format!("{second},{first}")).unwrap();
         keys.replace("devtskey1_").unwrap_err();
-        assert_eq!((keys.generation(), keys.keys().1.len()), (1, 2), "a damaged text changes nothing");
+        assert_eq!(
+            (keys.generation(), keys.keys().1.len()),
+            (1, 2),
+            "an invalid key leaves the keyring unchanged"
+        );
     }
 }

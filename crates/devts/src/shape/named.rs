@@ -1,5 +1,8 @@
-//! Visits structs by the names of their fields. For codecs with field names this finds the required ones: each pass offers the known ones, and the
-//! type reports the next missing field, or accepts them. For postcard it reaches the fields after one of which no value can be made, and finds aliases.
+//! Traces structs by field name instead of by position.
+//!
+//! For codecs with field names, this finds the required fields: each pass supplies the fields known so far,
+//! and the type either accepts them or reports the next missing one. For postcard, it finds aliases and
+//! reaches the fields after one that cannot be constructed.
 
 use super::pass::{Refused, Tracer, enter};
 use super::tree::{Id, Tree};
@@ -11,36 +14,38 @@ use std::mem::discriminant;
 /// Visits a struct with the fields that are known to be required.
 pub(super) fn visit<'de, V: Visitor<'de>>(
     tracer: &mut Tracer<'_>,
-    (place, sample): (Id, usize),
+    (node_id, sample): (Id, usize),
     visitor: V,
 ) -> Result<V::Value, Refused> {
-    let result = visitor.visit_map(&mut Fields::new(tracer, place, sample, Tree::required_field));
+    let result = visitor.visit_map(&mut Fields::new(tracer, node_id, sample, Tree::required_field));
     result.map_err(|refused| match refused.missing {
-        Some(name) if tracer.tree.require(place, name) => Refused::RECORDED,
+        Some(name) if tracer.tree.require(node_id, name) => Refused::RECORDED,
         _ => refused,
     })
 }
 
-/// Visits the fields of a struct of which values can be made. The struct gets no value if another field has none.
+/// Visits the fields of a struct that can be constructed. The struct itself fails if any other field cannot.
 pub(super) fn visit_possible<'de, V: Visitor<'de>>(
     tracer: &mut Tracer<'_>,
-    (place, sample): (Id, usize),
+    (node_id, sample): (Id, usize),
     visitor: V,
 ) -> Result<V::Value, Refused> {
-    let mut fields = Fields::new(tracer, place, sample, Tree::possible_field);
+    let mut fields = Fields::new(tracer, node_id, sample, Tree::possible_field);
     let result = visitor.visit_map(&mut fields);
     let Fields { next, is_useful, .. } = fields;
     match result {
-        // The name is an alias of an earlier one.
-        Err(refused) if refused.is_duplicate => tracer.tree.skip_alias(place, next),
-        result if tracer.tree.is_by_name() && !tracer.tree.is_broken(place) => return result,
-        _ if !is_useful => tracer.tree.finish(place),
+        // A duplicate field means that this name is an alias of an earlier one.
+        Err(refused) if refused.is_duplicate => tracer.tree.skip_alias(node_id, next),
+        result if tracer.tree.is_by_name() && !tracer.tree.is_broken(node_id) => return result,
+        _ if !is_useful => tracer.tree.finish(node_id),
         _ => {}
     }
     Err(Refused::RECORDED)
 }
 
-/// Reads the name of a field or variant. Also returns which one it stands for: serde's derive, which alone has aliases, makes an enum of them.
+/// Deserializes a field or variant name, and also returns an id of the field or variant that it refers to.
+/// Only derived implementations have aliases, and they parse names into an enum, whose discriminant serves as
+/// the id.
 pub(super) fn part<'de, S: DeserializeSeed<'de>>(
     seed: S,
     name: &'static str,
@@ -53,23 +58,23 @@ pub(super) fn part<'de, S: DeserializeSeed<'de>>(
     Ok((part, is_derived.then(|| hasher.finish())))
 }
 
-/// The next field to visit, from this number on, and its name.
+/// Finds the next field to visit at or after an index. Returns its index and name.
 type Find = fn(&Tree, Id, usize) -> Option<(usize, &'static str)>;
 
-/// The names and values of some fields.
+/// Supplies the names and values of selected fields.
 struct Fields<'a, 't> {
     tracer: &'a mut Tracer<'t>,
-    place: Id,
+    node_id: Id,
     sample: usize,
     find: Find,
     next: usize,
-    /// Whether it has visited a field that was not fully known.
+    /// Whether this pass has visited a field that was not fully traced yet.
     is_useful: bool,
 }
 
 impl<'a, 't> Fields<'a, 't> {
-    fn new(tracer: &'a mut Tracer<'t>, place: Id, sample: usize, find: Find) -> Fields<'a, 't> {
-        Fields { tracer, place, sample, find, next: 0, is_useful: false }
+    fn new(tracer: &'a mut Tracer<'t>, node_id: Id, sample: usize, find: Find) -> Fields<'a, 't> {
+        Fields { tracer, node_id, sample, find, next: 0, is_useful: false }
     }
 }
 
@@ -77,13 +82,13 @@ impl<'de> MapAccess<'de> for Fields<'_, '_> {
     type Error = Refused;
 
     fn next_key_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, Refused> {
-        let Some((number, name)) = (self.find)(self.tracer.tree, self.place, self.next) else {
+        let Some((number, name)) = (self.find)(self.tracer.tree, self.node_id, self.next) else {
             return Ok(None);
         };
         self.next = number;
         let (key, part) = part(seed, name)?;
-        if self.tracer.tree.is_by_name() && self.tracer.tree.set_part(self.place, number, part) {
-            self.tracer.tree.skip_alias(self.place, number);
+        if self.tracer.tree.is_by_name() && self.tracer.tree.set_part(self.node_id, number, part) {
+            self.tracer.tree.skip_alias(self.node_id, number);
             self.is_useful = true;
             return Err(Refused::RECORDED);
         }
@@ -91,11 +96,11 @@ impl<'de> MapAccess<'de> for Fields<'_, '_> {
     }
 
     fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value, Refused> {
-        let place = self.tracer.child(Some(self.place), self.next);
-        self.is_useful |= place.is_some_and(|place| !self.tracer.tree.is_done(place));
+        let node_id = self.tracer.child(Some(self.node_id), self.next);
+        self.is_useful |= node_id.is_some_and(|node_id| !self.tracer.tree.is_done(node_id));
         self.next += 1;
-        let value = enter(self.tracer, place, self.sample, seed);
-        // A field that is missing or doubled inside the value does not belong to this struct.
+        let value = enter(self.tracer, node_id, self.sample, seed);
+        // A missing or duplicate field inside the value belongs to a nested struct, not to this one.
         value.map_err(|refused| Refused { missing: None, is_duplicate: false, ..refused })
     }
 }

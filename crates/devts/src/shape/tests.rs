@@ -1,6 +1,6 @@
-//! Shapes of all kinds of types: what makes a difference, what does not, and that the text never changes by itself.
+//! Tests which changes to a type affect its schema, and that schema texts are stable.
 
-#![expect(clippy::disallowed_types, reason = "their shapes are the question")]
+#![expect(clippy::disallowed_types, reason = "their schemas are under test")]
 
 mod aliases;
 
@@ -13,10 +13,10 @@ use std::num::{NonZeroI8, NonZeroU64};
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// Types of one module each, so that two definitions can have one name.
+/// Puts each group of types into its own module, so that different definitions can share a name.
 macro_rules! types {
     ($($module:ident { $($item:item)* })*) => {$(
-        #[allow(dead_code, unused_imports, reason = "they are traced, never made")]
+        #[allow(dead_code, unused_imports, reason = "the types are only traced")]
         mod $module { use super::*; $(#[derive(Deserialize)] $item)* }
     )*};
 }
@@ -70,13 +70,13 @@ fn full<T: DeserializeOwned>() -> String {
     super::of_taken::<T>()
 }
 
-/// As a codec has it that names fields.
+/// Returns the schema for a codec with field names.
 fn named<T: DeserializeOwned>() -> String {
     trace::<T>(true)
 }
 
 #[test]
-fn leaves_and_containers() {
+fn primitives_and_containers_are_traced() {
     assert_eq!(text::<(bool, i8, i16, i32, i64, i128)>(), "(bool,i8,i16,i32,i64,i128)");
     assert_eq!(text::<(u8, u16, u32, u64, u128)>(), "(u8,u16,u32,u64,u128)");
     assert_eq!(text::<(f32, f64, char, String)>(), "(f32,f64,char,str)");
@@ -91,7 +91,7 @@ fn leaves_and_containers() {
 }
 
 #[test]
-fn structs() {
+fn structs_are_traced() {
     assert_eq!(text::<plain::Event>(), "{a:i64,b:str}");
     assert_eq!(text::<structs::Unit>(), "()");
     assert_eq!(text::<structs::Newtype>(), "u32");
@@ -101,7 +101,7 @@ fn structs() {
 }
 
 #[test]
-fn every_variant_of_every_enum() {
+fn all_enum_variants_are_traced() {
     let all = "<Unit|Newtype:u8|Tuple:(u8,char)|Struct:{x:f32,y:?f64}>";
     assert_eq!(text::<enums::All>(), all);
     let inner = format!("<A:{all}|B:i8|C>");
@@ -111,7 +111,7 @@ fn every_variant_of_every_enum() {
 }
 
 #[test]
-fn recursive_types_end() {
+fn tracing_terminates_on_recursive_types() {
     assert_eq!(text::<recursive::Tree>(), "{value:i64,children:[^2]}");
     assert_eq!(text::<recursive::Rose>(), "[^1]");
     assert_eq!(text::<recursive::List>(), "<Cons:(i64,^1)|Nil>");
@@ -122,13 +122,13 @@ fn recursive_types_end() {
 }
 
 #[test]
-fn one_generic_type_in_itself_is_no_recursion() {
+fn nested_generic_type_is_not_treated_as_recursive() {
     assert_eq!(text::<recursive::Wrap<recursive::Wrap<u8>>>(), "{it:{it:u8}}");
     assert_eq!(text::<Vec<Vec<u8>>>(), "[[u8]]");
 }
 
 #[test]
-fn different_definitions_have_different_shapes() {
+fn different_definitions_have_different_schemas() {
     let differ = [
         text::<plain::Event>(),
         text::<swapped::Event>(),
@@ -142,16 +142,16 @@ fn different_definitions_have_different_shapes() {
 }
 
 #[test]
-fn renamed_types_have_the_same_shape() {
+fn renamed_types_have_the_same_schema() {
     assert_eq!(text::<plain::Event>(), text::<renamed_type::Happening>());
     assert_eq!(text::<path::Event>(), text::<full_path::Event>());
     assert_eq!(text::<path::Event>(), "{path:str}");
     assert_eq!(text::<(String, PathBuf)>(), "(str*2)");
 }
 
-/// What may be missing can come and go; what a value needs cannot.
+/// Optional fields can be added and removed without changing the schema.
 #[test]
-fn a_codec_with_field_names_has_only_required_fields() {
+fn schema_for_named_codecs_has_only_required_fields() {
     assert_eq!(named::<plain::Event>(), "{a:i64,b:str}");
     assert_eq!(named::<swapped::Event>(), "{a:i64,b:str}");
     assert_eq!(named::<tolerant::Event>(), "{a:i64,b:str}");
@@ -165,7 +165,8 @@ fn a_codec_with_field_names_has_only_required_fields() {
     assert_eq!(named::<tolerant::Never>(), "{before:u8,never:!Panics:str}");
 }
 
-/// Refuses samples until one fits, or all. With 16 bytes it is as a UUID, which refuses the first samples, and with 27 as an order number.
+/// Accepts only strings of length `WANTED`. With 16 it rejects the first samples, like a UUID. With 27 it
+/// rejects all of them.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Picky<const WANTED: usize>;
 
@@ -183,7 +184,7 @@ impl<'de, const WANTED: usize> Deserialize<'de> for Picky<WANTED> {
 }
 
 #[test]
-fn types_that_refuse_a_sample_get_another() {
+fn rejected_sample_is_followed_by_another() {
     assert_eq!(text::<(NonZeroI8, NonZeroU64)>(), "(i8,u64)");
     assert_eq!(text::<crate::NodeId>(), "u64");
     assert_eq!(text::<(Picky<1>, u8)>(), "(str,u8)");
@@ -191,7 +192,7 @@ fn types_that_refuse_a_sample_get_another() {
 }
 
 #[test]
-fn types_that_refuse_all_samples_are_named() {
+fn types_that_reject_all_samples_are_marked_by_name() {
     #[derive(Deserialize)]
     #[allow(dead_code)]
     struct Event {
@@ -232,18 +233,18 @@ struct Panics;
 impl<'de> Deserialize<'de> for Panics {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let text = String::deserialize(deserializer)?;
-        assert!(text.len() > 100, "a panic that this test asks for");
+        assert!(text.len() > 100, "expected panic");
         Ok(Panics)
     }
 }
 
 #[test]
-fn a_deserialize_that_panics_is_a_refusal() {
+fn panic_in_deserialize_counts_as_a_rejected_sample() {
     assert_eq!(text::<(u8, Panics)>(), "(u8,!Panics:str)");
 }
 
 #[test]
-fn an_os_string_has_the_variant_of_its_system() {
+fn os_string_traces_only_the_native_variant() {
     let os = text::<std::ffi::OsString>();
     if cfg!(unix) {
         assert_eq!(os, "<Unix:[u8]|Windows:!OsString>");
@@ -297,14 +298,15 @@ impl crate::Event for Asked {
 }
 
 #[test]
-fn the_reply_is_part_of_the_shape() {
+fn the_reply_is_part_of_the_schema() {
     let shape = super::shape::<Asked>();
     assert_eq!(shape.text, "u8 -> [str]");
     assert_eq!(shape.fingerprint.hash, fnv1a(shape.text.as_bytes()));
     assert_eq!(super::of::<Asked>(), shape);
 }
 
-/// If this fails, nodes of this version refuse those of the last: raise the wire version instead.
+/// If this fails, nodes of this version would reject those of the previous one. Raise the wire version
+/// instead.
 #[test]
 fn hashes_never_change() {
     let golden = |text: String, hash: u64| assert_eq!(fnv1a(text.as_bytes()), hash, "{text}");
@@ -316,7 +318,7 @@ fn hashes_never_change() {
     golden(text::<Picky<7>>(), 0xdd8f_2365_a1ad_11c4);
 }
 
-/// Accepts no sample. Compilers print its name with or without the lifetime.
+/// Rejects every sample. Depending on the compiler, its type name may include the lifetime.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Tag<'a>(Cow<'a, str>);
 
@@ -343,7 +345,7 @@ struct Tagged {
 fn a_hash_does_not_depend_on_the_compiler() {
     let shape = super::shape::<Holds<Tagged>>();
     assert_eq!(shape.text, "{tag:str,count:u32} -> ()");
-    // Earlier programs hashed names, which a compiler of 2024 prints without the lifetime.
+    // Older releases hashed type names, which compilers from 2024 print without the lifetime.
     let marked = ["{tag:!Tag:str,count:_} -> ()", "{tag:!Tag:str,count:u32} -> ()"];
     assert!(
         marked
@@ -352,7 +354,7 @@ fn a_hash_does_not_depend_on_the_compiler() {
     );
 }
 
-/// An event with any content, in CBOR or not.
+/// An event with an arbitrary payload, in postcard or CBOR.
 #[derive(Deserialize, serde::Serialize)]
 pub(crate) struct Holds<T, const CBOR: bool = false>(T);
 
@@ -365,7 +367,7 @@ impl<T: serde::Serialize + DeserializeOwned + Send + 'static, const CBOR: bool> 
 }
 
 #[test]
-fn what_follows_a_type_without_samples_is_compared() {
+fn map_values_are_traced_after_an_untraceable_key() {
     fn shape<T: serde::Serialize + DeserializeOwned + Send + 'static>() -> super::Shape {
         super::shape::<Holds<T>>()
     }
@@ -384,7 +386,7 @@ fn what_follows_a_type_without_samples_is_compared() {
 }
 
 #[test]
-fn definitions_are_compared_behind_hundreds_of_ids() {
+fn fields_are_traced_after_hundreds_of_untraceable_ones() {
     #[derive(Deserialize)]
     #[allow(dead_code)]
     struct Orders<T> {
@@ -402,7 +404,7 @@ fn types_that_are_compared_only_in_part_are_reported() {
     assert!(hidden.is_some_and(|hidden| hidden.contains("only in part")));
 }
 
-/// Reads nothing.
+/// Deserializes without consuming any input.
 struct Marker;
 
 impl<'de> Deserialize<'de> for Marker {
@@ -412,13 +414,13 @@ impl<'de> Deserialize<'de> for Marker {
 }
 
 #[test]
-fn a_type_that_reads_nothing_hides_nothing() {
+fn type_that_consumes_no_input_does_not_block_tracing() {
     assert_eq!(super::of_restored::<(Marker, Picky<27>)>().hidden, None);
 }
 
-/// Such as a time zone, a currency, or an id with 26 characters.
+/// Examples are time zones, currency codes and ULIDs.
 #[test]
-fn common_kinds_of_texts_have_a_sample() {
+fn common_string_formats_have_a_sample() {
     assert_eq!(full::<(Picky<3>, u8)>(), "(str,u8)");
     assert_eq!(full::<(Picky<26>, u8)>(), "(str,u8)");
     assert_eq!(full::<(Picky<27>, u8)>(), "(!Picky<27>:str,_)");

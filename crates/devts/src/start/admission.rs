@@ -1,4 +1,4 @@
-//! The user's rule on which nodes may connect.
+//! The user-defined rule that decides which nodes may connect.
 
 use crate::members::member::Member;
 use crate::node_core::turn;
@@ -8,9 +8,10 @@ use std::ops::Deref;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
-/// A node that asks to connect, for the rule of [`crate::Builder::admit`].
+/// A node that wants to connect, as passed to the rule of [`Builder::admit`](crate::Builder::admit).
 ///
-/// The other node proves its names, and its id if the certificate is for one. Kind, address and info are what it says about itself.
+/// Its names are authenticated, and so is its id if the certificate is bound to one. Its kind, address and
+/// info are self-reported.
 #[derive(Clone, Debug)]
 pub struct Peer {
     member: Member,
@@ -18,22 +19,25 @@ pub struct Peer {
 }
 
 impl Peer {
-    /// The DNS names and URIs in the node's certificate. None if links are not secured with `Certificates`.
+    /// Returns the DNS names and URIs in the node's certificate. Empty unless links are secured with
+    /// `Certificates`.
     pub fn names(&self) -> &[String] {
         &self.names
     }
 
-    /// Whether the certificate has this name. `*.db.example` stands for all DNS names with one label in place of the `*`. Upper and lower
-    /// case differ in URIs only.
+    /// Returns whether the certificate contains `name`.
+    ///
+    /// A leading wildcard, as in `*.db.example`, matches exactly one label. DNS names are compared
+    /// case-insensitively, and URIs case-sensitively.
     pub fn has_name(&self, name: &str) -> bool {
-        let fits = |own: &String| match name.strip_prefix("*.") {
-            Some(domain) => own.split_once('.').is_some_and(|(label, rest)| {
+        let matches = |presented: &String| match name.strip_prefix("*.") {
+            Some(domain) => presented.split_once('.').is_some_and(|(label, rest)| {
                 !label.is_empty() && !label.contains(':') && rest.eq_ignore_ascii_case(domain)
             }),
-            None if own.contains(':') => own == name, // a URI
-            None => own.eq_ignore_ascii_case(name),
+            None if presented.contains(':') => presented == name, // a URI
+            None => presented.eq_ignore_ascii_case(name),
         };
-        self.names.iter().any(fits)
+        self.names.iter().any(matches)
     }
 }
 
@@ -61,12 +65,13 @@ impl Admission {
         Admission(Box::new(judge))
     }
 
-    /// The error is why the peer is refused. A rule that panics refuses.
+    /// Applies the rule, and returns the reason if the peer is refused. A panic in the rule counts as a
+    /// refusal.
     pub(crate) fn judge(&self, claim: &Claim, names: &[String]) -> Result<(), String> {
         let peer = Peer { member: Member::new(claim, &Arc::default()), names: names.to_vec() };
         catch_unwind(AssertUnwindSafe(|| (self.0)(&peer))).unwrap_or_else(|panic| {
-            log::error!(target: "devts", "the rule of `admit` panicked: {}", turn::text(&*panic));
-            Err("its rule for admission failed".into())
+            log::error!(target: "devts", "the admission rule (`Builder::admit`) panicked: {}", turn::text(&*panic));
+            Err("its admission rule failed".into())
         })
     }
 }
@@ -92,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn a_star_stands_for_one_label() {
+    fn wildcard_matches_exactly_one_dns_label() {
         let names = ["a.db.example", "*.web.example", "urn:b.mail.example"].map(String::from).to_vec();
         let peer = Peer { member: Member::new(&claim(), &Arc::default()), names };
         for name in ["a.db.example", "A.DB.Example", "*.db.example", "*.web.example", "urn:b.mail.example"] {
@@ -114,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rule_that_panics_refuses() {
+    fn panicking_admission_rule_refuses_peer() {
         let rule = Admission::new(|peer| if peer.kind == "store" { panic!("no") } else { Ok(()) });
         assert!(rule.judge(&claim(), &[]).unwrap_err().contains("failed"));
         assert_eq!(rule.judge(&Claim { kind: "other".into(), ..claim() }, &[]), Ok(()));

@@ -1,5 +1,5 @@
-//! Starts a node: checks the settings, listens, builds the parts, starts the tasks and waits until the node has
-//! joined. After an error nothing is left running.
+//! Node startup: validates the options, binds the listener, builds the components, spawns the tasks, and
+//! waits until the node has joined. After an error, nothing is left running.
 
 pub(crate) mod admission;
 pub(crate) mod app;
@@ -46,9 +46,9 @@ use std::time::Duration;
 
 type Outcome = Result<(), JoinError>;
 
-/// How long `must_join` waits for the result of the dial-back.
+/// How long `must_join` waits for a member to verify the advertised address by connecting back to it.
 const DIAL_BACK_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long tasks may take to end after they were aborted.
+/// How long to wait for aborted tasks to finish.
 const ABORT_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(crate) async fn start(mut options: Options, node: NewNode) -> Result<Arc<Core>, JoinError> {
@@ -56,7 +56,7 @@ pub(crate) async fn start(mut options: Options, node: NewNode) -> Result<Arc<Cor
     check(&options, &node.state_hooks)?;
     options.id = node_id(&options)?;
     if options.kind == GUEST {
-        (options.config.engine.expect, options.on_minority) = (0, OnMinority::Continue); // guests found nothing
+        (options.config.engine.expect, options.on_minority) = (0, OnMinority::Continue); // a guest never founds a cluster
     }
     options.seeds = seeds(&options)?;
     let addresses =
@@ -75,13 +75,15 @@ pub(crate) async fn start(mut options: Options, node: NewNode) -> Result<Arc<Cor
         }
         None => None,
     };
-    let until = runtime.now().saturating_add(options.config.join_timeout); // a large directory takes long to read
+    let until = runtime.now().saturating_add(options.config.join_timeout); // starts after recovery, which can be slow
     let resolver = Resolver { runtime: &*runtime, transport: &*transport, until };
     let (listener, address) = listen(addresses, resolver).await?;
-    let (seeds, must_join) = (options.seeds.clone(), options.must_join);
+    let seeds = options.seeds.clone();
+    let must_join = options.must_join;
     let may_wait_for_others = must_join || options.config.engine.expect > 0;
     let must_be_reached = must_join && options.advertise.is_some();
-    let (joined, dialled_back) = (oneshot(), oneshot());
+    let joined = oneshot();
+    let dialled_back = oneshot();
     let core =
         launch(options, node, data, runtime, transport, (listener, address), (joined.0, dialled_back.0))?;
     let joining = Joining { core: Some(core.clone()), until };
@@ -93,62 +95,70 @@ pub(crate) async fn start(mut options: Options, node: NewNode) -> Result<Arc<Cor
     Ok(core)
 }
 
-/// Moves the options that are settings to the others, and checks them all. The error has the name that the user typed.
+/// Copies the builder options that override settings into the `Config`, and validates the result.
+///
+/// An error names the builder method if the user set the value that way, and the `Config` field otherwise.
 fn take_settings(options: &mut Options) -> Result<(), ConfigError> {
-    let (config, mut given) = (&mut options.config, Vec::new());
+    let config = &mut options.config;
+    let mut overrides = Vec::new();
     if let Some(name) = options.cluster.take() {
         config.engine.cluster = name;
-        given.push(("engine.cluster", "cluster", "at most 255 bytes long".into()));
+        overrides.push(("engine.cluster", "cluster", "at most 255 bytes long".into()));
     }
     if let Some(nodes) = options.expect {
         config.engine.expect = nodes;
-        given.push(("engine.expect", "expect", format!("at most {}", config.engine.max_members)));
+        overrides.push(("engine.expect", "expect", format!("at most {}", config.engine.max_members)));
     }
     if let Some(silence) = options.remove_after {
         config.engine.silent_after = silence;
         let must =
             format!("longer than {:?} (`engine.redial_after`), at most 1 h", config.engine.redial_after);
-        given.push(("engine.silent_after", "remove_after", must));
+        overrides.push(("engine.silent_after", "remove_after", must));
     }
     if let Some(timeout) = options.timeout {
         config.join_timeout = timeout;
-        given.push(("join_timeout", "timeout", "above zero".into()));
+        overrides.push(("join_timeout", "timeout", "above zero".into()));
     }
     config.validate().map_err(|error| {
-        let typed = given.into_iter().find(|(field, ..)| *field == error.field);
+        let typed = overrides.into_iter().find(|(field, ..)| *field == error.field);
         typed.map_or(error, |(_, option, must)| ConfigError { field: option.into(), must })
     })
 }
 
-/// Checks the options that need no I/O.
+/// Validates the options that can be checked without I/O.
 fn check(options: &Options, hooks: &StateHooks) -> Result<(), JoinError> {
     if !(1..=255).contains(&options.kind.len()) {
         return Err(JoinError::Kind { kind: options.kind.clone() });
     }
     if options.on_minority == OnMinority::Stop && options.config.engine.expect == 0 {
-        let (field, must) = ("expect".into(), "the number of nodes, for `OnMinority::Stop`".into());
+        let field = "expect".into();
+        let must = "the number of nodes, for `OnMinority::Stop`".into();
         return Err(JoinError::Config(ConfigError { field, must }));
     }
     if let Err(error) = &options.info {
         return Err(JoinError::Info(error.clone()));
     }
     if options.data.as_ref().is_some_and(|path| path.as_os_str().is_empty()) {
-        let (field, must) = ("data".into(), "the path of a directory, and it is empty".into());
+        let field = "data".into();
+        let must = "the path of a directory, and it is empty".into();
         return Err(JoinError::Config(ConfigError { field, must }));
     }
     if options.data.is_some() && !(hooks.snapshot && hooks.restore) {
-        let (field, must) = ("data".into(), "given to a node with `#[snapshot]` and `#[restore]`".into());
+        let field = "data".into();
+        let must = "given to a node with `#[snapshot]` and `#[restore]`".into();
         return Err(JoinError::Config(ConfigError { field, must }));
     }
     Ok(())
 }
 
-/// To whom the node's data belongs.
+/// Returns the owner that the data directory must match.
 fn owner(options: &Options) -> Owner {
     Owner { cluster: options.config.engine.cluster.clone(), kind: options.kind.clone(), node: options.id }
 }
 
-/// The configured node id, or that of the certificate. A guest does not take it from there: the node to which it belongs may run.
+/// Returns the configured node id, or the id that the certificate is bound to.
+///
+/// A guest never adopts the certificate's id, because the node with that id may be running.
 fn node_id(options: &Options) -> Result<Option<NodeId>, JoinError> {
     let allowed = options.security.as_ref().map(Protection::nodes).unwrap_or_default();
     let must = match (options.id, allowed.as_slice()) {
@@ -163,7 +173,7 @@ fn node_id(options: &Options) -> Result<Option<NodeId>, JoinError> {
     Err(JoinError::Config(ConfigError { field: "node_id".into(), must }))
 }
 
-/// The seed addresses as `host:port`. `must_join` needs at least one.
+/// Normalises the seed addresses to `host:port`. With `must_join`, there must be at least one.
 fn seeds(options: &Options) -> Result<Vec<String>, JoinError> {
     let fault = |address: &str| JoinError::Address { what: "seeds", address: address.into(), source: None };
     if options.must_join && options.seeds.is_empty() {
@@ -172,23 +182,23 @@ fn seeds(options: &Options) -> Result<Vec<String>, JoinError> {
     options.seeds.iter().map(|seed| address::seed(seed).map_err(|_| fault(seed))).collect()
 }
 
-/// The advertised name, unless that is an IP address, and the address on which the node listens.
+/// Returns the advertised host name and the listener's address, or `None` if no host name is advertised.
 fn advertised_name(advertise: Option<String>, listener: &dyn Listener) -> Option<(String, SocketAddr)> {
     let name = address::parse(&advertise?).ok().filter(|name| name.parse::<SocketAddr>().is_err())?;
     Some((name, listener.address()))
 }
 
-// ---- parts and tasks -----------------------------------------------------------------------------------------
-
-/// The boot number: greater for a process that starts later. It is the start time in ms and three random digits.
+/// Generates the boot number: the start time in milliseconds, followed by three random digits.
 ///
-/// The digits tell two processes apart that start with one id at the same time.
+/// A later process gets a higher number. The random digits distinguish two processes that start with the same
+/// id in the same millisecond.
 fn boot(runtime: &dyn Runtime) -> Result<u64, JoinError> {
     let started = u64::try_from(runtime.wall().as_millis()).unwrap_or(0);
     Ok((started * 1000 + random(runtime)? % 1000).max(1))
 }
 
-/// The life of this process. It follows those that the disk knows, even if the clock was set back.
+/// Creates the incarnation of this process. Its boot number exceeds all those in the journal, even if the
+/// clock was set back.
 fn new_life(
     runtime: &dyn Runtime,
     id: Option<NodeId>,
@@ -244,7 +254,7 @@ fn launch(
         dialled_back,
         monitor: options.monitor,
         log: log.clone(),
-        handled: entries.iter().map(|of| HandledEvent::new(&of.name, of.typed.as_ref())).collect(),
+        handled: entries.iter().map(|entry| HandledEvent::new(&entry.name, entry.typed.as_ref())).collect(),
     };
     let core = Arc::new(Core::new(parts));
     declare_handled(&core, &entries);
@@ -266,7 +276,7 @@ fn launch(
     Ok(core)
 }
 
-/// Gives the engine the shapes of the node's info and state, and whether it restores states.
+/// Passes the schemas of the node's info and state to the engine, and whether the node can restore snapshots.
 fn describe(engine: &mut Engine, info_shape: &str, hooks: &StateHooks) {
     if !info_shape.is_empty() {
         engine.set_shape("info", info_shape);
@@ -279,7 +289,7 @@ fn describe(engine: &mut Engine, info_shape: &str, hooks: &StateHooks) {
     }
 }
 
-/// The types that the node handles are the first ones in its table.
+/// Registers the event types that the node handles. They must be the first entries in its type table.
 fn declare_handled(core: &Core, entries: &[Entry]) {
     let mut declared = core.outbox();
     for ty in entries.iter().filter_map(|entry| entry.ty) {
@@ -288,13 +298,13 @@ fn declare_handled(core: &Core, entries: &[Entry]) {
     if core.log.is_some() {
         declared.types.end_handled();
     }
-    let own = declared.types.fresh().to_vec();
+    let own_types = declared.types.fresh().to_vec();
     drop(declared);
-    core.add_own_types(own);
+    core.add_own_types(own_types);
 }
 
 fn random_id(runtime: &dyn Runtime) -> Result<NodeId, JoinError> {
-    Ok(NodeId::new(random(runtime)?.max(1)).expect("it is at least 1"))
+    Ok(NodeId::new(random(runtime)?.max(1)).expect("the value is nonzero"))
 }
 
 fn random(runtime: &dyn Runtime) -> Result<u64, JoinError> {
@@ -303,7 +313,7 @@ fn random(runtime: &dyn Runtime) -> Result<u64, JoinError> {
     Ok(u64::from_le_bytes(bytes))
 }
 
-/// The driver's task. However it ends, all callers of the node get an answer.
+/// Owns the driver. If the task is dropped early, `Drop` still completes all pending calls with an error.
 struct Running {
     core: Arc<Core>,
     driver: Option<Driver>,
@@ -323,16 +333,20 @@ impl Drop for Running {
     }
 }
 
-/// Runs the driver and then ends all other tasks. Afterwards nothing of the node runs.
+/// Runs the driver to completion, then aborts all other tasks of the node and marks it as stopped.
 async fn drive(mut running: Running) {
     let core = running.core.clone();
-    let driver = running.driver.as_mut().expect("it is there until it is done");
+    let driver = running.driver.as_mut().expect("the driver is only removed below");
     reported(&core, "the driver", driver).await;
     running.driver = None;
     core.tasks.abort();
     let ended = within(&*core.runtime, ABORT_TIMEOUT, Box::pin(core.tasks.ended())).await;
     if ended.is_none() {
-        core.log_line(Level::Warn, "devts", "a task does not end: a handler blocks its thread");
+        core.log_line(
+            Level::Warn,
+            "devts",
+            "a task did not exit after it was aborted: a handler blocks its thread",
+        );
         core.blame(Cause::Overdue);
     }
     core.log_last_repeated();
@@ -342,7 +356,7 @@ async fn drive(mut running: Running) {
     core.stopped();
 }
 
-/// Runs one of the two main tasks. If it panics, the node stops with an internal error.
+/// Runs the driver or the dispatch task. If it panics, the node stops with an internal error.
 async fn reported(core: &Core, what: &str, task: impl Future<Output = ()>) {
     if let Err(panic) = AssertUnwindSafe(task).catch_unwind().await {
         let text = turn::text(&*panic);
@@ -352,10 +366,10 @@ async fn reported(core: &Core, what: &str, task: impl Future<Output = ()>) {
     }
 }
 
-/// A join in progress. If its future is dropped, the node stops.
+/// A join in progress. Dropping it before completion stops the node.
 struct Joining {
     core: Option<Arc<Core>>,
-    /// On the runtime's clock.
+    /// The join deadline, on the runtime's monotonic clock.
     until: Duration,
 }
 
@@ -366,8 +380,9 @@ impl Joining {
         dialled_back: Option<Receiver<Outcome>>,
         seeds: Option<Vec<String>>,
     ) -> Result<(), JoinError> {
-        let core = self.core.clone().expect("it is taken below only");
+        let core = self.core.clone().expect("`core` is only taken below");
         let after = core.config.join_timeout;
+        // The deadline is extended whenever a snapshot transfer makes progress.
         let until =
             || self.until.max(core.awaited.moved().map_or(self.until, |moved| moved.saturating_add(after)));
         let left = || until().saturating_sub(core.runtime.now());
@@ -377,7 +392,7 @@ impl Joining {
         }
         let result = match result {
             Some(Some(Ok(()))) => match dialled_back {
-                // Without a result in time the join succeeds.
+                // If the dial-back has no result in time, assume that the node is reachable.
                 Some(result) => within(&*core.runtime, left().min(DIAL_BACK_TIMEOUT), result)
                     .await
                     .flatten()
@@ -405,7 +420,7 @@ impl Drop for Joining {
     }
 }
 
-/// The reason for which a join has timed out.
+/// Returns the most specific error for a join that has timed out.
 fn timeout_error(core: &Core, seeds: Option<Vec<String>>) -> JoinError {
     let after = core.config.join_timeout;
     if let Some(address) = *lock(&core.duplicate) {
@@ -436,7 +451,7 @@ mod tests {
     use devts_proto::checksum::crc32c;
 
     #[test]
-    fn the_fast_checksum_equals_that_of_the_engine() {
+    fn accelerated_crc32c_matches_engine_implementation() {
         let bytes: Vec<u8> = (0..3000u32).map(|number| ((number * 31) >> 3) as u8).collect();
         for cut in [0, 1, 7, 1500, 3000] {
             let (head, tail) = bytes.split_at(cut);

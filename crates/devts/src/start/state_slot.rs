@@ -1,4 +1,4 @@
-//! The state of an app. Turns take it one at a time, or several concurrent turns have clones.
+//! Hands an app's state to its turns: exclusively, or as clones to a bounded number of concurrent turns.
 
 use crate::sync::lock;
 use std::fmt;
@@ -7,8 +7,9 @@ use std::ops::{Deref, DerefMut};
 use std::sync::{Arc, Mutex};
 use std::task::{Poll, Waker};
 
-/// A value that turns take and put back: the state, or the number of further turns that may run. Only dispatch waits
-/// here.
+/// A shared value that turns take from and return to: either the state itself, or the number of free permits.
+///
+/// It stores a single waker, because only the dispatch task ever waits on it.
 #[derive(Debug)]
 pub(crate) struct Slot<T> {
     inside: Mutex<(T, Option<Waker>)>,
@@ -19,7 +20,7 @@ impl<T> Slot<T> {
         Arc::new(Slot { inside: Mutex::new((inside, None)) })
     }
 
-    /// Waits until `take` returns something.
+    /// Waits until `take` returns `Some`.
     async fn take<R>(&self, mut take: impl FnMut(&mut T) -> Option<R>) -> R {
         poll_fn(|cx| {
             let mut inside = lock(&self.inside);
@@ -46,7 +47,7 @@ impl<T> Slot<T> {
     }
 }
 
-/// How turns get the app's state.
+/// The source from which turns get the app's state.
 pub(crate) enum StateSlot<S> {
     Exclusive(Arc<Slot<Option<S>>>),
     Concurrent { state: S, clone: fn(&S) -> S, left: Arc<Slot<usize>>, turns: usize },
@@ -69,30 +70,30 @@ impl<S> StateSlot<S> {
         StateSlot::Concurrent { state, clone: S::clone, left: Slot::new(turns), turns }
     }
 
-    /// Waits until all turns have ended.
+    /// Waits until all concurrent turns have finished.
     pub(crate) async fn wait_for_turns(&mut self) {
         if let StateSlot::Concurrent { left, turns, .. } = self {
             left.take(|left| (*left == *turns).then_some(())).await;
         }
     }
 
-    /// The state for the next turn, once it may run. With a permit if it is a concurrent turn.
+    /// Waits until the next turn may run, and returns its state. A concurrent turn also gets a permit.
     pub(crate) async fn take(&mut self) -> (State<S>, Option<Permit>) {
         match self {
             StateSlot::Exclusive(place) => {
                 let state = place.take(Option::take).await;
-                (State { state: Some(state), home: Some(place.clone()) }, None)
+                (State { state: Some(state), slot: Some(place.clone()) }, None)
             }
             StateSlot::Concurrent { state, clone, left, .. } => {
                 left.take(|left| left.checked_sub(1).map(|less| *left = less)).await;
-                let state = State { state: Some(clone(state)), home: None };
+                let state = State { state: Some(clone(state)), slot: None };
                 (state, Some(Permit(left.clone())))
             }
         }
     }
 }
 
-/// Permission to run at the same time as other turns.
+/// A semaphore permit for one concurrent turn, released on drop.
 pub(crate) struct Permit(Arc<Slot<usize>>);
 
 impl Drop for Permit {
@@ -101,32 +102,33 @@ impl Drop for Permit {
     }
 }
 
-/// The app's state in a turn. Dereferences to it.
+/// A guard that gives a handler access to the app's state.
 ///
-/// Without [`crate::App::concurrent`] the turn has exclusive access, and the next turn begins when this is dropped.
+/// Unless the app is [`concurrent`](crate::closures::App::concurrent), access is exclusive, and the next turn
+/// cannot start until the guard is dropped.
 pub struct State<S> {
     state: Option<S>,
-    home: Option<Arc<Slot<Option<S>>>>,
+    slot: Option<Arc<Slot<Option<S>>>>,
 }
 
 impl<S> Deref for State<S> {
     type Target = S;
 
     fn deref(&self) -> &S {
-        self.state.as_ref().expect("it is taken on drop only")
+        self.state.as_ref().expect("the state is only taken on drop")
     }
 }
 
 impl<S> DerefMut for State<S> {
     fn deref_mut(&mut self) -> &mut S {
-        self.state.as_mut().expect("it is taken on drop only")
+        self.state.as_mut().expect("the state is only taken on drop")
     }
 }
 
 impl<S> Drop for State<S> {
     fn drop(&mut self) {
-        if let Some(home) = &self.home {
-            home.put(|place| *place = self.state.take());
+        if let Some(slot) = &self.slot {
+            slot.put(|place| *place = self.state.take());
         }
     }
 }
@@ -143,7 +145,7 @@ mod tests {
     use futures_util::FutureExt;
 
     #[test]
-    fn one_turn_has_the_state_for_itself() {
+    fn exclusive_state_is_held_by_one_turn_at_a_time() {
         let mut state_slot = StateSlot::exclusive(1);
         let (mut state, permit) = state_slot.take().now_or_never().unwrap();
         assert!(permit.is_none() && state_slot.take().now_or_never().is_none());
@@ -153,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn many_turns_have_clones_and_a_bound() {
+    fn concurrent_turns_are_limited_by_permits() {
         let mut state_slot = StateSlot::exclusive(1).concurrent(2);
         let first = state_slot.take().now_or_never().unwrap();
         let second = state_slot.take().now_or_never().unwrap();

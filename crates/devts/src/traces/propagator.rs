@@ -1,4 +1,4 @@
-//! The connection to the application's tracing library, which converts between spans and W3C trace context.
+//! Bridges to the application's tracing library, which converts between spans and W3C trace context.
 
 #![allow(
     clippy::disallowed_types,
@@ -24,12 +24,12 @@ pub(super) static PROPAGATOR: OnceLock<Propagator> = OnceLock::new();
 
 /// Propagates [W3C trace context](https://www.w3.org/TR/trace-context/) between nodes.
 ///
-/// `inject` writes the headers `traceparent` and `tracestate` of a span; other headers are not sent. `extract`
-/// makes the remote span that the headers describe the parent of a new span.
+/// `inject` writes the headers `traceparent` and `tracestate` of a span; other headers are not sent.
+/// `extract` makes the remote span that the headers describe the parent of a new span.
 ///
-/// Each event, `send`, `request` and `open` then carries the context of the span in which it was sent, and its
-/// handler continues that trace. The propagator applies to all nodes of the process. Only the first call of this
-/// function or of [`propagate_traces`] has an effect.
+/// Each event, `send`, `request` and `open` then carries the context of the span in which it was sent, and
+/// its handler continues that trace. The propagator applies to all nodes of the process. Only the first call
+/// of this function or of [`propagate_traces`] has an effect.
 ///
 /// With [OpenTelemetry](https://docs.rs/tracing-opentelemetry):
 ///
@@ -38,7 +38,7 @@ pub(super) static PROPAGATOR: OnceLock<Propagator> = OnceLock::new();
 /// use opentelemetry_sdk::propagation::TraceContextPropagator;
 /// use tracing_opentelemetry::OpenTelemetrySpanExt;
 ///
-/// devts::propagate_trace_context(
+/// devts::traces::propagate_trace_context(
 ///     |span, headers| TraceContextPropagator::new().inject_context(&span.context(), headers),
 ///     |span, headers| _ = span.set_parent(TraceContextPropagator::new().extract(headers)),
 /// );
@@ -50,8 +50,8 @@ pub fn propagate_trace_context(
     _ = PROPAGATOR.set(Propagator { inject: Box::new(inject), extract: Box::new(extract) });
 }
 
-/// Propagates only the W3C `traceparent` between nodes. Prefer [`propagate_trace_context`], which also passes on
-/// `tracestate`.
+/// Propagates only the W3C `traceparent` between nodes. Prefer [`propagate_trace_context`], which also passes
+/// on `tracestate`.
 ///
 /// `read` returns the `traceparent` of a span, and `continue_from` makes the remote span that a `traceparent`
 /// describes the parent of a new span.
@@ -62,7 +62,7 @@ pub fn propagate_trace_context(
 /// use std::collections::HashMap;
 /// use tracing_opentelemetry::OpenTelemetrySpanExt;
 ///
-/// devts::propagate_traces(
+/// devts::traces::propagate_traces(
 ///     |span| {
 ///         let mut headers = HashMap::new();
 ///         TraceContextPropagator::new().inject_context(&span.context(), &mut headers);
@@ -84,20 +84,22 @@ pub fn propagate_traces(
     );
 }
 
-/// The context to send with a message. `None` if no propagator is installed.
+/// Returns the context to send with a message, or `None` if no propagator is installed.
 #[inline]
 pub(crate) fn outgoing() -> Option<Box<TraceContext>> {
     PROPAGATOR.get().map(Propagator::current)
 }
 
 impl Propagator {
-    /// Boxed, so that the result is a single word on the path of untraced events.
+    /// Returns the context of the current span. It is boxed to keep the result a single word on the untraced
+    /// fast path.
     #[cold]
     fn current(&self) -> Box<TraceContext> {
         Box::new(current_span().map(|span| self.context_of(&span)).unwrap_or_default())
     }
 
-    /// Whether the tracing library knows this span. A per-layer filter can hide an enabled span from it.
+    /// Returns whether the tracing library can see this span. A per-layer filter can hide an enabled span
+    /// from it.
     pub(super) fn knows(&self, span: &Span) -> bool {
         !self.context_of(span).traceparent.is_empty()
     }

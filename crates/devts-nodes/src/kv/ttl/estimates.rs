@@ -1,7 +1,7 @@
 //! Checks estimated deadlines against those of other members, before this node acts on them.
 //!
-//! A node has only estimates for the entries from its own disk, and for those in a snapshot without countdowns.
-//! A member that kept running has measured their time, so its deadlines replace the estimates.
+//! A node can only estimate the deadlines of entries from its own disk, or from a snapshot without
+//! countdowns. A member that kept running has measured them, so its deadlines replace the estimates.
 
 use super::deadlines::{Deadline, Source};
 use crate::kv::entry::Version;
@@ -15,17 +15,17 @@ use std::time::Duration;
 const REQUEST_BYTES: usize = 32 << 10;
 /// An upper bound for the size of one entry in a request, without its key.
 const ENTRY_BYTES: usize = 64;
-/// How many members are asked at most, the longest-running first.
+/// The maximum number of members to query. The longest-running ones are preferred.
 const MAX_PEERS: usize = 16;
 
-/// Asks how much of their TTL these entries have left. The reply has `None` for those without a known deadline.
+/// Queries the remaining TTL of these entries. The response has `None` for an entry without a known deadline.
 #[derive(Debug, Serialize, Deserialize, Event)]
 #[event("kv.remaining", codec = "cbor", reply = Vec<Option<Remaining>>)]
 pub(crate) struct AskRemaining {
     entries: Vec<(String, Version)>,
 }
 
-/// How much of its TTL an entry has left.
+/// The remaining TTL of an entry, and how it was determined.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct Remaining {
     time: Duration,
@@ -33,14 +33,14 @@ pub(crate) struct Remaining {
 }
 
 impl Kv {
-    pub(crate) fn answer_remaining(&self, ask: &AskRemaining, now: Duration) -> Vec<Option<Remaining>> {
+    pub(crate) fn remaining_ttls(&self, request: &AskRemaining, now: Duration) -> Vec<Option<Remaining>> {
         let remaining =
             |deadline: Deadline| Remaining { time: deadline.at.saturating_sub(now), source: deadline.source };
         let deadlines = &self.expiry.deadlines;
-        ask.entries.iter().map(|(key, version)| deadlines.get(key, *version).map(remaining)).collect()
+        request.entries.iter().map(|(key, version)| deadlines.get(key, *version).map(remaining)).collect()
     }
 
-    /// Starts to check the unchecked estimates, unless a check is running.
+    /// Starts checking the unchecked deadlines with other members, unless a check is already running.
     pub(crate) fn check_estimates(&mut self, cx: &mut Context<Self>) {
         if !self.expiry.is_checking && self.expiry.deadlines.unchecked().next().is_some() {
             self.check_next_batch(peers(cx), cx);
@@ -62,8 +62,8 @@ impl Kv {
         if entries.is_empty() {
             return;
         }
-        let answers = ask_peers((**cx).clone(), peers, entries.clone());
-        cx.then(answers, move |kv, cx, (peers, found)| {
+        let responses = query_peers((**cx).clone(), peers, entries.clone());
+        cx.then(responses, move |kv, cx, (peers, found)| {
             let deadlines = &mut kv.expiry.deadlines;
             let mut estimates: BTreeMap<String, Vec<Duration>> = BTreeMap::new();
             for (key, deadline) in found {
@@ -84,7 +84,7 @@ impl Kv {
     }
 }
 
-/// The other `Kv` nodes that have a state.
+/// Returns the other `Kv` nodes that are ready, longest-running first.
 fn peers(cluster: &Cluster) -> VecDeque<NodeId> {
     let view = cluster.view();
     let is_peer = |member: &&Member| member.kind == Kv::kind() && member.ready && member.id != cluster.id();
@@ -93,23 +93,25 @@ fn peers(cluster: &Cluster) -> VecDeque<NodeId> {
     peers.iter().take(MAX_PEERS).map(|member| member.id).collect()
 }
 
-/// Asks one peer after the other until every entry has a measured deadline. Returns the peers that have not
-/// failed, so that a silent one costs only one timeout, and the deadlines that were found.
-async fn ask_peers(
+/// Queries the peers one at a time until every entry has a measured deadline.
+///
+/// Returns the deadlines that were found, and the peers that have not failed. Later batches use only those
+/// peers, so an unresponsive peer costs a single timeout.
+async fn query_peers(
     cluster: Cluster,
     mut peers: VecDeque<NodeId>,
     mut entries: Vec<(String, Version)>,
 ) -> (VecDeque<NodeId>, Vec<(String, Deadline)>) {
     let mut found = Vec::new();
     for peer in peers.clone() {
-        let Ok(answers) = cluster.request(peer, AskRemaining { entries: entries.clone() }).await else {
+        let Ok(responses) = cluster.request(peer, AskRemaining { entries: entries.clone() }).await else {
             peers.retain(|other| *other != peer);
             continue;
         };
         let now = cluster.now();
-        let mut answers = answers.into_iter();
+        let mut responses = responses.into_iter();
         entries.retain(|(key, version)| {
-            let Some(Remaining { time, source }) = answers.next().flatten() else { return true };
+            let Some(Remaining { time, source }) = responses.next().flatten() else { return true };
             found.push((key.clone(), Deadline { version: *version, source, at: now.saturating_add(time) }));
             source != Source::Measured
         });

@@ -2,9 +2,10 @@
 //!
 //! Each node counts an entry's TTL down on its own monotonic clock, so wall clocks may differ. The countdown
 //! starts when the write arrives, and snapshots pass it on (`countdowns`). Where it was interrupted, a node
-//! estimates the deadline from wall clocks, and asks the other members for a better one (`estimates`).
+//! estimates the deadline from wall clocks, and queries the other members for a better one (`estimates`).
 //!
-//! The longest-running node deletes expired entries on all nodes. The others step in if it does not.
+//! The longest-running node emits the tombstones for expired entries. The other nodes take over if it does
+//! not.
 
 use super::countdowns::{self, Countdowns};
 use super::deadlines::{Deadline, Deadlines, Source};
@@ -15,29 +16,31 @@ use bytes::Bytes;
 use devts::{Cluster, Context, Member, Node};
 use std::time::Duration;
 
-/// How long a node waits for each one that has run longer, before it deletes in its place.
-const TURN: Duration = Duration::from_secs(1);
-/// The clock skew that an estimate from another node's timestamp allows for.
+/// A node delays expiry by this much for each longer-running node, so that normally only one node emits a
+/// tombstone.
+const EXPIRY_STAGGER: Duration = Duration::from_secs(1);
+/// The clock skew that is assumed when a deadline is estimated from another node's timestamp.
 const SKEW: Duration = Duration::from_secs(24 * 3600);
-/// The most keys that one turn deletes.
+/// The maximum number of keys that one turn expires.
 const BATCH: usize = 1000;
 
 /// The expiry state of a `Kv`.
 #[derive(Debug, Default)]
 pub(crate) struct Expiry {
     pub(crate) deadlines: Deadlines,
-    /// The countdowns of snapshots that have not become deadlines yet. A node has no clock before it has joined.
+    /// Countdowns from snapshots that have not been converted to deadlines yet, because a node has no clock
+    /// until it has joined.
     pub(crate) received: Vec<Countdowns>,
     /// Whether estimates are being checked with other members.
     pub(crate) is_checking: bool,
 }
 
 impl Kv {
-    /// Sets a key for this time. Each later write replaces the lifetime, too.
+    /// Sets the value of a key, which expires after `ttl`. A later write replaces both the value and the TTL.
     ///
     /// # Errors
     ///
-    /// As [`Kv::put`].
+    /// The same as [`Kv::put`].
     pub fn put_with_ttl(
         &mut self,
         key: impl Into<String>,
@@ -45,16 +48,17 @@ impl Kv {
         ttl: Duration,
         cx: &mut Context<Self>,
     ) -> Result<(), KvError> {
-        self.write_for(Some(ttl), [(key.into(), Some(value.into()))], cx)
+        self.write_with_ttl(Some(ttl), [(key.into(), Some(value.into()))], cx)
     }
 
-    /// Gives a key this time from now on, and returns false if it has no value. Its value is sent again.
+    /// Sets the TTL of a key to `ttl`, counted from now. Returns `false` if the key has no value.
     ///
-    /// If another node writes the key at the same time, that write stays, with its own lifetime.
+    /// The renewal replicates the whole value again. If another node writes the key concurrently, that write
+    /// wins, with its own TTL.
     ///
     /// # Errors
     ///
-    /// As [`Kv::put`].
+    /// The same as [`Kv::put`].
     pub fn touch(&mut self, key: &str, ttl: Duration, cx: &mut Context<Self>) -> Result<bool, KvError> {
         let Some(entry) = self.store().entry(key).filter(|entry| entry.value.is_some()) else {
             return Ok(false);
@@ -79,7 +83,7 @@ impl Kv {
         }
     }
 
-    /// The countdowns for a snapshot of this node, as markers.
+    /// Returns the remaining TTLs of the entries in a snapshot, encoded as markers.
     pub(crate) fn countdown_markers(&self, map: &Snapshot) -> Vec<(Write, i64)> {
         let Some(cluster) = &self.reports.cluster else { return Vec::new() };
         let now = cluster.now();
@@ -93,11 +97,11 @@ impl Kv {
 
     /// Gives every entry with a TTL a deadline, after snapshots were restored or merged.
     pub(crate) fn resume_countdowns(&mut self, is_start: bool) {
-        let Some(cluster) = self.reports.cluster.clone() else { return }; // `joined` follows
+        let Some(cluster) = self.reports.cluster.clone() else { return }; // `joined` calls this again
         for countdowns in std::mem::take(&mut self.expiry.received) {
             self.adopt_countdowns(countdowns, &cluster);
         }
-        self.estimate_missing_deadlines(is_start && self.elders(&cluster) == 0, &cluster);
+        self.estimate_missing_deadlines(is_start && self.older_nodes(&cluster) == 0, &cluster);
     }
 
     fn adopt_countdowns(&mut self, Countdowns { node, wall, entries }: Countdowns, cluster: &Cluster) {
@@ -118,8 +122,10 @@ impl Kv {
         }
     }
 
-    /// Estimates deadlines from the timestamps of the writes. Another node's clock may be wrong, so its writes
-    /// get up to their whole TTL again, unless this node `is_first` and no member can know better.
+    /// Estimates the missing deadlines from the timestamps of the writes.
+    ///
+    /// Another node's clock may be wrong, so its writes get up to their full TTL again. The exception is
+    /// `is_first`: this node has just started as the longest-running one, so no member can know better.
     fn estimate_missing_deadlines(&mut self, is_first: bool, cluster: &Cluster) {
         let now = cluster.now();
         let wall = cluster.wall();
@@ -132,24 +138,27 @@ impl Kv {
                 let is_own = version.node == cluster.id().get();
                 let source = if is_own { Source::Estimated } else { Source::Assumed };
                 let skew = if is_first || is_own { Duration::ZERO } else { SKEW };
-                let remaining = entry.began().saturating_add(ttl).saturating_add(skew).saturating_sub(wall);
+                let remaining =
+                    entry.ttl_start().saturating_add(ttl).saturating_add(skew).saturating_sub(wall);
                 let at = now.saturating_add(remaining.min(ttl));
                 deadlines.offer(key, Deadline { version, source, at });
             }
         }
     }
 
-    /// Deletes expired entries on all nodes. Those that do not fit the outgoing buffer follow later.
-    pub(crate) fn end_entries(&mut self, cx: &mut Context<Self>) {
+    /// Emits tombstones for expired entries. If the outgoing buffer is full, the rest is left for the next
+    /// tick.
+    pub(crate) fn expire_entries(&mut self, cx: &mut Context<Self>) {
         let now = cx.now();
         if self.expiry.deadlines.due(now).next().is_none() {
             return;
         }
-        let ended = self.expiry.deadlines.due(now.saturating_sub(TURN * self.elders(cx)));
-        let ended: Vec<(String, Version)> = ended.take(BATCH).collect();
-        let is_full = ended.len() == BATCH;
-        for (key, version) in ended {
-            let entry = self.map.entry(&key).filter(|entry| entry.version == version).map(Entry::ended);
+        let expired = self.expiry.deadlines.due(now.saturating_sub(EXPIRY_STAGGER * self.older_nodes(cx)));
+        let expired: Vec<(String, Version)> = expired.take(BATCH).collect();
+        let is_full = expired.len() == BATCH;
+        for (key, version) in expired {
+            let entry =
+                self.map.entry(&key).filter(|entry| entry.version == version).map(Entry::expiry_tombstone);
             if let Some(entry) = entry
                 && self.send(vec![Write { key: key.clone(), entry }], cx).is_err()
             {
@@ -158,14 +167,14 @@ impl Kv {
             self.expiry.deadlines.remove(&key);
         }
         if is_full {
-            cx.then(async {}, |kv, cx, ()| kv.end_entries(cx)); // other turns come in between
+            cx.then(async {}, |kv, cx, ()| kv.expire_entries(cx)); // yield to other turns
         }
     }
 
-    /// The number of `Kv` nodes that have run longer than this one.
-    fn elders(&self, cluster: &Cluster) -> u32 {
-        let own = (self.boot, cluster.id());
-        let is_elder = |member: &&Member| member.kind == Kv::kind() && (member.boot, member.id) < own;
-        cluster.view().iter().filter(is_elder).count() as u32
+    /// Returns the number of `Kv` nodes that have been running longer than this one.
+    fn older_nodes(&self, cluster: &Cluster) -> u32 {
+        let seniority = (self.boot, cluster.id());
+        let is_older = |member: &&Member| member.kind == Kv::kind() && (member.boot, member.id) < seniority;
+        cluster.view().iter().filter(is_older).count() as u32
     }
 }

@@ -1,7 +1,8 @@
-//! Acquiring a lease: a node waits until the lease is free or has expired, takes it, and runs the work.
+//! Acquiring a lease: a node waits until the lease is free or has expired, claims it with a compare-and-swap,
+//! and runs the work.
 
 use super::renew::{Claim, Ended, HeldLease};
-use super::{LeaseClient, PAUSE};
+use super::{LeaseClient, RETRY_DELAY};
 use crate::store::client::TIMEOUT;
 use crate::store::error::StoreError;
 use crate::store::lease_state::grant::{Grant, Plan};
@@ -18,11 +19,12 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The pause after the work has failed. It doubles up to the longest while the work lasts less.
-const AFTER_FAILURE: Duration = Duration::from_secs(1);
-const LONGEST_PAUSE: Duration = Duration::from_secs(60);
+/// The initial backoff after the work has failed. It doubles up to the maximum, and is reset by work that
+/// runs for longer than the current backoff.
+const INITIAL_BACKOFF: Duration = Duration::from_secs(1);
+const MAX_BACKOFF: Duration = Duration::from_secs(60);
 /// How often continuous work checks whether a schedule holds its lease.
-const CONFLICT: Duration = Duration::from_secs(15);
+const CONFLICT_CHECK_INTERVAL: Duration = Duration::from_secs(15);
 
 /// Starts the work of a lease. It is called each time this node acquires the lease.
 pub(crate) type LeaseWork = Box<dyn FnMut(HeldLease) -> BoxFuture<'static, Result> + Send>;
@@ -33,7 +35,8 @@ impl LeaseClient {
         let node = self.store.node().clone();
         let task = async move {
             let work: LeaseWork = Box::new(move |lease| {
-                lease.set_plan(Plan::default()); // a previous version of the application may have had a schedule
+                // A previous version of the application may have had a schedule.
+                lease.set_plan(Plan::default());
                 work(lease)
             });
             select(pin!(self.compete(work)), pin!(self.watch_for_schedule())).await;
@@ -42,25 +45,26 @@ impl LeaseClient {
         devts::untraced(|| node.spawn(task))
     }
 
-    /// Runs the work whenever this node has the lease, until the work returns `Ok` or the node is asked to stop.
+    /// Runs the work whenever this node holds the lease, until the work returns `Ok` or the node is asked to
+    /// stop.
     pub(crate) async fn compete(&self, mut work: LeaseWork) {
         let node = self.store.node();
         let name = self.name();
-        let mut pause = AFTER_FAILURE;
-        while let Some(claim) = self.unless_stopping(self.take()).await {
-            let began = node.now();
+        let mut backoff = INITIAL_BACKOFF;
+        while let Some(claim) = self.unless_stopping(self.acquire()).await {
+            let started = node.now();
             match claim {
                 Err(StoreError::Stopped) => return,
-                Err(error) => self.warn("take", format_args!("no lease {name:?}: {error}")),
+                Err(error) => self.warn("take", format_args!("cannot acquire the lease {name:?}: {error}")),
                 Ok(claim) => {
-                    log_line(node, Level::Info, module_path!(), format_args!("has the lease {name:?}"));
+                    log_line(node, Level::Info, module_path!(), format_args!("acquired the lease {name:?}"));
                     match claim.run(&mut work).await {
                         Ended::Returned(Ok(())) | Ended::Stopped => return,
                         Ended::Returned(Err(error)) => {
                             self.warn("work", format_args!("the work of lease {name:?} failed: {error}"));
                         }
                         Ended::GivenUp => {
-                            let text = format!("has given up the lease {name:?}");
+                            let text = format!("gave up the lease {name:?}");
                             log_line(node, Level::Info, module_path!(), text);
                         }
                         Ended::Lost => {
@@ -70,11 +74,11 @@ impl LeaseClient {
                     }
                 }
             }
-            if node.now() - began > pause {
-                pause = AFTER_FAILURE;
+            if node.now() - started > backoff {
+                backoff = INITIAL_BACKOFF;
             }
-            self.unless_stopping(node.sleep(pause)).await;
-            pause = (2 * pause).min(LONGEST_PAUSE);
+            self.unless_stopping(node.sleep(backoff)).await;
+            backoff = (2 * backoff).min(MAX_BACKOFF);
         }
     }
 
@@ -83,13 +87,13 @@ impl LeaseClient {
         let node = self.store.node();
         let mut previous = None;
         loop {
-            node.sleep(CONFLICT).await;
+            node.sleep(CONFLICT_CHECK_INTERVAL).await;
             let key = self.key.clone();
             let found = node.with(move |server, _| server.watched_value(&key)).await.ok().flatten();
             let grant = found.and_then(|found| Grant::read(&found).ok());
             let owner =
                 grant.filter(|grant| !grant.is_free() && grant.plan.next > 0).map(|grant| grant.holder);
-            // A new owner carries the plan of its predecessor until its first renewal.
+            // A new holder carries the plan of its predecessor until its first renewal.
             if owner.is_some() && owner == previous {
                 let name = self.name();
                 let text = format!(
@@ -102,31 +106,40 @@ impl LeaseClient {
         }
     }
 
-    /// Waits until this node has the lease. Fails once the node has stopped.
-    async fn take(&self) -> std::result::Result<Claim, StoreError> {
+    /// Waits until this node has acquired the lease. Fails if the node stops, or if the stored grant cannot
+    /// be decoded.
+    async fn acquire(&self) -> std::result::Result<Claim, StoreError> {
         let store = &self.store;
-        let (ownership, mut found, mut changes) = self.enter().await?;
+        let (ownership, mut found, mut changes) = self.register().await?;
+        // The claim exists before the first write, so that dropping this future releases a grant that is in
+        // flight.
         let mut claim = Claim { lease: HeldLease::new(self.clone(), ownership.clone()), running: None };
-        let mut seen = Moment::of(store.node());
-        // When the first attempt with an unknown result was sent. Its grant may become known much later.
-        let mut unknown: Option<Moment> = None;
+        // When this node first saw the current version of the grant. The holder sent that version earlier,
+        // and counts its lease from then. So measuring the expiry from here errs on the safe side, and needs
+        // no synchronized clocks.
+        let mut seen_at = Moment::of(store.node());
+        // When the first write with an unknown outcome was sent. We may learn much later that it succeeded.
+        // The lease must then count from this time, because other nodes may have been counting since.
+        let mut unknown_at: Option<Moment> = None;
         let mut failures = 0;
         loop {
             let grant = found.as_ref().map(Grant::read).transpose()?;
-            let free = match &grant {
+            let free_at = match &grant {
+                // The grant is ours, so one of our writes with an unknown outcome was applied.
                 Some(grant) if grant.holder == ownership.holder => {
                     let version = version(found.as_ref());
-                    claim.running = Some(ownership.hold(grant.clone(), version, unknown.unwrap_or(seen)));
+                    claim.running =
+                        Some(ownership.hold(grant.clone(), version, unknown_at.unwrap_or(seen_at)));
                     return Ok(claim);
                 }
-                Some(grant) if !grant.is_free() => seen.now + grant.expiry(),
-                _ => seen.now,
+                Some(grant) if !grant.is_free() => seen_at.now + grant.expiry(),
+                _ => seen_at.now,
             };
             let now = Moment::of(store.node());
-            if now.now < free {
+            if now.now < free_at {
                 let change = pin!(changes.next());
                 if let Either::Left((change, _)) =
-                    select(change, pin!(store.node().sleep(free - now.now))).await
+                    select(change, pin!(store.node().sleep(free_at - now.now))).await
                 {
                     let now = match change {
                         None => return Err(StoreError::Stopped),
@@ -135,68 +148,74 @@ impl LeaseClient {
                         Some(Fed::Lagged(_)) => self.read_again().await?,
                     };
                     if version(now.as_ref()) != version(found.as_ref()) {
-                        (found, seen) = (now, Moment::of(store.node()));
+                        found = now;
+                        seen_at = Moment::of(store.node());
                     }
                 }
                 continue;
             }
+            // The lease is free or has expired. The compare-and-swap fails if the holder has renewed it or
+            // another node has claimed it, so a stale local replica cannot produce two holders.
             let grant = self.grant(ownership.holder, grant.unwrap_or_default());
             let version = version(found.as_ref());
             ownership.attempt(grant.clone());
             let write = grant.write(self.key.clone(), Only::Version(version));
             match store.write(write, self.duration.min(TIMEOUT)).await {
                 Ok(version) => {
+                    // The lease counts from before the write was sent, not from the response.
                     claim.running = Some(ownership.hold(grant, version, now));
                     return Ok(claim);
                 }
                 Err(StoreError::Changed { now }) => {
-                    (found, seen) = (now, Moment::of(store.node()));
-                    ownership.has_none();
+                    found = now;
+                    seen_at = Moment::of(store.node());
+                    ownership.clear_grant();
                     failures = 0;
                 }
                 Err(error @ (StoreError::Stopped | StoreError::InTurn)) => return Err(error),
                 Err(error) => {
                     if error == StoreError::Unknown {
-                        unknown.get_or_insert(now);
+                        unknown_at.get_or_insert(now);
                     }
                     failures += 1;
                     if failures == 2 {
                         let name = self.name();
-                        self.warn(
-                            "contest",
-                            format_args!("cannot take the lease {name:?}, still trying: {error}"),
-                        );
+                        let text = format!("cannot acquire the lease {name:?}, retrying: {error}");
+                        self.warn("contest", text);
                     }
-                    store.node().sleep(PAUSE).await;
+                    store.node().sleep(RETRY_DELAY).await;
                 }
             }
         }
     }
 
-    /// What the store has of the lease, after this node has missed changes.
+    /// Reads the stored grant again, after the change feed has lagged.
     async fn read_again(&self) -> std::result::Result<Option<Versioned>, StoreError> {
         let key = self.key.clone();
         Ok(self.store.node().with(move |server, _| server.watched_value(&key)).await?)
     }
 
-    /// Registers this node as a candidate. Returns its ownership, the stored grant, and a feed of later changes.
-    async fn enter(
+    /// Registers this node as a candidate. Returns its ownership, the stored grant, and a feed of later
+    /// changes.
+    async fn register(
         &self,
     ) -> std::result::Result<(Arc<Ownership>, Option<Versioned>, Feed<Change>), StoreError> {
         let key = self.key.clone();
         let duration = self.duration;
-        let enter = move |server: &mut Server, cx: &mut Cx| {
+        let register = move |server: &mut Server, cx: &mut Cx| {
             let found = server.watched_value(&key);
             let ownership = Arc::new(Ownership::new(key.clone(), duration, cx.random()));
             server.register_lease(ownership.clone());
             (ownership, found, server.watch(key))
         };
-        Ok(self.store.node().with(enter).await?)
+        Ok(self.store.node().with(register).await?)
     }
 
-    /// A new grant, with what stays of the one before. Its fence is its version.
+    /// Builds a new grant, which inherits the `once` number and the plan of the previous one. `fence` is 0
+    /// because the fencing token is the version of this write, which is not known yet.
     fn grant(&self, holder: [u8; 8], Grant { once, plan, .. }: Grant) -> Grant {
-        let (node, duration) = (self.store.node().id().get(), self.duration.as_millis() as u64);
+        let node = self.store.node().id().get();
+        let duration = self.duration.as_millis() as u64;
         let since = self.store.node().wall().as_millis() as u64;
         Grant { holder, node, fence: 0, duration, once, since, renewed: since, plan }
     }

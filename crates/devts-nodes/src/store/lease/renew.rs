@@ -1,6 +1,6 @@
-//! Ownership a lease: it is renewed while its work runs, and released afterwards.
+//! Holding a lease: it is renewed while its work runs, and released afterwards.
 
-use super::{LeaseClient, PAUSE};
+use super::{LeaseClient, RETRY_DELAY};
 use crate::store::error::StoreError;
 use crate::store::lease_state::grant::Plan;
 use crate::store::lease_state::ownership::{Moment, Ownership, Running};
@@ -18,25 +18,27 @@ use std::time::Duration;
 /// A lease that this node has acquired.
 #[derive(Clone, Debug)]
 pub(crate) struct HeldLease {
-    of: LeaseClient,
+    client: LeaseClient,
     ownership: Arc<Ownership>,
 }
 
-/// A node competes for a lease, or works with it. The end of that gives the lease back, also if the task is cancelled.
+/// A guard for a lease that this node is acquiring or holds. Dropping it releases the lease, even if the task
+/// is cancelled.
 pub(crate) struct Claim {
     pub(crate) lease: HeldLease,
-    /// The work. `None` while the node competes.
+    /// Marks the work as running. `None` until the lease is acquired.
     pub(crate) running: Option<Running>,
 }
 
 impl Drop for Claim {
     fn drop(&mut self) {
-        if self.lease.ownership.may_have() {
-            self.lease.of.store.node().spawn(self.lease.clone().give_back());
+        if self.lease.ownership.may_have_grant() {
+            self.lease.client.store.node().spawn(self.lease.clone().release_when_idle());
         }
     }
 }
 
+/// Why the work of a lease has ended.
 pub(crate) enum Ended {
     Returned(Result),
     GivenUp,
@@ -45,13 +47,14 @@ pub(crate) enum Ended {
 }
 
 impl HeldLease {
-    pub(crate) fn new(of: LeaseClient, ownership: Arc<Ownership>) -> HeldLease {
-        HeldLease { of, ownership }
+    pub(crate) fn new(client: LeaseClient, ownership: Arc<Ownership>) -> HeldLease {
+        HeldLease { client, ownership }
     }
 
-    /// The lease under an ownership that another task of this node may have acquired, with that task's duration.
+    /// Wraps an ownership that another task of this node may have acquired. The duration is the one that task
+    /// configured.
     pub(crate) fn resume(lease: &LeaseClient, ownership: Arc<Ownership>) -> HeldLease {
-        HeldLease { of: LeaseClient { duration: ownership.duration, ..lease.clone() }, ownership }
+        HeldLease { client: LeaseClient { duration: ownership.duration, ..lease.clone() }, ownership }
     }
 
     pub(crate) fn ownership(&self) -> Arc<Ownership> {
@@ -59,28 +62,28 @@ impl HeldLease {
     }
 
     pub(crate) fn node(&self) -> &Cluster {
-        self.of.store.node()
+        self.client.store.node()
     }
 
     pub(crate) fn client(&self) -> &LeaseClient {
-        &self.of
+        &self.client
     }
 
-    /// The greatest number that [`once`](HeldLease::once) has committed.
+    /// Returns the greatest number that [`once`](HeldLease::once) has committed.
     pub(crate) fn last_number(&self) -> Option<u64> {
         self.ownership.last_number()
     }
 
-    /// Keeps the lease from being given back until the result is dropped.
+    /// Prevents the lease from being released until the returned guard is dropped.
     pub(crate) fn retain(&self) -> std::result::Result<Running, StoreError> {
-        self.ownership.begin_closure().ok_or(StoreError::LeaseLost)
+        self.ownership.try_retain().ok_or(StoreError::LeaseLost)
     }
 
-    /// Why the work is being dropped before it has returned.
+    /// Returns the reason why the work is being dropped before it has completed.
     pub(crate) fn why_dropped(&self) -> &'static str {
         if self.ownership.is_given_up() {
             "it gave up the lease"
-        } else if self.node().now() >= self.until() {
+        } else if self.node().now() >= self.expires_at() {
             "its node lost the lease"
         } else if self.node().stop_requested().now_or_never().is_some() {
             "its node stopped"
@@ -102,36 +105,40 @@ impl HeldLease {
     }
 
     pub(crate) fn is_valid(&self) -> bool {
-        let is_certain = self.is_certain();
-        if !is_certain {
-            self.ownership.waker.wake(); // the next poll renews the lease
+        let is_valid_despite_suspend = self.is_valid_despite_suspend();
+        if !is_valid_despite_suspend {
+            self.ownership.waker.wake(); // trigger a renewal right away
         }
-        is_certain && self.has_time()
+        is_valid_despite_suspend && self.is_unexpired()
     }
 
     pub(crate) fn give_up(&self) {
         self.ownership.give_up();
     }
 
-    fn has_time(&self) -> bool {
+    /// Returns whether the work may continue, judging by the monotonic clock alone.
+    fn is_unexpired(&self) -> bool {
         let may_work =
             !self.ownership.is_stopping() && !self.ownership.is_given_up() && !self.ownership.has_ended();
-        may_work && self.of.store.node().now() < self.until()
+        may_work && self.client.store.node().now() < self.expires_at()
     }
 
-    /// When the lease ends, if it is not renewed.
-    fn until(&self) -> Duration {
-        self.ownership.renewed().now + self.of.duration
+    /// Returns the monotonic time at which the lease expires unless it is renewed.
+    fn expires_at(&self) -> Duration {
+        self.ownership.renewed().now + self.client.duration
     }
 
-    /// The longest time that can have passed since the last renewal was sent.
+    /// Returns an upper bound for the time since the last successful renewal was sent.
     fn age(&self) -> Duration {
-        Moment::of(self.of.store.node()).since(self.ownership.renewed())
+        Moment::of(self.client.store.node()).since(self.ownership.renewed())
     }
 
-    /// Whether the lease has time left even if the machine was suspended for as long as its clocks differ. Else only another renewal can tell.
-    fn is_certain(&self) -> bool {
-        self.age() < self.of.duration
+    /// Returns whether the lease is valid even if the host was suspended.
+    ///
+    /// The monotonic clock may stop during a suspend, which looks the same as a jump of the wall clock. If
+    /// this returns `false`, only a successful renewal can show that the lease is still ours.
+    fn is_valid_despite_suspend(&self) -> bool {
+        self.age() < self.client.duration
     }
 
     /// Commits a number, and returns whether this is the first call with that number or a greater one.
@@ -140,8 +147,8 @@ impl HeldLease {
     }
 
     async fn commit_number(&self, number: u64) -> std::result::Result<bool, StoreError> {
-        while self.has_time() {
-            if let Some(is_first) = self.ownership.number(number, self.of.store.node().now()) {
+        while self.is_unexpired() {
+            if let Some(is_first) = self.ownership.number(number, self.client.store.node().now()) {
                 return Ok(is_first);
             }
             match self.renew(Some(number)).await {
@@ -149,7 +156,7 @@ impl HeldLease {
                 Err(
                     StoreError::Unknown | StoreError::NoMajority | StoreError::Busy | StoreError::StorageFull,
                 ) => {
-                    self.of.store.node().sleep(PAUSE).await;
+                    self.client.store.node().sleep(RETRY_DELAY).await;
                 }
                 Err(error) => return Err(error),
             }
@@ -164,61 +171,74 @@ impl HeldLease {
         F: FnOnce() -> T + Send + 'static,
     {
         let mut closure = closure;
-        while self.has_time() {
-            let (lease, running) = (self.clone(), self.retain()?);
+        while self.is_unexpired() {
+            let lease = self.clone();
+            let running = self.retain()?;
             let work = move || {
                 let _running = running;
-                // The closure may have waited for the node and for a thread.
+                // Check again: the lease may have expired while the closure waited for a turn and a thread.
                 if lease.is_valid() { Ok(closure()) } else { Err(closure) }
             };
-            let result = self.of.store.node().with(move |_, cx| cx.unblock(work)).await?;
+            let result = self.client.store.node().with(move |_, cx| cx.unblock(work)).await?;
             closure = match result.await {
                 Ok(value) => return Ok(value),
                 Err(closure) => closure,
             };
-            self.of.store.node().sleep(PAUSE).await; // the lease may only have to be renewed
+            // A pending renewal may make the lease valid again.
+            self.client.store.node().sleep(RETRY_DELAY).await;
         }
         Err(StoreError::LeaseLost)
     }
 
-    /// The next call of [`once`](HeldLease::once) may be hours away, so the renewals look for skipped numbers.
+    /// Warns if [`once`](HeldLease::once) keeps rejecting numbers. This runs with each renewal, because the
+    /// next call of `once` may be hours away.
     fn log_skipped(&self) {
         if let Some((number, last)) = self.ownership.skipped(self.node().now()) {
-            let name = self.of.name();
-            self.of.warn(
+            let name = self.client.name();
+            self.client.warn(
                 "skipped",
                 format_args!(
-                    "the lease {name:?} skips the number {number}, since it has done {last}. Either the clock of a node was ahead, or the job is \
-                     numbered in another way now, such as by the hour in place of the minute: `devts leases ADDRESS --renumber {name}` lets the \
-                     numbers begin anew"
+                    "the lease {name:?} skips the number {number}, because {last} was already used. Either a \
+                     node's clock was ahead, or the job's numbering has changed, for example from minutes to \
+                     hours. Run `devts leases ADDRESS --renumber {name}` to reset the numbers"
                 ),
             );
         }
     }
 
-    /// Writes the lease again, unless a write of this holder came between: then it learns of that one.
+    /// Renews the lease with a compare-and-swap, and optionally commits a `once` number with it.
     async fn renew(&self, number: Option<u64>) -> std::result::Result<(), StoreError> {
-        let (store, ownership, sent) = (&self.of.store, &self.ownership, Moment::of(self.of.store.node()));
+        let store = &self.client.store;
+        let ownership = &self.ownership;
+        // Read the clocks before sending. Other nodes start their expiry timers only when they see the write,
+        // so our lease always runs out first.
+        let sent = Moment::of(store.node());
         let (grant, version) = ownership.renewal(sent, number);
-        let write = grant.write(self.of.key.clone(), Only::Version(version));
-        match store.write(write, self.of.patience()).await {
+        let write = grant.write(self.client.key.clone(), Only::Version(version));
+        match store.write(write, self.client.write_timeout()).await {
             Ok(version) => {
                 ownership.learn(version, grant);
                 ownership.extend(sent);
                 Ok(())
             }
-            Err(StoreError::Changed { now: Some(now) }) if ownership.sees(&now) => Ok(()),
+            // The version has changed but the grant is still ours: a concurrent renewal, one with an unknown
+            // outcome, or `renumber` wrote it. We adopt the version without extending the lease, since we
+            // cannot tell when that write was sent. The caller retries.
+            Err(StoreError::Changed { now: Some(now) }) if ownership.adopt_if_ours(&now) => Ok(()),
             Err(StoreError::Changed { .. }) => Err(StoreError::LeaseLost),
             Err(error) => Err(error),
         }
     }
 
-    /// Waits until a quarter of the duration may have passed since the last renewal, or the schedule has gone on. The clocks are read at each poll: a
-    /// timer may be late after a pause.
-    async fn due(&self) {
-        let (node, quarter) = (self.of.store.node(), self.of.duration / 4);
+    /// Waits until a quarter of the duration may have passed since the last renewal, or until there is a new
+    /// plan to publish.
+    ///
+    /// The clocks are read on every poll, because the timer can fire late after a suspend.
+    async fn renewal_due(&self) {
+        let node = self.client.store.node();
+        let quarter = self.client.duration / 4;
         let mut timer = pin!(node.sleep(quarter.saturating_sub(self.age())));
-        poll_fn(|cx| match self.age() >= quarter || self.ownership.has_news() {
+        poll_fn(|cx| match self.age() >= quarter || self.ownership.has_new_plan() {
             true => Poll::Ready(()),
             false => timer.as_mut().poll(cx),
         })
@@ -226,23 +246,23 @@ impl HeldLease {
     }
 
     /// Renews the lease until it is lost.
-    async fn keep(&self) {
+    async fn keep_renewing(&self) {
         loop {
-            self.due().await;
+            self.renewal_due().await;
             self.log_skipped();
             match self.renew(None).await {
                 Ok(()) => {}
                 Err(StoreError::LeaseLost | StoreError::Stopped) => return,
-                Err(_) => self.of.store.node().sleep(PAUSE).await,
+                Err(_) => self.client.store.node().sleep(RETRY_DELAY).await,
             }
         }
     }
 
-    /// Waits until the duration is over.
-    async fn end(&self) {
-        let node = self.of.store.node();
+    /// Waits until the lease expires. Renewals move the deadline in the meantime.
+    async fn expired(&self) {
+        let node = self.client.store.node();
         loop {
-            let left = self.until().saturating_sub(node.now());
+            let left = self.expires_at().saturating_sub(node.now());
             if left.is_zero() {
                 return;
             }
@@ -250,39 +270,43 @@ impl HeldLease {
         }
     }
 
-    /// Keeps the lease until all closures have returned, then gives it back, so that another node can take it at once. Else it ends with its
-    /// duration.
-    async fn give_back(self) {
+    /// Keeps renewing the lease until all blocking closures have returned, then releases it so that another
+    /// node can acquire it immediately. If the release cannot be committed, the lease simply expires.
+    async fn release_when_idle(self) {
         let has_ended = poll_fn(|cx| {
             self.ownership.waker.register(cx.waker());
             if self.ownership.has_ended() { Poll::Ready(()) } else { Poll::Pending }
         });
-        select(has_ended, pin!(self.keep())).await;
-        let node = self.of.store.node();
-        let end = node.now() + self.of.duration;
-        while let Some((release, version)) = self.ownership.release().filter(|_| node.now() < end) {
-            // Somebody may have let the numbers begin anew. Then this node must not write the earlier ones again.
+        select(has_ended, pin!(self.keep_renewing())).await;
+        let node = self.client.store.node();
+        let deadline = node.now() + self.client.duration;
+        while let Some((release, version)) = self.ownership.release().filter(|_| node.now() < deadline) {
+            // Make the release conditional on the version. Otherwise it could overwrite a concurrent
+            // `renumber` with the old number.
             let release = Write { only: Only::Version(version), ..release };
-            match self.of.store.write(release, self.of.patience()).await {
-                Err(StoreError::Changed { now: Some(now) }) if self.ownership.sees(&now) => {}
+            match self.client.store.write(release, self.client.write_timeout()).await {
+                Err(StoreError::Changed { now: Some(now) }) if self.ownership.adopt_if_ours(&now) => {}
                 Ok(_) | Err(StoreError::Changed { .. }) => break,
-                Err(StoreError::Stopped) => return, // the node gives it back as it stops
-                Err(_) => node.sleep(PAUSE).await,
+                Err(StoreError::Stopped) => return, // the `stopping` hook releases the lease
+                Err(_) => node.sleep(RETRY_DELAY).await,
             }
         }
-        self.ownership.has_none();
+        self.ownership.clear_grant();
     }
 }
 
 impl Claim {
-    /// Runs the work as long as the lease is valid, and drops it.
+    /// Polls the work for as long as the lease is valid, then drops the work and releases the lease.
     pub(crate) async fn run<W: Future<Output = Result>>(self, work: impl FnOnce(HeldLease) -> W) -> Ended {
         let lease = self.lease.clone();
-        let node = lease.of.store.node();
+        let node = lease.client.store.node();
         let work = async { work(lease.clone()).await };
         let ended = {
-            let (mut end, mut keep, mut work) =
-                (pin!(lease.end()), pin!(lease.keep()), pin!(AssertUnwindSafe(work).catch_unwind()));
+            let mut expired = pin!(lease.expired());
+            let mut keep_renewing = pin!(lease.keep_renewing());
+            let mut work = pin!(AssertUnwindSafe(work).catch_unwind());
+            // The work, the renewals and the expiry timer share one task, and the work is polled last. So
+            // every poll of the work is directly preceded by a check that the lease is valid.
             poll_fn(|cx| {
                 lease.ownership.waker.register(cx.waker());
                 if lease.ownership.is_stopping() {
@@ -291,12 +315,15 @@ impl Claim {
                 if lease.ownership.is_given_up() {
                     return Poll::Ready(Ended::GivenUp);
                 }
-                if !lease.has_time() || end.as_mut().poll(cx).is_ready() || keep.as_mut().poll(cx).is_ready()
+                if !lease.is_unexpired()
+                    || expired.as_mut().poll(cx).is_ready()
+                    || keep_renewing.as_mut().poll(cx).is_ready()
                 {
                     return Poll::Ready(Ended::Lost);
                 }
-                // The machine may have been suspended. The lease is being renewed, and each step of the work waits for that.
-                if !lease.is_certain() {
+                // The host may have been suspended. Do not poll the work until the renewal that is now in
+                // flight has succeeded.
+                if !lease.is_valid_despite_suspend() {
                     return Poll::Pending;
                 }
                 let panicked = |_| Err(Error::msg("it panicked"));
@@ -307,8 +334,9 @@ impl Claim {
             })
             .await
         };
+        // Release the lease only now that the work has been dropped.
         drop(self);
-        // Work often fails because its node stops.
+        // Work often fails because its node is stopping. Report that as a stop, not as a failure.
         if node.with(|_, _| ()).await.is_ok() { ended } else { Ended::Stopped }
     }
 }

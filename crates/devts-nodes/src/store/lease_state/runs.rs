@@ -74,7 +74,8 @@ pub struct CurrentRun {
     pub awaits_retry: Option<(RunOutcome, String)>,
 }
 
-/// The outcomes of a schedule's due times, across all nodes. See [`LeaseInfo::runs`](crate::store::LeaseInfo).
+/// The outcomes of a schedule's due times, across all nodes. See
+/// [`LeaseInfo::runs`](crate::store::LeaseInfo).
 ///
 /// Each due time counts once, with the outcome of its last attempt.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -133,7 +134,7 @@ impl Runs {
         }
     }
 
-    /// The attempt that has started and not ended.
+    /// Returns the attempt that is in progress, if any.
     pub(crate) fn running(&self) -> Option<&CurrentRun> {
         self.current.as_ref().filter(|run| run.awaits_retry.is_none())
     }
@@ -151,7 +152,7 @@ impl Runs {
         self.add(RunRecord { outcome, due, last_due: due, count: 1, attempts: attempt, node, cause });
     }
 
-    /// The most recent due time that completed, in seconds.
+    /// Returns the most recent due time that completed, in seconds.
     pub(crate) fn last_completed(&self) -> Option<u64> {
         let record = self.recent.iter().rfind(|record| record.outcome == RunOutcome::Completed)?;
         Some(secs(record.due))

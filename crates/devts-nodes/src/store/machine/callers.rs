@@ -1,8 +1,12 @@
-//! The callers of a node whose commands wait: for the way to the leader, and then for their place in the log.
+//! Tracks this node's commands from submission until they are applied, and resends them without ever applying
+//! one twice.
 //!
-//! A command happens once. It counts only in the term for which it was sent, so it never comes once this node has applied an entry of a later one. And
-//! calls between two nodes keep their order: it is in the leader's log no later than the end that the leader reports for the same batch, or for a
-//! later one. A command that this node has not seen by then is sent again.
+//! A command is resent only after this node has applied the Raft log past the last position that the command
+//! could have. Two invariants bound that position:
+//!
+//! * A command is valid only in the term for which it was sent. So it cannot follow an entry of a later term.
+//! * Calls between two nodes are delivered in order. So if the command is in the leader's log at all, it is
+//!   at or before the last index that the leader reports for the same batch or any later one.
 
 use crate::store::error::StoreError;
 use crate::store::storage::record::Position;
@@ -11,76 +15,86 @@ use futures_channel::oneshot::{Receiver, Sender, channel};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-/// So many bytes of commands can wait. Later callers try again until their time is up.
+/// The maximum size of all pending commands. Further callers retry until their deadline.
 const MAX_BYTES: usize = 8 << 20;
-/// A batch has so many bytes, and one more command.
+/// The target size of a batch. The last command may exceed it.
 const BATCH: usize = 256 << 10;
 
-/// The reply of a command, once this node has applied it. It ends without one if the node stops.
-pub(crate) type Ending<R> = Receiver<Result<R, StoreError>>;
+/// Receives the reply once this node has applied the command. It is closed without a reply if the node stops.
+pub(crate) type ReplyReceiver<R> = Receiver<Result<R, StoreError>>;
 
 struct Caller<R> {
     value: Bytes,
     reply: Sender<Result<R, StoreError>>,
-    /// When its time is up.
-    end: Duration,
-    /// Once it is sent: the command is in the log up to here, or nowhere.
-    latest: Option<Position>,
+    /// The deadline of the call.
+    deadline: Duration,
+    /// The last log position that the command can have. `None` while the command is not in flight.
+    last_possible: Option<Position>,
     /// A snapshot was installed after the command was sent, and may contain it.
     may_be_skipped: bool,
 }
 
-/// After all entries of a term, and before those of later ones.
+/// Returns a position that sorts after all entries of `term`, and before all entries of later terms.
 fn end_of(term: u64) -> Position {
     Position { term: term + 1, index: 0 }
 }
 
-/// Commands on their way to the leader of a term.
+/// A batch of commands that is in flight to the leader of a term.
 pub(crate) struct Batch {
     term: u64,
     ids: Vec<u64>,
-    /// Those of earlier batches of the term that have got no answer.
+    /// Commands from earlier batches of this term whose response was lost. The response to this batch bounds
+    /// their position too.
     unanswered: Vec<u64>,
 }
 
-/// See the module.
+/// The pending commands of this node.
 pub(crate) struct Callers<R> {
-    /// By the ids of their commands.
+    /// The callers, by command id.
     callers: BTreeMap<u64, Caller<R>>,
     bytes: usize,
-    /// The commands to send. Their callers may be gone.
+    /// The ids of the commands to send. Some of their callers may have timed out.
     queue: VecDeque<u64>,
-    /// The term of the batch that is on its way. The next one of this term waits for its end.
-    sends: Option<u64>,
-    /// A term, and its commands that have got no answer.
+    /// The term of the batch in flight. Only one batch per term is in flight at a time.
+    in_flight_term: Option<u64>,
+    /// A term, and the commands sent in it whose response was lost.
     unanswered: (u64, Vec<u64>),
-    /// Why the last batch was not taken as a whole. Then the next one waits for a tick.
+    /// Why the leader refused part of the last batch.
     refused: Option<StoreError>,
-    pauses: bool,
+    /// Whether the next batch has to wait for a tick, because the last one was refused or lost.
+    is_paused: bool,
 }
 
 impl<R> Default for Callers<R> {
     fn default() -> Callers<R> {
-        let (callers, queue, unanswered) = Default::default();
-        Callers { callers, bytes: 0, queue, sends: None, unanswered, refused: None, pauses: false }
+        Callers {
+            callers: BTreeMap::new(),
+            bytes: 0,
+            queue: VecDeque::new(),
+            in_flight_term: None,
+            unanswered: (0, Vec::new()),
+            refused: None,
+            is_paused: false,
+        }
     }
 }
 
 impl<R> Callers<R> {
-    pub(crate) fn has_room(&self) -> bool {
+    pub(crate) fn has_capacity(&self) -> bool {
         self.bytes < MAX_BYTES
     }
 
-    /// Adds a command, with the value of its entry.
-    pub(crate) fn add(&mut self, id: u64, value: Bytes, end: Duration) -> Ending<R> {
-        let (reply, ending) = channel();
+    /// Queues a command. `value` is the payload of its log entry.
+    pub(crate) fn add(&mut self, id: u64, value: Bytes, deadline: Duration) -> ReplyReceiver<R> {
+        let (reply, receiver) = channel();
         self.bytes += value.len();
-        self.callers.insert(id, Caller { value, reply, end, latest: None, may_be_skipped: false });
+        self.callers
+            .insert(id, Caller { value, reply, deadline, last_possible: None, may_be_skipped: false });
         self.queue.push_back(id);
-        ending
+        receiver
     }
 
-    /// Ends a call, if it is one of this node.
+    /// Completes a call, if the command with this id was submitted on this node.
     pub(crate) fn end(&mut self, id: u64, reply: Result<R, StoreError>) {
         if let Some(caller) = self.callers.remove(&id) {
             self.bytes -= caller.value.len();
@@ -88,32 +102,36 @@ impl<R> Callers<R> {
         }
     }
 
-    /// The next batch for the leader of this term, and its values. One without any only asks where the log ends.
+    /// Returns the next batch for the leader of this term, and its payloads. An empty batch only queries the
+    /// leader's last index.
     pub(crate) fn next(&mut self, term: u64) -> Option<(Batch, Vec<Bytes>)> {
-        if self.pauses || self.sends == Some(term) {
+        if self.is_paused || self.in_flight_term == Some(term) {
             return None;
         }
-        let (mut ids, mut values, mut bytes) = (Vec::new(), Vec::new(), 0);
+        let mut ids = Vec::new();
+        let mut values = Vec::new();
+        let mut bytes = 0;
         while bytes < BATCH
             && let Some(id) = self.queue.pop_front()
         {
             if let Some(caller) = self.callers.get_mut(&id) {
-                caller.latest = Some(end_of(term));
+                caller.last_possible = Some(end_of(term));
                 bytes += caller.value.len();
                 ids.push(id);
                 values.push(caller.value.clone());
             }
         }
-        let (of, unanswered) = std::mem::take(&mut self.unanswered);
-        let unanswered = if of == term { unanswered } else { Vec::new() };
+        let (unanswered_term, unanswered) = std::mem::take(&mut self.unanswered);
+        let unanswered = if unanswered_term == term { unanswered } else { Vec::new() };
         if ids.is_empty() && unanswered.is_empty() {
             return None;
         }
-        self.sends = Some(term);
+        self.in_flight_term = Some(term);
         Some((Batch { term, ids, unanswered }, values))
     }
 
-    /// The receiver has taken the first commands of a batch, and refused the others. If it leads in that term, its log ends at this index now.
+    /// Handles the response to a batch: the first `taken` commands were appended, and the rest is queued
+    /// again. `last` is the receiver's last log index, if it is the leader of the batch's term.
     pub(crate) fn answered(
         &mut self,
         mut batch: Batch,
@@ -124,7 +142,7 @@ impl<R> Callers<R> {
         let term = batch.term;
         for id in batch.ids.split_off(taken.min(batch.ids.len())).into_iter().rev() {
             if let Some(caller) = self.sent(id, term) {
-                caller.latest = None;
+                caller.last_possible = None;
                 caller.may_be_skipped = false;
                 self.queue.push_front(id);
             }
@@ -136,52 +154,57 @@ impl<R> Callers<R> {
             None if term >= self.unanswered.0 => self.unanswered = (term, open),
             None => {}
         }
-        (self.pauses, self.refused) = (last.is_none() || refused.is_some(), refused);
-        self.sends.take_if(|sends| *sends == term);
+        self.is_paused = last.is_none() || refused.is_some();
+        self.refused = refused;
+        self.in_flight_term.take_if(|in_flight_term| *in_flight_term == term);
     }
 
-    /// A batch has got no answer.
+    /// Handles a batch whose response was lost. Any of its commands may have been appended.
     pub(crate) fn lost(&mut self, batch: Batch) {
         self.answered(batch, usize::MAX, None, None);
     }
 
-    /// The caller of a command that was sent for this term, and has no place yet.
+    /// Returns the caller of a command that was sent in this term and has no tighter bound on its position
+    /// yet.
     fn sent(&mut self, id: u64, term: u64) -> Option<&mut Caller<R>> {
-        self.callers.get_mut(&id).filter(|caller| caller.latest == Some(end_of(term)))
+        self.callers.get_mut(&id).filter(|caller| caller.last_possible == Some(end_of(term)))
     }
 
-    fn place(&mut self, id: u64, latest: Position) {
-        self.callers.entry(id).and_modify(|caller| caller.latest = Some(latest));
+    fn place(&mut self, id: u64, last_possible: Position) {
+        self.callers.entry(id).and_modify(|caller| caller.last_possible = Some(last_possible));
     }
 
-    /// Queues the commands that will never come, since this node has applied so much, and ends the calls whose time is up.
+    /// Requeues the commands that can no longer appear after `applied`, and fails the calls that have timed
+    /// out or were cancelled.
     pub(crate) fn tick(&mut self, applied: Position, now: Duration) {
         let mut ended = Vec::new();
         for (id, caller) in &mut self.callers {
-            if caller.may_be_skipped && caller.latest.is_some_and(|latest| latest <= applied) {
+            if caller.may_be_skipped
+                && caller.last_possible.is_some_and(|last_possible| last_possible <= applied)
+            {
                 ended.push((*id, StoreError::Unknown));
                 continue;
             }
-            if caller.latest.take_if(|latest| *latest <= applied).is_some() {
+            if caller.last_possible.take_if(|last_possible| *last_possible <= applied).is_some() {
                 self.queue.push_back(*id);
             }
-            if now >= caller.end || caller.reply.is_canceled() {
+            if now >= caller.deadline || caller.reply.is_canceled() {
                 let refused = self.refused.clone().unwrap_or(StoreError::NoMajority);
-                ended.push((*id, if caller.latest.is_some() { StoreError::Unknown } else { refused }));
+                ended.push((*id, if caller.last_possible.is_some() { StoreError::Unknown } else { refused }));
             }
         }
         ended.into_iter().for_each(|(id, error)| self.end(id, Err(error)));
         self.queue.retain(|id| self.callers.contains_key(id));
-        self.pauses = false;
+        self.is_paused = false;
     }
 
     /// A snapshot has replaced the state, so not seeing a command no longer proves that it was not applied.
     ///
-    /// The commands that were sent must not be retried, unless the leader refuses them. Their callers keep waiting,
-    /// because a command can still arrive after the snapshot.
+    /// The commands that were sent must not be retried, unless the leader refuses them. Their callers keep
+    /// waiting, because a command can still arrive after the snapshot.
     pub(super) fn skipped_entries(&mut self) {
         for caller in self.callers.values_mut() {
-            caller.may_be_skipped = caller.latest.is_some();
+            caller.may_be_skipped = caller.last_possible.is_some();
         }
     }
 }
@@ -191,9 +214,9 @@ mod tests {
     use super::{Callers, Position, StoreError};
     use std::time::Duration;
 
-    const END: Duration = Duration::from_secs(10);
+    const DEADLINE: Duration = Duration::from_secs(10);
 
-    /// The commands that go to the leader of this term, once the node has applied so much.
+    /// Advances the applied position, and returns the next batch with its concatenated payloads.
     fn sent_at(callers: &mut Callers<()>, term: u64, index: u64) -> Option<(super::Batch, String)> {
         callers.tick(Position { term, index }, Duration::ZERO);
         let (batch, values) = callers.next(term)?;
@@ -201,12 +224,12 @@ mod tests {
     }
 
     #[test]
-    fn a_command_without_an_answer_is_sent_again_only_after_the_end_of_the_log() {
+    fn unacknowledged_command_is_resent_only_after_the_leaders_last_index_is_applied() {
         let mut callers = Callers::default();
-        let _endings = [callers.add(1, "a".into(), END), callers.add(2, "b".into(), END)];
+        let _receivers = [callers.add(1, "a".into(), DEADLINE), callers.add(2, "b".into(), DEADLINE)];
         let (batch, values) = sent_at(&mut callers, 1, 5).unwrap();
         assert_eq!(values, "ab");
-        assert!(sent_at(&mut callers, 1, 5).is_none(), "one batch is on its way at a time");
+        assert!(sent_at(&mut callers, 1, 5).is_none(), "only one batch may be in flight");
         callers.lost(batch);
         let (batch, values) = sent_at(&mut callers, 1, 5).unwrap();
         assert_eq!(values, "");
@@ -217,9 +240,9 @@ mod tests {
     }
 
     #[test]
-    fn a_late_answer_for_an_earlier_term_changes_nothing() {
+    fn late_response_from_an_earlier_term_is_ignored() {
         let mut callers = Callers::default();
-        let _ending = callers.add(1, "a".into(), END);
+        let _receiver = callers.add(1, "a".into(), DEADLINE);
         let (early, _) = sent_at(&mut callers, 1, 5).unwrap();
         let (late, values) = sent_at(&mut callers, 2, 6).unwrap();
         assert_eq!(values, "a");
@@ -231,8 +254,8 @@ mod tests {
     #[test]
     fn snapshot_leaves_only_accepted_commands_in_doubt() {
         let mut callers = Callers::default();
-        let mut accepted = callers.add(1, "a".into(), END);
-        let _refused = callers.add(2, "b".into(), END);
+        let mut accepted = callers.add(1, "a".into(), DEADLINE);
+        let _refused = callers.add(2, "b".into(), DEADLINE);
         let (batch, _) = sent_at(&mut callers, 1, 5).unwrap();
         callers.skipped_entries();
         callers.answered(batch, 1, Some(StoreError::Busy), Some(6));
@@ -241,13 +264,13 @@ mod tests {
     }
 
     #[test]
-    fn an_error_tells_whether_the_command_was_taken() {
+    fn timeout_is_unknown_only_for_commands_that_the_leader_accepted() {
         let mut callers = Callers::default();
-        let mut endings = [callers.add(1, "a".into(), END), callers.add(2, "b".into(), END)];
+        let mut receivers = [callers.add(1, "a".into(), DEADLINE), callers.add(2, "b".into(), DEADLINE)];
         let (batch, _) = sent_at(&mut callers, 1, 5).unwrap();
         callers.answered(batch, 1, Some(StoreError::Busy), Some(6));
-        callers.tick(Position { term: 1, index: 5 }, END);
-        let errors = endings.each_mut().map(|ending| ending.try_recv().unwrap().unwrap().unwrap_err());
+        callers.tick(Position { term: 1, index: 5 }, DEADLINE);
+        let errors = receivers.each_mut().map(|receiver| receiver.try_recv().unwrap().unwrap().unwrap_err());
         assert_eq!((errors, callers.bytes), ([StoreError::Unknown, StoreError::Busy], 0));
     }
 }

@@ -1,4 +1,5 @@
-//! `Check`: a test in the simulator verifies that a machine is linearizable. The log is the order to verify, so it needs no search.
+//! `Check`: a linearizability checker for simulation tests. The Raft log supplies the order to verify, so no
+//! search is needed.
 
 use super::erased::{AnyMachine, AnyReply, downcast_state};
 use super::format::decode;
@@ -9,11 +10,17 @@ use devts::Cbor;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// Verifies what the nodes of a simulated cluster do. All of them share it: clones have the same record.
+/// A linearizability checker for a state machine in a simulated cluster.
 ///
-/// - Each node has the same state and reply after each command, also after a restart. So has a fresh machine.
-/// - Each command happens once, or not at all if its error says so.
-/// - A command or a read that begins after the end of another one comes after that.
+/// Give it to every node with [`Store::check`](crate::store::Store::check). Clones share their state. It
+/// verifies that:
+///
+/// - After each command, every node has the same state and reply as a reference instance, even across
+///   restarts.
+/// - Each command is applied at most once, and never after an error that says it was not applied.
+/// - A command or read that starts after another one has completed is ordered after it.
+///
+/// # Examples
 ///
 /// ```
 /// use devts::sim::{Faults, Sim, seeds};
@@ -23,7 +30,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 ///     let check = Check::<M>::default();
 ///     let seen = check.clone();
 ///     sim.joining(3, move |place| {
-///         let disk = place.runtime().disk("store".as_ref()).expect("a simulated disk can be opened");
+///         let disk = place.runtime().disk("store".as_ref()).expect("simulated disks always open");
 ///         devts::join(place.seeds(), Store::on(disk).machine::<M>().check(&seen)).expect(3)
 ///     });
 ///     sim.faults(Faults::all());
@@ -35,19 +42,19 @@ pub struct Check<M: Machine>(Arc<Mutex<Record<M>>>);
 
 #[derive(Debug, Default)]
 struct Record<M> {
-    /// Applies each command as the first node does.
+    /// The reference instance. It applies each command when the first node does.
     model: M,
     /// A hash of the state and the reply after each command, by its index.
     results: BTreeMap<u64, u64>,
-    /// The last index that a caller knew when a call began.
+    /// For each command id, the highest index that any caller had seen when the call started.
     began: BTreeMap<u64, u64>,
-    /// The index of each command that has happened.
-    happened: BTreeMap<u64, u64>,
-    /// The calls with an error after which nothing has happened.
-    denied: BTreeSet<u64>,
-    /// The greatest index that a caller knows of.
+    /// The log index of each applied command, by id.
+    applied_at: BTreeMap<u64, u64>,
+    /// Calls that failed and were definitely not applied.
+    definitely_failed: BTreeSet<u64>,
+    /// The highest index that any caller has seen.
     known: u64,
-    wrong: Option<String>,
+    violation: Option<String>,
 }
 
 impl<M: Machine> Clone for Check<M> {
@@ -59,18 +66,19 @@ impl<M: Machine> Clone for Check<M> {
 impl<M: Machine> Record<M> {
     fn verify(&mut self, holds: bool, text: impl FnOnce() -> String) {
         if !holds {
-            self.wrong.get_or_insert_with(text);
+            self.violation.get_or_insert_with(text);
         }
     }
 }
 
 impl<M: Machine> Check<M> {
-    /// The first mistake, if there was one.
+    /// Returns `Ok` if no violation has been observed so far.
     ///
     /// # Errors
-    /// Its text.
+    ///
+    /// Returns a description of the first violation.
     pub fn verdict(&self) -> Result<(), String> {
-        self.lock().wrong.clone().map_or(Ok(()), Err)
+        self.lock().violation.clone().map_or(Ok(()), Err)
     }
 
     fn lock(&self) -> MutexGuard<'_, Record<M>> {
@@ -110,20 +118,27 @@ impl<M: Machine> Verifier for Check<M> {
     }
 
     fn applied(&self, id: u64, at: &At, command: &[u8], state: &dyn AnyMachine, reply: &dyn AnyReply) {
-        let (index, mut record) = (at.index, self.lock());
+        let index = at.index;
+        let mut record = self.lock();
         let result = result(downcast_state::<M>(state), reply);
         if !record.results.contains_key(&index) {
             let Ok(command) = decode::<M::Command>(command) else { return };
             let reply = record.model.apply(command, &mut at.clone());
             let expected = self::result(&record.model, &reply);
             record.results.insert(index, expected);
-            let (began, earlier) = (record.began.get(&id).copied(), record.happened.insert(id, index));
-            record.verify(earlier.is_none(), || format!("command {index} is the same as {earlier:?}"));
+            let began = record.began.get(&id).copied();
+            let earlier = record.applied_at.insert(id, index);
             record
-                .verify(began < Some(index), || format!("command {index} began after the end of {began:?}"));
-            let is_denied = record.denied.contains(&id);
-            record
-                .verify(!is_denied, || format!("command {index} has happened after an error that denies it"));
+                .verify(earlier.is_none(), || format!("command {index} was already applied at {earlier:?}"));
+            record.verify(began < Some(index), || {
+                format!(
+                    "command {index} is ordered before index {began:?}, which completed before it started"
+                )
+            });
+            let has_failed = record.definitely_failed.contains(&id);
+            record.verify(!has_failed, || {
+                format!("command {index} was applied after it had definitely failed")
+            });
         }
         let is_same = record.results[&index] == result;
         record.verify(is_same, || format!("two nodes differ after command {index}: {reply:?}"));
@@ -131,14 +146,14 @@ impl<M: Machine> Verifier for Check<M> {
 
     fn ended(&self, id: u64, error: Option<&StoreError>) {
         let mut record = self.lock();
-        let index = record.happened.get(&id).copied();
+        let index = record.applied_at.get(&id).copied();
         match error {
             None => record.known = record.known.max(index.unwrap_or_default()),
             Some(StoreError::Unknown | StoreError::Stopped) => {}
             Some(error) => {
-                record.denied.insert(id);
+                record.definitely_failed.insert(id);
                 record.verify(index.is_none(), || {
-                    format!("command {index:?} has happened, and its caller got: {error}")
+                    format!("command {index:?} was applied, but its caller got a definite failure: {error}")
                 });
             }
         }
@@ -147,7 +162,9 @@ impl<M: Machine> Verifier for Check<M> {
     fn read(&self, known: u64, index: u64) {
         let mut record = self.lock();
         record.known = record.known.max(index);
-        record.verify(known <= index, || format!("a read at {index} began after the end of {known}"));
+        record.verify(known <= index, || {
+            format!("stale read: it saw index {index} after {known} had completed")
+        });
     }
 }
 

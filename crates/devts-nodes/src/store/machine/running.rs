@@ -39,7 +39,7 @@ pub(crate) struct RunningMachine {
     callers: Callers<Box<dyn AnyReply>>,
     observers: Vec<Observer>,
     /// The highest log index that local readers and observers have seen.
-    shown: u64,
+    observed_index: u64,
     check: Option<Arc<dyn Verifier>>,
 }
 
@@ -69,7 +69,7 @@ impl RunningMachine {
             fingerprints: (machine_type.schemas)().map(|schema| hash_bytes(schema.as_bytes())),
             callers: Callers::default(),
             observers: Vec::new(),
-            shown: 0,
+            observed_index: 0,
             check: None,
         }
     }
@@ -78,12 +78,13 @@ impl RunningMachine {
         &*self.running.state
     }
 
-    /// Runs a closure that only reads the state. It cannot have changed anything, so a panic fails only its call.
+    /// Runs a closure that only reads the state. It cannot have changed anything, so a panic fails only its
+    /// call.
     pub(crate) fn read<T>(&self, read: impl FnOnce(&dyn AnyMachine) -> T) -> Result<T, StoreError> {
         catch(|| read(self.state())).map_err(|message| StoreError::Panicked { message })
     }
 
-    /// The timestamp of the last command.
+    /// Returns the timestamp of the last command.
     pub(crate) fn time(&self) -> Duration {
         self.running.time
     }
@@ -116,16 +117,18 @@ impl RunningMachine {
         self.has_diverged = true;
     }
 
-    pub(crate) fn shown(&self) -> u64 {
-        self.shown
+    pub(crate) fn observed_index(&self) -> u64 {
+        self.observed_index
     }
 
-    /// The disk was replaced, so log indexes may start again.
-    pub(crate) fn reset_shown(&mut self) {
-        self.shown = 0;
+    /// Forgets the highest index seen. Called when the disk was replaced, since log indexes may then start
+    /// over.
+    pub(crate) fn reset_observed_index(&mut self) {
+        self.observed_index = 0;
     }
 
-    /// Handles the entry that the replica has applied, if it is a command. Fails if this program cannot.
+    /// Runs an applied log entry on the state machine, if it is a command. Fails if this binary cannot apply
+    /// the command.
     pub(crate) fn applied(
         &mut self,
         applied: &Applied,
@@ -156,22 +159,23 @@ impl RunningMachine {
         discard(node, std::mem::replace(&mut self.running, loaded));
     }
 
-    /// Looks after the callers. The replica has applied so much.
+    /// Requeues lost commands and times out callers. `applied` is the replica's last applied position.
     pub(crate) fn tick(&mut self, applied: Position, now: Duration) {
         self.callers.tick(applied, now);
     }
 
-    /// Shows the observers the state with the entries up to this index, unless they have seen a later one before the disk failed.
-    pub(crate) fn show(&mut self, applied: u64, node: &Cluster) {
-        if applied > self.shown {
-            self.shown = applied;
-            self.tell(node);
+    /// Notifies the observers of the state at index `applied`, unless they saw a later state before a disk
+    /// error.
+    pub(crate) fn notify_observers_at(&mut self, applied: u64, node: &Cluster) {
+        if applied > self.observed_index {
+            self.observed_index = applied;
+            self.notify(node);
         }
     }
 
-    /// Adds an observer, and forgets those that nobody follows.
-    pub(crate) fn follow(&mut self, observer: Observer, node: &Cluster) {
-        self.tell(node);
+    /// Adds an observer, and removes those whose feed has been dropped.
+    pub(crate) fn add_observer(&mut self, observer: Observer, node: &Cluster) {
+        self.notify(node);
         self.observers.push(observer);
     }
 
@@ -210,7 +214,7 @@ impl RunningMachine {
             Err(why) => {
                 self.compaction.failed(running.index, running.started, node.now());
                 let name = self.machine_type.name;
-                let text = format!("cannot store the state of `{name}`, so it takes no commands: {why}");
+                let text = format!("cannot store the state of `{name}`, so commands are rejected: {why}");
                 warn_throttled(node, module_path!(), "state", text);
                 return None;
             }
@@ -220,8 +224,9 @@ impl RunningMachine {
         if replayed.is_some_and(|replayed| replayed.content != digest.content) {
             self.has_diverged = true;
             let text = format!(
-                "the stored state of `{}` and the commands up to {} give another state than the one that runs, so a restart would change it. `apply` must \
-                 follow from the state and the command alone, and each field that it needs must be serialized",
+                "replaying the commands up to {1} on the stored state of `{0}` does not reproduce the running \
+                 state, so a restart would change it. `apply` must be deterministic, and every field that it \
+                 depends on must be serialized",
                 self.machine_type.name, base.index
             );
             warn_throttled(node, module_path!(), "replay", &text);
@@ -229,7 +234,8 @@ impl RunningMachine {
         }
         if base.state.len() > self.machine_type.max_bytes {
             let text = format!(
-                "the state of `{}` has {} bytes, and its `MAX_BYTES` are {}: it takes only commands that make room",
+                "the state of `{}` has {} bytes and exceeds its `MAX_BYTES` of {}: only commands for which \
+                 `makes_room` is true are accepted",
                 self.machine_type.name,
                 base.state.len(),
                 self.machine_type.max_bytes
@@ -239,11 +245,10 @@ impl RunningMachine {
         Some(base)
     }
 
-    fn tell(&mut self, node: &Cluster) {
-        self.observers.retain_mut(|sees| {
-            guard(|| Ok(sees(&*self.running.state))).unwrap_or_else(|why| {
-                let text =
-                    format!("an observer of `{}` gets no further values: {why}", self.machine_type.name);
+    fn notify(&mut self, node: &Cluster) {
+        self.observers.retain_mut(|observer| {
+            guard(|| Ok(observer(&*self.running.state))).unwrap_or_else(|why| {
+                let text = format!("closed an observer of `{}`: {why}", self.machine_type.name);
                 warn_throttled(node, module_path!(), "observer", text);
                 false
             })

@@ -1,7 +1,7 @@
 //! The Raft server of a store: it connects the replica to the disk, the network and the callers.
 //!
-//! [`Server`] is the state of the node, and is only accessed in turns. Its parts come from the layers below and
-//! own their state. The files here coordinate the parts, one activity per file.
+//! [`Server`] is the state of the node, and is only accessed in turns. Its parts come from the layers below
+//! and own their state. The files here coordinate the parts, one activity per file.
 
 mod apply;
 pub(crate) mod consistency;
@@ -42,8 +42,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How many calls of users may wait for another node. A peer accepts 256 requests from this node, and the rest
-/// is reserved for lease renewals and elections.
+/// The maximum number of user calls in flight to other nodes. A peer accepts 256 requests from this node, and
+/// the rest is reserved for lease renewals and elections.
 const MAX_CALLS: usize = 192;
 
 #[derive(Debug)]
@@ -62,7 +62,7 @@ pub(crate) struct Server {
     /// A backup that another node is reading.
     open_backup: Option<OpenBackup>,
     /// Whether the disk has persisted which store it belongs to.
-    is_founded: bool,
+    has_joined_store: bool,
     /// Whether a checkpoint is being written. Appends to the write-ahead log continue meanwhile.
     writes_checkpoint: bool,
     members: Members,
@@ -71,7 +71,7 @@ pub(crate) struct Server {
     timer: ElectionTimer,
     transfers: Transfers,
     writers: Writers,
-    /// Each call of a user that waits for another node holds a clone.
+    /// A semaphore: each user call that is in flight to another node holds a clone.
     calls: Arc<()>,
     readers: Readers,
     watchers: Watchers,
@@ -93,7 +93,7 @@ impl Server {
             replica: None,
             backup: None,
             open_backup: None,
-            is_founded: false,
+            has_joined_store: false,
             writes_checkpoint: false,
             members: Members::default(),
             votes: Votes::default(),
@@ -110,46 +110,46 @@ impl Server {
         }
     }
 
-    /// The directory and the disk of a server that has not started.
+    /// Returns the directory and the disk of a server that has not started.
     pub(crate) fn into_storage(self) -> (PathBuf, Arc<dyn Disk>) {
         (self.directory, self.disk)
     }
 
-    /// The entries up to this index are in the map of this node. 0 if it has none.
+    /// Returns the index of the last applied entry, or 0 if this node has no replica.
     pub(crate) fn applied(&self) -> u64 {
         self.replica.as_ref().map_or(0, Replica::applied)
     }
 
-    /// The map, if it contains the entry with this index.
+    /// Returns the map, if the entry at `index` has been applied.
     pub(crate) fn map_at(&self, index: u64) -> Option<&Map> {
         let replica = self.replica.as_ref()?;
         (replica.applied() >= index).then(|| replica.map())
     }
 
-    /// The node that leads, as far as this one knows.
+    /// Returns the node that this one believes to be the leader.
     pub(crate) fn leader(&self, me: NodeId) -> Option<NodeId> {
         let leader = self.replica.as_ref()?.leader()?;
         if leader == self.me { Some(me) } else { self.members.node(leader) }
     }
 
-    /// Whether this node leads, and a majority has confirmed that within this time.
-    pub(crate) fn leads_majority(&self, now: Duration, within: Duration) -> bool {
+    /// Returns whether this node is the leader, and a quorum has confirmed that within the given time.
+    pub(crate) fn leads_quorum(&self, now: Duration, within: Duration) -> bool {
         let Some(replica) = self.replica.as_ref().filter(|replica| replica.is_leader()) else { return false };
-        let is_alone = !self.journal.is_full() && replica.is_majority(|disk| disk == self.me);
+        let is_alone = !self.journal.is_full() && replica.is_quorum(|disk| disk == self.me);
         is_alone || now < self.readers.confirmed_at() + within
     }
 
-    /// What the call of a user keeps while it waits for another node. `None`: too many wait already.
+    /// Returns a permit for a user call to another node, or `None` if too many calls are in flight.
     pub(crate) fn permit(&self) -> Option<Arc<()>> {
         (Arc::strong_count(&self.calls) <= MAX_CALLS).then(|| self.calls.clone())
     }
 
-    /// Whether this node is a voter, and the peers in `staying` are no quorum without it.
+    /// Returns whether this node is a voter, and the peers in `staying` do not form a quorum without it.
     pub(crate) fn is_vote_needed(&self, staying: &BTreeSet<NodeId>) -> bool {
         let stays = |disk| self.members.node(disk).is_some_and(|peer| staying.contains(&peer));
         self.replica
             .as_ref()
-            .is_some_and(|replica| replica.voters().voters.contains(&self.me) && !replica.is_majority(stays))
+            .is_some_and(|replica| replica.voters().voters.contains(&self.me) && !replica.is_quorum(stays))
     }
 
     pub(crate) fn is_disk_full(&self) -> bool {
@@ -161,9 +161,10 @@ impl Server {
         self.watchers.add(prefix)
     }
 
-    /// The value of a key, unless the map is older than what watchers have seen, as it is after a disk error.
+    /// Returns the value of a key, or `None` while the map is behind what watchers have seen, as it is after
+    /// a disk error.
     pub(crate) fn watched_value(&self, key: &str) -> Option<Versioned> {
-        self.map_at(self.watchers.told()).and_then(|map| map.get(key)).cloned()
+        self.map_at(self.watchers.notified()).and_then(|map| map.get(key)).cloned()
     }
 
     /// Registers a lease, so that a graceful shutdown releases it.

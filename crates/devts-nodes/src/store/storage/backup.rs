@@ -1,6 +1,7 @@
 //! The backup file: its format, and how a new store is restored from it.
 //!
-//! Unlike a copy of a data directory, the file contains no Raft votes, so restoring it cannot cast a vote twice.
+//! Unlike a copy of a data directory, the file contains no Raft votes, so restoring it cannot cast a vote
+//! twice.
 
 use super::map::Map;
 use super::record::{Position, Saved, encode};
@@ -15,18 +16,19 @@ use serde::{Deserialize, Serialize};
 use std::io::{self, ErrorKind};
 use std::time::Duration;
 
-/// A new store begins with the file of this name, in the directory of one node.
+/// The name of the file in a node's directory from which a new store is restored.
 pub(crate) const FILE: &str = "backup";
-/// The file begins with this and a hash of the rest: the index of the last entry in the map, and the map.
+/// The magic bytes. They are followed by a hash of the rest: the index of the last applied entry, and the
+/// map.
 const HEAD: &[u8; 16] = b"devts store 1\r\n\0";
 /// A wall clock before this time (2020-01-01) has not been set.
 const EARLIEST_VALID_TIME: Duration = Duration::from_secs(1_577_836_800);
 /// Without a usable clock, a restored store skips at least this many versions.
 const SKIPPED_VERSIONS: u64 = 1 << 32;
-/// A reply has so many bytes of the file.
+/// The size of the pieces in which a backup is transferred.
 const PIECE: usize = 4 << 20;
-/// A node keeps a longer file for this time after a piece.
-const PATIENCE: Duration = Duration::from_secs(30);
+/// How long a node keeps a partly transferred backup after the last request.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A piece of a backup.
 #[derive(Debug, Serialize, Deserialize)]
@@ -36,17 +38,17 @@ pub(crate) struct Piece {
     pub(crate) next: Option<(u64, usize)>,
 }
 
-/// A backup that is being read. A node keeps one, since it can be long.
+/// A backup that another node is downloading. A node keeps only one, because it can be large.
 #[derive(Debug)]
 pub(crate) struct OpenBackup {
     id: u64,
     file: Bytes,
-    until: Duration,
+    expires_at: Duration,
 }
 
 impl OpenBackup {
     pub(crate) fn new(id: u64, file: Bytes) -> OpenBackup {
-        OpenBackup { id, file, until: Duration::ZERO }
+        OpenBackup { id, file, expires_at: Duration::ZERO }
     }
 
     pub(crate) fn id(&self) -> u64 {
@@ -54,18 +56,18 @@ impl OpenBackup {
     }
 
     pub(crate) fn has_expired(&self, now: Duration) -> bool {
-        now >= self.until
+        now >= self.expires_at
     }
 
     pub(crate) fn piece(&mut self, offset: usize, now: Duration) -> Piece {
         let end = self.file.len().min(offset.saturating_add(PIECE));
         let next = (end < self.file.len()).then_some((self.id, end));
-        self.until = if next.is_some() { now + PATIENCE } else { now };
+        self.expires_at = if next.is_some() { now + IDLE_TIMEOUT } else { now };
         Piece { bytes: self.file.slice(offset.min(end)..end), next }
     }
 }
 
-/// The content of a backup.
+/// Encodes a backup file.
 pub(crate) fn write(index: u64, map: &Map) -> Vec<u8> {
     let mut file = encode(&(HEAD, [0_u8; 8], index, map));
     let (hash, body) = file[HEAD.len()..].split_at_mut(8);
@@ -79,8 +81,8 @@ pub(crate) struct Backup {
     content: io::Result<Vec<u8>>,
 }
 
-/// Looks for a backup, and returns it with the identity for a new disk. The disk with the lowest id founds the
-/// store, so a disk with a backup gets an id below all others.
+/// Looks for a backup, and returns it with the identity for a new disk. The disk with the lowest id founds
+/// the store, so a disk with a backup gets an id below all others.
 pub(crate) fn find(disk: &dyn Disk, new: Identity) -> (Identity, Option<Backup>) {
     // A dangling symbolic link is listed but not found. The user meant to restore from it.
     let is_listed = || disk.list().is_ok_and(|names| names.iter().any(|name| name == FILE));
@@ -92,7 +94,7 @@ pub(crate) fn find(disk: &dyn Disk, new: Identity) -> (Identity, Option<Backup>)
 }
 
 impl Backup {
-    /// The initial content of a store that is restored from this backup at wall-clock time `now`.
+    /// Returns the initial state of a store that is restored from this backup at wall-clock time `now`.
     pub(crate) fn restore(self, now: Duration) -> Result<Saved, DataError> {
         let content = self.content.map_err(|source| DataError::Io { file: FILE.into(), source })?;
         let (index, map) = parse(&content).ok_or_else(|| DataError::Damaged { file: FILE.into(), at: 0 })?;
@@ -110,12 +112,12 @@ fn parse(backup: &[u8]) -> Option<(u64, Map)> {
     postcard::from_bytes(body).ok()
 }
 
-/// The Raft log index at which a restored store starts. Versions and fencing tokens are log indexes.
+/// Returns the Raft log index at which a restored store starts. Versions and fencing tokens are log indexes.
 ///
 /// The index must exceed all that were used after the backup was taken, by the original store and by every
-/// earlier restore. The backup cannot know those, so the index is the wall-clock time in microseconds: no store
-/// sustains a million writes per second, so no log overtakes the clock. The result stays below 2^53, which
-/// JSON clients represent exactly.
+/// earlier restore. The backup cannot know those, so the index is the wall-clock time in microseconds: no
+/// store sustains a million writes per second, so no log overtakes the clock. The result stays below 2^53,
+/// which JSON clients represent exactly.
 fn first_index(last_in_backup: u64, now: Duration) -> u64 {
     match now >= EARLIEST_VALID_TIME && micros(now) > last_in_backup {
         true => micros(now),

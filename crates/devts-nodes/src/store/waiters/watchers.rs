@@ -1,11 +1,12 @@
-//! The watchers of a store's map. They get each change once, also after an error of the disk, or learn that some are missing.
+//! The watchers of a store's map. They see each change once, even across a disk error, or are notified that
+//! they missed some.
 
 use crate::feed::Listeners;
 use crate::store::raft::replica::Applied;
 use crate::store::storage::map::{Map, Outcome, Part, Versioned};
 use devts::Feed;
 
-/// The bytes of changes that wait for a watcher.
+/// The maximum size of the changes that are buffered for one watcher.
 const FEED_BYTES: usize = 1 << 20;
 
 /// A change of a key's value.
@@ -17,79 +18,83 @@ pub struct Change {
     pub value: Option<Versioned>,
 }
 
-/// See the module.
+/// Delivers applied writes to watchers, and suppresses the duplicates that a replay of the log would cause.
 #[derive(Debug)]
 pub(crate) struct Watchers {
-    /// By the [`Part`] of the map. Changes of leases are for the nodes that compete for them.
+    /// The listeners for each [`Part`] of the map. Lease changes go only to the tasks that watch leases.
     listeners: [Listeners<Change>; 3],
-    /// They have all changes up to this index.
-    told: u64,
-    /// The map at this index, after an error of the disk: that of the replica then begins again with its last checkpoint.
+    /// The index up to which the watchers have been notified.
+    notified: u64,
+    /// The map that the watchers last saw, kept after a disk error because the replica restarts from its last
+    /// checkpoint. A snapshot is diffed against it.
     known: Option<Map>,
 }
 
 impl Default for Watchers {
     fn default() -> Watchers {
-        Watchers { listeners: [(); 3].map(|()| Listeners::new(FEED_BYTES)), told: 0, known: None }
+        Watchers { listeners: [(); 3].map(|()| Listeners::new(FEED_BYTES)), notified: 0, known: None }
     }
 }
 
 impl Watchers {
-    /// Follows the changes of all keys that begin with `prefix`.
+    /// Subscribes to the changes of all keys that start with `prefix`.
     pub(crate) fn add(&mut self, prefix: String) -> Feed<Change> {
         self.listeners[Part::of(&prefix) as usize].listen(prefix)
     }
 
-    /// The index up to which the watchers have all changes.
-    pub(crate) fn told(&self) -> u64 {
-        self.told
+    /// Returns the index up to which the watchers have been notified.
+    pub(crate) fn notified(&self) -> u64 {
+        self.notified
     }
 
-    /// The replica has applied an entry.
+    /// Notifies the watchers of an applied entry, unless they saw it before a disk error.
     pub(crate) fn applied(&mut self, applied: &Applied) {
-        if applied.position.index <= self.told {
+        if applied.position.index <= self.notified {
             return;
         }
-        (self.told, self.known) = (applied.position.index, None);
+        self.notified = applied.position.index;
+        self.known = None;
         if let Some((write, Outcome::Done(version))) = &applied.write {
             let value = write.value.clone().map(|value| Versioned { value, version: *version });
-            self.tell(&write.key, value);
+            self.notify(&write.key, value);
         }
     }
 
-    /// The map of another node, with the entries up to this index, has replaced that of the replica.
+    /// Notifies the watchers of the differences after a snapshot at `index` has replaced the map.
     pub(crate) fn replaced(&mut self, old: &Map, new: &Map, index: u64) {
-        if index <= self.told {
-            return; // the changes since then follow
+        if index <= self.notified {
+            return; // the watchers are ahead of the snapshot
         }
-        self.told = index;
+        self.notified = index;
         let known = self.known.take();
-        self.skip(); // several changes of a key may be one difference, or none
+        self.skip(); // a diff hides intermediate values, so report a lag
         for (key, value) in new.changes(known.as_ref().unwrap_or(old)) {
-            self.tell(key, value.cloned());
+            self.notify(key, value.cloned());
         }
     }
 
-    /// The disk has failed, and the replica is gone with its map, which had the entries up to this index.
+    /// Keeps the map of a replica that was dropped after a disk error. `index` is its applied index.
     pub(crate) fn keep(&mut self, map: Map, index: u64) {
-        if index >= self.told {
+        if index >= self.notified {
             self.known = Some(map);
         }
     }
 
-    /// The replica begins anew, maybe in another store. Nobody knows what the watchers miss.
-    pub(crate) fn begin_anew(&mut self) {
-        (self.told, self.known) = (0, None);
+    /// Starts over after the disk was replaced, possibly with another store. The watchers are notified of a
+    /// lag.
+    pub(crate) fn reset(&mut self) {
+        self.notified = 0;
+        self.known = None;
         self.skip();
     }
 
-    /// The watchers have missed an unknown number of changes.
+    /// Notifies the watchers that they have missed an unknown number of changes.
     fn skip(&self) {
         self.listeners.iter().for_each(Listeners::skip);
     }
 
-    fn tell(&self, key: &str, value: Option<Versioned>) {
+    fn notify(&self, key: &str, value: Option<Versioned>) {
         let len = key.len() + value.as_ref().map_or(0, |value| value.value.len());
-        self.listeners[Part::of(key) as usize].tell(key, &Change { key: key.to_owned(), value }, len);
+        self.listeners[Part::of(key) as usize].notify(key, &Change { key: key.to_owned(), value }, len);
     }
 }

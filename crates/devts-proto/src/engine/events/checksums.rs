@@ -1,24 +1,25 @@
-//! A cache of checksums: the same long run goes to many links, and its frame is the same each time.
+//! Caches frame checksums, since the same large run is sent as an identical frame on many links.
 
 use crate::id::Life;
 use alloc::collections::VecDeque;
 
-/// The checksum of a shorter run is computed faster than found.
+/// Minimum size of a cached run. For a shorter run, computing the checksum is faster than a lookup.
 const LONG: usize = 8 * 1024;
-/// The cache holds what one link takes at once, several times over.
+/// Number of cached checksums: several times the number of runs in one write.
 const CAPACITY: usize = 32;
 
-/// Origin, first event, number of events and bytes identify a run, since events never change.
+/// Cache key: origin, first sequence number, event count and length. This is unique because events are
+/// immutable.
 type Run = (Life, u64, u32, usize);
 
-/// See the module.
+/// A FIFO cache of the checksums of recently sent runs.
 #[derive(Debug, Default)]
 pub(crate) struct ChecksumCache {
     recent: VecDeque<(Run, u32)>,
 }
 
 impl ChecksumCache {
-    /// The checksum of the frame of this run.
+    /// Returns the checksum of the run's frame, calling `sum` on a cache miss.
     pub(crate) fn get_or_compute(&mut self, run: Run, sum: impl FnOnce() -> u32) -> u32 {
         if run.3 < LONG {
             return sum();
@@ -42,17 +43,27 @@ mod tests {
     use crate::id::NodeId;
 
     #[test]
-    fn a_long_run_is_summed_once_until_others_have_come() {
+    fn checksum_of_a_long_run_is_cached_until_evicted() {
         let life = Life { node: NodeId::new(1).unwrap(), boot: 1 };
-        let (mut sums, frame, other) = (ChecksumCache::default(), [1; 9], [2; 9]);
-        let mut of = |first: u64, len: usize, frame: &[u8]| {
+        let mut sums = ChecksumCache::default();
+        let frame = [1; 9];
+        let other = [2; 9];
+        let mut checksum_of = |first: u64, len: usize, frame: &[u8]| {
             sums.get_or_compute((life, first, 1, len), || crc32c(0, frame))
         };
         let sum = crc32c(0, &frame);
-        assert_eq!([of(1, LONG, &frame), of(1, LONG, &other)], [sum; 2], "it is taken as known");
-        assert_ne!(of(1, LONG + 1, &other), sum);
-        assert_eq!([of(1, 9, &frame), of(1, 9, &other)], [sum, crc32c(0, &other)], "short ones are not kept");
-        (2..=CAPACITY as u64 + 1).for_each(|first| assert_eq!(of(first, LONG, &frame), sum));
-        assert_ne!(of(1, LONG, &other), sum);
+        assert_eq!(
+            [checksum_of(1, LONG, &frame), checksum_of(1, LONG, &other)],
+            [sum; 2],
+            "the second lookup is a cache hit"
+        );
+        assert_ne!(checksum_of(1, LONG + 1, &other), sum);
+        assert_eq!(
+            [checksum_of(1, 9, &frame), checksum_of(1, 9, &other)],
+            [sum, crc32c(0, &other)],
+            "short runs are not cached"
+        );
+        (2..=CAPACITY as u64 + 1).for_each(|first| assert_eq!(checksum_of(first, LONG, &frame), sum));
+        assert_ne!(checksum_of(1, LONG, &other), sum);
     }
 }

@@ -1,11 +1,11 @@
-//! Joining alone.
+//! Unit tests of joining, without the rest of the engine.
 
 use super::*;
 use crate::config::Config;
 use crate::engine::env::linked::{claim, life};
 use crate::wire::{Decoder, FOUNDS_BY_MAJORITY, Frame, Hello, VOTE};
 
-/// A joiner with one seed address.
+/// Creates a joiner with one seed address.
 fn start(config: Config) -> (Env, Join) {
     let mut env = Env::linked_to(0, config);
     env.stage = Stage::Joining { must_join: false };
@@ -14,7 +14,7 @@ fn start(config: Config) -> (Env, Join) {
     (env, join)
 }
 
-/// The only dial of the seed address fails.
+/// Dials the seed and lets the connection be refused.
 fn fail_seed(env: &mut Env, join: &mut Join) {
     join.dial_seeds(env);
     let Some(Output::Dial { link, to: Target::Seed(0) }) = env.out.pop_front() else { panic!("no dial") };
@@ -30,7 +30,7 @@ fn a_node_whose_seeds_fail_founds_a_cluster() {
 }
 
 #[test]
-fn a_node_that_expects_others_founds_no_cluster_alone() {
+fn node_with_expect_does_not_found_a_cluster_alone() {
     let (mut env, mut join) = start(Config { expect: 3, ..Config::default() });
     fail_seed(&mut env, &mut join);
     assert_eq!((env.out.pop_front(), env.stage), (None, Stage::Joining { must_join: false }));
@@ -60,7 +60,7 @@ fn a_joiner_votes_for_one_candidate_at_a_time() {
 }
 
 #[test]
-fn silent_seeds_do_not_keep_the_others_from_being_dialled() {
+fn unresponsive_seeds_do_not_starve_other_seeds() {
     let (mut env, mut join) = start(Config { expect: 20, ..Config::default() });
     let redial = join.seeds[0].redial;
     join.seeds = (0..20).map(|seed| Seed::new(Target::Seed(seed), redial)).collect();

@@ -10,7 +10,7 @@
 //! .ci/upgrade 5m   # half of the processes run the last release
 //! ```
 
-// The member processes and their checker are those of the `chaos` example.
+// The member processes and the checker are shared with the `chaos` example.
 #[path = "../../../../../examples/chaos/check.rs"]
 mod check;
 #[path = "../../../../../examples/chaos/diary.rs"]
@@ -29,9 +29,10 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use storm::Storm;
 
-/// How long the nodes may take after the last fault until all have all events: members that are down are dialled every 5 s.
-const PATIENCE: Duration = Duration::from_secs(60);
-/// How many faults are printed at most.
+/// The timeout for all nodes to receive all events after the last fault. Unreachable members are redialled
+/// every 5 s.
+const TIMEOUT: Duration = Duration::from_secs(60);
+/// The maximum number of violations to print.
 const SHOWN: usize = 20;
 
 fn main() -> ExitCode {
@@ -49,9 +50,9 @@ fn nine() -> Result {
     let time = time(&argument::<String>(1, "TIME")?)?;
     let now = SystemTime::now().duration_since(UNIX_EPOCH)?;
     let seed = std::env::args().nth(2).map_or(Ok(now.as_millis() as u64), |_| argument(2, "RANDOM_SEED"))?;
-    let given = std::env::args_os().nth(3).map(PathBuf::from);
+    let requested = std::env::args_os().nth(3).map(PathBuf::from);
     let directory =
-        given.clone().unwrap_or_else(|| std::env::temp_dir().join(format!("devts-killed-{seed}")));
+        requested.clone().unwrap_or_else(|| std::env::temp_dir().join(format!("devts-killed-{seed}")));
     std::fs::create_dir_all(&directory)?;
     if std::fs::read_dir(&directory)?.next().is_some() {
         return Err(Error::msg(format!("{} is not empty", directory.display())));
@@ -69,20 +70,22 @@ fn nine() -> Result {
         }
     }
     storm.calm()?;
-    say("no more faults: all living processes run, and stop emitting");
+    say("fault injection finished: all processes are resumed and stop emitting");
     let findings = settled(&directory, storm.living())?;
     say(format_args!("{storm}"));
     show(&findings, &directory)?;
     storm.end()?;
-    if given.is_none() {
+    if requested.is_none() {
         std::fs::remove_dir_all(&directory)?;
     }
     Ok(())
 }
 
-/// The findings on the diaries, once they have been good twice in a row, or after `PATIENCE`.
+/// Checks the processes' records repeatedly, and returns the findings once two checks have passed or
+/// `TIMEOUT` has expired.
 fn settled(directory: &Path, living: usize) -> Result<Findings> {
-    let (start, mut well) = (Instant::now(), false);
+    let start = Instant::now();
+    let mut well = false;
     loop {
         let mut findings = check(directory)?;
         if findings.resting < living {
@@ -92,7 +95,7 @@ fn settled(directory: &Path, living: usize) -> Result<Findings> {
                 .push(format!("only {resting} of {living} processes have emitted all their events"));
         }
         let seen_well = findings.wrong.is_empty() && std::mem::replace(&mut well, true);
-        if seen_well || start.elapsed() > PATIENCE {
+        if seen_well || start.elapsed() > TIMEOUT {
             return Ok(findings);
         }
         std::thread::sleep(Duration::from_millis(500));
@@ -104,6 +107,6 @@ fn show(findings: &Findings, directory: &Path) -> Result {
     findings.wrong.iter().take(SHOWN).for_each(say);
     match findings.wrong.len() {
         0 => Ok(()),
-        wrong => Err(Error::msg(format!("{wrong} faults; see {}", directory.display()))),
+        wrong => Err(Error::msg(format!("{wrong} violations found; see {}", directory.display()))),
     }
 }

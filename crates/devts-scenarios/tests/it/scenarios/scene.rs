@@ -1,4 +1,4 @@
-//! `Scene`: the actions and assertions of a scenario's script.
+//! Defines `Scene`, which provides the actions and assertions for scenario scripts.
 
 use super::node::{CHANGES, Fact, Limit, Log, Message, Note, Request, Seen, Stall, id};
 use super::{ALL, QUIET, time};
@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use std::panic::Location;
 use std::time::Duration;
 
-/// Some nodes: `[1, 3]`, `2..=9` or `ALL`.
+/// A set of nodes, such as `[1, 3]`, `2..=9` or `ALL`.
 pub trait Nodes: IntoIterator<Item = usize> + Clone {}
 impl<T: IntoIterator<Item = usize> + Clone> Nodes for T {}
 
@@ -29,7 +29,7 @@ impl<N> Clone for Scene<N> {
 impl<N: Node> Scene<N> {
     #[track_caller]
     pub fn node(&self, n: usize) -> NodeHandle<N> {
-        let Some(node) = self.run.node(n - 1) else { panic!("n{n} does not run, or still joins") };
+        let Some(node) = self.run.node(n - 1) else { panic!("n{n} is down or still joining") };
         node
     }
 
@@ -38,21 +38,25 @@ impl<N: Node> Scene<N> {
         nodes.into_iter().take_while(move |n| *n <= machines).filter_map(|n| Some((n, self.run.node(n - 1)?)))
     }
 
-    // ---- time, faults, joins -------------------------------------------------------------------------------------
+    // ---- time, faults, joins
+    // -------------------------------------------------------------------------------------
 
-    /// Waits until this time of the scenario.
+    /// Sleeps until the given time since the start of the scenario.
     pub async fn at(&self, at: &str) -> &Self {
-        assert!((self.run.now()..=self.lasts).contains(&time(at)), "{at} is over, or after the end");
+        assert!(
+            (self.run.now()..=self.lasts).contains(&time(at)),
+            "{at} is in the past or after the end of the scenario"
+        );
         self.run.sleep(time(at) - self.run.now()).await;
         self
     }
 
-    /// Waits until the traffic has ended and has had time to arrive.
+    /// Waits until the traffic has stopped and messages in flight have had time to arrive.
     pub async fn quiet(&self) {
         self.run.sleep((self.lasts + QUIET).saturating_sub(self.run.now())).await;
     }
 
-    /// Applies the faults of a plan, and returns at its last step.
+    /// Applies the steps of a plan at their scheduled times, and returns after the last step.
     pub async fn play(&self, plan: &str) {
         self.run.cluster().play(&Plan::parse(plan, self.run.len()).unwrap()).await.unwrap();
     }
@@ -61,7 +65,7 @@ impl<N: Node> Scene<N> {
         self.join_as(n, n, through);
     }
 
-    /// Starts a node on machine `n` with the id of another.
+    /// Starts a node with the given node id on machine `n`.
     pub fn join_as(&self, n: usize, id: usize, through: &[&str]) {
         let seeds = through.iter().map(|name| format!("{name}:4000")).collect();
         self.log.with(|log| log.joins.insert(n, (seeds, id)));
@@ -79,11 +83,12 @@ impl<N: Node> Scene<N> {
         self.node(n).send(id(n), Stall(time(how_long))).await.unwrap();
     }
 
-    // ---- traffic: nodes that do not run are skipped --------------------------------------------------------------
+    // ---- traffic (nodes that are not running are skipped) -------------------------------------------------
 
     /// Repeats an action until the end of the scenario.
     pub fn every(&self, pause: &str, act: fn(&Self)) {
-        let (scene, pause) = (self.clone(), time(pause));
+        let scene = self.clone();
+        let pause = time(pause);
         self.run.spawn(async move {
             while scene.run.now() + pause < scene.lasts {
                 scene.run.sleep(pause).await;
@@ -108,11 +113,11 @@ impl<N: Node> Scene<N> {
         }
     }
 
-    /// Calls `act` with each running node and the id of each other one.
+    /// Calls `act` for each ordered pair of running nodes, with the sender's machine and the receiver's id.
     fn pairs(&self, act: impl Fn(usize, usize)) {
         let running: Vec<_> = self.running(ALL).map(|(n, node)| (n, node.id().get() as usize)).collect();
-        for (from, own) in &running {
-            running.iter().filter(|(_, to)| to != own).for_each(|(_, to)| act(*from, *to));
+        for (from, from_id) in &running {
+            running.iter().filter(|(_, to)| to != from_id).for_each(|(_, to)| act(*from, *to));
         }
     }
 
@@ -126,15 +131,17 @@ impl<N: Node> Scene<N> {
 
     pub fn send(&self, n: usize, to: usize) {
         let Some(handle) = self.run.node(n - 1) else { return };
-        let (node, log) = (Cluster::clone(&handle), self.log.clone());
+        let node = Cluster::clone(&handle);
+        let log = self.log.clone();
         handle.spawn(async move {
             if node.view().member(id(to)).is_none() {
-                return; // the send would fail at once
+                return; // the send would fail immediately
             }
-            // The first poll accepts the message, so the numbers are in the order of the sends.
+            // The first poll accepts the message, so numbers match the send order.
             let (from, receiver, number) = log.with(|log| {
                 log.number += 1;
-                let (from, receiver) = (log.lives[&node.id()], log.lives[&id(to)]);
+                let from = log.lives[&node.id()];
+                let receiver = log.lives[&id(to)];
                 log.calls.sent(from, receiver, log.number);
                 (from, receiver, log.number)
             });
@@ -157,7 +164,8 @@ impl<N: Node> Scene<N> {
                 log.calls.asked(log.number, log.lives[&node.id()], asked + within);
                 log.number
             });
-            let (answer, now) = (node.request(id(of), Request(number)).timeout(within).await, run.now());
+            let answer = node.request(id(of), Request(number)).timeout(within).await;
+            let now = run.now();
             log.with(|log| {
                 log.calls.answered(
                     number,
@@ -165,7 +173,7 @@ impl<N: Node> Scene<N> {
                     now,
                 );
                 match answer {
-                    Ok(reply) => assert_eq!(reply, number, "the reply to another request"),
+                    Ok(reply) => assert_eq!(reply, number, "the reply belongs to another request"),
                     Err(error) => log.add(n, kind(&error), of, error.to_string()),
                 }
                 log.slowest_answer = log.slowest_answer.max(now - asked);
@@ -173,9 +181,10 @@ impl<N: Node> Scene<N> {
         });
     }
 
-    // ---- assertions ----------------------------------------------------------------------------------------------
+    // ---- assertions
+    // ----------------------------------------------------------------------------------------------
 
-    /// These nodes run, and each view has their processes and no other.
+    /// Asserts that `nodes` are running and that each of their views contains exactly these processes.
     #[track_caller]
     pub fn together(&self, nodes: impl Nodes) {
         let lives: BTreeSet<Life> = nodes.clone().into_iter().map(|n| life(&self.node(n))).collect();
@@ -185,7 +194,8 @@ impl<N: Node> Scene<N> {
         }
     }
 
-    /// These nodes run, and this is the last change of each of the `members` in their views.
+    /// Asserts that `nodes` are running and that `change` is the latest view change they saw for each of
+    /// `members`.
     #[track_caller]
     pub fn sees(&self, nodes: impl Nodes, change: Seen, members: impl Nodes) {
         for (n, of) in nodes.into_iter().flat_map(|n| members.clone().into_iter().map(move |of| (n, of))) {
@@ -196,21 +206,23 @@ impl<N: Node> Scene<N> {
         }
     }
 
-    /// The node has got this error by now.
+    /// Asserts that node `n` has received this error about node `of`.
     #[track_caller]
     pub fn got(&self, n: usize, error: Seen, of: usize) {
         let got = self.log.with(|log| log.facts.iter().any(|f| (f.by, f.what, f.of) == (n, error, of)));
         assert!(got, "n{n} got no {error:?} of n{of}");
     }
 
-    /// From now on none of the nodes sees this of any of the `members`.
+    /// Asserts that, from now on, none of `nodes` observes `what` about any of `members`.
     #[track_caller]
     pub fn never(&self, nodes: impl Nodes, what: Seen, members: impl Nodes) {
-        let (now, members) = (self.run.now(), Vec::from_iter(members));
+        let now = self.run.now();
+        let members = Vec::from_iter(members);
         self.limit(0, nodes, move |fact| fact.at >= now && fact.what == what && members.contains(&fact.of));
     }
 
-    /// After the first 5 s, in which the cluster forms, the view of each node changes at most so often.
+    /// Asserts that each node's view changes at most `most` times, ignoring the first 5 s while the cluster
+    /// forms.
     #[track_caller]
     pub fn at_most_changes(&self, most: usize, nodes: impl Nodes) {
         self.limit(most, nodes, |fact| fact.at.as_secs() >= 5 && CHANGES.contains(&fact.what));
@@ -218,15 +230,17 @@ impl<N: Node> Scene<N> {
 
     #[track_caller]
     fn limit(&self, most: usize, nodes: impl Nodes, counts: impl Fn(&Fact) -> bool + Send + 'static) {
-        let (nodes, line) = (Vec::from_iter(nodes), Location::caller());
+        let nodes = Vec::from_iter(nodes);
+        let line = Location::caller();
         let counts = Box::new(move |fact: &Fact| nodes.contains(&fact.by) && counts(fact));
         self.log.with(|log| log.limits.push(Limit { most, counts, line }));
     }
 
-    /// Checks the limits, and the expectations of every scenario.
+    /// Checks the registered limits and the invariants that apply to every scenario.
     pub async fn end(&self, allowed: &[Seen]) {
         self.quiet().await;
-        let (cluster, running) = (self.run.cluster(), self.run.running());
+        let cluster = self.run.cluster();
+        let running = self.run.running();
         self.log.with(|log| {
             let harmless =
                 |what| what == Seen::Duplicate || CHANGES.contains(&what) || allowed.contains(&what);
@@ -238,14 +252,14 @@ impl<N: Node> Scene<N> {
                     assert!(facts.len() <= *most, "{line} allows {most}, but there are {facts:?}");
                 }
             }
-            // A node that left in order has delivered all its events.
+            // A node that left gracefully must have delivered all of its events.
             let lives = running.iter().map(|node| life(node)).chain(log.left.iter().copied());
             let mut missing = [cluster.missing(), cluster.unhandled(lives)].concat();
             let callers: Vec<_> = running.iter().map(|node| log.lives[&node.id()]).collect();
             missing.extend(log.calls.finish(&callers, Duration::MAX).iter().map(ToString::to_string));
             assert!(missing.is_empty(), "at the end: {missing:#?}");
         });
-        // Next `Sim` starts all machines, each with its own id.
+        // `Sim` will now start every machine with its default id, so kill the nodes that borrowed another id.
         self.running(ALL).filter(|(n, node)| node.id() != id(*n)).for_each(|(n, _)| self.run.kill(n - 1));
     }
 }

@@ -1,23 +1,25 @@
-//! Searches for an order of operations that explains all results of one key (Wing and Gong, with Lowe's cache).
+//! Searches for a linearization of the operations on one key, using Wing and Gong's backtracking algorithm
+//! with Lowe's memoization.
 
 use super::verdict::{Action, Operation, Outcome};
 use crate::Rng;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// A value of the key. 0 means no value.
+/// An interned value of the key. 0 means that the key is absent.
 pub(super) type Value = u32;
 
-/// A time, and the place in the record.
+/// A timestamp, with the history's logical clock as a tiebreaker.
 type Moment = (Duration, u64);
 
-/// An operation that must or can be in the order.
+/// An operation to be linearized.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Call {
-    pub(super) place: usize,
+    pub(super) index: usize,
     pub(super) effect: Effect,
     called: Moment,
-    /// `None` if it never returned. It can take place at any time after its call then, or not at all.
+    /// `None` if the operation never returned. It may then take effect at any time after its invocation, or
+    /// not at all.
     returned: Option<Moment>,
 }
 
@@ -29,12 +31,13 @@ pub(super) enum Effect {
         expected: Value,
         new: Value,
     },
-    /// A compare-and-set that found another value.
+    /// A compare-and-set that failed because the key did not have this value.
     Differs(Value),
 }
 
 impl Effect {
-    /// The value after this operation, or `None` if it cannot take place now.
+    /// Returns the key's value after this operation, or `None` if the operation's result is inconsistent with
+    /// `value`.
     fn apply(self, value: Value) -> Option<Value> {
         match self {
             Effect::Read(found) => (found == value).then_some(value),
@@ -44,22 +47,23 @@ impl Effect {
         }
     }
 
-    /// Whether it changes nothing. If possible now, it can take place at once.
-    pub(super) fn only_looks(self) -> bool {
+    /// Returns whether the operation leaves the value unchanged. Such an operation can be linearized as soon
+    /// as it is consistent, without trying alternatives.
+    pub(super) fn is_read_only(self) -> bool {
         matches!(self, Effect::Read(_) | Effect::Differs(_))
     }
 }
 
-/// Whether an order exists.
+/// Whether a linearization exists.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Answer {
     Yes,
     No,
-    /// The limit of states did not suffice.
+    /// The search reached the state limit.
     Unknown,
 }
 
-/// Numbers the values of a key.
+/// Interns the values of a key as small integers.
 struct Values<'a>(BTreeMap<Option<&'a str>, Value>);
 
 impl<'a> Values<'a> {
@@ -73,11 +77,11 @@ impl<'a> Values<'a> {
     }
 }
 
-/// The operations of one key, without reads that never returned.
+/// Converts the operations on one key for the search, dropping reads that never returned.
 pub(super) fn calls(operations: &[Operation]) -> Vec<Call> {
     let mut values = Values(BTreeMap::from([(None, 0)]));
     let mut calls = Vec::new();
-    for (place, operation) in operations.iter().enumerate() {
+    for (index, operation) in operations.iter().enumerate() {
         let effect = match (&operation.action, &operation.outcome) {
             (Action::Write(value), _) => Effect::Write(values.number(value)),
             (Action::Read, Outcome::Found(found)) => Effect::Read(values.number(found)),
@@ -90,56 +94,57 @@ pub(super) fn calls(operations: &[Operation]) -> Vec<Call> {
             }
         };
         let returned = operation.returned.map(|at| (at, operation.steps.1));
-        calls.push(Call { place, effect, called: (operation.called, operation.steps.0), returned });
+        calls.push(Call { index, effect, called: (operation.called, operation.steps.0), returned });
     }
     calls
 }
 
-/// Searches for an order, and subtracts the visited states from `states`.
+/// Searches for a linearization, and subtracts the number of explored states from the budget `states`.
 pub(super) fn search(calls: &[Call], states: &mut usize) -> Answer {
     Search::new(calls).run(states)
 }
 
-/// The head of the list of operations that returned, sorted by their calls and returns.
-const CERTAIN: usize = 0;
-/// The head of the list of operations that never returned, sorted by their calls.
-const POSSIBLE: usize = 1;
+/// The sentinel node of the list of completed operations, whose invocations and responses are sorted by time.
+const COMPLETED: usize = 0;
+/// The sentinel node of the list of operations that never returned, sorted by invocation time.
+const PENDING: usize = 1;
 
 struct Search<'a> {
     calls: &'a [Call],
-    /// Two linked lists of the operations that are not in the order yet. See `node`.
+    /// Two circular doubly linked lists of the operations that have not been linearized yet. See `node` for
+    /// the indexing.
     next: Vec<usize>,
     previous: Vec<usize>,
-    /// A random number for each call. Combined they identify the set of calls in the order.
-    marks: Vec<u128>,
-    /// Sets of calls and the resulting value from which the search failed.
+    /// A random number for each call. Their XOR identifies the set of linearized calls (Zobrist hashing).
+    hashes: Vec<u128>,
+    /// The states explored so far, each a set of linearized calls and the resulting value.
     visited: BTreeSet<(u128, Value)>,
     order: Vec<Taken>,
     set: u128,
     value: Value,
-    /// The number of returned operations that are not in the order yet.
+    /// The number of completed operations that have not been linearized yet.
     missing: usize,
-    /// The earliest return of these.
+    /// The earliest response among those operations. Only a call invoked before it can be linearized next.
     bound: Option<Moment>,
-    /// Whether a compare-and-set never returned. It reads as well as writes.
-    possible_sets: bool,
+    /// Whether any compare-and-set never returned. Unlike a plain write, it can also observe a value.
+    has_pending_cas: bool,
 }
 
-/// A call in the order.
+/// An entry of the partial linearization, with what is needed to undo it.
 struct Taken {
     call: usize,
     before: Value,
-    /// Whether it was the only choice.
+    /// Whether the call was linearized without trying alternatives, so that backtracking skips it.
     forced: bool,
 }
 
-/// The list node of a call. The next one belongs to its return.
+/// Returns the list node for a call's invocation. The node for its response has the next index.
 fn node(call: usize) -> usize {
     2 + 2 * call
 }
 
 fn is_return(node: usize) -> bool {
-    node > POSSIBLE && node % 2 == 1
+    node > PENDING && node % 2 == 1
 }
 
 impl<'a> Search<'a> {
@@ -151,14 +156,14 @@ impl<'a> Search<'a> {
             calls,
             next: (0..nodes).collect(),
             previous: (0..nodes).collect(),
-            marks: calls.iter().map(|_| mark()).collect(),
+            hashes: calls.iter().map(|_| mark()).collect(),
             visited: BTreeSet::new(),
             order: Vec::new(),
             set: 0,
             value: 0,
             missing: calls.iter().filter(|call| call.returned.is_some()).count(),
             bound: None,
-            possible_sets: calls
+            has_pending_cas: calls
                 .iter()
                 .any(|call| call.returned.is_none() && !matches!(call.effect, Effect::Write(_))),
         };
@@ -174,7 +179,7 @@ impl<'a> Search<'a> {
     }
 
     fn append(&mut self, node: usize) {
-        let ring = if self.call(node).returned.is_some() { CERTAIN } else { POSSIBLE };
+        let ring = if self.call(node).returned.is_some() { COMPLETED } else { PENDING };
         let last = self.previous[ring];
         (self.next[last], self.previous[node]) = (node, last);
         (self.next[node], self.previous[ring]) = (ring, node);
@@ -185,15 +190,15 @@ impl<'a> Search<'a> {
     }
 
     fn run(mut self, states: &mut usize) -> Answer {
-        let mut candidate = self.next[CERTAIN];
+        let mut candidate = self.next[COMPLETED];
         while self.missing > 0 {
-            if let Some(call) = self.looking() {
+            if let Some(call) = self.read_only_choice() {
                 self.take(call, self.value, true);
-                candidate = self.next[CERTAIN];
+                candidate = self.next[COMPLETED];
                 continue;
             }
             let Some(node) = self.choice(candidate) else {
-                match self.take_back() {
+                match self.backtrack() {
                     Some(call) => candidate = self.next[node(call)],
                     None => return Answer::No,
                 }
@@ -202,55 +207,57 @@ impl<'a> Search<'a> {
             candidate = self.next[node];
             let call = (node - 2) / 2;
             let Some(value) = self.useful(call) else { continue };
-            if self.visited.insert((self.set ^ self.marks[call], value)) {
+            if self.visited.insert((self.set ^ self.hashes[call], value)) {
                 if *states == 0 {
                     return Answer::Unknown;
                 }
                 *states -= 1;
                 self.take(call, value, false);
-                candidate = self.next[CERTAIN];
+                candidate = self.next[COMPLETED];
             }
         }
         Answer::Yes
     }
 
-    /// The first possible next call from this node on: first returned operations, then the others.
+    /// Returns the first candidate for the next call, starting at `node`. Completed operations are tried
+    /// before those that never returned.
     fn choice(&self, node: usize) -> Option<usize> {
-        let node = if node == CERTAIN || is_return(node) { self.next[POSSIBLE] } else { node };
-        (node > POSSIBLE && self.bound.is_some_and(|bound| self.call(node).called < bound)).then_some(node)
+        let node = if node == COMPLETED || is_return(node) { self.next[PENDING] } else { node };
+        (node > PENDING && self.bound.is_some_and(|bound| self.call(node).called < bound)).then_some(node)
     }
 
     fn first_return(&self) -> Option<Moment> {
-        let mut node = self.next[CERTAIN];
-        while node != CERTAIN && !is_return(node) {
+        let mut node = self.next[COMPLETED];
+        while node != COMPLETED && !is_return(node) {
             node = self.next[node];
         }
-        (node != CERTAIN).then(|| self.call(node).returned).flatten()
+        (node != COMPLETED).then(|| self.call(node).returned).flatten()
     }
 
-    /// All possible next calls.
+    /// Returns all calls that could be linearized next.
     fn choices(&self) -> impl Iterator<Item = usize> + '_ {
-        let first = self.choice(self.next[CERTAIN]);
+        let first = self.choice(self.next[COMPLETED]);
         std::iter::successors(first, |node| self.choice(self.next[*node])).map(|node| (node - 2) / 2)
     }
 
-    /// The possible next calls that have returned.
-    fn certain_choices(&self) -> impl Iterator<Item = usize> + '_ {
+    /// Returns the completed calls that could be linearized next.
+    fn completed_choices(&self) -> impl Iterator<Item = usize> + '_ {
         self.choices().take_while(|call| self.calls[*call].returned.is_some())
     }
 
-    /// A possible next call that changes nothing. It can be taken at once.
-    fn looking(&self) -> Option<usize> {
+    /// Returns a read-only candidate that is consistent with the current value, if there is one.
+    fn read_only_choice(&self) -> Option<usize> {
         let looks = |call: &usize| {
             let effect = self.calls[*call].effect;
-            effect.only_looks() && effect.apply(self.value).is_some()
+            effect.is_read_only() && effect.apply(self.value).is_some()
         };
-        self.certain_choices().find(looks)
+        self.completed_choices().find(looks)
     }
 
-    /// The value after this call, if it can be next.
+    /// Returns the value after `call`, or `None` if the call cannot or need not be linearized next.
     ///
-    /// An operation that never returned is only useful if another one sees its value directly afterwards.
+    /// An operation that never returned is worth linearizing only if another candidate observes its value
+    /// immediately afterwards.
     fn useful(&self, call: usize) -> Option<Value> {
         let value = self.calls[call].effect.apply(self.value)?;
         let sees = |other: usize| match self.calls[other].effect {
@@ -258,29 +265,29 @@ impl<'a> Search<'a> {
             effect => other != call && effect.apply(value).is_some(),
         };
         let useful = self.calls[call].returned.is_some()
-            || self.certain_choices().any(sees)
-            || self.possible_sets && self.choices().any(sees);
+            || self.completed_choices().any(sees)
+            || self.has_pending_cas && self.choices().any(sees);
         useful.then_some(value)
     }
 
     fn take(&mut self, call: usize, value: Value, forced: bool) {
         self.order.push(Taken { call, before: self.value, forced });
         self.value = value;
-        self.set ^= self.marks[call];
+        self.set ^= self.hashes[call];
         self.missing -= usize::from(self.calls[call].returned.is_some());
         self.unlink(node(call));
         self.unlink(node(call) + 1);
         self.bound = self.first_return();
     }
 
-    /// Goes back to the last choice.
-    fn take_back(&mut self) -> Option<usize> {
+    /// Backtracks to the latest choice point and returns the call that was chosen there.
+    fn backtrack(&mut self) -> Option<usize> {
         loop {
             let Taken { call, before, forced } = self.order.pop()?;
             self.relink(node(call) + 1);
             self.relink(node(call));
             self.value = before;
-            self.set ^= self.marks[call];
+            self.set ^= self.hashes[call];
             self.missing += usize::from(self.calls[call].returned.is_some());
             self.bound = self.first_return();
             if !forced {
@@ -289,14 +296,17 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// Removes a node from its list. A return that is in no list is its own neighbour.
+    /// Removes a node from its list. The response node of a call that never returned links to itself, so
+    /// unlinking it is a no-op.
     fn unlink(&mut self, node: usize) {
-        let (previous, next) = (self.previous[node], self.next[node]);
+        let previous = self.previous[node];
+        let next = self.next[node];
         (self.next[previous], self.previous[next]) = (next, previous);
     }
 
     fn relink(&mut self, node: usize) {
-        let (previous, next) = (self.previous[node], self.next[node]);
+        let previous = self.previous[node];
+        let next = self.next[node];
         (self.next[previous], self.previous[next]) = (node, node);
     }
 }

@@ -1,4 +1,4 @@
-//! What a start makes of the log that a process has left.
+//! Tests of recovery from the records that a process leaves behind.
 
 use super::Recovered;
 use crate::contents::{Contents, Gap};
@@ -9,7 +9,7 @@ use devts_proto::claim::{TypeEntry, put_event_header};
 use devts_proto::{Life, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// An event of a life, by its number.
+/// An event, identified by origin and sequence number.
 type Event = (Life, u64);
 
 fn life(node: u64, boot: u64) -> Life {
@@ -26,17 +26,17 @@ fn event() -> Vec<u8> {
     event
 }
 
-/// A process whose state is the set of the events that have changed it, and what its disk holds.
+/// A model of a process and its disk. The state is the set of events that have been applied.
 struct Process {
     random: u64,
     me: Life,
     peers: [Life; 2],
     state: BTreeSet<Event>,
     contents: Contents,
-    /// How many events it has emitted, and those that it has emitted to itself too and not handled yet.
+    /// The number of events emitted. `waiting` holds those that it emitted to itself and has not handled yet.
     emitted: u64,
     waiting: Vec<u64>,
-    /// What it has emitted in the turn of each event.
+    /// The reaction to each event.
     reactions: BTreeMap<Event, u64>,
     checkpoint: Option<Bytes>,
     log: Records,
@@ -54,13 +54,13 @@ impl Process {
         self.emitted
     }
 
-    /// The turn of an event, which may emit another one to the others.
-    fn turn(&mut self, of: Event) -> Option<(u64, u64)> {
-        self.state.insert(of);
+    /// Handles an event, and sometimes reacts by emitting an event to peers.
+    fn turn(&mut self, cause: Event) -> Option<(u64, u64)> {
+        self.state.insert(cause);
         (self.random(3) == 0).then(|| {
             let number = self.emit();
             self.state.insert((self.me, number));
-            self.reactions.insert(of, number);
+            self.reactions.insert(cause, number);
             (number, number)
         })
     }
@@ -72,7 +72,7 @@ impl Process {
         StoredState {
             contents: Contents { listed, gaps, ..Contents::default() },
             types: [(self.me, vec![entry()])].into(),
-            shape: String::new(),
+            schema: String::new(),
             bytes: self
                 .state
                 .iter()
@@ -89,7 +89,7 @@ impl Process {
             0..=3 => {
                 let reaction = self.turn((peer, next));
                 self.contents.advance(peer, next);
-                reaction.into_iter().for_each(|of| self.log.reactions(self.me, of, Some((peer, next))));
+                reaction.into_iter().for_each(|range| self.log.reactions(self.me, range, Some((peer, next))));
                 self.log.events(peer, next, 1, &event());
             }
             4 => {
@@ -103,7 +103,7 @@ impl Process {
             6 | 7 if !self.waiting.is_empty() => {
                 let number = self.waiting.remove(0);
                 let reaction = self.turn((self.me, number));
-                reaction.into_iter().for_each(|of| self.log.reactions(self.me, of, None));
+                reaction.into_iter().for_each(|range| self.log.reactions(self.me, range, None));
             }
             8 => {
                 self.contents.advance(peer, next + 1);
@@ -117,7 +117,7 @@ impl Process {
             }
             10 => self.log.state(&self.stored().encode()),
             11 => {
-                // Otherwise the process dies before the state is on the disk.
+                // Half of the time, model a crash before the checkpoint is durable.
                 if self.random(2) == 0 {
                     self.checkpoint = Some(self.stored().encode().into());
                     self.log = Records::default();
@@ -132,7 +132,7 @@ impl Process {
 }
 
 #[test]
-fn a_start_repeats_each_stored_event_that_the_state_lacks_once() {
+fn recovery_replays_each_unapplied_event_exactly_once() {
     for seed in 0..3000 {
         let mut process = Process {
             random: seed,
@@ -151,26 +151,33 @@ fn a_start_repeats_each_stored_event_that_the_state_lacks_once() {
         let found = Recovered::read(Found { state: process.checkpoint.clone(), commits }).unwrap();
         let state = found.state.as_ref().map(|state| state.bytes.to_vec()).unwrap_or_default();
         let mut state: BTreeSet<Event> =
-            state.chunks(3).map(|of| (life(of[0].into(), of[1].into()), of[2].into())).collect();
+            state.chunks(3).map(|id| (life(id[0].into(), id[1].into()), id[2].into())).collect();
         for run in &found.turns {
             for number in run.first..run.first + u64::from(run.count) {
-                assert!(state.insert((run.origin, number)), "twice: {run:?}, seed {seed}");
+                assert!(state.insert((run.origin, number)), "replayed twice: {run:?}, seed {seed}");
                 let reaction = process.reactions.get(&(run.origin, number));
-                reaction.into_iter().for_each(|own| assert!(state.insert((process.me, *own)), "seed {seed}"));
+                reaction.into_iter().for_each(|seq| assert!(state.insert((process.me, *seq)), "seed {seed}"));
             }
         }
         process.waiting.iter().for_each(|number| _ = process.state.insert((process.me, *number)));
         assert_eq!(state, process.state, "seed {seed}");
         process.contents.advance(process.me, process.emitted);
-        let (here, there) = (&process.contents, &found.contents);
-        assert!(!here.lacks(there) && !there.lacks(here), "{here:?}, {there:?}, seed {seed}");
+        let expected = &process.contents;
+        let recovered = &found.contents;
+        assert!(
+            !expected.is_missing_any_of(recovered) && !recovered.is_missing_any_of(expected),
+            "{expected:?}, {recovered:?}, seed {seed}"
+        );
     }
 }
 
-/// A full disk did not take event 3. Others send it again and those after it, and this node reacts again to event 4.
+/// Event 3 was dropped on a full disk. Peers resend it and all later events, so the node will react to event
+/// 4 again.
 #[test]
-fn events_after_missing_ones_are_left_to_others() {
-    let (me, peer, mut log) = (life(1, 1), life(2, 1), Records::default());
+fn recovery_skips_events_after_a_hole() {
+    let me = life(1, 1);
+    let peer = life(2, 1);
+    let mut log = Records::default();
     log.events(peer, 1, 2, &event().repeat(2));
     log.emitted(me, 1, &event());
     log.reactions(me, (1, 1), Some((peer, 4)));
@@ -183,8 +190,10 @@ fn events_after_missing_ones_are_left_to_others() {
 }
 
 #[test]
-fn a_life_that_returned_keeps_its_types() {
-    let (one, other, mut log) = (life(1, 1), life(2, 1), Records::default());
+fn origin_that_returns_after_being_forgotten_keeps_its_types() {
+    let one = life(1, 1);
+    let other = life(2, 1);
+    let mut log = Records::default();
     for origin in [one, other] {
         log.types(origin, 0, &[entry()]);
         log.events(origin, 1, 1, &event());

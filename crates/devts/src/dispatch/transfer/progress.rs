@@ -1,4 +1,4 @@
-//! The progress of a snapshot that this node receives, and the timeout of its donor.
+//! Tracks the progress of an incoming snapshot and times out unresponsive donors.
 
 use super::search::Search;
 use crate::contents::Gap;
@@ -9,29 +9,30 @@ use devts_proto::{Life, NodeId};
 use log::Level;
 use std::time::Duration;
 
-/// The least time between two log lines.
+/// The minimum interval between progress log lines.
 const LOG_EVERY: Duration = Duration::from_secs(10);
-/// Smaller snapshots arrive too soon to be worth a line.
+/// Progress is logged only for snapshots of at least this size.
 const LOGGED: usize = 1 << 20;
 
 impl Dispatch {
-    /// Starts the donor's timeout. It has this time to begin, and the same time after each part.
-    pub(super) fn await_state(&mut self, ask: u64, donor: NodeId, patience: Duration) {
+    /// Starts the timeout for a request. It restarts whenever a part of the snapshot arrives.
+    pub(super) fn await_state(&mut self, request_id: u64, donor: NodeId, timeout: Duration) {
         self.core.awaited.begin(donor, self.core.runtime.now());
-        self.push_after(patience, Item::StateLate { ask });
+        self.push_after(timeout, Item::SnapshotTimeout { request_id });
     }
 
-    pub(in crate::dispatch) fn state_arriving(
+    pub(in crate::dispatch) fn on_snapshot_progress(
         &mut self,
         from: NodeId,
-        ask: u64,
+        request_id: u64,
         (received, len): (usize, usize),
     ) {
-        let accepts = |search: &Search| !search.is_in_background() && search.has_asked(ask, from);
+        let accepts = |search: &Search| !search.is_in_background() && search.is_pending(request_id, from);
         if !self.transfer.search.as_ref().is_some_and(accepts) {
             return;
         }
-        let (arriving, now) = (Arriving { from, received, len }, self.core.runtime.now());
+        let arriving = Arriving { from, received, len };
+        let now = self.core.runtime.now();
         self.core.awaited.progress(arriving, now);
         if received < len && len >= LOGGED && now >= self.transfer.next_progress_log {
             self.transfer.next_progress_log = now + LOG_EVERY;
@@ -39,46 +40,54 @@ impl Dispatch {
         }
     }
 
-    /// A snapshot has replaced missed events. A node that is too slow takes one after the other.
+    /// Logs that a snapshot was restored in place of missed events. If this repeats, the node is too slow to
+    /// keep up.
     pub(super) fn log_restored(&mut self, gap: Gap) {
         let Gap { origin: Life { node, .. }, first, last } = gap;
-        // A node that founded a cluster alone lacks all earlier events of the cluster that it merges with.
+        // A gap from event 1 is normal: a node that started alone is missing all earlier events of the
+        // cluster that it merges with.
         let (level, text) = match first {
-            1 => (Level::Info, format!("restored a snapshot, which holds the earlier events of node {node}")),
+            1 => {
+                (Level::Info, format!("restored a snapshot that contains the earlier events of node {node}"))
+            }
             _ => (
                 Level::Warn,
                 format!(
-                    "restored a snapshot, since no history holds events {first} to {last} of node {node} any more: if this repeats, look for slow turns"
+                    "restored a snapshot because no member retains events {first} to {last} of node {node} \
+                     any more: if this repeats, look for slow turns"
                 ),
             ),
         };
         self.core.log_problem(level, "devts::node", "restored", text);
     }
 
-    /// Requests a snapshot from another donor if this one is silent for `donor_timeout`. A late answer still counts, until
-    /// nothing has arrived for `join_timeout`. If turns need not wait for it, the search ends.
-    pub(in crate::dispatch) async fn state_late(&mut self, ask: u64) {
+    /// Handles the timer of a snapshot request.
+    ///
+    /// After `donor_timeout` without progress, the next donor is tried. A late response is still accepted
+    /// until nothing has arrived for `join_timeout`. If none of the donors is ready, the search is abandoned
+    /// instead.
+    pub(in crate::dispatch) async fn on_snapshot_timeout(&mut self, request_id: u64) {
         let Some(search) = &self.transfer.search else { return };
-        let Some((donor, is_silent)) = search.requests.get(&ask).copied() else { return };
-        let timeout = if is_silent { self.core.config.join_timeout } else { self.patience(search) };
+        let Some((donor, timed_out)) = search.requests.get(&request_id).copied() else { return };
+        let timeout = if timed_out { self.core.config.join_timeout } else { self.request_timeout(search) };
         let left = self.core.awaited.since().saturating_add(timeout).saturating_sub(self.core.runtime.now());
         if !left.is_zero() {
-            return self.push_after(left, Item::StateLate { ask });
+            return self.push_after(left, Item::SnapshotTimeout { request_id });
         }
-        if self.waits_briefly(search) {
-            self.give_up_transfer().await; // turns go on
+        if self.uses_short_timeout(search) {
+            self.give_up_transfer().await; // releases the held turns
             return;
         }
         let Some(search) = &mut self.transfer.search else { return };
-        if is_silent {
-            search.end(ask);
+        if timed_out {
+            search.end(request_id);
             return self.advance().await;
         }
-        search.requests.insert(ask, (donor, true));
+        search.requests.insert(request_id, (donor, true));
         let text =
-            format!("node {donor} has sent nothing of its snapshot for {timeout:?}: asking another node");
+            format!("the snapshot from node {donor} made no progress for {timeout:?}: trying another node");
         self.core.log_problem(Level::Warn, "devts::node", &text, &text);
-        self.push_after(self.core.config.join_timeout, Item::StateLate { ask });
+        self.push_after(self.core.config.join_timeout, Item::SnapshotTimeout { request_id });
         self.advance().await;
     }
 }

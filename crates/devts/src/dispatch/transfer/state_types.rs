@@ -1,4 +1,5 @@
-//! Donors whose state type differs from the one that this node restores. Their snapshots would be misread.
+//! Detects donors whose state schema differs from ours, so that their snapshots are never decoded
+//! incorrectly.
 
 use crate::dispatch::Dispatch;
 use crate::shape::{self, KEEP_TYPE};
@@ -6,26 +7,29 @@ use devts_proto::Life;
 use log::Level;
 
 impl Dispatch {
-    /// Compares the shape of a peer's state with the type that this node restores.
-    pub(in crate::dispatch) async fn learn_shape(&mut self, of: Life, shape: &str) {
-        self.transfer.candidates.clear_mismatch(of);
-        let Some(taken) = &self.hooks.taken else { return };
-        let Some(what) = shape::state_misread(shape, taken) else {
-            return self.note_renamed(shape);
+    /// Compares the schema of a peer's state with the type that this node restores.
+    pub(in crate::dispatch) async fn learn_state_schema(&mut self, peer: Life, schema: &str) {
+        self.transfer.candidates.clear_mismatch(peer);
+        let Some(expected) = &self.hooks.taken else { return };
+        let Some(what) = shape::state_misread(schema, expected) else {
+            return self.note_renamed(schema);
         };
-        let node = of.node;
+        let node = peer.node;
         let why = format!(
-            "the state of node {node} is `{shape}`, and this node restores `{taken}` ({what}): {KEEP_TYPE}"
+            "the state of node {node} is `{schema}`, but this node restores `{expected}` ({what}): \
+             {KEEP_TYPE}"
         );
-        self.transfer.candidates.set_mismatch(of, why);
+        self.transfer.candidates.set_mismatch(peer, why);
         if self.transfer.search.is_some() {
             self.advance().await;
         }
     }
 
-    /// Logs a part of a state that this node knows under another name.
-    pub(in crate::dispatch) fn note_renamed(&self, shape: &str) {
-        if let Some(text) = self.hooks.taken.as_ref().and_then(|taken| shape::state_renamed(shape, taken)) {
+    /// Logs a warning if a field or variant of the state appears to have been renamed.
+    pub(in crate::dispatch) fn note_renamed(&self, schema: &str) {
+        if let Some(text) =
+            self.hooks.taken.as_ref().and_then(|expected| shape::state_renamed(schema, expected))
+        {
             self.core.log_problem(Level::Warn, "devts::node", &text, &text);
         }
     }

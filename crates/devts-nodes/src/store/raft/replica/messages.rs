@@ -1,4 +1,4 @@
-//! Turns what the Raft core asks for into records for the disk and messages with writes.
+//! Translates the actions of the `noraft` core into journal records and packets.
 
 use super::{MAX_APPEND, MAX_UNSENT, Replica, Round};
 use crate::store::raft::convert::{from_config, from_core};
@@ -7,15 +7,19 @@ use crate::store::storage::record::{DiskId, Entry, Record};
 use noraft::{Action, LogEntries, LogEntry, Message};
 
 impl Replica {
-    /// Moves what the core asks for to the output. Its own list would mix what several messages cause.
+    /// Moves the core's pending actions to the output. This must follow every message, because the core's own
+    /// queue merges the actions of consecutive messages.
     pub(super) fn drain(&mut self) {
         let mut voted = false;
         while let Some(action) = self.raft.actions_mut().next() {
             match action {
-                Action::SetElectionTimeout => self.restarts_timer = true,
+                Action::SetElectionTimeout => self.resets_timer = true,
                 Action::SaveCurrentTerm | Action::SaveVotedFor => voted = true,
                 Action::AppendLogEntries(list) => {
                     let after = list.prev_position().index.get();
+                    // Persist the commit index together with the append, so that a restart can apply these
+                    // entries without a leader. This record truncates the log at `after`, just as the append
+                    // does.
                     if self.committed() >= after {
                         Record::committed(after).add_to(&mut self.output.records);
                     }
@@ -29,7 +33,8 @@ impl Replica {
                     self.output.packets.extend(peers);
                 }
                 Action::SendMessage(to, message) => {
-                    if matches!(message, Message::AppendEntriesCall { .. }) && !self.repeat(to.get()) {
+                    if matches!(message, Message::AppendEntriesCall { .. }) && !self.start_catch_up(to.get())
+                    {
                         continue;
                     }
                     let packet = self.packet(&message);
@@ -46,16 +51,18 @@ impl Replica {
         self.output.commit = self.committed();
     }
 
-    /// Whether a follower can get what it lacks once more. Each answer would cause another message, and each message an answer: while writes go on,
-    /// their number would grow without end. So the follower must have answered the last one, or a later one if that was lost.
-    pub(super) fn repeat(&mut self, to: DiskId) -> bool {
+    /// Returns whether another catch-up message may be sent to a follower. If so, starts a new round for it.
+    ///
+    /// Under continuous writes a follower is always behind, so each response would trigger an append and each
+    /// append a response, and their number would grow without bound. So only one is in flight: the follower
+    /// must first echo its round, or a later round if it was lost.
+    pub(super) fn start_catch_up(&mut self, to: DiskId) -> bool {
         let term = self.raft.current_term().get();
-        let last = self.repeated.get(&to).copied().unwrap_or_default();
-        let is_answered =
-            last.term < term || self.confirmed.get(&to).is_some_and(|answered| *answered >= last);
+        let last = self.catch_up_rounds.get(&to).copied().unwrap_or_default();
+        let is_answered = last.term < term || self.confirmed.get(&to).is_some_and(|echoed| *echoed >= last);
         if is_answered {
             self.round += 1;
-            self.repeated.insert(to, Round { term, number: self.round });
+            self.catch_up_rounds.insert(to, Round { term, number: self.round });
         }
         is_answered
     }
@@ -66,7 +73,7 @@ impl Replica {
             Message::RequestVoteCall { last_position, .. } => Body::Vote { last: from_core(*last_position) },
             Message::RequestVoteReply { vote_granted, .. } => Body::Voted { granted: *vote_granted },
             Message::AppendEntriesReply { last_position, .. } => {
-                let round = if self.heard.term == term { self.heard.number } else { 0 };
+                let round = if self.leader_round.term == term { self.leader_round.number } else { 0 };
                 Body::Appended { last: from_core(*last_position), round }
             }
             Message::AppendEntriesCall { commit_index, entries, .. } => Body::Append {
@@ -79,8 +86,8 @@ impl Replica {
         Packet { store_id: self.store_id(), from: self.me, term, body }
     }
 
-    /// The entries with their writes, as many as fit.
-    pub(super) fn entries(&self, list: &LogEntries, mut room: usize) -> Vec<Entry> {
+    /// Returns the entries with their payloads, up to a total of `budget` bytes but at least one entry.
+    pub(super) fn entries(&self, list: &LogEntries, mut budget: usize) -> Vec<Entry> {
         let mut entries = Vec::new();
         for (at, entry) in list.iter_with_positions() {
             let entry = match entry {
@@ -89,16 +96,17 @@ impl Replica {
                 LogEntry::Command => Entry::Write(self.writes.get(from_core(at)).clone()),
             };
             let len = if let Entry::Write(write) = &entry { write.len() } else { 0 };
-            if len > room && !entries.is_empty() {
+            if len > budget && !entries.is_empty() {
                 break;
             }
-            room = room.saturating_sub(len);
+            budget = budget.saturating_sub(len);
             entries.push(entry);
         }
         entries
     }
 
-    pub(super) fn learn(&mut self, list: &LogEntries, entries: Vec<Entry>) {
+    /// Stores the payloads of `entries`, whose positions are in `list`.
+    pub(super) fn store_payloads(&mut self, list: &LogEntries, entries: Vec<Entry>) {
         for ((at, _), entry) in list.iter_with_positions().zip(entries) {
             if let Entry::Write(write) = entry {
                 self.writes.insert(from_core(at), write);

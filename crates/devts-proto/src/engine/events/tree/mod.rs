@@ -1,5 +1,5 @@
-//! The broadcast tree: for each origin, the link over which its events arrive and the neighbours to which
-//! this node forwards them. It is idle in a [full mesh](super::topology).
+//! The broadcast tree, which records for each origin the link on which its events arrive and the neighbours
+//! to which this node forwards them. It is unused in a [full mesh](super::topology).
 //!
 //! A node first forwards to all neighbours. A neighbour that receives an event twice prunes the slower link,
 //! and from then on only receives positions over it. This is the eager push of Plumtree (Leitao, Pereira,
@@ -47,13 +47,13 @@ pub(crate) struct BroadcastTree {
 #[derive(Debug)]
 struct Parent {
     link: Option<LinkId>,
-    /// When its last event or fragment arrived.
+    /// When the last event or fragment arrived from the parent.
     progressed_at: Instant,
-    /// Another neighbour has announced more events since then.
+    /// Another neighbour has announced a higher position since `progressed_at`.
     others_ahead: bool,
-    /// There are new events since the last announcement to pruned neighbours.
+    /// New events have arrived since the last announcement to pruned neighbours.
     unannounced: bool,
-    /// The progress below this node that was last reported to the parent.
+    /// The subtree summary that was last reported to the parent.
     reported: Subtree,
     past: Past,
 }
@@ -65,15 +65,16 @@ impl Parent {
             progressed_at: now,
             others_ahead: false,
             unannounced: true,
-            reported: Subtree::NOBODY,
+            reported: Subtree::EMPTY,
             past: Past::default(),
         }
     }
 
-    /// Makes this link the parent, and prunes the previous one.
+    /// Makes this link the parent, and prunes the previous parent.
     fn switch(&mut self, env: &mut Env, origin: Life, link: LinkId) {
         if self.link != Some(link) {
-            self.reported = Subtree::NOBODY;
+            // The new parent knows nothing about this subtree, so the next acknowledgement must report it.
+            self.reported = Subtree::EMPTY;
             if let Some(before) = self.link.replace(link) {
                 prune(env, before, origin);
             }
@@ -103,7 +104,7 @@ impl BroadcastTree {
         self.parents.remove(&origin);
     }
 
-    /// The earliest time at which a graft, an announcement, a lag check or an expiry is due.
+    /// Returns the earliest time at which a graft, an announcement, a lag check or an expiry is due.
     pub(crate) fn next_deadline(&self) -> Instant {
         self.next_graft().min(self.announce_at).min(self.next_lag_check()).min(self.detached.next_expiry())
     }
@@ -116,7 +117,7 @@ impl BroadcastTree {
         self.parents.get(&origin)?.link
     }
 
-    /// When the events of `origin` arrived here.
+    /// Returns the arrival times of the events of `origin`.
     pub(super) fn past(&self, origin: Life) -> Option<&Past> {
         self.parents.get(&origin).map(|parent| &parent.past)
     }
@@ -136,23 +137,29 @@ impl BroadcastTree {
             return false;
         }
         if !self.parents.contains_key(&origin) {
-            // Neighbours refuse the events of an unknown origin, so its announcement must go first.
+            // Neighbours drop events of an origin that they do not know, so its membership claim must be sent
+            // first.
             gossip::flush(env);
         }
-        let stopped = env.links.get(&id).is_some_and(|link| link.flow.pruned_by_us.contains(&origin));
+        let is_pruned = env.links.get(&id).is_some_and(|link| link.flow.pruned_by_us.contains(&origin));
         let parent = self.parents.entry(origin).or_insert_with(|| Parent::new(now));
         parent.past.record(now, first - 1, env.config.slow_after);
-        (parent.progressed_at, parent.others_ahead, parent.unannounced) = (now, false, true);
+        parent.progressed_at = now;
+        parent.others_ahead = false;
+        parent.unannounced = true;
+        // Only arm the timer. Resetting it for each run would postpone announcements forever under load.
         if self.announce_at == Instant::NEVER {
             self.announce_at = now + env.config.heartbeat;
         }
-        if !stopped {
+        // Events can still be in flight on a link that was just pruned. That link must not become the parent
+        // again, because its peer is about to stop sending.
+        if !is_pruned {
             parent.switch(env, origin, id);
         }
         forward_to_neighbours(env, history, id, origin, first)
     }
 
-    /// A fragment of a long event arrived, which counts as progress if it came from the parent.
+    /// Counts a fragment of a large event as progress if it came from the parent.
     pub(super) fn on_fragment(&mut self, now: Instant, link: LinkId, origin: Life) {
         if let Some(parent) = self.parents.get_mut(&origin).filter(|parent| parent.link == Some(link)) {
             parent.progressed_at = now;
@@ -162,18 +169,21 @@ impl BroadcastTree {
     /// Handles duplicate events of `origin`: their link is pruned, unless it leads to the parent.
     pub(super) fn on_duplicate(&mut self, env: &mut Env, id: LinkId, origin: Life) {
         let parent = self.parents.get_mut(&origin).filter(|parent| parent.link != Some(id));
-        let itself = env.links.get(&id).and_then(Link::active_peer) == Some(origin);
+        let is_from_origin = env.links.get(&id).and_then(Link::active_peer) == Some(origin);
         match parent {
-            Some(parent) if itself => parent.switch(env, origin, id), // the origin itself is never pruned
-            _ if !itself && (parent.is_some() || direct_link(env, origin).is_some()) => {
+            // The origin cannot be pruned, so make it the parent and prune the other link instead.
+            Some(parent) if is_from_origin => parent.switch(env, origin, id),
+            _ if !is_from_origin && (parent.is_some() || direct_link(env, origin).is_some()) => {
                 prune(env, id, origin)
             }
             _ => {}
         }
     }
 
-    /// Whether the parent is still delivering events of `origin`. A parent that waits for credit counts too:
-    /// turns are slow here, and another parent would be no faster.
+    /// Returns whether the parent is still delivering events of `origin`.
+    ///
+    /// A parent that is waiting for credit counts as delivering: the local handlers are the bottleneck, so
+    /// another parent would be no faster.
     pub(super) fn is_parent_delivering(&self, env: &Env, origin: Life) -> bool {
         let Some(parent) = self.parents.get(&origin) else { return false };
         let Some(link) = parent.link.and_then(|link| env.links.get(&link)) else { return false };
@@ -192,7 +202,8 @@ impl BroadcastTree {
         let late = |parent: &Parent| parent.others_ahead && now >= parent.progressed_at + GRAFT_AFTER;
         let overdue = origins_where(&self.parents, late);
         for origin in &overdue {
-            self.parents.get_mut(origin).expect("just listed").others_ahead = false;
+            self.parents.get_mut(origin).expect("the key was collected from this map above").others_ahead =
+                false;
         }
         overdue
     }
@@ -206,21 +217,25 @@ impl BroadcastTree {
     pub(super) fn remove_parent(&mut self, closed: LinkId) -> Vec<Life> {
         let orphaned = origins_where(&self.parents, |parent| parent.link == Some(closed));
         for origin in &orphaned {
-            self.parents.get_mut(origin).expect("just listed").link = None;
+            self.parents.get_mut(origin).expect("the key was collected from this map above").link = None;
         }
         orphaned
     }
 
-    /// Announces new positions to pruned neighbours: with each heartbeat, or equally often on busy links.
+    /// Announces new positions to the neighbours outside the tree (Plumtree's lazy push), once per heartbeat
+    /// interval.
     pub(super) fn announce_positions(&mut self, env: &mut Env, history: &History) {
         self.announce_at = Instant::NEVER;
         let news = origins_where(&self.parents, |parent| parent.unannounced);
         self.parents.values_mut().for_each(|parent| parent.unannounced = false);
         if env.members.me().is_guest() {
-            return; // no node should request events from a guest
+            // Guests forward nothing, so they must not attract requests.
+            return;
         }
         for id in env.active_links() {
             let link = &env.links[&id];
+            // The parent gets acknowledgements and children get the events themselves, so neither needs an
+            // announcement.
             let unfed = |origin: &&Life| {
                 self.parents[origin].link != Some(id)
                     && link.peer() != Some(**origin)
@@ -235,7 +250,7 @@ impl BroadcastTree {
     }
 }
 
-/// The neighbour with the most events of `origin`. A child of this node comes last, to avoid a cycle.
+/// Returns the neighbour with the most events of `origin`. Children of this node rank last, to avoid a cycle.
 pub(super) fn best_parent(env: &Env, origin: Life) -> Option<LinkId> {
     let is_usable = |link: &&Link| {
         link.active_peer().is_some_and(|peer| env.neighbours.contains(peer.node))
@@ -256,10 +271,11 @@ fn forward_to_neighbours(env: &mut Env, history: &History, from: LinkId, origin:
         return false;
     }
     let position = history.position(origin);
-    let near = &env.neighbours;
+    let neighbours = &env.neighbours;
     let mut has_new_child = false;
     for link in env.links.values_mut().filter(|link| link.id != from && link.flow.synced && !link.draining) {
-        let Some(peer) = link.active_peer().filter(|peer| *peer != origin && near.contains(peer.node)) else {
+        let Some(peer) = link.active_peer().filter(|peer| *peer != origin && neighbours.contains(peer.node))
+        else {
             continue;
         };
         let flow = &mut link.flow;
@@ -267,7 +283,9 @@ fn forward_to_neighbours(env: &mut Env, history: &History, from: LinkId, origin:
         if flow.pruned_by_peer.contains(&origin) || flow.cursors.contains_key(&origin) || has >= position {
             continue;
         }
-        debug_assert!(peer != origin, "an origin is not told of its own events");
+        debug_assert!(peer != origin, "events are never forwarded to their origin");
+        // Start at the new events. A child that is missing older ones sees them as out of order and rewinds
+        // the cursor with `Want`.
         flow.cursors.insert(origin, Cursor { next: first.max(has + 1), offset: 0 });
         has_new_child = true;
     }
@@ -280,8 +298,10 @@ fn prune(env: &mut Env, id: LinkId, origin: Life) {
     let Some(link) = env.links.get_mut(&id).filter(|link| link.is_active()) else {
         return;
     };
+    // Reporting an empty subtree stops the origin from waiting for receivers that now report through another
+    // parent.
     if link.peer() == Some(origin) {
-        let Subtree { upto, members, depth } = Subtree::NOBODY;
+        let Subtree { upto, members, depth } = Subtree::EMPTY;
         env.send_frame(id, &Frame::Behind { origin, upto, members, depth });
     } else if link.flow.pruned_by_us.insert(origin) {
         env.send_frame(id, &Frame::Want { origin, from: u64::MAX });

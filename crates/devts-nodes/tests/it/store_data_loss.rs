@@ -1,17 +1,17 @@
-//! Disks of a `Store` that have less than they had: old copies, and the images of backups.
+//! Tests of `Store` disks that have lost data, because they were restored from old copies or disk images.
 
-use crate::lines;
-use crate::store::{ends_within, leader, on, start};
+use crate::logs;
+use crate::store::{completes_within, leader, start, store_on};
 use devts::sim::{Disk, Run, Shared, Sim, seeds};
 use devts::{Result, Runtime};
 use devts_nodes::store::{RemoteStore, Store, StoreHandle};
 use std::time::Duration;
 
-/// The files of a machine, as a backup has them.
+/// A disk image: the names and contents of a host's files.
 type Image = Vec<(String, Vec<u8>)>;
 
 fn disk(run: &Run<Store>, at: usize) -> Disk {
-    run.cluster().machine(at).expect("it exists").disk()
+    run.cluster().machine(at).expect("the host exists").disk()
 }
 
 /// Lets a node that halts with an error stay down, instead of failing the simulation.
@@ -24,43 +24,45 @@ fn expect_halts(run: &Run<Store>) {
 
 fn save(disk: &Disk) -> Image {
     let read = |name: String| {
-        let file = disk.open(&name).expect("it exists");
-        let mut bytes = vec![0; file.len().expect("the disk is well") as usize];
-        file.read_exact_at(0, &mut bytes).expect("it is so long");
+        let file = disk.open(&name).expect("the file exists");
+        let mut bytes = vec![0; file.len().expect("the disk is healthy") as usize];
+        file.read_exact_at(0, &mut bytes).expect("the file has this length");
         (name, bytes)
     };
     disk.list().into_iter().map(read).collect()
 }
 
-fn put_back(disk: &Disk, image: &Image) {
-    disk.list().iter().for_each(|name| disk.remove(name).expect("it exists"));
+fn restore_image(disk: &Disk, image: &Image) {
+    disk.list().iter().for_each(|name| disk.remove(name).expect("the file exists"));
     for (name, bytes) in image {
-        let file = disk.open(name).expect("the disk is well");
-        file.append(bytes).expect("there is room");
-        file.sync().expect("the disk is well");
+        let file = disk.open(name).expect("the disk is healthy");
+        file.append(bytes).expect("the disk has free space");
+        file.sync().expect("the disk is healthy");
     }
 }
 
 async fn put(run: &Run<Store>, at: usize, value: &str) -> Result {
-    Ok(on(run, at).put("a", value).await.map(drop)?)
+    Ok(store_on(run, at).put("a", value).await.map(drop)?)
 }
 
 async fn get(run: &Run<Store>, at: usize) -> Result<String> {
-    let found = on(run, at).get("a").await?;
-    Ok(String::from_utf8(found.expect("it was put").value.to_vec())?)
+    let found = store_on(run, at).get("a").await?;
+    Ok(String::from_utf8(found.expect("the key was written").value.to_vec())?)
 }
 
-/// The leader remembers more than the disk has. It must not take the answers of that node for late ones, or its vote would be lost in silence.
+/// The leader's match index is ahead of the restored disk. If it dismissed that node's responses as delayed,
+/// the store would silently lose a voter.
 #[test]
-fn a_disk_that_lost_the_end_of_its_log_gets_it_again() {
+fn leader_repairs_a_follower_that_lost_its_log_tail() {
     seeds(2).check(|sim: &mut Sim<Store>| {
         sim.joining(3, start);
-        ends_within(sim, 60, async move |run: Run<Store>| -> Result {
-            lines::keep();
+        completes_within(sim, 60, async move |run: Run<Store>| -> Result {
+            logs::capture();
             run.sleep(Duration::from_secs(5)).await;
             put(&run, 0, "1").await?;
             let leads = leader(&run).await;
-            let (at, other) = ((leads + 1) % 3, (leads + 2) % 3);
+            let at = (leads + 1) % 3;
+            let other = (leads + 2) % 3;
             run.sleep(Duration::from_secs(1)).await;
             run.kill(at);
             let old = save(&disk(&run, at));
@@ -71,11 +73,11 @@ fn a_disk_that_lost_the_end_of_its_log_gets_it_again() {
             }
             run.sleep(Duration::from_secs(1)).await;
             run.kill(at);
-            put_back(&disk(&run, at), &old);
+            restore_image(&disk(&run, at), &old);
             run.start(at);
             run.sleep(Duration::from_secs(3)).await;
             assert_eq!(get(&run, at).await?, "9");
-            assert_eq!(lines::here("has lost writes that it had acknowledged"), 1);
+            assert_eq!(logs::count("has lost writes that it had acknowledged"), 1);
             run.kill(other);
             put(&run, leads, "10").await?;
             run.start(other);
@@ -84,19 +86,21 @@ fn a_disk_that_lost_the_end_of_its_log_gets_it_again() {
     });
 }
 
-/// Two nodes that know nothing of the last writes decide without the third. That one must not drop them without a word.
+/// Two nodes without the latest writes form a quorum. The third node, which has those writes, must not
+/// silently discard them.
 #[test]
-fn a_node_stops_rather_than_drop_what_the_store_has_acknowledged() {
+fn node_stops_instead_of_discarding_committed_entries() {
     seeds(2).check(|sim: &mut Sim<Store>| {
         sim.joining(3, start);
-        ends_within(sim, 60, async move |run: Run<Store>| -> Result {
-            lines::keep();
+        completes_within(sim, 60, async move |run: Run<Store>| -> Result {
+            logs::capture();
             expect_halts(&run);
             run.sleep(Duration::from_secs(5)).await;
             put(&run, 0, "1").await?;
             run.sleep(Duration::from_secs(1)).await;
             let leads = leader(&run).await;
-            let (at, away) = ((leads + 1) % 3, (leads + 2) % 3);
+            let at = (leads + 1) % 3;
+            let away = (leads + 2) % 3;
             let old = save(&disk(&run, at));
             run.kill(away);
             for number in 2..6 {
@@ -105,14 +109,14 @@ fn a_node_stops_rather_than_drop_what_the_store_has_acknowledged() {
             run.sleep(Duration::from_secs(1)).await;
             run.kill(leads);
             run.kill(at);
-            put_back(&disk(&run, at), &old);
+            restore_image(&disk(&run, at), &old);
             run.start(at);
             run.start(away);
             run.sleep(Duration::from_secs(5)).await;
             put(&run, at, "other").await?;
             run.start(leads);
             run.sleep(Duration::from_secs(5)).await;
-            assert_eq!(lines::here("This node stops, so that nobody gets two different answers"), 1);
+            assert_eq!(logs::count("This node stops to avoid serving inconsistent results"), 1);
             assert!(run.node(leads).is_none());
             assert_eq!(get(&run, away).await?, "other");
             Ok(())
@@ -120,32 +124,34 @@ fn a_node_stops_rather_than_drop_what_the_store_has_acknowledged() {
     });
 }
 
-/// Three machines are put back to images that were taken one after the other. The newest of them has all that the others have.
+/// Three hosts are restored from images taken at different times. The newest image contains all writes of the
+/// other two, and must win.
 #[test]
-fn machines_from_images_of_different_times_answer_the_same() {
+fn hosts_restored_from_different_images_converge_on_the_newest() {
     seeds(3).check(|sim: &mut Sim<Store>| {
         sim.joining(3, start);
         let large = sim.random().is_multiple_of(2);
-        ends_within(sim, 60, async move |run: Run<Store>| -> Result {
+        completes_within(sim, 60, async move |run: Run<Store>| -> Result {
             run.sleep(Duration::from_secs(5)).await;
-            let (mut images, mut number) = (Vec::new(), 0);
+            let mut images = Vec::new();
+            let mut number = 0;
             for at in 0..3 {
                 for _ in 0..30 {
                     number += 1;
                     let value = if large { vec![number; 300_000] } else { vec![number] };
-                    on(&run, 0).put(format!("key/{}", number % 10), value).await?;
+                    store_on(&run, 0).put(format!("key/{}", number % 10), value).await?;
                 }
                 run.sleep(Duration::from_secs(1)).await;
                 images.push(save(&disk(&run, at)));
             }
             (0..3).for_each(|at| run.kill(at));
             for (at, image) in images.iter().enumerate() {
-                put_back(&disk(&run, at), image);
+                restore_image(&disk(&run, at), image);
                 run.start(at);
             }
             run.sleep(Duration::from_secs(10)).await;
             for at in 0..3 {
-                let store = on(&run, at);
+                let store = store_on(&run, at);
                 let found = store.scan("key/").await?;
                 let values: Vec<u8> = found.iter().map(|(_, found)| found.value[0]).collect();
                 assert_eq!(values, [90, 81, 82, 83, 84, 85, 86, 87, 88, 89], "node {at}");
@@ -156,16 +162,17 @@ fn machines_from_images_of_different_times_answer_the_same() {
     });
 }
 
-/// Two nodes are put back to the same moment, and decide anew. The third has another write at the same place of the log, from the same term.
+/// Two nodes are rolled back to the same moment and commit a new write. The third has a different write with
+/// the same index and term, which Raft itself cannot detect.
 #[test]
-fn a_node_whose_map_differs_from_that_of_the_others_stops() {
+fn node_stops_when_its_map_diverges_from_the_majority() {
     let compared = Shared::<usize>::default();
     let seen = compared.clone();
     seeds(2).check(move |sim: &mut Sim<Store>| {
         let compared = compared.clone();
         sim.joining(3, start);
-        ends_within(sim, 90, async move |run: Run<Store>| -> Result {
-            lines::keep();
+        completes_within(sim, 90, async move |run: Run<Store>| -> Result {
+            logs::capture();
             expect_halts(&run);
             run.sleep(Duration::from_secs(5)).await;
             put(&run, 0, "1").await?;
@@ -178,38 +185,39 @@ fn a_node_whose_map_differs_from_that_of_the_others_stops() {
             run.sleep(Duration::from_secs(1)).await;
             (0..3).for_each(|at| run.kill(at));
             for (at, old) in [1, 2].into_iter().zip(&old) {
-                put_back(&disk(&run, at), old);
+                restore_image(&disk(&run, at), old);
                 run.start(at);
             }
             run.sleep(Duration::from_secs(5)).await;
             put(&run, 1, "second").await?;
             run.start(0);
             run.sleep(Duration::from_secs(8)).await;
-            assert!(run.node(0).is_none(), "it has another value than the others");
-            compared.with(|compared| *compared += lines::here("differs from that of this node"));
+            assert!(run.node(0).is_none(), "the diverged node must stop");
+            compared.with(|compared| *compared += logs::count("differs from that of this node"));
             assert_eq!(get(&run, 2).await?, "second");
             Ok(())
         });
     });
-    assert!(seen.get() > 0, "no run had two writes at one place");
+    assert!(seen.get() > 0, "no simulation produced two writes at the same log position");
 }
 
-/// All disks are lost, and one new one has a backup.
+/// All disks are lost, and one of the new disks contains a backup.
 #[test]
-fn a_new_store_begins_with_a_backup_on_one_node() {
+fn new_store_is_restored_from_a_backup_on_one_node() {
     seeds(2).check(|sim: &mut Sim<Store>| {
         sim.joining(3, start);
-        ends_within(sim, 60, async move |run: Run<Store>| -> Result {
+        completes_within(sim, 60, async move |run: Run<Store>| -> Result {
             run.sleep(Duration::from_secs(5)).await;
             put(&run, 0, "1").await?;
-            let node = run.node(1).expect("it runs");
-            let backup = RemoteStore::new(&node, run.node(2).expect("it runs").id()).backup().await?;
+            let node = run.node(1).expect("the node is running");
+            let backup =
+                RemoteStore::new(&node, run.node(2).expect("the node is running").id()).backup().await?;
             let last = StoreHandle::from(node).put("b", "later").await?;
             (0..3).for_each(|at| run.kill(at));
             for at in 0..3 {
-                put_back(&disk(&run, at), &Image::new());
+                restore_image(&disk(&run, at), &Image::new());
                 if at == 1 {
-                    let machine = run.cluster().machine(at).expect("it exists");
+                    let machine = run.cluster().machine(at).expect("the host exists");
                     let file = Runtime::disk(&machine, "store".as_ref())?.open("backup")?;
                     file.write_at(0, &backup)?;
                     file.sync()?;
@@ -220,9 +228,9 @@ fn a_new_store_begins_with_a_backup_on_one_node() {
             for at in 0..3 {
                 assert_eq!(get(&run, at).await?, "1");
             }
-            let store = on(&run, 2);
+            let store = store_on(&run, 2);
             assert_eq!(store.get("b").await?, None);
-            assert!(store.put("b", "new").await? > last, "receivers of fences would refuse the new ones");
+            assert!(store.put("b", "new").await? > last, "fencing tokens must increase across a restore");
             Ok(())
         });
     });
