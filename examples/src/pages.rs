@@ -23,3 +23,6 @@ struct Operations;
 
 #[doc = include_str!("../../docs/troubleshooting.md")]
 struct Troubleshooting;
+
+#[doc = include_str!("../../docs/reference/limits.md")]
+struct Limits;

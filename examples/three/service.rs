@@ -8,7 +8,7 @@ use axum::http::header::{COOKIE, SET_COOKIE};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{Html, IntoResponse, Response};
 use axum::{Router, routing::get, routing::post};
-use devts::{Event, Fed, Node, NodeHandle};
+use devts::{Event, FeedItem, Node, NodeHandle};
 use devts_nodes::store::{Store, StoreHandle};
 use devts_nodes::{Kv, KvHandle};
 use serde::{Deserialize, Serialize};
@@ -182,8 +182,8 @@ impl App {
                     send(&mut socket, &status).await?;
                 }
                 next = said.next() => match next {
-                    Some(Fed::Item(line)) => send(&mut socket, &json!(line)).await?,
-                    Some(Fed::Lagged(_)) | None => return Ok(()), // the page reconnects and reloads
+                    Some(FeedItem::Item(line)) => send(&mut socket, &json!(line)).await?,
+                    Some(FeedItem::Lagged(_)) | None => return Ok(()), // the page reconnects and reloads
                 },
                 text = socket.recv() => {
                     let Some(Message::Text(text)) = text.transpose()? else { return Ok(()) };

@@ -2,19 +2,19 @@
 //! by path.
 
 #[allow(dead_code, reason = "devts uses the rest")]
-#[path = "../../crates/devts/src/shape/form.rs"]
-mod form;
+#[path = "../../crates/devts/src/schema/layout.rs"]
+mod layout;
 #[allow(dead_code, reason = "devts uses the rest")]
-#[path = "../../crates/devts/src/shape/misread.rs"]
+#[path = "../../crates/devts/src/schema/misread.rs"]
 mod misread;
 
-use form::Form;
+use layout::Layout;
 
 /// Parses the first line and the rest of the input as two schemas, and compares them.
 pub fn play(data: &[u8]) {
     let text = String::from_utf8_lossy(data);
     let (given, taken) = text.split_once('\n').unwrap_or((&text, "{a:u8,b:(str,?i64),c:[<A|B:u8>]}"));
-    let given = Form::of(given);
+    let given = Layout::of(given);
     assert_eq!(given.misread_as(&given), None, "{text}");
-    _ = given.misread_as(&Form::of(taken));
+    _ = given.misread_as(&Layout::of(taken));
 }

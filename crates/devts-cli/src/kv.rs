@@ -7,7 +7,7 @@ use crate::map::{Kind, Map};
 use crate::output::{Lines, json, line, note, one_line, printable};
 use clap::Subcommand;
 use devts::ChannelError;
-use devts_nodes::{Fed, VALUE_MAX};
+use devts_nodes::{FeedItem, VALUE_MAX};
 use serde::Serialize;
 use std::fmt;
 use std::io::{IsTerminal, Read, Write};
@@ -280,8 +280,8 @@ async fn print_changes(map: &Map, prefix: &str, lines: &Lines) -> Result<(), Cha
     let mut changes = map.watch(prefix).await?;
     while let Some(change) = changes.next().await? {
         match change {
-            Fed::Item(change) => lines.print(&Entry::new(change.key, change.value.as_deref(), None)),
-            Fed::Lagged(count) => {
+            FeedItem::Item(change) => lines.print(&Entry::new(change.key, change.value.as_deref(), None)),
+            FeedItem::Lagged(count) => {
                 lines.note(format!("{count} changes were skipped because this watch fell behind"))
             }
         }

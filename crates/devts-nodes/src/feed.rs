@@ -66,10 +66,10 @@ impl<T> Drop for Listeners<T> {
 #[cfg(test)]
 mod tests {
     use super::Listeners;
-    use devts::{Fed, Feed};
+    use devts::{Feed, FeedItem};
     use futures_util::{FutureExt, StreamExt};
 
-    fn drain(feed: &mut Feed<u32>) -> Vec<Fed<u32>> {
+    fn drain(feed: &mut Feed<u32>) -> Vec<FeedItem<u32>> {
         std::iter::from_fn(|| feed.next().now_or_never().flatten()).collect()
     }
 
@@ -81,12 +81,12 @@ mod tests {
             listeners.notify("ab", &number, 10);
             listeners.notify("b", &100, 10);
         }
-        assert_eq!(drain(&mut feed), [Fed::Lagged(3), Fed::Item(3), Fed::Item(4)]);
+        assert_eq!(drain(&mut feed), [FeedItem::Lagged(3), FeedItem::Item(3), FeedItem::Item(4)]);
         listeners.notify("a", &5, 10);
-        assert_eq!(drain(&mut feed), [Fed::Item(5)]);
+        assert_eq!(drain(&mut feed), [FeedItem::Item(5)]);
         listeners.notify("a", &6, 10);
         listeners.notify("a", &7, 100);
-        assert_eq!(drain(&mut feed), [Fed::Lagged(1), Fed::Item(7)]);
+        assert_eq!(drain(&mut feed), [FeedItem::Lagged(1), FeedItem::Item(7)]);
     }
 
     #[test]
@@ -97,11 +97,11 @@ mod tests {
         listeners.skip();
         listeners.skip();
         listeners.notify("a", &2, 10);
-        assert_eq!(drain(&mut feed), [Fed::Item(1), Fed::Lagged(2), Fed::Item(2)]);
+        assert_eq!(drain(&mut feed), [FeedItem::Item(1), FeedItem::Lagged(2), FeedItem::Item(2)]);
         listeners.notify("a", &3, 10);
         listeners.skip();
         listeners.notify("a", &4, 25);
-        assert_eq!(drain(&mut feed), [Fed::Lagged(2), Fed::Item(4)]);
+        assert_eq!(drain(&mut feed), [FeedItem::Lagged(2), FeedItem::Item(4)]);
     }
 
     #[test]
@@ -110,7 +110,7 @@ mod tests {
         let mut feed = listeners.listen(String::new());
         listeners.notify("x", &1, 100);
         drop(listeners);
-        assert_eq!(StreamExt::next(&mut feed).now_or_never(), Some(Some(Fed::Item(1))));
+        assert_eq!(StreamExt::next(&mut feed).now_or_never(), Some(Some(FeedItem::Item(1))));
         assert_eq!(StreamExt::next(&mut feed).now_or_never(), Some(None));
     }
 

@@ -18,7 +18,7 @@
 //! Two nodes form a cluster. One writes a key, and the other sees the change:
 //!
 //! ```
-//! use devts_nodes::{Fed, Kv, KvHandle};
+//! use devts_nodes::{FeedItem, Kv, KvHandle};
 //!
 //! # fn main() -> devts::Result { devts::block_on(async {
 //! let first = devts::join((), Kv::default()).await?;
@@ -28,7 +28,7 @@
 //!
 //! let (_, mut changes) = reader.watch("drinks/").await?;
 //! writer.put("drinks/hot", "tea").await?;
-//! if let Some(Fed::Item(change)) = changes.next().await {
+//! if let Some(FeedItem::Item(change)) = changes.next().await {
 //!     assert_eq!(change.key, "drinks/hot");
 //! }
 //! # second.stop().await?; Ok(first.stop().await?) }) }
@@ -79,7 +79,9 @@ pub mod page;
 pub mod store;
 
 pub use clock::Stamp;
-pub use devts::{Fed, Feed};
+#[doc(hidden)]
+pub use devts::Fed;
+pub use devts::{Feed, FeedItem};
 pub use kv::deprecated::ClockTooFarAhead;
 #[allow(deprecated, reason = "re-exported for source compatibility")]
 pub use kv::deprecated::{Clock, Store};

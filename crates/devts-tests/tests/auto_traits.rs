@@ -147,3 +147,13 @@ fn futures_of_a_machine(store: &StoreHandle<Counter>) {
     send(store.read_local(|_| 1));
     send(store.observe(|_| 1));
 }
+
+/// The previous names of renamed types still work in paths, patterns and glob imports.
+fn previous_names_are_the_same_types(item: FeedItem<u8>, counters: stats::NodeCounters) {
+    use devts::Fed::*;
+
+    let (Item(_) | Fed::Lagged(_)) = item;
+    let _: nodes::Fed<u8> = nodes::FeedItem::Lagged(1);
+    let _: [Counted; 2] = [counters, stats::Counted::default()];
+    let _: security::NoSecurity = Security::plaintext_i_accept_the_risk();
+}

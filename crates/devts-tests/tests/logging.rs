@@ -73,7 +73,7 @@ async fn check_failure_line(runtime: &common::ArcRuntime, first: &Cluster) {
     let observer = &first.id().to_string()[..4];
     assert_eq!(
         logged(&format!(
-            "{} member n7 failed: lost by {observer} (1 of 1 observer), heard by nobody; {}",
+            "{} member n7 failed: lost by {observer} (1 of 1 observer), heard by no member; {}",
             info("devts::membership", first),
             lost.address()
         )),
@@ -404,8 +404,8 @@ fn each_error_in_a_key_or_certificate_file_is_logged_once() {
     for mistake in [
         "there is no key in it",
         "it does not begin with `devtskey1_`",
-        "is not valid before 2027-01-01 00:00:00 UTC, and this node's clock is earlier; this node goes on",
-        "expired at 2025-06-01 00:00:00 UTC; this node goes on",
+        "is not valid before 2027-01-01 00:00:00 UTC, and this node's clock is earlier; this node keeps using",
+        "expired at 2025-06-01 00:00:00 UTC; this node keeps using",
     ] {
         let lines: Vec<_> = lines.iter().filter(|line| line.contains(mistake)).collect();
         assert_eq!(lines.iter().filter(|line| !line.contains(" more, ")).count(), 1, "{mistake}: {lines:#?}");

@@ -1,4 +1,5 @@
-//! Encodes values at the end of a buffer, and decodes them. The default codec is postcard. An event can choose CBOR.
+//! Encodes values into message buffers, and decodes them. The default codec is postcard, and an event can opt
+//! into CBOR.
 
 pub(crate) mod cbor;
 mod depth;
@@ -20,16 +21,16 @@ use std::fmt;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Codec {
-    /// [postcard](https://postcard.jamesmunns.com): short and fast. Fields are identified by position, so both nodes
-    /// need the same definition. Events with another definition are refused.
+    /// [postcard](https://postcard.jamesmunns.com), which is compact and fast. Fields are identified by
+    /// position, so sender and receiver need the same schema. Events with a different schema are rejected.
     Postcard,
-    /// CBOR (RFC 8949), behind the feature `cbor`: longer and slower. Fields are identified by name, so definitions may
-    /// differ. Unknown fields are skipped, and missing ones need `#[serde(default)]`.
+    /// CBOR (RFC 8949), which is larger and slower, and requires the `cbor` feature. Fields are identified by
+    /// name, so schemas may differ. Unknown fields are skipped, and missing ones need `#[serde(default)]`.
     Cbor,
 }
 
 impl Codec {
-    /// The codec's number on the wire.
+    /// Returns the codec's id on the wire.
     pub(crate) fn number(self) -> u8 {
         match self {
             Codec::Postcard => 0,
@@ -37,7 +38,7 @@ impl Codec {
         }
     }
 
-    /// The codec with this number, or `None` if this build lacks it.
+    /// Returns the codec with this id, or `None` if this build does not support it.
     pub(crate) fn of(number: u8) -> Option<Codec> {
         match number {
             0 => Some(Codec::Postcard),
@@ -46,16 +47,16 @@ impl Codec {
         }
     }
 
-    /// Whether fields are identified by name, so that definitions may differ.
+    /// Returns whether fields are identified by name, so that schemas may differ.
     pub(crate) fn names_fields(self) -> bool {
         self != Codec::Postcard
     }
 
-    /// Decodes a value that takes all of `bytes`.
+    /// Decodes a value that spans all of `bytes`.
     ///
     /// # Errors
     ///
-    /// If the bytes are no such value, or more than one.
+    /// Fails if the bytes are not a valid encoding of `T`, or if bytes remain after the value.
     #[inline]
     pub fn decode<T: DeserializeOwned>(self, bytes: &[u8]) -> Result<T, DecodeError> {
         let (value, left) = match self {
@@ -75,19 +76,21 @@ fn from_postcard<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, usize), CodecE
     }
 }
 
-/// The same for a value with at most so many nested ones.
+/// Like [`from_postcard`], with an explicit limit on the nesting depth.
 #[inline]
 fn within<T: DeserializeOwned>(bytes: &[u8], depth: u32) -> Result<(T, usize), CodecError> {
     readable::begin_message();
-    let (mut deserializer, too_deep) = (postcard::Deserializer::from_bytes(bytes), Cell::new(false));
+    let mut deserializer = postcard::Deserializer::from_bytes(bytes);
+    let too_deep = Cell::new(false);
     let value = T::deserialize(Bounded::new(&mut deserializer, depth, &too_deep));
     let rest = value.and_then(|value| Ok((value, deserializer.finalize()?.len())));
     rest.map_err(|error| if too_deep.get() { CodecError::too_deep() } else { CodecError::of_postcard(error) })
 }
 
-/// A value that can be appended to a buffer: a serde value, which is encoded in postcard, or a value [`In`] its codec.
+/// A value that can be appended to a buffer. A plain serde value is encoded in postcard, and [`In`] selects a
+/// codec.
 pub(crate) trait Encode {
-    /// Appends the value. Returns the number of bytes above the limit.
+    /// Appends the value. Returns the number of bytes by which it exceeds the size limit.
     fn write(&self, out: InPlace<'_>) -> Result<usize, CodecError>;
 }
 
@@ -98,13 +101,13 @@ impl<T: Serialize> Encode for T {
     }
 }
 
-/// A value with its codec.
+/// A value paired with the codec to encode it in.
 #[derive(Debug)]
 pub(crate) struct In<'a, T>(pub(crate) Codec, pub(crate) &'a T);
 
 impl<T: Serialize> In<'_, T> {
-    /// As `write`, but fails if a field is left out in CBOR.
-    #[inline(never)] // so that all events in postcard take the short way
+    /// Like `write`, but fails if the value skips a field in CBOR.
+    #[inline(never)] // keeps the postcard fast path small
     pub(crate) fn write_whole(&self, out: InPlace<'_>) -> Result<usize, CodecError> {
         match noted(|| self.write(out)) {
             (Ok(_), Notes { left_out: 1.., .. }) => Err(CodecError::Misread("a field is left out".into())),
@@ -130,28 +133,28 @@ impl<T: Serialize> Encode for In<'_, T> {
     }
 }
 
-/// Why a value was not encoded. The buffer is unchanged.
+/// Why a value could not be encoded. The buffer is unchanged.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum EncodeError {
-    /// It needs `len` bytes, and the limit is `max`.
+    /// The encoding has `len` bytes, and the limit is `max`.
     TooLarge { len: usize, max: usize },
-    /// Its `Serialize` failed.
+    /// The value's `Serialize` failed.
     Serde(CodecError),
 }
 
-/// Appends to a vector up to `limit`, and only counts the bytes above it.
+/// A size-limited writer. It appends to a vector up to `limit`, and only counts the bytes beyond that.
 #[derive(Debug)]
 pub(crate) struct InPlace<'a> {
     out: &'a mut Vec<u8>,
     limit: usize,
-    /// The number of bytes above the limit.
+    /// The number of bytes beyond the limit.
     over: usize,
-    /// How many values may be nested.
+    /// The maximum nesting depth.
     depth: u32,
 }
 
 impl InPlace<'_> {
-    /// Appends these bytes. Returns the number of bytes above the limit.
+    /// Appends raw bytes. Returns the number of bytes beyond the limit.
     pub(crate) fn append(mut self, bytes: &[u8]) -> usize {
         self.extend(bytes);
         self.over
@@ -166,7 +169,7 @@ impl InPlace<'_> {
         }
     }
 
-    /// Appends the first `len` bytes. To copy all eight and drop the others takes less time than to copy a varying number.
+    /// Appends the first `len` bytes. Copying all eight and truncating is faster than a variable-length copy.
     #[inline]
     fn extend_short(&mut self, bytes: [u8; 8], len: usize) {
         if self.over == 0 && len <= self.limit - self.out.len() {
@@ -216,19 +219,19 @@ pub(crate) fn append<const HEAD: usize, T: Encode>(
     Ok(len)
 }
 
-/// Decodes a postcard value that takes all of `bytes`.
+/// Decodes a postcard value that spans all of `bytes`.
 #[inline]
 pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
     Codec::Postcard.decode(bytes)
 }
 
-/// Why bytes cannot be decoded as a value of the expected type.
+/// An error from decoding bytes as a value of the expected type.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum DecodeError {
     /// This many bytes are left over after the value.
     Trailing(usize),
-    /// The bytes do not encode such a value.
+    /// The bytes are not a valid encoding of the type.
     Serde(CodecError),
 }
 
@@ -243,17 +246,19 @@ impl fmt::Display for DecodeError {
 
 impl std::error::Error for DecodeError {}
 
-/// Why a codec cannot encode a value, or cannot decode bytes.
+/// An error from a codec, while encoding or decoding.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum CodecError {
-    /// An error of postcard.
+    /// An error from postcard.
     Postcard(postcard::Error),
-    /// More than 128 values are nested, or 1024 in a state. Each list, struct, enum and option counts, and a variant with fields twice in CBOR.
+    /// The value is nested more than 128 levels deep, or 1024 for a state. Each list, struct, enum and option
+    /// is one level. In CBOR, a variant with fields is two.
     TooDeep,
-    /// Other nodes would misread the value or its type. The text names the field or variant, and what to do.
+    /// Other nodes would decode the value incorrectly. The message names the field or variant, and says how
+    /// to fix it.
     Misread(Box<str>),
-    /// An error of the CBOR codec, such as the name of a missing field.
+    /// An error from the CBOR codec, such as a missing field.
     Cbor(Box<str>),
 }
 
@@ -263,13 +268,13 @@ impl CodecError {
         CodecError::TooDeep
     }
 
-    /// The reason if no node could decode the value, else the codec's own error.
+    /// Returns the error for `lost` if it is set, and the codec's own error otherwise.
     #[cold]
     fn lost(lost: Option<Lost>, error: CodecError) -> CodecError {
         lost.map_or(error, CodecError::from)
     }
 
-    /// The reason if an inner value was refused, else postcard's own error.
+    /// Returns the error of a nested `Cbor` value if one failed, and postcard's own error otherwise.
     #[cold]
     fn of_postcard(error: postcard::Error) -> CodecError {
         let is_custom = matches!(error, postcard::Error::SerdeSerCustom | postcard::Error::SerdeDeCustom);
@@ -302,7 +307,7 @@ mod tests {
     use super::{DecodeError, EncodeError, append, decode};
 
     #[test]
-    fn encodes_in_place_after_room_for_a_header() {
+    fn value_is_encoded_in_place_after_the_header() {
         let mut out = vec![9];
         assert_eq!(append(&mut out, [0; 2], &(1u8, "ab"), 100), Ok(4));
         assert_eq!(out, [9, 0, 0, 1, 2, b'a', b'b']);
@@ -337,7 +342,8 @@ mod tests {
         assert_eq!(out, [9]);
     }
 
-    /// The types of infos and channel messages are not checked before.
+    /// The types of member infos and channel messages are not checked in advance, so the decoding error has
+    /// to explain the problem.
     #[test]
     fn a_type_that_postcard_cannot_read_is_explained() {
         #[derive(Debug, serde::Serialize, serde::Deserialize)]
@@ -353,14 +359,14 @@ mod tests {
 
     #[cfg(feature = "cbor")]
     #[test]
-    fn a_value_in_cbor_inside_of_another_is_refused_with_its_reason() {
+    fn error_of_a_nested_cbor_value_is_preserved() {
         let refused = append(&mut Vec::new(), [], &(1u8, crate::message::cbor::Cbor(Some(None::<u8>))), 10);
         let Err(EncodeError::Serde(error)) = refused else { panic!("{refused:?}") };
         assert!(error.to_string().contains("`Some(None)`"), "{error}");
     }
 
     #[test]
-    fn left_over_bytes_are_refused() {
+    fn trailing_bytes_are_rejected() {
         assert_eq!(decode::<u8>(&[1, 2]), Err(DecodeError::Trailing(1)));
         assert!(matches!(decode::<u16>(&[]), Err(DecodeError::Serde(_))));
     }

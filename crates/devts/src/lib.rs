@@ -142,7 +142,6 @@
 mod address;
 mod api;
 mod config;
-mod contents;
 pub mod data;
 mod date;
 mod diagnostics;
@@ -151,8 +150,9 @@ mod driver;
 mod encode;
 mod error;
 mod event;
+mod event_set;
 mod joining;
-mod keeper;
+mod journal_writer;
 mod logging;
 mod macros;
 mod members;
@@ -160,8 +160,8 @@ mod message;
 mod node_core;
 mod queues;
 mod runtimes;
+mod schema;
 mod secure;
-mod shape;
 #[cfg(feature = "sim")]
 #[allow(
     clippy::disallowed_types,
@@ -193,7 +193,7 @@ pub use members::member::Member;
 pub use message::bytes::Bytes;
 pub use runtimes::{block_on, ctrl_c};
 pub use start::builder::{Builder, join};
-pub use sync::feed::Fed;
+pub use sync::feed::FeedItem;
 
 #[doc(inline)]
 pub use devts_rt as rt;
@@ -253,7 +253,7 @@ pub mod handlers {
     pub use crate::api::events::Events;
     pub use crate::api::node::{Answer, Deferred, Handler, IntoReply};
     pub use crate::api::reply::Reply;
-    pub use crate::contents::Gap;
+    pub use crate::event_set::Gap;
     pub use crate::message::rejected::Rejected;
 }
 
@@ -332,8 +332,6 @@ pub use config::{
     ConfigError, EngineConfig, NoSecurity as Security, NotLoopback, OnMinority, OnPanic, Profile,
 };
 #[doc(hidden)]
-pub use contents::Gap;
-#[doc(hidden)]
 pub use devts_proto::Life;
 #[doc(hidden)]
 pub use devts_proto::claim::GUEST;
@@ -342,13 +340,15 @@ pub use devts_proto::engine::{Counters, Refusal, Undeliverable};
 #[doc(hidden)]
 pub use devts_rt::{Runtime, Transport};
 #[doc(hidden)]
-pub use diagnostics::stats::{Counted, Stats, StatsError};
+pub use diagnostics::stats::{NodeCounters as Counted, Stats, StatsError};
 #[doc(hidden)]
 pub use diagnostics::why::{Why, WhyError};
 #[doc(hidden)]
 pub use encode::{Codec, CodecError, DecodeError};
 #[doc(hidden)]
 pub use event::Older;
+#[doc(hidden)]
+pub use event_set::Gap;
 #[doc(hidden)]
 pub use joining::error::{JoinError, TableError};
 #[doc(hidden)]
@@ -379,6 +379,8 @@ pub use start::app::{App, AppNode, Cx, NewApp, app};
 pub use start::seeds::ToSeeds;
 #[doc(hidden)]
 pub use start::state_slot::State;
+#[doc(hidden)]
+pub use sync::feed::FeedItem as Fed;
 #[doc(hidden)]
 pub use sync::scope::untraced;
 #[cfg(feature = "tracing")]

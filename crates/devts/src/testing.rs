@@ -1,7 +1,7 @@
 //! Test helpers that catch accidental changes to the schemas of events and state.
 
-use crate::shape::{Fingerprint, Shape};
-use crate::{Events, Node, shape, text};
+use crate::schema::{Fingerprint, Schema};
+use crate::{Events, Node, schema, text};
 use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::io::ErrorKind;
@@ -120,9 +120,9 @@ fn parse(text: &str) -> Result<Lines, String> {
 fn compare<N: Node>(text: &str, updates: bool) -> Result<Option<String>, String> {
     let mut locked = parse(text)?;
     let mut events = Events::<N>::new();
-    shape::take_panicked();
+    schema::take_panicked();
     N::events(&mut events);
-    if shape::take_panicked() {
+    if schema::take_panicked() {
         return Err("the type of an event, a reply or the state has panicked, as printed above. Samples \
                     such as \"a\" are deserialized on every start, so a binary with `panic = \"abort\"` \
                     would crash: make its `Deserialize` return an error instead"
@@ -131,7 +131,7 @@ fn compare<N: Node>(text: &str, updates: bool) -> Result<Option<String>, String>
     let before = locked.clone();
     let mut changed = String::new();
     for ty in events.entries.iter().filter_map(|entry| entry.ty) {
-        let (name, version, Shape { text, fingerprint, .. }) = (ty.name, ty.version, (ty.shape)());
+        let (name, version, Schema { text, fingerprint, .. }) = (ty.name, ty.version, (ty.schema)());
         let ours = (text, fingerprint);
         let known = locked.entry((name.into(), version)).or_insert_with(|| ours.clone());
         if let Some(how) = difference(&ours, known) {
@@ -214,7 +214,7 @@ fn compare_state(kind: &str, ours: &(String, Fingerprint), locked: &mut Lines, u
 #[cfg(test)]
 mod tests {
     use super::{check, compare};
-    use crate::shape::{Holds, Picky};
+    use crate::schema::{Holds, Picky};
     use crate::text::decode;
     use crate::{Answer, Context, Event, Events, Handler, Node, Result};
     use std::collections::BTreeMap;
@@ -353,7 +353,7 @@ mod tests {
 
     /// Formats an entry as earlier releases did, with the hash of the schema but not the schema itself.
     fn legacy_entry(name: &str, text: &str) -> String {
-        format!("{name} 1 {:016x}\n", crate::shape::fnv1a(text.as_bytes()))
+        format!("{name} 1 {:016x}\n", crate::schema::fnv1a(text.as_bytes()))
     }
 
     /// The legacy fingerprint of the map equals the current fingerprint of the list, which must not count as

@@ -31,7 +31,7 @@ pub(crate) use {
 pub(crate) use disabled::{outgoing, request_scope, turn_scope};
 
 use crate::encode::{self, Codec, In};
-use crate::shape::{AnyValue, ToSend};
+use crate::schema::{AnyValue, ToSend};
 
 /// The name of the events that carry the trace context of the next message.
 pub(crate) const TRACEPARENT: &str = "devts.traceparent";

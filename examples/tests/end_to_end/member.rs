@@ -2,7 +2,8 @@
 //! consecutive numbers, prints the numbers that it receives, and executes commands from stdin.
 
 use crate::process::{Process, Runtime, TIMEOUT};
-use devts::{Bytes, Context, Event, Gap, Keyring, Node, NodeHandle, NodeId, Result, Security, ctrl_c};
+use devts::security::NoSecurity;
+use devts::{Bytes, Context, Event, Gap, Keyring, Node, NodeHandle, NodeId, Result, ctrl_c};
 use devts_examples::{run, say};
 use futures_util::future::select;
 use serde::{Deserialize, Serialize};
@@ -80,7 +81,7 @@ fn run_as_member() {
         let mut joining = devts::join(seed, Counter { id, number: 0 })
             .node_id(NodeId::new(id).unwrap())
             .bind(bind)
-            .security(Security::plaintext_i_accept_the_risk())
+            .security(NoSecurity::plaintext_i_accept_the_risk())
             .runtime(runtime);
         let keys = Keyring::from_env("DEVTS_KEYS").ok();
         if let Some(keys) = keys.clone() {
@@ -192,7 +193,7 @@ impl Member {
 
     /// Waits until this member reports `peer` as failed.
     pub(crate) fn wait_failed(&self, peer: &Member) {
-        self.process.wait_log(&format!("heard by nobody; {}", peer.address));
+        self.process.wait_log(&format!("heard by no member; {}", peer.address));
     }
 
     /// Waits until this member's view has at least `all` members.

@@ -96,7 +96,7 @@ fn live_page_change_list_ignores_guests() {
     browser.wait(TIMEOUT, "document.querySelector('#status.bad')");
     let _again = Site::start_at(one.port, Runtime::Tokio, &port.to_string(), &directory);
     status("2 members, seen");
-    let ended = "the node of this page has ended, and another process answers";
+    let ended = "the node that served this page has stopped, and another process now responds";
     assert_eq!(browser.run(changes), json!([ended]));
     assert_eq!(browser.run("return document.querySelector('#node').hidden"), true);
 }
@@ -127,8 +127,8 @@ fn live_page_shows_store_leader_and_lease_holders() {
         StoreHandle::from(first.clone()).get("").await?; // wait until the store is bootstrapped
         let second = join(2).await?;
         StoreHandle::from(second.clone()).lease("report").spawn(async |_lease| std::future::pending().await);
-        row(&["n1", "leads"]);
-        row(&["n2", "follows without a vote"]);
+        row(&["n1", "leader"]);
+        row(&["n2", "learner"]);
         row(&["report", "n2"]);
         let schedule = StoreHandle::from(second.clone()).lease("invoices").schedule("* * * * * *", "UTC")?;
         schedule.spawn(async |_lease, _due| Err(devts::Error::msg("the database is down")));
@@ -137,8 +137,10 @@ fn live_page_shows_store_leader_and_lease_holders() {
             "/invoices.*failed1n2the database is down/.test(document.querySelector('#raft').textContent)",
         );
         first.stop().await?;
-        browser
-            .wait(TIMEOUT, "document.querySelector('#raft p.bad')?.textContent.startsWith('No node leads')");
+        browser.wait(
+            TIMEOUT,
+            "document.querySelector('#raft p.bad')?.textContent.startsWith('There is no leader')",
+        );
         Ok(second.stop().await?)
     };
     devts::block_on(visit).unwrap();

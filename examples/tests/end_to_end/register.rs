@@ -110,7 +110,7 @@ fn value_with_data_directory_survives_killing_all_processes() {
 
 /// Returns the end of the log line that reports a failed node, which follows the list of observers.
 fn failed(port: &str) -> String {
-    format!("heard by nobody; 127.0.0.1:{port}")
+    format!("heard by no member; 127.0.0.1:{port}")
 }
 
 fn assert_monotonic(values: &[i64]) {

@@ -10,7 +10,7 @@ fn why_example_explains_each_membership_change() {
     let output = Command::new(program("why")).output().unwrap();
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     assert!(output.status.success(), "{text}");
-    for part in ["has been down for", "has lost it", "heard by nobody", "it refuted the suspicion"] {
+    for part in ["has been down for", "has lost it", "heard by no member", "it refuted the suspicion"] {
         assert!(text.contains(part), "no {part:?} in {text}");
     }
 }
@@ -45,7 +45,7 @@ fn why_distinguishes_a_killed_process_from_a_frozen_one() {
     frozen.process.signal("STOP");
     for member in &mut others {
         for (gone, cause, advice) in [
-            (&killed, "connection closed", "Usually the process has ended"),
+            (&killed, "connection closed", "Usually the process has exited"),
             (&frozen, "silent for 2.", "Usually the process is frozen"),
         ] {
             member.wait_failed(gone);

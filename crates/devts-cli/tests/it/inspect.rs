@@ -30,7 +30,7 @@ fn members_and_why_explain_a_failed_node() {
     let why = text(&["why", port, "n3"]);
     assert!(why.contains("n3 at ") && why.contains("has been down for"), "{why}");
     assert!(why.contains("removed, because") && why.contains("of 2 observers"), "{why}");
-    assert!(why.contains("Usually the process has ended") && why.contains("recorded by"), "{why}");
+    assert!(why.contains("Usually the process has exited") && why.contains("recorded by"), "{why}");
     assert!(text(&["why", port, "3"]).starts_with("n3 at "), "a bare node number must be accepted");
 }
 

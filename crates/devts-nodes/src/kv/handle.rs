@@ -190,21 +190,21 @@ impl KvHandle {
     /// prefix.
     ///
     /// Both are taken atomically, so no change falls between them. A watcher that falls behind by more than
-    /// [`KvConfig::watch_bound`](crate::KvConfig::watch_bound) gets [`Fed::Lagged`](crate::Fed::Lagged) in
+    /// [`KvConfig::watch_bound`](crate::KvConfig::watch_bound) gets [`FeedItem::Lagged`](crate::FeedItem::Lagged) in
     /// place of the oldest changes. The stream ends when the node stops.
     ///
     /// # Examples
     ///
     /// ```no_run
     /// # async fn example(kv: devts_nodes::KvHandle) -> devts::Result {
-    /// use devts_nodes::Fed;
+    /// use devts_nodes::FeedItem;
     ///
     /// let (flags, mut changes) = kv.watch("flags/").await?;
     /// println!("{} flags are set", flags.len());
     /// while let Some(next) = changes.next().await {
     ///     match next {
-    ///         Fed::Item(change) => println!("{} is now {:?}", change.key, change.value),
-    ///         Fed::Lagged(count) => println!("missed {count} changes"),
+    ///         FeedItem::Item(change) => println!("{} is now {:?}", change.key, change.value),
+    ///         FeedItem::Lagged(count) => println!("missed {count} changes"),
     ///     }
     /// }
     /// # Ok(()) }

@@ -37,7 +37,7 @@ pub struct KvConfig {
     /// How many bytes are queued for each watcher. Default: 4 MiB.
     ///
     /// When the queue is full, its oldest changes are dropped and the watcher gets
-    /// [`Fed::Lagged`](crate::Fed::Lagged).
+    /// [`FeedItem::Lagged`](crate::FeedItem::Lagged).
     pub watch_bound: usize,
 }
 

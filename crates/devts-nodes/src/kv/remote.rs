@@ -2,7 +2,7 @@
 
 use super::map::{Change, KvMap};
 use bytes::Bytes;
-use devts::{Channel, ChannelError, Cluster, Event, Fed, Feed, NodeId, RequestError};
+use devts::{Channel, ChannelError, Cluster, Event, Feed, FeedItem, NodeId, RequestError};
 use futures_util::future::select;
 use serde::{Deserialize, Serialize};
 use std::pin::pin;
@@ -97,11 +97,11 @@ pub(crate) async fn follow<T>(
     let forward = async {
         while let Some(fed) = changes.next().await {
             let followed = match fed {
-                Fed::Item(change) => {
+                FeedItem::Item(change) => {
                     let Change { key, value } = to_change(change);
                     Followed::Changed(key, value)
                 }
-                Fed::Lagged(count) => Followed::Lagged(count),
+                FeedItem::Lagged(count) => Followed::Lagged(count),
             };
             if channel.send(followed).await.is_err() {
                 return;
@@ -229,11 +229,11 @@ impl RemoteChanges {
     ///
     /// Returns `PeerGone`, not `None`, if the watched node has stopped or failed. Watch another node in that
     /// case. Returns `NoHandler` if the node runs a release without remote watchers.
-    pub async fn next(&mut self) -> Result<Option<Fed<Change>>, ChannelError> {
+    pub async fn next(&mut self) -> Result<Option<FeedItem<Change>>, ChannelError> {
         let followed = self.0.recv().await?;
         Ok(followed.map(|followed| match followed {
-            Followed::Changed(key, value) => Fed::Item(Change { key, value }),
-            Followed::Lagged(count) => Fed::Lagged(count),
+            Followed::Changed(key, value) => FeedItem::Item(Change { key, value }),
+            Followed::Lagged(count) => FeedItem::Lagged(count),
         }))
     }
 }

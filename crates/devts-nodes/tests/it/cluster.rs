@@ -3,7 +3,7 @@
 use devts::sim::World;
 use devts::{Config, NodeHandle, Profile, Result, Runtime, Smol, Tokio};
 use devts_nodes::{
-    Change, Fed, Kv, KvConfig, KvError, KvHandle, KvInfo, Limits, Notice, RemoteKv, WriteError,
+    Change, FeedItem, Kv, KvConfig, KvError, KvHandle, KvInfo, Limits, Notice, RemoteKv, WriteError,
 };
 use futures_util::StreamExt;
 use futures_util::future::{Either, select as first};
@@ -81,7 +81,7 @@ async fn wait_for_value(runtime: &ArcRuntime, kv: &KvHandle, key: &str, value: O
     let mut held = now.into_iter().find(|(other, _)| other == key).map(|(_, value)| value);
     while held.as_deref() != wanted {
         match within(runtime, changes.next()).await? {
-            Some(Fed::Item(change)) if change.key == key => held = change.value,
+            Some(FeedItem::Item(change)) if change.key == key => held = change.value,
             Some(_) => held = kv.get(key).await?,
             None => return Err(devts::Error::msg("the node stopped")),
         }
@@ -148,9 +148,9 @@ async fn a_watcher_gets_the_current_entries_and_all_later_changes(runtimes: Runt
     kv.put("in/2", "z").await?;
     kv.delete("in/1").await?;
     let second = Change { key: "in/2".into(), value: Some("z".into()) };
-    assert_eq!(within(&runtimes.one, changes.next()).await?, Some(Fed::Item(second)));
+    assert_eq!(within(&runtimes.one, changes.next()).await?, Some(FeedItem::Item(second)));
     let third = Change { key: "in/1".into(), value: None };
-    assert_eq!(within(&runtimes.one, changes.next()).await?, Some(Fed::Item(third)));
+    assert_eq!(within(&runtimes.one, changes.next()).await?, Some(FeedItem::Item(third)));
     kv.node().stop().await?;
     assert_eq!(within(&runtimes.one, changes.next()).await?, None);
     assert!(matches!(kv.put("in/3", "late").await, Err(KvError::Turn(_))));
@@ -176,7 +176,7 @@ async fn diverged_maps_merge_and_report_lost_writes(runtimes: Runtimes) -> Resul
     two.put("only two", "2").await?;
     // The first node that merges the other's state sees both writes, and reports the lost one.
     let mut notices = select(&mut at_one, &mut at_two);
-    let Some(Fed::Item(Notice::Overwrote(lost))) = within(&runtimes.one, notices.next()).await? else {
+    let Some(FeedItem::Item(Notice::Overwrote(lost))) = within(&runtimes.one, notices.next()).await? else {
         panic!("the overwritten write is not reported");
     };
     assert_eq!(lost.key, "both");
@@ -280,7 +280,7 @@ async fn a_remote_watcher_gets_the_next_change(runtimes: Runtimes) -> Result {
     let mut changes = RemoteKv::new(&guest, kv.node().id()).watch("flag").await?;
     kv.put("flag", "on").await?;
     let change = Change { key: "flag".into(), value: Some("on".into()) };
-    assert_eq!(within(&runtimes.one, changes.next()).await??, Some(Fed::Item(change)));
+    assert_eq!(within(&runtimes.one, changes.next()).await??, Some(FeedItem::Item(change)));
     guest.stop().await?;
     Ok(kv.node().stop().await?)
 }

@@ -2,7 +2,7 @@
 
 use devts::sim::{Fault, MachineId, SimCluster, World};
 use devts::{Config, Result};
-use devts_nodes::{Change, Fed, Feed, Kv, KvHandle};
+use devts_nodes::{Change, Feed, FeedItem, Kv, KvHandle};
 use futures_util::FutureExt;
 use futures_util::future::join;
 use std::time::Duration;
@@ -44,8 +44,8 @@ async fn count_replicas_with(cluster: &SimCluster<Kv>, key: &str) -> Result<usiz
 
 fn changes(feed: &mut Feed<Change>) -> Vec<Option<String>> {
     let value = |fed| match fed {
-        Fed::Item(Change { value, .. }) => value.map(|value| String::from_utf8(value.into()).unwrap()),
-        Fed::Lagged(_) => panic!("the watcher lagged unexpectedly"),
+        FeedItem::Item(Change { value, .. }) => value.map(|value| String::from_utf8(value.into()).unwrap()),
+        FeedItem::Lagged(_) => panic!("the watcher lagged unexpectedly"),
     };
     std::iter::from_fn(|| feed.next().now_or_never().flatten()).map(value).collect()
 }

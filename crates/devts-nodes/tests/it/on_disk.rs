@@ -2,7 +2,7 @@
 
 use devts::Result;
 use devts::sim::{Fault, Faults, MachineId, Run, Shared, Sim, SimCluster, World, seeds};
-use devts_nodes::{Fed, Kv, KvHandle};
+use devts_nodes::{FeedItem, Kv, KvHandle};
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -89,7 +89,7 @@ fn watcher_sees_a_write_only_once_it_is_durable() {
             let started = world.now();
             let writer = kv.clone();
             world.spawn(async move { writer.put("drink", value).await.unwrap() });
-            let Some(Fed::Item(change)) = changes.next().await else { panic!("expected a change") };
+            let Some(FeedItem::Item(change)) = changes.next().await else { panic!("expected a change") };
             assert_eq!(change.value.as_deref(), Some(value.as_bytes()));
             assert!(world.now() - started >= Duration::from_secs(2));
         }

@@ -5,7 +5,7 @@ use crate::store::{completes_within, leader, start, store_on};
 use devts::remote::Names;
 use devts::sim::{Fault, Machine, MachineId, Place, Run, Shared, Sim, World, seeds};
 use devts::{Builder, NodeHandle, Result, Runtime};
-use devts_nodes::Fed;
+use devts_nodes::FeedItem;
 use devts_nodes::store::{Change, Store, StoreHandle, Versioned, status};
 use futures_util::future::try_join_all;
 use std::fs;
@@ -235,7 +235,7 @@ fn watchers_see_no_replayed_changes_after_a_disk_error() {
             }
             let mut last = 0;
             while last < 19 {
-                let Some(Fed::Item(Change { value: Some(value), .. })) = changes.next().await else {
+                let Some(FeedItem::Item(Change { value: Some(value), .. })) = changes.next().await else {
                     panic!("a change is missing");
                 };
                 let number: u32 = String::from_utf8_lossy(&value.value).parse()?;
@@ -262,7 +262,7 @@ fn watchers_see_deletes_made_during_a_disk_failure() {
             let other = StoreHandle::from(other);
             let version = other.put("a", "1").await?;
             let value = Some(Versioned { value: "1".into(), version });
-            assert_eq!(changes.next().await, Some(Fed::Item(Change { key: "a".into(), value })));
+            assert_eq!(changes.next().await, Some(FeedItem::Item(Change { key: "a".into(), value })));
             let fail = || run.cluster().machine(at).expect("the host exists").disk().fail_next_sync();
             fail();
             other.delete("a").await?;
@@ -272,8 +272,8 @@ fn watchers_see_deletes_made_during_a_disk_failure() {
                 run.sleep(Duration::from_millis(300)).await;
             }
             // The node catches up from a snapshot, so the number of missed changes is unknown.
-            assert_eq!(changes.next().await, Some(Fed::Lagged(1)));
-            assert_eq!(changes.next().await, Some(Fed::Item(Change { key: "a".into(), value: None })));
+            assert_eq!(changes.next().await, Some(FeedItem::Lagged(1)));
+            assert_eq!(changes.next().await, Some(FeedItem::Item(Change { key: "a".into(), value: None })));
             Ok(())
         });
     });

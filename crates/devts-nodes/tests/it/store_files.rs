@@ -135,7 +135,9 @@ fn watch_returns_current_entries_and_all_later_changes() -> Result {
         store.put("b/1", "other").await?;
         store.delete("a/1").await?;
         let mut next = async || match changes.next().await {
-            Some(devts_nodes::Fed::Item(change)) => (change.key, change.value.map(|value| value.version)),
+            Some(devts_nodes::FeedItem::Item(change)) => {
+                (change.key, change.value.map(|value| value.version))
+            }
             other => panic!("{other:?}"),
         };
         assert_eq!(next().await, ("a/2".into(), Some(version)));

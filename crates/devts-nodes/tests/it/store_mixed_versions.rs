@@ -5,7 +5,7 @@ use crate::store_hosts::{start_all, with_hosts};
 use devts::Result;
 use devts::rt::Runtime;
 use devts::sim::{self, Fault, MachineId, World, block_on};
-use devts_nodes::Fed;
+use devts_nodes::FeedItem;
 use devts_nodes::store::{
     At, Check, Leases, Machine, RemoteStore, Store, StoreError, StoreHandle, leases, status,
 };
@@ -454,14 +454,14 @@ fn observe_leases_status_and_backup_work_with_a_state_machine() {
     block_on(4, async |runtime| {
         let stock = single_node::<Stock>(&runtime, "store").await?;
         let mut boxes = stock.observe(|stock| stock.tea / 10).await?;
-        assert_eq!(boxes.next().await, Some(Fed::Item(0)));
+        assert_eq!(boxes.next().await, Some(FeedItem::Item(0)));
         for tea in [5, 4, 3] {
             stock.apply(Order::Tea(tea)).await?;
         }
-        assert_eq!(boxes.next().await, Some(Fed::Item(1)));
+        assert_eq!(boxes.next().await, Some(FeedItem::Item(1)));
         assert_eq!(stock.read_local(|stock| stock.tea).await?, 12);
         let mut wrong = stock.observe(|stock| assert_eq!(stock.tea, 12)).await?;
-        assert_eq!((wrong.next().await, stock.apply(Order::Tea(0)).await?), (Some(Fed::Item(())), 12));
+        assert_eq!((wrong.next().await, stock.apply(Order::Tea(0)).await?), (Some(FeedItem::Item(())), 12));
         assert_eq!(stock.apply(Order::Tea(1)).await?, 13);
         assert_eq!(wrong.next().await, None);
 

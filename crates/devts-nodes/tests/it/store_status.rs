@@ -3,7 +3,7 @@
 use crate::store::start;
 use devts::sim::{Faults, Run, Shared, Sim, seeds};
 use devts::{NodeHandle, NodeId, Result};
-use devts_nodes::Fed;
+use devts_nodes::FeedItem;
 use devts_nodes::store::{RemoteStore, Status, Store, StoreHandle, status};
 use std::future::pending;
 use std::time::Duration;
@@ -114,7 +114,7 @@ fn watching_all_keys_does_not_expose_leases() -> Result {
             pending().await
         });
         let first = changes.next().await;
-        assert!(matches!(&first, Some(Fed::Item(change)) if change.key == "a"), "{first:?}");
+        assert!(matches!(&first, Some(FeedItem::Item(change)) if change.key == "a"), "{first:?}");
         Ok(node.stop().await?)
     })?;
     Ok(std::fs::remove_dir_all(directory)?)

@@ -106,17 +106,17 @@ async fn foreign_directory_error_names_both_owners_and_the_fix(runtime: ArcRunti
 
     assert_eq!(
         refused(original().cluster("bank").await, &path),
-        r#"the data belongs to cluster "shop", and this node has cluster "bank": use another directory, or the other cluster. If this node is to have the data, create an empty file `take-over` in the directory"#
+        r#"the data belongs to cluster "shop", but this node has cluster "bank": use another directory, or change the cluster. To take over the data, create an empty file `take-over` in the directory"#
     );
     let other = devts::join((), Other).runtime(runtime.clone()).cluster("shop").data(&path);
     assert_eq!(
         refused(other.await, &path),
-        r#"the data belongs to kind "ledger", and this node has kind "other": use another directory, or the other kind. If this node is to have the data, create an empty file `take-over` in the directory"#
+        r#"the data belongs to kind "ledger", but this node has kind "other": use another directory, or change the kind. To take over the data, create an empty file `take-over` in the directory"#
     );
     assert_eq!(
         refused(original().node_id(id(8)).await, &path),
         format!(
-            "the data belongs to node id {}, and this node has node id {}: use another directory, or the other node id. If this node is to have the data, create an empty file `take-over` in the directory",
+            "the data belongs to node id {}, but this node has node id {}: use another directory, or change the node id. To take over the data, create an empty file `take-over` in the directory",
             id(7),
             id(8)
         )
@@ -127,7 +127,7 @@ async fn foreign_directory_error_names_both_owners_and_the_fix(runtime: ArcRunti
     }
     assert_eq!(
         refused(original().await, &path),
-        "the data has format 2, which is newer than this program: use a newer version"
+        "the data has format 2, which is newer than this binary supports: use a newer version"
     );
     _ = fs::remove_dir_all(path);
 }
@@ -207,7 +207,7 @@ async fn locked_directory_is_refused_after_the_join_timeout(runtime: ArcRuntime)
     let second = ledger(&runtime, &[], &path).timeout(Duration::from_millis(300)).await;
     assert_eq!(
         refused(second, &path),
-        "another node uses the directory: stop it, or give each node its own. In the same process `stop` ends it, and not the drop of its handle"
+        "another node uses the directory: stop it, or give each node its own. Within one process, call `stop`: dropping a handle does not stop its node"
     );
     first.stop().await.unwrap();
     _ = fs::remove_dir_all(path);
@@ -376,7 +376,7 @@ fn path_that_is_not_a_directory_is_refused() {
     fs::write(&path, "a file").unwrap();
     for path in [path.clone(), path.join("below")] {
         let text = refused(start_and_stop(&path), &path);
-        assert!(text.starts_with("the path leads to a file: give that of a directory: "), "{text}");
+        assert!(text.starts_with("the path is not a directory: configure a directory instead: "), "{text}");
     }
     assert_eq!(fs::read(&path).unwrap(), b"a file");
     fs::remove_file(&path).unwrap();
@@ -397,9 +397,8 @@ fn a_directory_without_permission_is_refused() {
     } else {
         for (path, file) in [(path.clone(), "`lock`"), (path.join("below"), "the directory")] {
             let text = refused(start_and_stop(&path), &path);
-            let expected = format!(
-                "cannot write {file}: let the user of this process write there, or use another directory: "
-            );
+            let expected =
+                format!("cannot write {file}: grant this process write access, or use another directory: ");
             assert!(text.starts_with(&expected), "{text}");
         }
     }

@@ -2,8 +2,8 @@
 
 use crate::common::{ArcRuntime, Count, Fail, Note, ledger, ledgers, life, stop, until};
 use devts::{
-    Answer, ChannelError, Context, Deferred, Event, Events, Fed, Feed, Handler, Node, NodeHandle, NodeId,
-    OnPanic, Reply, RequestError, SendError, TurnError,
+    Answer, ChannelError, Context, Deferred, Event, Events, Feed, FeedItem, Handler, Node, NodeHandle,
+    NodeId, OnPanic, Reply, RequestError, SendError, TurnError,
 };
 use futures_util::future::{join, join_all};
 use serde::{Deserialize, Serialize, Serializer};
@@ -270,7 +270,7 @@ async fn batched_requests_behave_like_individual_ones(runtime: ArcRuntime) {
     let mut followed = mixer.with(|mixer, _| mixer.followed.take()).await.unwrap().unwrap();
     let handled = [Follow, Answer(6), Fail, Answer(7), Sleep];
     for event in handled {
-        assert_eq!(followed.next().await, Some(Fed::Item(event)));
+        assert_eq!(followed.next().await, Some(FeedItem::Item(event)));
     }
     stop([caller]).await;
     stop([mixer]).await;

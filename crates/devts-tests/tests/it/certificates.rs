@@ -2,8 +2,9 @@
 
 use crate::common::pki::{Authority, Files, expired, new_key, node};
 use crate::common::{ArcRuntime, Ledger, Note, ledger, life, stop, tokio, until};
+use devts::security::NoSecurity;
 use devts::sim::{SimCluster, World};
-use devts::{JoinError, Keyring, NodeId, Refusal, Security};
+use devts::{JoinError, Keyring, NodeId, Refusal};
 use rcgen::{
     CertificateParams, ExtendedKeyUsagePurpose, KeyPair, PKCS_ECDSA_P256_SHA256, PKCS_RSA_SHA256,
     date_time_ymd,
@@ -41,7 +42,7 @@ async fn certificate_from_an_unknown_ca_is_reported(runtime: ArcRuntime) {
         let join = || ledger(&runtime, first.address()).security(files.load().unwrap());
         let error = join().await.unwrap_err();
         assert!(matches!(&error, JoinError::Untrusted { address, .. } if *address == first.address()));
-        assert!(error.to_string().contains("of an authority (CA) that this node does not know"), "{error}");
+        assert!(error.to_string().contains("from an authority (CA) that this node does not know"), "{error}");
         // Now the joiner trusts the first node's CA, but the first node still does not trust the joiner's.
         files.write("ca.pem", other.pem() + &authority.pem());
         let error = join().must_join().await.unwrap_err().to_string();
@@ -71,7 +72,7 @@ async fn mismatched_security_modes_are_reported(runtime: ArcRuntime) {
     let keys: Keyring = Keyring::generate().unwrap().parse().unwrap();
     let certified = ledger(&runtime, ()).security(certificates()).await.unwrap();
     let keyed = ledger(&runtime, ()).security(keys.clone()).await.unwrap();
-    let open = ledger(&runtime, ()).security(Security::plaintext_i_accept_the_risk()).await.unwrap();
+    let open = ledger(&runtime, ()).security(NoSecurity::plaintext_i_accept_the_risk()).await.unwrap();
 
     let error = ledger(&runtime, certified.address()).await.unwrap_err();
     assert!(matches!(error, JoinError::Refused { refusal: Refusal::NotThatNode, .. }), "{error}");
@@ -224,7 +225,7 @@ fn unusable_files_are_refused_with_their_cause() {
     let cases = [
         ("node.pem", String::new(), "there is no certificate in it"),
         ("node.pem", key.clone(), "there is no certificate in it"),
-        ("node.pem", VERSION_1.into(), "outdated version"),
+        ("node.pem", VERSION_1.into(), "older than X.509 v3"),
         ("node.pem", certificate.replace("-----END", "END"), "it is cut off"),
         (
             "node.pem",
@@ -246,7 +247,7 @@ fn unusable_files_are_refused_with_their_cause() {
         ("node.key", encrypted, "openssl pkey"),
         ("node.key", new_key().serialize_pem(), "belongs to the key in"),
         ("node.key", pem_key("MBwCAQAwDQYJKoZIhvcNAQEBBQAECDAGAgEAAgED"), "does not have 2048 to 8192 bits"),
-        ("node.key", pem_key(SECP256K1), "another curve than P-256"),
+        ("node.key", pem_key(SECP256K1), "a curve other than P-256"),
         ("node.key", pem_key(ED448), "of an unknown kind"),
     ];
     for (name, content, expected) in cases {

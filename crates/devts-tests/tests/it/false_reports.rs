@@ -1,7 +1,7 @@
 //! Tests a peer that completes the handshake and then sends false membership reports.
 
 use crate::common::{ArcRuntime, ledger};
-use crate::local_node::{encoded, greeting};
+use crate::local_node::{encoded, handshake_frames};
 use devts::StopError;
 use devts_proto::checksum::crc32c;
 use devts_proto::claim::Claim;
@@ -18,7 +18,7 @@ fn node_stops_when_its_incarnation_counter_is_exhausted() {
     let outcome = world.block_on(async {
         let node = ledger(&runtime, ()).await.unwrap();
         let mut stream = liar.transport().connect(node.address()).await.unwrap();
-        stream.write_all(&greeting(99).iter().flat_map(encoded).collect::<Vec<u8>>()).await.unwrap();
+        stream.write_all(&handshake_frames(99).iter().flat_map(encoded).collect::<Vec<u8>>()).await.unwrap();
         let mut decoder = Decoder::new(crc32c);
         decoder.greeted();
         // Find the node's claim about itself, to send it back with the maximum incarnation counter.

@@ -1,7 +1,7 @@
 //! Tests `follow`, which subscribes a task to a stream of events.
 
 use crate::common::{ArcRuntime, Ledger, Note, ledger, ledgers, stop, until};
-use devts::{Context, Event, Fed, Feed, Node, NodeHandle, Rejected};
+use devts::{Context, Event, Feed, FeedItem, Node, NodeHandle, Rejected};
 use futures_util::FutureExt;
 use serde::{Deserialize, Serialize};
 
@@ -19,8 +19,8 @@ async fn next<E: Event>(feed: &mut Feed<E>, count: usize) -> Vec<E> {
     let mut events = Vec::new();
     while events.len() < count {
         match feed.next().await {
-            Some(Fed::Item(event)) => events.push(event),
-            Some(Fed::Lagged(missed)) => panic!("{missed} events are missing after {}", events.len()),
+            Some(FeedItem::Item(event)) => events.push(event),
+            Some(FeedItem::Lagged(missed)) => panic!("{missed} events are missing after {}", events.len()),
             None => panic!("the feed ended after {} events", events.len()),
         }
     }
@@ -118,7 +118,7 @@ async fn slow_subscriber_is_notified_of_the_number_of_missed_events(runtime: Arc
     }
     let dropped = async || node.stats().await.unwrap().queue("followed").unwrap().dropped;
     until(&runtime, async || dropped().await == 7).await;
-    assert!(matches!(feed.next().await, Some(Fed::Lagged(7))));
+    assert!(matches!(feed.next().await, Some(FeedItem::Lagged(7))));
     assert_eq!(next(&mut feed, 3).await.into_iter().map(|event| event.0).collect::<Vec<_>>(), [7, 8, 9]);
     stop([node]).await;
 }
@@ -161,10 +161,10 @@ async fn subscriber_gets_upgraded_old_versions_and_lags_on_undecodable_events(ru
     node.send(node.id(), Said1("a".into())).await.unwrap();
     node.send(node.id(), Numbered { text: 1 }).await.unwrap();
     node.send(node.id(), Said { text: "b".into() }).await.unwrap();
-    let said = |text: &str| Some(Fed::Item(Said { text: text.into() }));
+    let said = |text: &str| Some(FeedItem::Item(Said { text: text.into() }));
     assert_eq!(
         [feed.next().await, feed.next().await, feed.next().await],
-        [said("a"), Some(Fed::Lagged(1)), said("b")]
+        [said("a"), Some(FeedItem::Lagged(1)), said("b")]
     );
     assert_eq!(node.counted().undecodable, 1);
     stop([node]).await;

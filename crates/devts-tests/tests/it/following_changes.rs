@@ -2,7 +2,7 @@
 //! Runs in virtual time.
 
 use devts::sim::World;
-use devts::{Context, Event, Fed, Feed, Node, PeerEvent, Rejected};
+use devts::{Context, Event, Feed, FeedItem, Node, PeerEvent, Rejected};
 use futures_util::FutureExt;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -50,7 +50,7 @@ impl Node for Handling {
 
 /// Drains a feed. Returns `None` for each event, and `Some(count)` for each lag notice.
 fn drain<E>(feed: &mut Feed<E>) -> Vec<Option<u64>> {
-    let missed = |fed| if let Fed::Lagged(count) = fed { Some(count) } else { None };
+    let missed = |fed| if let FeedItem::Lagged(count) = fed { Some(count) } else { None };
     std::iter::from_fn(|| feed.next().now_or_never().flatten()).map(missed).collect()
 }
 

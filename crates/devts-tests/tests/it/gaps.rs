@@ -1,7 +1,7 @@
 //! Tests a node that is excluded as a slow receiver: it either restores a snapshot or reports gaps.
 
 use crate::common::{ArcRuntime, Ledger, Note, Page, ledger, life, stop, until};
-use devts::{Config, Context, Event, Fed, Feed, Gap, Node, NodeHandle};
+use devts::{Config, Context, Event, Feed, FeedItem, Gap, Node, NodeHandle};
 use futures_util::FutureExt;
 use futures_util::future::join;
 use serde::{Deserialize, Serialize};
@@ -77,11 +77,11 @@ fn followed(mut pages: Feed<Page>) -> (u64, u64) {
     let mut missed = 0;
     while let Some(Some(next)) = pages.next().now_or_never() {
         match next {
-            Fed::Item(page) => {
+            FeedItem::Item(page) => {
                 assert_eq!(page.0, seen + missed);
                 seen += 1;
             }
-            Fed::Lagged(count) => missed += count,
+            FeedItem::Lagged(count) => missed += count,
         }
     }
     (seen, missed)

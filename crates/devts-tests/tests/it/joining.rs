@@ -1,8 +1,9 @@
 //! Tests joining: founding a cluster, seed addresses, node ids, and errors for invalid settings.
 
 use crate::common::{ArcRuntime, Ledger, free_address, ledger, ledgers, stop, until};
+use devts::security::NoSecurity;
 use devts::sim::{Fault, MachineId};
-use devts::{Config, Events, JoinError, Node, NodeId, Profile, Refusal, Security, StopError};
+use devts::{Config, Events, JoinError, Node, NodeId, Profile, Refusal, StopError};
 use devts_sim::World;
 use futures_util::future::join;
 use serde::{Deserialize, Serialize};
@@ -185,7 +186,7 @@ async fn plaintext_nodes_bind_only_loopback_unless_the_risk_is_accepted(runtime:
     let error = ledger(&runtime, ()).bind("0.0.0.0:0").await.unwrap_err();
     assert!(matches!(error, JoinError::NotLoopback(_)), "{error}");
     assert!(error.to_string().contains("plaintext_i_accept_the_risk"), "{error}");
-    let open = || ledger(&runtime, ()).bind("0.0.0.0:0").security(Security::plaintext_i_accept_the_risk());
+    let open = || ledger(&runtime, ()).bind("0.0.0.0:0").security(NoSecurity::plaintext_i_accept_the_risk());
     let error = open().await.unwrap_err();
     assert!(
         matches!(error, JoinError::Address { what: "advertise", .. }),

@@ -195,7 +195,7 @@ fn copy_of_a_live_journal_is_complete_or_reported_as_incomplete() {
             }
             Err(error @ DataError::Incomplete { .. }) => {
                 refused += 1;
-                assert!(error.to_string().contains("a copy that was made while the node ran"), "{error}");
+                assert!(error.to_string().contains("copied while the node was running"), "{error}");
             }
             Err(error) => panic!("seed {seed}: {error}"),
         }

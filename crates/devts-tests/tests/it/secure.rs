@@ -2,8 +2,9 @@
 //! time.
 
 use crate::common::{ArcRuntime, Ledger, Note, ledger, life, stop, until};
+use devts::security::NoSecurity;
 use devts::sim::{SimCluster, World};
-use devts::{JoinError, Keyring, NodeHandle, Refusal, Security};
+use devts::{JoinError, Keyring, NodeHandle, Refusal};
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -70,7 +71,7 @@ async fn joiner_without_a_key_gets_a_descriptive_error(runtime: ArcRuntime) {
     assert!(matches!(error, JoinError::Refused { refusal: Refusal::NotThatNode, .. }), "{error}");
     let expected = format!("seed address {}: it belongs to a cluster that needs a key (", secured.address());
     assert!(error.to_string().starts_with(&expected), "{error}");
-    let open = ledger(&runtime, ()).security(Security::plaintext_i_accept_the_risk()).await.unwrap();
+    let open = ledger(&runtime, ()).security(NoSecurity::plaintext_i_accept_the_risk()).await.unwrap();
     let error = ledger(&runtime, open.address()).security(keys(&key(1))).await.unwrap_err();
     assert!(matches!(error, JoinError::Untrusted { .. }), "{error}");
     assert!(error.to_string().contains("it runs without a cluster key"), "{error}");

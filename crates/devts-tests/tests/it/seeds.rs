@@ -401,7 +401,7 @@ fn blackholed_seed_addresses_do_not_prevent_a_join() {
 #[test]
 fn an_unreachable_advertised_address_is_reported() {
     let table = [
-        ("n2:9", "127.0.0.2:9", "nobody listens there"),
+        ("n2:9", "127.0.0.2:9", "nothing is listening there"),
         ("127.0.0.9:7000", "127.0.0.9:7000", "nothing answers there"),
         ("n1:7000", "127.0.0.1:7000", "another node is there"),
     ];

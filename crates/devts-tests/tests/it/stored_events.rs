@@ -158,8 +158,12 @@ async fn replay_fails_if_the_new_binary_has_no_handler_for_a_logged_event(runtim
         let other = devts::join((), later::TakesNoted::default()).runtime(runtime.clone()).data(&killed);
         let Err(error) = other.await else { panic!("the node started without the logged lines") };
         let text = error_chain(error);
-        let words =
-            ["`ledger.booked` of version 1", "no handler", "start the earlier program", "add a handler"];
+        let words = [
+            "`ledger.booked` of version 1",
+            "no handler",
+            "Start and stop the previous binary",
+            "add a handler",
+        ];
         assert!(words.iter().all(|word| text.contains(word)), "{text}");
     }
     let node = ledger(&runtime, &[], &killed).await.unwrap();
@@ -309,6 +313,6 @@ async fn replay_error_names_the_handler_that_panicked(runtime: ArcRuntime) {
     let text = error_chain(error);
     assert_eq!(
         text,
-        "cannot restore the node's state: the handler of the stored event `ledger.booked` panicked: correct it, and start again"
+        "cannot restore the node's state: the handler of the stored event `ledger.booked` panicked: fix it and restart the node"
     );
 }

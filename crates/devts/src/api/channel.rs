@@ -212,7 +212,7 @@ impl<Up: Serialize, Down: DeserializeOwned> Channel<Up, Down> {
     }
 
     fn poll_send(&self, message: &Up, wait: (&mut Option<u64>, &Waker)) -> Poll<Result<(), ChannelError>> {
-        match self.endpoint.poll_room(self.core.config.engine.channel_window, Some(wait)) {
+        match self.endpoint.poll_capacity(self.core.config.engine.channel_window, Some(wait)) {
             Ok(()) => Poll::Ready(self.queue(message)),
             Err(Some(end)) => Poll::Ready(Err(self.end_error(end))),
             // An exclusive turn must not wait for the window, because it would block the node. Turns of a
@@ -234,8 +234,8 @@ impl<Up: Serialize, Down: DeserializeOwned> Channel<Up, Down> {
             outbox.encode(message).map_err(|error| ChannelError::new(error.into(), self.endpoint.peer))?;
         self.endpoint.queued(body.len() + OVERHEAD).map_err(|end| self.end_error(end))?;
         // Compute the schema under the outbox lock, so that another task's message cannot overtake it.
-        let shape = self.endpoint.shape_of(&self.core.messages, message);
-        let mut is_first = shape.is_some_and(|shape| outbox.push(shape));
+        let schema = self.endpoint.schema_of(&self.core.messages, message);
+        let mut is_first = schema.is_some_and(|schema| outbox.push(schema));
         is_first |= outbox.push(Command::ChannelSend { endpoint: self.endpoint.clone(), body });
         drop(outbox);
         self.core.driver.queued(is_first);

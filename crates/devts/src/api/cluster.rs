@@ -7,7 +7,7 @@ use crate::api::emit::Emit;
 use crate::api::feed::{self, Feed};
 use crate::api::request::Request;
 use crate::api::send::SendEvent;
-use crate::diagnostics::stats::{Counted, Gauge, Stats, StatsError};
+use crate::diagnostics::stats::{Gauge, NodeCounters, Stats, StatsError};
 use crate::diagnostics::why::{Why, WhyError};
 use crate::members::info::{InfoError, encode_info};
 use crate::members::member::Member;
@@ -260,7 +260,7 @@ impl Cluster {
     ///
     /// # Errors
     ///
-    /// Subscribing cannot fail. Instead, [`Fed::Lagged`](crate::Fed::Lagged) reports the number of events
+    /// Subscribing cannot fail. Instead, [`FeedItem::Lagged`](crate::FeedItem::Lagged) reports the number of events
     /// that the subscriber has missed:
     ///
     /// * the oldest events, once 4 MiB are queued for a slow subscriber;
@@ -277,7 +277,7 @@ impl Cluster {
     /// ```
     /// # use devts::{Event, Node, Result};
     /// # use serde::{Deserialize, Serialize};
-    /// use devts::Fed;
+    /// use devts::FeedItem;
     ///
     /// #[derive(Debug, PartialEq, Serialize, Deserialize, Event)]
     /// #[event("chat.said")]
@@ -289,7 +289,7 @@ impl Cluster {
     ///
     /// let mut said = node.follow::<Said>();
     /// node.emit(Said("hello".into())).include_self().await?;
-    /// assert_eq!(said.next().await, Some(Fed::Item(Said("hello".into()))));
+    /// assert_eq!(said.next().await, Some(FeedItem::Item(Said("hello".into()))));
     /// # Ok(node.stop().await?) }) }
     /// ```
     pub fn follow<E: Event>(&self) -> Feed<E> {
@@ -529,7 +529,7 @@ impl Cluster {
     /// Fails if this node is stopping or has stopped.
     pub async fn why(&self, node: NodeId) -> Result<Why, WhyError> {
         let (tx, answer) = oneshot();
-        self.core.ask(Command::Why { node, tx });
+        self.core.command_now(Command::Why { node, tx });
         answer.await.ok_or(WhyError::Stopped)
     }
 
@@ -543,12 +543,12 @@ impl Cluster {
     /// Fails if this node is stopping or has stopped.
     pub async fn stats(&self) -> Result<Stats, StatsError> {
         let (tx, answer) = oneshot();
-        self.core.ask(Command::Stats(tx));
+        self.core.command_now(Command::Stats(tx));
         answer.await.ok_or(StatsError::Stopped)
     }
 
     /// Returns this node's counters. This does no I/O, and also works after the node has stopped.
-    pub fn counted(&self) -> Counted {
+    pub fn counted(&self) -> NodeCounters {
         *self.core.counted()
     }
 

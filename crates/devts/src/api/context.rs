@@ -12,7 +12,7 @@ use crate::node_core::Core;
 use crate::queues::command::Command;
 use crate::queues::endpoint::Endpoint;
 use crate::queues::mailbox::PeerCall;
-use crate::shape::{Check, ReadBack};
+use crate::schema::{Check, ReadBack};
 use crate::sync::oneshot::oneshot;
 use crate::sync::scope::untraced;
 use crate::sync::{lock, unblock};
@@ -143,7 +143,7 @@ impl Turn {
     /// are they batched on a node with a journal, which holds back a turn's output until the turn finishes.
     pub(crate) fn next_call(&mut self, core: &Arc<Core>) -> bool {
         while core.log.is_none()
-            && self.unfollowed == core.followers.types()
+            && self.unfollowed == core.subscribers.types()
             && let Some(call) = self.calls.pop_front()
         {
             self.end_call(core);

@@ -9,7 +9,7 @@ use crate::encode::{self, Codec, CodecError, DecodeError, In, Notes};
 use crate::joining::error::TableError;
 use crate::message::definitions::{self, Definition, EventType};
 use crate::message::rejected::Rejected;
-use crate::shape::{self, AnyValue, Fingerprint, ReadBack, Restored, read_back};
+use crate::schema::{self, AnyValue, Fingerprint, ReadBack, Restored, read_back};
 use crate::{Error, Event, Older, Result};
 use devts_proto::engine::Outcome;
 use log::Level;
@@ -79,7 +79,7 @@ const LARGE_STATE: usize = 1 << 20;
 
 /// Describes the type of a node's state.
 pub(crate) struct StateType {
-    pub(crate) shape: String,
+    pub(crate) schema: String,
     /// The schema and fingerprint that [`crate::testing`] records in the lock file.
     pub(crate) locked: (String, Fingerprint),
     /// The reason why values of this type cannot be restored, if any.
@@ -95,18 +95,18 @@ pub(crate) struct StateType {
 
 impl StateType {
     fn of<S: DeserializeOwned>() -> StateType {
-        let Restored { shape, locked, fault, hidden } = shape::of_restored::<S>();
+        let Restored { schema, locked, fault, hidden } = schema::of_restored::<S>();
         if let Some(hidden) = hidden {
             log::warn!(target: "devts::node", "state type: {hidden}");
         }
         let read: ReadBack = |codec, bytes, _| codec.decode::<S>(bytes).map(|_| true);
-        StateType { shape, locked, fault, read, compare: None, is_known: false }
+        StateType { schema, locked, fault, read, compare: None, is_known: false }
     }
 
     /// Encodes a state, and fails if this node could not restore the result.
     fn encode(&self, state: &dyn AnyValue) -> std::result::Result<Vec<u8>, CodecError> {
         if self.compare.is_none()
-            && let Some(what) = shape::own_state_misread(state, &self.shape)
+            && let Some(what) = schema::own_state_misread(state, &self.schema)
         {
             return Err(CodecError::Misread(format!("this node would misread it: {what}").into()));
         }
@@ -167,8 +167,8 @@ impl<N> Events<N> {
     /// encoding them.
     pub fn state_type<S: Serialize + DeserializeOwned>(&mut self) {
         self.state.get_or_init(|| {
-            let (fault, is_known) = shape::check_state::<S>();
-            StateType { fault, is_known, compare: Some(shape::read::<S>), ..StateType::of::<S>() }
+            let (fault, is_known) = schema::check_state::<S>();
+            StateType { fault, is_known, compare: Some(schema::read::<S>), ..StateType::of::<S>() }
         });
     }
 
@@ -183,10 +183,10 @@ impl<N> Events<N> {
         self.snapshot = Some(Box::new(move |node| {
             let state = take(node)?;
             let encoded = match state_type.get() {
-                Some(ty) => ty.encode(&state).map(|bytes| (bytes, ty.shape.clone())),
+                Some(ty) => ty.encode(&state).map(|bytes| (bytes, ty.schema.clone())),
                 None => In(Codec::Postcard, &state)
                     .to_vec()
-                    .map(|bytes| (bytes, shape::written(&state).to_string())),
+                    .map(|bytes| (bytes, schema::written(&state).to_string())),
             };
             encoded.map_err(|error| Error::msg(format!("cannot encode the snapshot: {error}")))
         }));
@@ -223,7 +223,7 @@ impl<N> Events<N> {
             snapshot: self.snapshot.is_some(),
             restore: self.restore.is_some(),
             merge: self.merge.is_some(),
-            taken: self.state.get().map(|state| state.shape.clone()),
+            taken: self.state.get().map(|state| state.schema.clone()),
         }
     }
 }

@@ -6,8 +6,8 @@ use crate::encode::DecodeError;
 use crate::event::{Event, Older};
 use crate::message::bytes::sharing;
 use crate::node_core::Core;
-use crate::queues::followers::Encoded;
-use crate::sync::feed::{Fed, FeedQueue};
+use crate::queues::subscribers::Encoded;
+use crate::sync::feed::{FeedItem, FeedQueue};
 use futures_util::Stream;
 use std::fmt;
 use std::pin::Pin;
@@ -17,7 +17,7 @@ use std::task::{Context, Poll, ready};
 /// A stream of events or changes from a node, such as the one returned by [`Cluster::follow`]. It ends when
 /// the node has stopped.
 ///
-/// A feed applies no backpressure to the node. A slow subscriber loses the oldest items, and [`Fed::Lagged`]
+/// A feed applies no backpressure to the node. A slow subscriber loses the oldest items, and [`FeedItem::Lagged`]
 /// reports how many.
 ///
 /// With [`Builder::data`](crate::Builder::data), an item is yielded only after the node's preceding writes
@@ -37,7 +37,7 @@ pub struct Feed<T> {
 type Synced = Pin<Box<dyn Future<Output = bool> + Send>>;
 
 /// Polls for the next item. See [`FeedQueue::poll_next`].
-type Source<T> = Box<dyn Fn(u64, &Context<'_>) -> Poll<Result<Option<Fed<T>>, u64>> + Send + Sync>;
+type Source<T> = Box<dyn Fn(u64, &Context<'_>) -> Poll<Result<Option<FeedItem<T>>, u64>> + Send + Sync>;
 
 impl<T> Feed<T> {
     /// Creates a feed that reads from `queue`. Once `cluster` is set, items wait until its writes are
@@ -61,11 +61,11 @@ impl<T> Feed<T> {
     /// # Cancel safety
     ///
     /// This method is cancel safe. No item is lost if the future is dropped.
-    pub async fn next(&mut self) -> Option<Fed<T>> {
+    pub async fn next(&mut self) -> Option<FeedItem<T>> {
         std::future::poll_fn(|cx| self.poll(cx)).await
     }
 
-    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Option<Fed<T>>> {
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Option<FeedItem<T>>> {
         loop {
             match ready!((self.source)(self.synced, cx)) {
                 Ok(next) => return Poll::Ready(next),
@@ -102,9 +102,9 @@ fn synced(cluster: &Cluster) -> Option<Synced> {
 }
 
 impl<T> Stream for Feed<T> {
-    type Item = Fed<T>;
+    type Item = FeedItem<T>;
 
-    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Fed<T>>> {
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<FeedItem<T>>> {
         self.poll(cx)
     }
 }
@@ -119,14 +119,14 @@ impl<T> fmt::Debug for Feed<T> {
 /// the node's turns.
 pub(crate) fn follow<E: Event>(cluster: &Cluster) -> Feed<E> {
     let core = cluster.core.clone();
-    let (queue, is_new) = core.followers.add::<E>();
+    let (queue, is_new) = core.subscribers.add::<E>();
     if is_new {
         core.declare::<E>();
         E::older(&mut Declare(&core));
     }
     let decoded = move |next| match next {
-        Fed::Item(event) => decode(&core, &event),
-        Fed::Lagged(count) => Fed::Lagged(count),
+        FeedItem::Item(event) => decode(&core, &event),
+        FeedItem::Lagged(count) => FeedItem::Lagged(count),
     };
     let source = move |last, cx: &Context<'_>| queue.poll_next(last, cx).map_ok(|next| next.map(&decoded));
     Feed::new(Box::new(source), Arc::new(cluster.clone().into()))
@@ -144,17 +144,17 @@ impl<E: Event> Older<E> for Declare<'_> {
     }
 }
 
-fn decode<E: Event>(core: &Core, event: &Encoded) -> Fed<E> {
+fn decode<E: Event>(core: &Core, event: &Encoded) -> FeedItem<E> {
     let mut decoding = Decoding { event, decoded: None };
     Older::<E>::version::<E>(&mut decoding);
     E::older(&mut decoding);
     match decoding.decoded.expect("only supported versions are queued") {
-        Ok(event) => Fed::Item(event),
+        Ok(event) => FeedItem::Item(event),
         Err(error) => {
             core.counted().undecodable += 1;
             let text = format!("cannot decode event `{}` for a subscriber: {error}", E::NAME);
             core.log_problem(log::Level::Warn, "devts::node", &format!("undecodable {}", E::NAME), text);
-            Fed::Lagged(1)
+            FeedItem::Lagged(1)
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use crate::api::cluster::Cluster;
 use crate::api::request::RequestError;
-use crate::diagnostics::questions::{AskEcho, AskEvents, AskNodes, AskStats, AskWhy, Topic};
+use crate::diagnostics::queries::{AskEcho, AskEvents, AskNodes, AskStats, AskWhy, Topic};
 use crate::diagnostics::remote::{HandledEvent, KnownNode, StatsFrom, WhyFrom};
 use crate::encode::In;
 use crate::queues::command::Command;
@@ -84,7 +84,7 @@ impl Cluster {
         }
         let (tx, answer) = oneshot();
         let body = In(E::CODEC, &question).to_vec().map_err(RequestError::Encode)?;
-        self.core.ask(Command::Ask { topic, body, tx });
+        self.core.command_now(Command::Query { topic, body, tx });
         let answer = answer.await.ok_or(RequestError::Stopped)?;
         let answer = answer.map_err(|text| RequestError::Remote { to: member, text })?;
         E::CODEC.decode(&answer).map_err(|source| RequestError::Decode { to: member, source })

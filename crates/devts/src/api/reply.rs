@@ -6,7 +6,7 @@ use crate::Error;
 use crate::encode::{self, Codec, Encode, EncodeError};
 use crate::node_core::Core;
 use crate::queues::command::{Command, Replied};
-use crate::shape::{self, AnyValue, Check, ReadBack, ToSend};
+use crate::schema::{self, AnyValue, Check, ReadBack, ToSend};
 use crate::sync::oneshot::Sender;
 use crate::sync::scope::Scope;
 use bytes::Bytes;
@@ -82,7 +82,7 @@ impl Replier {
             // Encoding in place also fails if CBOR skips a field. The slow path encodes into a buffer and
             // checks whether the result can be decoded.
             None | Some(Err(EncodeError::Serde(_))) => {
-                let reply = shape::encoded(reply, codec, read).map_err(EncodeError::Serde);
+                let reply = schema::encoded(reply, codec, read).map_err(EncodeError::Serde);
                 reply.and_then(|reply| self.put(&ToSend::Encoded(reply)))
             }
             Some(answered) => answered,

@@ -377,7 +377,7 @@ impl Log {
         self.add(|inner| {
             if let Some(me) = inner.me {
                 state.types.insert(me, inner.own_types.clone());
-                state.contents.listed.entry(me).or_default(); // only listed origins have their types stored
+                state.event_set.listed.entry(me).or_default(); // only listed origins have their types stored
             }
             let state = state.encode();
             if after_cut {

@@ -29,7 +29,7 @@
 //! - the schema of the state (4 + n);
 //! - the snapshot as a donor would send it: the encoded state, followed by its gaps.
 
-use crate::contents::Contents;
+use crate::event_set::EventSet;
 use bytes::{Buf, BufMut, Bytes};
 use devts_proto::claim::{EVENT_HEADER, TypeEntry, Vector, event_at};
 use devts_proto::{Life, NodeId};
@@ -245,7 +245,7 @@ fn read(bytes: &mut Bytes) -> Option<Record> {
 /// versions also hold the types of all other origins.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct StoredState {
-    pub(crate) contents: Contents,
+    pub(crate) event_set: EventSet,
     pub(crate) types: TypeTables,
     /// The schema of the state's type.
     pub(crate) schema: String,
@@ -254,7 +254,7 @@ pub(crate) struct StoredState {
 
 impl StoredState {
     pub(crate) fn encode(&self) -> Vec<u8> {
-        let vector = &self.contents.listed;
+        let vector = &self.event_set.listed;
         let mut out = Vec::new();
         out.put_u32_le(vector.len() as u32);
         for (origin, last) in vector {
@@ -267,7 +267,7 @@ impl StoredState {
         out.put_u32_le(self.schema.len() as u32);
         out.extend_from_slice(self.schema.as_bytes());
         let mut gaps = Vec::new();
-        self.contents.gaps.append_to(&mut gaps);
+        self.event_set.gaps.append_to(&mut gaps);
         [&out[..], &self.bytes, &gaps].concat()
     }
 
@@ -282,8 +282,8 @@ impl StoredState {
         }
         let len = bytes.try_get_u32_le().ok()? as usize;
         let schema = (len <= bytes.len()).then(|| bytes.split_to(len))?;
-        let (contents, bytes) = Contents::split(vector, bytes)?;
-        Some(StoredState { contents, types, schema: std::str::from_utf8(&schema).ok()?.into(), bytes })
+        let (event_set, bytes) = EventSet::split(vector, bytes)?;
+        Some(StoredState { event_set, types, schema: std::str::from_utf8(&schema).ok()?.into(), bytes })
     }
 }
 
@@ -312,11 +312,16 @@ fn get_entries(bytes: &mut Bytes, count: Option<u16>) -> Option<Vec<TypeEntry>> 
     let mut entries = Vec::new();
     while count.map_or(!bytes.is_empty(), |count| entries.len() < usize::from(count)) {
         let version = bytes.try_get_u16_le().ok()?;
-        let shape = bytes.try_get_u64_le().ok()?;
+        let schema = bytes.try_get_u64_le().ok()?;
         let codec = bytes.try_get_u8().ok()?;
         let len = usize::from(bytes.try_get_u8().ok()?);
         let name = (len <= bytes.len()).then(|| bytes.split_to(len))?;
-        entries.push(TypeEntry { name: std::str::from_utf8(&name).ok()?.into(), version, shape, codec });
+        entries.push(TypeEntry {
+            name: std::str::from_utf8(&name).ok()?.into(),
+            version,
+            shape: schema,
+            codec,
+        });
     }
     Some(entries)
 }
@@ -324,7 +329,7 @@ fn get_entries(bytes: &mut Bytes, count: Option<u16>) -> Option<Vec<TypeEntry>> 
 #[cfg(test)]
 mod tests {
     use super::{Record, Records, Run, StoredState, next};
-    use crate::contents::{Contents, Gap};
+    use crate::event_set::{EventSet, Gap};
     use bytes::Bytes;
     use devts_proto::claim::TypeEntry;
     use devts_proto::{Life, NodeId};
@@ -389,10 +394,10 @@ mod tests {
 
     #[test]
     fn stored_state_round_trips_and_truncation_is_detected() {
-        let mut contents = Contents { listed: [(life(1), 4), (life(2), 0)].into(), ..Contents::default() };
-        contents.gaps.extend(Gap::between(life(1), 1, 3));
+        let mut event_set = EventSet { listed: [(life(1), 4), (life(2), 0)].into(), ..EventSet::default() };
+        event_set.gaps.extend(Gap::between(life(1), 1, 3));
         let state = StoredState {
-            contents,
+            event_set,
             types: [(life(1), vec![entry("a")]), (life(2), vec![])].into(),
             schema: "text".into(),
             bytes: Bytes::from_static(b"state"),

@@ -3,7 +3,7 @@
 
 use super::record::{Record, Run, StoredState, TypeTables, next};
 use super::{DataError, Found};
-use crate::contents::{Contents, Gap, Gaps};
+use crate::event_set::{EventSet, Gap, Gaps};
 use devts_proto::{Life, NodeId};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,7 +17,7 @@ pub(crate) struct Recovered {
     /// repeats their effect.
     pub(crate) turns: Vec<Run>,
     /// The events that the state contains after the replay.
-    pub(crate) contents: Contents,
+    pub(crate) event_set: EventSet,
     /// All recorded events, including those that `state` already contains.
     pub(crate) events: Vec<Run>,
     /// The time since each departed incarnation ended.
@@ -54,7 +54,7 @@ impl Recovered {
 
     /// Returns the event types of the origins that have not been forgotten.
     pub(crate) fn listed_types(&self) -> TypeTables {
-        let listed = self.types.iter().filter(|(origin, _)| self.contents.listed.contains_key(origin));
+        let listed = self.types.iter().filter(|(origin, _)| self.event_set.listed.contains_key(origin));
         listed.map(|(origin, types)| (*origin, types.clone())).collect()
     }
 
@@ -64,11 +64,11 @@ impl Recovered {
         // state. That process is recognized by its types, which are stored with the state.
         let types = self.state.as_ref().and_then(|state| state.types.get(&run.origin));
         while types.is_some_and(|types| !types.is_empty())
-            && let Some((first, last)) = self.contents.gaps.take(run.origin, run.first, run.last())
+            && let Some((first, last)) = self.event_set.gaps.take(run.origin, run.first, run.last())
         {
             self.turns.push(run.part(first, last));
         }
-        let known = self.contents.advance(run.origin, run.last());
+        let known = self.event_set.advance(run.origin, run.last());
         if known < run.last() {
             self.turns.push(run.part(run.first.max(known + 1), run.last()));
         }
@@ -94,7 +94,7 @@ impl Reader {
             // resend everything from the hole on, and the node reacts again. The earlier reactions lose their
             // cause, so they are replayed as ordinary events.
             Record::Events(Run { origin, first, .. }) | Record::Gap { origin, first, .. }
-                if first > found.contents.last(origin) + 1 =>
+                if first > found.event_set.last(origin) + 1 =>
             {
                 self.after_missing.entry(origin).or_insert(first);
                 self.next_reactions.clear();
@@ -106,9 +106,9 @@ impl Reader {
                 found.events.push(run);
             }
             Record::Gap { origin, first, last } => {
-                let known = found.contents.advance(origin, last);
+                let known = found.event_set.advance(origin, last);
                 let gap = Gap::between(origin, known.max(first - 1), last);
-                gap.into_iter().for_each(|gap| found.contents.gaps.add(gap));
+                gap.into_iter().for_each(|gap| found.event_set.gaps.add(gap));
             }
             Record::Reactions { origin, first, last, to } => {
                 let emitted = Gap::between(origin, first - 1, last);
@@ -123,7 +123,7 @@ impl Reader {
                 known.extend(entries);
             }
             Record::Ended { origin, age } => _ = found.ages.insert(origin, age),
-            Record::Forgotten { origin, last } => found.contents.forget(origin, last),
+            Record::Forgotten { origin, last } => found.event_set.forget(origin, last),
             Record::State(state) => self.state(state),
         }
     }
@@ -138,10 +138,10 @@ impl Reader {
                 known.clone_from(types); // the types of peers come from earlier records
             }
         }
-        found.contents.advance_to_stored(std::mem::take(&mut state.contents));
+        found.event_set.advance_to_stored(std::mem::take(&mut state.event_set));
         found.state = Some(state);
         for run in std::mem::take(&mut found.turns) {
-            if found.contents.listed.contains_key(&run.origin) {
+            if found.event_set.listed.contains_key(&run.origin) {
                 found.schedule_replay(&run);
             }
         }
@@ -168,7 +168,7 @@ impl Reader {
             found.turns.extend(Some(run).filter(|run| run.count > 0));
         }
         let origins = found.events.iter().map(|run| run.origin);
-        let forgotten = origins.filter(|origin| !found.contents.listed.contains_key(origin));
+        let forgotten = origins.filter(|origin| !found.event_set.listed.contains_key(origin));
         found.ages.extend(forgotten.map(|origin| (origin, Duration::MAX)));
         found
     }

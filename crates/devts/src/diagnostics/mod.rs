@@ -4,7 +4,7 @@
 pub(crate) mod awaited;
 pub(crate) mod monitor;
 pub(crate) mod names;
-pub(crate) mod questions;
+pub(crate) mod queries;
 pub mod remote;
 pub mod stats;
 pub mod why;

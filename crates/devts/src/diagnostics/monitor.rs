@@ -31,9 +31,9 @@ pub(crate) trait Observer: Debug + Send + Sync {
 
 /// The observer that is used outside of the simulator. It does nothing.
 #[derive(Debug)]
-pub(crate) struct Nobody;
+pub(crate) struct NoopObserver;
 
-impl Observer for Nobody {}
+impl Observer for NoopObserver {}
 
 /// An optional callback that inspects the node after each turn.
 pub(crate) type Turns<N> = Option<Box<dyn FnMut(&N) + Send>>;

@@ -136,7 +136,7 @@ pub struct StatsFrom {
     /// The nodes with which it has exchanged messages.
     #[serde(default)]
     pub peers: Vec<PeerFigures>,
-    /// Its cumulative [counters](crate::Counted), by name.
+    /// Its cumulative [counters](crate::stats::NodeCounters), by name.
     #[serde(default)]
     pub counters: BTreeMap<String, u64>,
     /// The gauges that it has set with [`crate::Cluster::set_gauge`], by name.

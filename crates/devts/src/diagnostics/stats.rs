@@ -3,12 +3,14 @@
 //! Get them from [`crate::Cluster::stats`].
 
 pub use crate::diagnostics::awaited::Arriving;
-pub use devts_proto::engine::{Feed, Lag, PeerStats, Queue, Tree, Unit, Way};
+#[doc(hidden)]
+pub use NodeCounters as Counted;
+pub use devts_proto::engine::{Counters, Feed, Lag, PeerStats, Queue, Tree, Unit, Way};
 
 use crate::diagnostics::names::Names;
 use crate::sync::lock;
 use devts_proto::NodeId;
-use devts_proto::engine::{Counters, DialFailure};
+use devts_proto::engine::DialFailure;
 use std::borrow::Cow;
 use std::fmt;
 use std::sync::Mutex;
@@ -33,7 +35,7 @@ pub struct Stats {
     /// The snapshot that this node is waiting for, if any. Handlers are paused until it has arrived.
     pub snapshot: Option<Arriving>,
     /// The counters since the start of the node.
-    pub counted: Counted,
+    pub counted: NodeCounters,
     /// The gauges that the node has set with [`crate::Cluster::set_gauge`], sorted by name.
     pub gauges: Vec<Gauge>,
     /// The known guests. `Display` marks them.
@@ -47,7 +49,7 @@ impl Stats {
         queues: Vec<Queue>,
         peers: Vec<PeerStats>,
         (feeds, tree): (Vec<Feed>, Tree),
-        counted: Counted,
+        counted: NodeCounters,
     ) -> Stats {
         let between = peers.iter().flat_map(|peer| match &peer.way {
             Way::Through(nodes) => nodes.as_slice(),
@@ -102,7 +104,7 @@ impl std::error::Error for StatsError {}
 /// The cumulative counters of a node since it started. See [`crate::Cluster::counted`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct Counted {
+pub struct NodeCounters {
     /// The counters of the engine: links, events, calls and membership.
     pub engine: Counters,
     /// Events that could not be decoded.
@@ -132,7 +134,7 @@ pub struct Counted {
     pub slow_turns: u64,
 }
 
-impl Counted {
+impl NodeCounters {
     /// Counts a completed dial, unless there was no address to dial.
     pub(crate) fn dialled<T>(&mut self, result: &Result<T, DialFailure>) {
         self.dials += u64::from(!matches!(result, Err(DialFailure::Known | DialFailure::Unresolved)));
@@ -195,8 +197,8 @@ impl Pulse {
     }
 }
 
-mod words;
-pub(crate) use words::bytes;
+mod display;
+pub(crate) use display::bytes;
 
 #[cfg(test)]
 mod tests;

@@ -10,7 +10,7 @@ use log::Level;
 impl Dispatch {
     /// Registers event types of a peer. This also revives the origin if it had been forgotten.
     pub(super) fn learn_types(&mut self, origin: Life, first: u16, entries: Vec<TypeEntry>) {
-        self.contents.position(origin);
+        self.event_set.position(origin);
         self.core.log.iter().for_each(|log| log.types(origin, first, &entries));
         let conflicts = self.targets.learn((origin, first), entries);
         self.report_conflicts(conflicts);

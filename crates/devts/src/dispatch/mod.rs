@@ -18,8 +18,8 @@ mod unreadable;
 use crate::api::context::Turn;
 use crate::api::events::{Entry, StateHooks};
 use crate::api::handle::BoxTurn;
-use crate::contents::{Contents, Gap};
 use crate::data::Recovered;
+use crate::event_set::{EventSet, Gap};
 use crate::members::member::PeerEvent;
 use crate::node_core::turn::{Guarded, Mark, yield_now};
 use crate::node_core::{Cause, Core};
@@ -67,7 +67,7 @@ pub(crate) struct Dispatch {
     joined: bool,
     /// The events that the state contains. This node's own events appear here only if they came in a restored
     /// snapshot. The outbox tracks the rest.
-    contents: Contents,
+    event_set: EventSet,
     backlog: Backlog,
     /// The runtime's clock, cached after the last turn or mailbox poll.
     now: Duration,
@@ -122,7 +122,7 @@ impl Dispatch {
             node,
             life: None,
             joined: false,
-            contents: Contents::default(),
+            event_set: EventSet::default(),
             backlog: Backlog::default(),
             now: core.runtime.now(),
             last_yield: core.runtime.now(),
@@ -209,8 +209,8 @@ impl Dispatch {
             Item::OwnEvents { first, last, events } => self.own_events((first, last), events).await,
             Item::Gap { origin, first, last } => self.gap(Gap { origin, first, last }).await,
             Item::Forgotten { origin } => {
-                if let Some(last) = self.contents.listed.get(&origin).copied() {
-                    self.contents.forget(origin, last);
+                if let Some(last) = self.event_set.listed.get(&origin).copied() {
+                    self.event_set.forget(origin, last);
                     self.core
                         .log
                         .iter()

@@ -6,7 +6,7 @@ use crate::data::Recovered;
 use crate::data::record::{Run, StoredState, TypeTables};
 use crate::node_core::Cause;
 use crate::node_core::turn::{Mark, guard, timed};
-use crate::shape::{self, KEEP_TYPE};
+use crate::schema::{self, KEEP_TYPE};
 use crate::{Error, JoinError};
 
 impl Dispatch {
@@ -30,7 +30,7 @@ impl Dispatch {
             }
             self.replay_run(run).await?;
         }
-        self.contents = stored.contents;
+        self.event_set = stored.event_set;
         Ok(())
     }
 
@@ -65,7 +65,7 @@ impl Dispatch {
     fn restore_state(&mut self, stored: &StoredState) -> Result<(), Error> {
         let schema = &stored.schema;
         let expected = self.hooks.taken.as_deref().unwrap_or_default();
-        if let Some(what) = shape::state_misread(schema, expected) {
+        if let Some(what) = schema::state_misread(schema, expected) {
             return Err(Error::msg(format!(
                 "the stored state is `{schema}`, but this binary restores `{expected}` ({what}): run the \
                  previous version, or {KEEP_TYPE}"

@@ -5,15 +5,15 @@ use super::{Dispatch, YIELD_AFTER};
 use crate::api::context::Turn;
 use crate::api::event_reader::EventReader;
 use crate::api::reply::Replier;
-use crate::contents::Contents;
 use crate::data::record::skip;
+use crate::event_set::EventSet;
 use crate::message::rejected::Rejected;
 use crate::node_core::turn::{Guarded, Mark};
 use crate::queues::command::{Command, Replied};
 use crate::queues::endpoint::Endpoint;
-use crate::queues::followers::Delivery;
 use crate::queues::mailbox::{Item, PeerCall};
 use crate::queues::outbox::Own;
+use crate::queues::subscribers::Delivery;
 use crate::sync::oneshot::Sender;
 use crate::traces::TRACEPARENT;
 use crate::{Codec, OnPanic};
@@ -56,7 +56,7 @@ impl Dispatch {
         events: Bytes,
     ) -> Option<(u64, Bytes)> {
         let last = first + u64::from(count) - 1;
-        let known = self.contents.position(origin);
+        let known = self.event_set.position(origin);
         if last <= known {
             return None;
         }
@@ -69,7 +69,7 @@ impl Dispatch {
             return None;
         }
         let next = new + u64::from(handled);
-        self.contents.listed.insert(origin, next - 1);
+        self.event_set.listed.insert(origin, next - 1);
         self.core.monitor.handled(origin, new, next - 1);
         self.core.log.iter().for_each(|log| log.handled((origin, new, handled), &events[start..end]));
         (next <= last).then(|| (next, events.slice(end..)))
@@ -77,27 +77,27 @@ impl Dispatch {
 
     /// Advances the position of `origin` to `last` without running handlers. Returns the previous position.
     pub(super) fn advance_to(&mut self, origin: Life, last: u64) -> u64 {
-        let known = self.contents.advance(origin, last);
+        let known = self.event_set.advance(origin, last);
         if Some(origin) != self.life {
-            self.core.followers.skip(last.saturating_sub(known));
+            self.core.subscribers.skip(last.saturating_sub(known));
         }
         known
     }
 
     /// Notifies subscribers of how many events they miss because a snapshot covers them. Must be called
     /// before the positions advance.
-    pub(super) fn skip_contained(&self, snapshot: &Contents) {
+    pub(super) fn skip_contained(&self, snapshot: &EventSet) {
         let others = snapshot.listed.iter().filter(|(origin, _)| Some(**origin) != self.life);
-        let new = others.map(|(origin, last)| last.saturating_sub(self.contents.last(*origin)));
-        self.core.followers.skip(new.sum());
+        let new = others.map(|(origin, last)| last.saturating_sub(self.event_set.last(*origin)));
+        self.core.subscribers.skip(new.sum());
     }
 
     /// Handles events that this node emitted to itself, skipping those that a restored snapshot already
     /// contained.
     pub(super) async fn own_events(&mut self, (first, last): (u64, u64), events: Vec<u8>) {
-        let known = self.life.map_or(0, |life| self.contents.last(life));
+        let known = self.life.map_or(0, |life| self.event_set.last(life));
         let contained = (known + 1).saturating_sub(first);
-        self.core.followers.skip(contained.min(last + 1 - first));
+        self.core.subscribers.skip(contained.min(last + 1 - first));
         let start = skip(&events, contained);
         let events = Bytes::from(events);
         let (end, handled) = self.run_turns(None, events.clone(), start).await;
@@ -218,20 +218,20 @@ impl Dispatch {
             self.turn_panicked(name.into_owned(), text).await;
         }
         self.node.turn().end_call(&self.core);
-        if unfollowed != self.core.followers.types() {
+        if unfollowed != self.core.subscribers.types() {
             self.pass_on(origin, ty);
         }
     }
 
     /// Forwards the events of this turn to their subscribers.
     fn pass_on(&mut self, origin: Option<Life>, ty: u16) -> Delivery {
-        let followers = &self.core.followers;
+        let subscribers = &self.core.subscribers;
         let events = self.node.turn().reader.handled();
-        let types = followers.types();
+        let types = subscribers.types();
         let Some(target) = self.targets.get(origin, ty).filter(|target| target.unfollowed != types) else {
             return Delivery::default();
         };
-        let delivery = followers.push(&target.ty, &target.fingerprint, events);
+        let delivery = subscribers.push(&target.ty, &target.fingerprint, events);
         if !delivery.is_followed {
             target.unfollowed = types;
         }
@@ -283,7 +283,7 @@ impl Dispatch {
         }
         let from = self.node.turn().from;
         let Some(target) = self.targets.get(origin, ty) else {
-            self.core.followers.skip(count);
+            self.core.subscribers.skip(count);
             let text = format!("node {} sent an event with an unknown type index", from.node);
             return self.core.log_problem(Level::Warn, "devts::node", &text, &text);
         };
@@ -306,7 +306,7 @@ impl Dispatch {
     fn is_in_other_namespace(&self, name: &str) -> bool {
         let is_same_namespace = |other: &str| namespace(other) == namespace(name);
         !self.targets.handlers.iter().any(|handler| is_same_namespace(&handler.name))
-            && !self.core.followers.follows(is_same_namespace)
+            && !self.core.subscribers.follows(is_same_namespace)
     }
 
     /// Runs the `rejected` hook in the middle of a batch, and restores the batch's turn context afterwards.

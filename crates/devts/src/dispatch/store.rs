@@ -9,9 +9,9 @@
 //! that the next process handles them during replay.
 
 use super::Dispatch;
-use crate::contents::{Contents, Gap};
 use crate::data::log::{Handles, Mode};
 use crate::data::record::{Records, StoredState, TypeTables};
+use crate::event_set::{EventSet, Gap};
 use crate::node_core::turn::{Mark, guard, timed};
 use crate::queues::mailbox::Item;
 use std::sync::atomic::Ordering::Relaxed;
@@ -202,7 +202,7 @@ impl Dispatch {
         if self.ended.is_some() {
             return None;
         }
-        let contents = self.contained(is_checkpoint);
+        let event_set = self.contained(is_checkpoint);
         let mark = Mark::new(&self.core);
         let began = self.now;
         let result = timed(&self.core, &mut self.now, "snapshot", || guard(mark, || self.node.snapshot()));
@@ -212,7 +212,12 @@ impl Dispatch {
             Some(Ok((state, schema))) => {
                 self.persistence.len = state.len();
                 self.persistence.compare(&state);
-                return Some(StoredState { contents, types: TypeTables::new(), schema, bytes: state.into() });
+                return Some(StoredState {
+                    event_set,
+                    types: TypeTables::new(),
+                    schema,
+                    bytes: state.into(),
+                });
             }
             Some(Err(error)) => error.line(),
             None if self.ended.is_some() => return None,
@@ -227,9 +232,9 @@ impl Dispatch {
     }
 
     /// Returns the events that the state contains. With `cuts_log`, also cuts the log.
-    fn contained(&self, cuts_log: bool) -> Contents {
-        let mut listed = self.contents.listed.clone();
-        let mut gaps = self.contents.gaps.clone();
+    fn contained(&self, cuts_log: bool) -> EventSet {
+        let mut listed = self.event_set.listed.clone();
+        let mut gaps = self.event_set.gaps.clone();
         // Hold the lock until after the cut. Otherwise an event emitted by another task in between would be
         // missing from the version vector, and its record would be deleted by the checkpoint.
         let outbox = self.core.outbox();
@@ -244,14 +249,14 @@ impl Dispatch {
         if let Some(log) = self.core.log.as_ref().filter(|_| cuts_log) {
             log.cut(self.needed_records());
         }
-        Contents { listed, gaps, ..Contents::default() }
+        EventSet { listed, gaps, ..EventSet::default() }
     }
 
     /// Returns the records that must survive a checkpoint: the forgotten origins, and self-addressed events
     /// that are still queued. The caller must hold the outbox lock.
     fn needed_records(&self) -> Records {
         let mut records = Records::default();
-        self.contents.forgotten.in_order().for_each(|(origin, last)| records.forgotten(origin, last));
+        self.event_set.forgotten.in_order().for_each(|(origin, last)| records.forgotten(origin, last));
         let Some(life) = self.life else { return records };
         let mut add = |item: &Item| {
             if let Item::OwnEvents { first, last, events } = item {
@@ -267,8 +272,8 @@ impl Dispatch {
 /// Computes a checksum of a state and its event set. Equal bytes at different positions count as a different
 /// state, because replaying the events in between would change it.
 fn checksum(state: &StoredState) -> u32 {
-    let lives = state.contents.listed.iter().map(|(origin, last)| (*origin, 0, *last));
-    let gaps = state.contents.gaps.iter().map(|gap| (gap.origin, gap.first, gap.last));
+    let lives = state.event_set.listed.iter().map(|(origin, last)| (*origin, 0, *last));
+    let gaps = state.event_set.gaps.iter().map(|gap| (gap.origin, gap.first, gap.last));
     lives.chain(gaps).fold(crc32c::crc32c(&state.bytes), |sum, (origin, first, last)| {
         let numbers = [origin.node.get(), origin.boot, first, last];
         numbers.iter().fold(sum, |sum, number| crc32c::crc32c_append(sum, &number.to_le_bytes()))

@@ -3,7 +3,7 @@
 use crate::Codec;
 use crate::members::member::Incompatible;
 use crate::message::definitions::{self, Definition};
-use crate::shape::{Fingerprint, TableReader};
+use crate::schema::{Fingerprint, TableReader};
 use devts_proto::Life;
 use devts_proto::claim::TypeEntry;
 use devts_proto::table::Table;
@@ -160,14 +160,14 @@ mod tests {
     use super::{Handler, Targets};
     use crate::Codec;
     use crate::message::definitions::Definition;
-    use crate::shape::{Check, TableReader, read};
+    use crate::schema::{Check, TableReader, read};
     use devts_proto::claim::TypeEntry;
     use devts_proto::{Life, NodeId};
 
     fn handler(name: &'static str, typed: Option<(u16, u64)>) -> Handler {
-        let typed = typed.map(|(version, shape)| {
+        let typed = typed.map(|(version, schema)| {
             let mut reader = TableReader::default();
-            let ty = ty(name, version, shape);
+            let ty = ty(name, version, schema);
             reader.next(&TypeEntry { codec: 253, ..ty.clone() });
             let fingerprint = reader.next(&ty).unwrap();
             let reply = (read::<()> as _, Check::Passed);
@@ -176,8 +176,8 @@ mod tests {
         Handler { name: name.into(), typed }
     }
 
-    fn ty(name: &str, version: u16, shape: u64) -> TypeEntry {
-        TypeEntry { name: name.into(), version, shape, codec: 0 }
+    fn ty(name: &str, version: u16, schema: u64) -> TypeEntry {
+        TypeEntry { name: name.into(), version, shape: schema, codec: 0 }
     }
 
     #[test]

@@ -7,7 +7,7 @@ use super::table::{Handler, Target};
 use crate::Error;
 use crate::data::record::TypeTables;
 use crate::message::definitions;
-use crate::shape::Fingerprint;
+use crate::schema::Fingerprint;
 use devts_proto::NodeId;
 use devts_proto::claim::TypeEntry;
 
@@ -110,7 +110,7 @@ mod tests {
     use crate::Event;
     use crate::dispatch::table::Targets;
     use crate::message::definitions::{Definition, EventType, entries};
-    use crate::shape::Picky;
+    use crate::schema::Picky;
     use devts_proto::Life;
     use serde::{Deserialize, Serialize};
 

@@ -3,7 +3,7 @@
 
 use super::Driver;
 use super::accept::Budget;
-use crate::diagnostics::questions::{AskWhy, Topic};
+use crate::diagnostics::queries::{AskWhy, Topic};
 use crate::diagnostics::remote::{KnownNode, StatsFrom, WhyFrom};
 use crate::diagnostics::why::{Why, standing};
 use crate::encode::In;

@@ -94,10 +94,10 @@ impl Driver {
             Command::Announce { key, value } => engine.set_shape(&key, &value),
             Command::ChannelClose { endpoint, why } => calls.channel_close(engine, &endpoint, why),
             Command::ChannelConsumed { endpoint, bytes } => calls.channel_consumed(engine, &endpoint, bytes),
-            Command::SetInfo(Published { info, shape }) => {
-                self.core.infos.learn_own(self.core.node, &info, &shape);
+            Command::SetInfo(Published { info, schema }) => {
+                self.core.infos.learn_own(self.core.node, &info, &schema);
                 engine.set_info(info);
-                engine.set_shape("info", &shape);
+                engine.set_shape("info", &schema);
                 self.own_info_changed();
             }
             Command::SetAddress(address) => {
@@ -123,7 +123,7 @@ impl Driver {
             }
             Command::Restored(vector) => engine.restored(now, &vector),
             Command::Exchange => self.exchanges_until = Some(now + self.core.config.donor_timeout),
-            Command::Ask { topic, body, tx } => tx.send(self.answer(now, topic, &body)),
+            Command::Query { topic, body, tx } => tx.send(self.answer(now, topic, &body)),
             Command::Stats(tx) => tx.send(self.stats(now)),
             Command::Why { node, tx } => tx.send(self.why(now, node)),
             Command::Stop => {

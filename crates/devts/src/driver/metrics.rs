@@ -4,7 +4,7 @@
 //! The metrics reference in the manual lists the same metrics, and must be kept in sync.
 
 use super::Driver;
-use crate::diagnostics::stats::{Counted, Gauge, PeerStats, Queue, Stats, Unit, Way};
+use crate::diagnostics::stats::{Gauge, NodeCounters, PeerStats, Queue, Stats, Unit, Way};
 use crate::{NodeId, View};
 use devts_proto::Instant;
 use devts_proto::claim::GUEST;
@@ -19,7 +19,7 @@ const INTERVAL: Duration = Duration::from_secs(5);
 /// A list of metrics, each as name, description and accessor.
 type Table<T, V> = &'static [(&'static str, &'static str, fn(&T) -> V)];
 
-const COUNTERS: Table<Counted, u64> = &[
+const COUNTERS: Table<NodeCounters, u64> = &[
     ("devts_events_emitted_total", "events that this node emitted", |all| all.engine.events_emitted),
     ("devts_events_delivered_total", "events of others that this node received", |all| {
         all.engine.events_delivered

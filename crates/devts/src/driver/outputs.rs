@@ -91,9 +91,9 @@ impl Driver {
                 self.learn_queries(origin, first, &entries);
                 self.pass(Item::Types { origin, first, entries });
             }
-            Output::Shape { by, of, shape } => self.on_announcement(by, of, shape),
-            Output::Info { of, info, shape } => {
-                self.core.infos.learn(of, info, shape, |node| self.engine.known_of(*node).is_some());
+            Output::Shape { by, of, shape: schema } => self.on_announcement(by, of, schema),
+            Output::Info { of, info, shape: schema } => {
+                self.core.infos.learn(of, info, schema, |node| self.engine.known_of(*node).is_some());
             }
             Output::Events { origin, first, count, events, via } => {
                 self.lower_baseline(origin, first);

@@ -3,7 +3,7 @@
 use super::Driver;
 use super::link::LinkStream;
 use super::link::MAX_WRITE;
-use crate::diagnostics::stats::{Counted, Queue, Stats, Unit};
+use crate::diagnostics::stats::{NodeCounters, Queue, Stats, Unit};
 use crate::sync::lock;
 use devts_proto::Instant;
 
@@ -13,7 +13,7 @@ impl Driver {
     pub(super) fn stats(&self, now: Instant) -> Stats {
         let core = &self.core;
         let engine = &self.engine;
-        let counted = Counted { engine: engine.counters(), ..*core.counted() };
+        let counted = NodeCounters { engine: engine.counters(), ..*core.counted() };
         let channel = core.config.engine.channel_window;
         let connections = self.links.len() + self.closing.count();
         let [batch, calls, itself] = core.outbox().queues();
@@ -29,7 +29,7 @@ impl Driver {
             Queue::new("mailbox", Unit::Bytes, None, [core.mailbox.bytes()]),
             Queue::new("held", Unit::Bytes, Some(core.config.held()), [core.mailbox.held()]),
             core.views.queue(),
-            core.followers.queue(),
+            core.subscribers.queue(),
             Queue::new(
                 "streams",
                 Unit::Bytes,

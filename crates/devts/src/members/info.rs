@@ -3,7 +3,7 @@
 
 use crate::encode::{self, CodecError, EncodeError};
 use crate::error;
-use crate::shape::{self, Form};
+use crate::schema::{self, Layout};
 use crate::sync::lock;
 use bytes::Bytes;
 use devts_proto::NodeId;
@@ -21,20 +21,20 @@ const MAX_ENTRIES: usize = 4096;
 
 /// The kind of `devts_nodes::Kv`, and the schema of its `KvInfo`.
 const KV_KIND: &str = "kv";
-const KV_DIGEST_SHAPE: &str = "{entries:u64,digest:u64}";
+const KV_DIGEST_SCHEMA: &str = "{entries:u64,digest:u64}";
 
 /// An encoded info and its schema.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Published {
     pub(crate) info: Bytes,
-    pub(crate) shape: String,
+    pub(crate) schema: String,
 }
 
 /// Encodes a node's info, and checks it against the size limit.
 pub(crate) fn encode_info(info: &impl Serialize) -> Result<Published, InfoError> {
     let mut body = Vec::new();
     match encode::append(&mut body, [], info, MAX_INFO) {
-        Ok(_) => Ok(Published { info: body.into(), shape: shape::written(info).to_string() }),
+        Ok(_) => Ok(Published { info: body.into(), schema: schema::written(info).to_string() }),
         Err(EncodeError::TooLarge { len, max }) => Err(InfoError::TooLarge { len, max }),
         Err(EncodeError::Serde(error)) => Err(InfoError::Encode(error)),
     }
@@ -47,7 +47,7 @@ pub(crate) struct Infos(Mutex<Schemas>);
 #[derive(Debug, Default)]
 struct Schemas {
     /// For each node, the checksum of its info and the schema of that info.
-    shapes: BTreeMap<NodeId, (u32, String)>,
+    schemas: BTreeMap<NodeId, (u32, String)>,
     /// Caches the result of comparing a schema with a Rust type, because applications read the infos of all
     /// members frequently.
     misread: BTreeMap<(String, &'static str), Option<String>>,
@@ -68,15 +68,15 @@ pub(crate) fn make_room<K: Ord, V>(map: &mut BTreeMap<K, V>, key: &K, needed: im
 impl Infos {
     /// Records the schema of a node's info, which is identified by its checksum. `is_known` returns whether a
     /// node is a member or may rejoin.
-    pub(crate) fn learn(&self, node: NodeId, info: u32, shape: String, is_known: impl Fn(&NodeId) -> bool) {
-        let shapes = &mut lock(&self.0).shapes;
-        make_room(shapes, &node, is_known);
-        shapes.insert(node, (info, shape));
+    pub(crate) fn learn(&self, node: NodeId, info: u32, schema: String, is_known: impl Fn(&NodeId) -> bool) {
+        let schemas = &mut lock(&self.0).schemas;
+        make_room(schemas, &node, is_known);
+        schemas.insert(node, (info, schema));
     }
 
     /// Records the schema of this node's own info. The engine also reports it, but only after the update.
-    pub(crate) fn learn_own(&self, node: NodeId, info: &[u8], shape: &str) {
-        lock(&self.0).shapes.insert(node, (crc32c::crc32c(info), shape.to_owned()));
+    pub(crate) fn learn_own(&self, node: NodeId, info: &[u8], schema: &str) {
+        lock(&self.0).schemas.insert(node, (crc32c::crc32c(info), schema.to_owned()));
     }
 
     /// Returns whether a member's info is the digest of a `Kv`, which changes with every write.
@@ -84,22 +84,22 @@ impl Infos {
     /// Applications read that digest with `Member::info`, so it has to be published as info, and a claim has
     /// no flag to mark it. It is recognised by kind and schema instead, which also works for older releases.
     pub(crate) fn is_kv_digest(&self, claim: &Claim) -> bool {
-        let is_digest = |(checksum, shape): &(u32, String)| {
-            shape == KV_DIGEST_SHAPE && *checksum == crc32c::crc32c(&claim.info)
+        let is_digest = |(checksum, schema): &(u32, String)| {
+            schema == KV_DIGEST_SCHEMA && *checksum == crc32c::crc32c(&claim.info)
         };
-        claim.kind == KV_KIND && lock(&self.0).shapes.get(&claim.life.node).is_some_and(is_digest)
+        claim.kind == KV_KIND && lock(&self.0).schemas.get(&claim.life.node).is_some_and(is_digest)
     }
 
     /// Returns a description of the mismatch if decoding this node's info as `T` would produce wrong values.
     pub(crate) fn misread<T: DeserializeOwned>(&self, node: NodeId, info: &[u8]) -> Option<String> {
         let known = lock(&self.0);
-        let (_, shape) = known.shapes.get(&node).filter(|(sum, _)| *sum == crc32c::crc32c(info))?;
-        let key = (shape.clone(), type_name::<T>());
+        let (_, schema) = known.schemas.get(&node).filter(|(sum, _)| *sum == crc32c::crc32c(info))?;
+        let key = (schema.clone(), type_name::<T>());
         if let Some(misread) = known.misread.get(&key) {
             return misread.clone();
         }
         drop(known); // computing the schema runs the user's `Deserialize`
-        let misread = Form::of(&key.0).misread_as(&Form::of(&shape::of_taken::<T>()));
+        let misread = Layout::of(&key.0).misread_as(&Layout::of(&schema::of_taken::<T>()));
         let misread = misread.filter(|misread| misread.is_sure).map(|misread| {
             format!(
                 "{}: read the info as the type that the node published, or use `devts::Cbor`",
@@ -195,7 +195,7 @@ mod tests {
         let infos = Infos::default();
         for role in [Role::Primary, Role::Replica, Role::Unknown] {
             let published = encode_info(&role).unwrap();
-            infos.learn(node, crc32c::crc32c(&published.info), published.shape, |_| true);
+            infos.learn(node, crc32c::crc32c(&published.info), published.schema, |_| true);
             assert_eq!(infos.misread::<Role>(node, &published.info), None);
         }
     }

@@ -1,7 +1,7 @@
 //! Versioned views of the cluster's members, and streams of membership changes.
 
 use crate::members::member::{Member, PeerEvent};
-use crate::sync::feed::{Fed, FeedQueue};
+use crate::sync::feed::{FeedItem, FeedQueue};
 use crate::sync::lock;
 use devts_proto::NodeId;
 use devts_proto::engine::{Queue, Unit};
@@ -133,17 +133,17 @@ impl Membership {
             match ready!(self.changes.poll_next(u64::MAX, cx))
                 .expect("nothing is held back with a limit of `u64::MAX`")
             {
-                Some(Fed::Item((_, version))) if version <= self.resumed_at => {
+                Some(FeedItem::Item((_, version))) if version <= self.resumed_at => {
                     lock(&self.views.0).dropped += 1
                 }
-                Some(Fed::Item((event, version))) => {
+                Some(FeedItem::Item((event, version))) => {
                     return Poll::Ready(Some(MembershipEvent::Changed { event, version }));
                 }
-                Some(Fed::Lagged(_)) => {
+                Some(FeedItem::Lagged(_)) => {
                     // The current view already includes all queued changes, so discard them.
                     let mut dropped = 0;
                     while let Poll::Ready(Ok(Some(change))) = self.changes.poll_next(u64::MAX, cx) {
-                        dropped += u64::from(matches!(change, Fed::Item(_)));
+                        dropped += u64::from(matches!(change, FeedItem::Item(_)));
                     }
                     let mut state = lock(&self.views.0);
                     state.dropped += dropped;

@@ -1,7 +1,7 @@
 //! The node's table of event types, which assigns each type a short wire id and holds the definitions
 //! announced to peers.
 
-use crate::shape::{self, Check, Fingerprint, ReadBack, Shape, TableReader, read};
+use crate::schema::{self, Check, Fingerprint, ReadBack, Schema, TableReader, read};
 use crate::{Codec, Event};
 use devts_proto::claim::TypeEntry;
 use std::any::TypeId;
@@ -13,7 +13,7 @@ pub(crate) struct EventType {
     pub(crate) name: &'static str,
     pub(crate) version: u16,
     pub(crate) codec: Codec,
-    pub(crate) shape: fn() -> Shape,
+    pub(crate) schema: fn() -> Schema,
     /// The functions that test-decode an event and a reply, in that order.
     pub(crate) read: [ReadBack; 2],
 }
@@ -25,7 +25,7 @@ impl EventType {
             name: E::NAME,
             version: E::VERSION,
             codec: E::CODEC,
-            shape: shape::of::<E>,
+            schema: schema::of::<E>,
             read: [read::<E>, read::<E::Reply>],
         }
     }
@@ -128,8 +128,8 @@ impl Types {
         }
         self.undecodable.push((name.into(), version));
         let name = name.into();
-        let shape = version.into();
-        let entry = TypeEntry { name, version: u16::MAX, shape, codec: UNDECODABLE };
+        let schema = version.into();
+        let entry = TypeEntry { name, version: u16::MAX, shape: schema, codec: UNDECODABLE };
         self.push(entry.clone()).map(|_| entry)
     }
 
@@ -166,7 +166,7 @@ const UNDECODABLE: u8 = 251;
 /// Returns the table entries that describe an event type to peers and in the journal. The last entry is the
 /// type itself.
 pub(crate) fn entries(ty: &EventType) -> Vec<TypeEntry> {
-    shape::entries(ty.name, ty.version, &(ty.shape)().fingerprint)
+    schema::entries(ty.name, ty.version, &(ty.schema)().fingerprint)
 }
 
 /// Feeds the next table entry to `reader`. Returns the fingerprint, or `None` if the entry does not describe
@@ -212,17 +212,17 @@ impl Definition {
     /// Senders of such an undecodable type get an error, but without the warning the receiver would not
     /// notice.
     pub(crate) fn of(ty: &EventType) -> Definition {
-        let shape = (ty.shape)();
-        if let Some(fault) = shape.fault {
+        let schema = (ty.schema)();
+        if let Some(fault) = schema.fault {
             log::warn!(target: "devts::node", "event `{}` will not arrive: {fault}", ty.name);
-        } else if let Some(hidden) = shape.hidden {
+        } else if let Some(hidden) = schema.hidden {
             log::warn!(target: "devts::node", "event `{}`: {hidden}", ty.name);
         }
         Definition {
             version: ty.version,
-            fingerprint: shape.fingerprint,
+            fingerprint: schema.fingerprint,
             codec: ty.codec,
-            reply: (ty.read[1], shape.checks[1]),
+            reply: (ty.read[1], schema.checks[1]),
         }
     }
 }
@@ -237,7 +237,7 @@ pub(crate) fn is_name(name: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::{EventType, Types, is_name};
-    use crate::shape::Check;
+    use crate::schema::Check;
     use devts_proto::claim::TypeEntry;
     use std::any::TypeId;
 

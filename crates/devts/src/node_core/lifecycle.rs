@@ -195,7 +195,7 @@ impl Core {
     /// Records that dispatch has exited. No further messages are accepted.
     pub(crate) fn drained(&self) {
         self.mailbox.close();
-        self.followers.close();
+        self.subscribers.close();
         let woken = self.outbox().shut(Shut::All);
         woken.wake();
         self.command(Command::Drained);

@@ -17,7 +17,7 @@ use crate::diagnostics::awaited::Awaited;
 use crate::diagnostics::monitor::Observer;
 use crate::diagnostics::names::Names;
 use crate::diagnostics::remote::HandledEvent;
-use crate::diagnostics::stats::{Counted, Gauge, Pulse};
+use crate::diagnostics::stats::{Gauge, NodeCounters, Pulse};
 use crate::joining::seed_fault::SeedFault;
 use crate::logging::lines::Lines;
 use crate::logging::problems::Problems;
@@ -29,11 +29,11 @@ use crate::node_core::lifecycle::Lifecycle;
 use crate::node_core::lookups::Lookups;
 use crate::node_core::tasks::Tasks;
 use crate::queues::command::Command;
-use crate::queues::followers::Followers;
 use crate::queues::mailbox::Mailbox;
 use crate::queues::messages::Messages;
 use crate::queues::outbox::{Bounds, Gate, Outbox};
 use crate::queues::report::Report;
+use crate::queues::subscribers::Subscribers;
 use crate::sync::lock;
 use crate::sync::oneshot::Sender;
 use devts_proto::NodeId;
@@ -78,7 +78,7 @@ pub(crate) struct Core {
     pub(crate) driver: DriverWaker,
     pub(crate) views: Arc<Views>,
     pub(crate) messages: Messages,
-    pub(crate) followers: Followers,
+    pub(crate) subscribers: Subscribers,
     pub(crate) infos: Arc<Infos>,
     /// The events that this node handles.
     pub(crate) handled: Vec<HandledEvent>,
@@ -88,7 +88,7 @@ pub(crate) struct Core {
     pub(crate) pulse: Pulse,
     pub(crate) awaited: Awaited,
     pub(crate) monitor: Arc<dyn Observer>,
-    counted: Mutex<Counted>,
+    counted: Mutex<NodeCounters>,
     /// The gauges that the user's node has set, by name.
     pub(crate) gauges: Mutex<BTreeMap<&'static str, Gauge>>,
     outbox: Mutex<Outbox>,
@@ -173,7 +173,7 @@ impl Core {
             driver: DriverWaker::default(),
             views: Views::new(),
             messages: Messages::default(),
-            followers: Followers::default(),
+            subscribers: Subscribers::default(),
             infos: Arc::default(),
             handled: parts.handled,
             tasks: Tasks::new(parts.runtime.clone()),
@@ -217,7 +217,7 @@ impl Core {
     }
 
     /// Locks the node's cumulative counters.
-    pub(crate) fn counted(&self) -> MutexGuard<'_, Counted> {
+    pub(crate) fn counted(&self) -> MutexGuard<'_, NodeCounters> {
         lock(&self.counted)
     }
 
@@ -271,7 +271,7 @@ impl Core {
 
     /// Queues a command and wakes the driver immediately, because the caller may block its thread until the
     /// response arrives.
-    pub(crate) fn ask(&self, command: Command) {
+    pub(crate) fn command_now(&self, command: Command) {
         self.command(command);
         self.driver.release();
     }

@@ -2,15 +2,15 @@
 
 use super::Core;
 use crate::data::log::Mode;
-use crate::diagnostics::questions::is_question;
+use crate::diagnostics::queries::is_query;
 use crate::encode::{Codec, CodecError, Encode};
 use crate::message::definitions::{self, EventType};
 use crate::queues::command::CallKind;
 use crate::queues::mailbox::Item;
 use crate::queues::outbox::{Caller, Outbox, Refused};
-use crate::shape::{AnyValue, Check, ToSend};
+use crate::schema::{AnyValue, Check, ToSend};
 use crate::traces::{self, TRACEPARENT, TraceContext};
-use crate::{Event, shape};
+use crate::{Event, schema};
 use bytes::Bytes;
 use devts_proto::NodeId;
 use devts_proto::claim::TypeEntry;
@@ -21,7 +21,7 @@ use std::sync::MutexGuard;
 /// the driver responds to them without a turn.
 #[inline]
 fn trace_context(ty: TypeId) -> Option<Box<TraceContext>> {
-    traces::outgoing().filter(|_| !is_question(ty))
+    traces::outgoing().filter(|_| !is_query(ty))
 }
 
 /// A type-erased event, so that the code for calls is compiled only once.
@@ -59,8 +59,8 @@ impl Core {
     fn check(&self, event: &AnyEvent<'_>) -> Result<(MutexGuard<'_, Outbox>, u16, Vec<u8>), Refused> {
         let AnyEvent { ty: event_type, named, value } = event;
         let check = if named.is_some() { Check::EachValue } else { self.check_type(event_type)? };
-        let bytes =
-            shape::encoded(*value, event_type.codec, (event_type.read[0], check)).map_err(Refused::Encode)?;
+        let bytes = schema::encoded(*value, event_type.codec, (event_type.read[0], check))
+            .map_err(Refused::Encode)?;
         let mut outbox = self.outbox();
         let ty = match *named {
             None => {
@@ -82,14 +82,14 @@ impl Core {
         if let Some((_, Some(check))) = known {
             return Ok(check);
         }
-        if !definitions::is_name(ty.name) && !is_question(ty.id) {
+        if !definitions::is_name(ty.name) && !is_query(ty.id) {
             return Err(Refused::Name(ty.name));
         }
-        let shape = (ty.shape)();
-        if let Some(fault) = shape.fault {
+        let schema = (ty.schema)();
+        if let Some(fault) = schema.fault {
             return Err(Refused::Encode(CodecError::Misread(fault.into())));
         }
-        let check = shape.checks[0];
+        let check = schema.checks[0];
         let entries = definitions::entries(ty);
         let mut outbox = self.outbox();
         let added = outbox.types.add(ty.id, entries, Some(check)).ok_or(Refused::Name(ty.name))?;

@@ -1,7 +1,7 @@
 //! The command queue from callers and dispatch to the driver. The message bodies of all commands share one
 //! buffer.
 
-use crate::diagnostics::questions::Topic;
+use crate::diagnostics::queries::Topic;
 use crate::diagnostics::stats::Stats;
 use crate::diagnostics::why::Why;
 use crate::members::info::Published;
@@ -127,7 +127,7 @@ pub(crate) enum Command {
     /// [`Exchanged`](super::mailbox::Item::Exchanged).
     Exchange,
     /// A diagnostic query from this node to itself.
-    Ask {
+    Query {
         topic: Topic,
         body: Vec<u8>,
         tx: Sender<Result<Vec<u8>, String>>,
@@ -147,8 +147,8 @@ impl Command {
     /// Returns whether the command may overtake events that are waiting for their fsync. This is safe if it
     /// reveals nothing about what turns have done.
     pub(crate) fn is_urgent(&self) -> bool {
-        use Command::{Ask, Drained, Stats, Stop, Why};
-        matches!(self, Ask { .. } | Stats(_) | Why { .. } | Stop | Drained)
+        use Command::{Drained, Query, Stats, Stop, Why};
+        matches!(self, Query { .. } | Stats(_) | Why { .. } | Stop | Drained)
     }
 }
 

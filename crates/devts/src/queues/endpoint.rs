@@ -104,7 +104,7 @@ impl Endpoint {
 
     /// Returns the command that announces the schema of this end's messages, unless the peers already know
     /// it.
-    pub(crate) fn shape_of<T: Serialize>(&self, messages: &Messages, message: &T) -> Option<Command> {
+    pub(crate) fn schema_of<T: Serialize>(&self, messages: &Messages, message: &T) -> Option<Command> {
         if self.schema_sent.swap(true, Relaxed) {
             return None;
         }
@@ -195,7 +195,7 @@ impl Endpoint {
 
     /// Checks for send capacity. Returns `Err(None)` and registers the waker if there is none, or
     /// `Err(Some(_))` if the channel is closed.
-    pub(crate) fn poll_room(
+    pub(crate) fn poll_capacity(
         &self,
         bound: usize,
         wait: Option<(&mut Option<u64>, &Waker)>,
@@ -269,12 +269,12 @@ mod tests {
         assert_eq!(endpoint.poll_next(&mut cx), Poll::Ready(Ok(Bytes::from_static(b"x"))));
         assert_eq!(endpoint.poll_next(&mut cx), Poll::Ready(Err(ChannelEnd::Closed)));
         assert_eq!(
-            endpoint.poll_room(1, None),
+            endpoint.poll_capacity(1, None),
             Ok(()),
             "a half-close by the peer should still allow sending"
         );
         endpoint.end(ChannelEnd::PeerGone);
-        assert_eq!(endpoint.poll_room(1, None), Err(Some(ChannelEnd::PeerGone)));
+        assert_eq!(endpoint.poll_capacity(1, None), Err(Some(ChannelEnd::PeerGone)));
         assert!(endpoint.is_over());
     }
 
@@ -296,9 +296,9 @@ mod tests {
     fn writers_wait_until_the_engine_accepts_messages() {
         let endpoint = Endpoint::new(Life { node: NodeId::new(1).unwrap(), boot: 1 }, None);
         endpoint.queued(10).unwrap();
-        assert_eq!(endpoint.poll_room(10, None), Err(None));
+        assert_eq!(endpoint.poll_capacity(10, None), Err(None));
         endpoint.accepted(1);
-        assert_eq!(endpoint.poll_room(10, None), Ok(()));
+        assert_eq!(endpoint.poll_capacity(10, None), Ok(()));
         assert!(endpoint.shut() && !endpoint.shut());
     }
 }

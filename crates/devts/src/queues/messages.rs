@@ -5,7 +5,7 @@
 //! that it decodes.
 
 use crate::members::info::make_room;
-use crate::shape::{self, Form};
+use crate::schema::{self, Layout};
 use crate::sync::lock;
 use devts_proto::{Life, NodeId};
 use serde::{Serialize, de::DeserializeOwned};
@@ -19,7 +19,7 @@ const MAX_ENTRIES: usize = 4096;
 const MAX_TYPES: usize = 8;
 
 /// The types of each kind of message.
-type Kinds = BTreeMap<String, Vec<Form>>;
+type Kinds = BTreeMap<String, Vec<Layout>>;
 
 /// The known message schemas. A *message kind* is the event that opened the channel, plus a direction.
 #[derive(Debug, Default)]
@@ -28,7 +28,7 @@ pub(crate) struct Messages {
     /// types.
     written: Mutex<Kinds>,
     /// The types that this node decodes, by message kind and Rust type.
-    read: Mutex<BTreeMap<(String, &'static str), Form>>,
+    read: Mutex<BTreeMap<(String, &'static str), Layout>>,
     /// The types that each peer sends, with the peer's boot number.
     peers: Mutex<BTreeMap<NodeId, (u64, Kinds)>>,
 }
@@ -37,17 +37,19 @@ impl Messages {
     /// Records the type of an outgoing message. If the schemas of its kind have changed, returns them, one
     /// per line.
     pub(crate) fn write<T: Serialize>(&self, kind: &str, message: &T) -> Option<String> {
-        let form = shape::written(message);
+        let layout = schema::written(message);
         let mut written = lock(&self.written);
         let types = written.entry(kind.to_owned()).or_default();
         let before = text(types);
-        let is_same = |known: &Form| {
-            *known != Form::Unknown && known.misread_as(&form).is_none() && form.misread_as(known).is_none()
+        let is_same = |known: &Layout| {
+            *known != Layout::Unknown
+                && known.misread_as(&layout).is_none()
+                && layout.misread_as(known).is_none()
         };
         match types.iter().position(is_same) {
-            Some(at) => types[at] = std::mem::replace(&mut types[at], Form::Unknown).merge(form),
-            None if types.len() < MAX_TYPES => types.push(form),
-            None if types.len() == MAX_TYPES => types.push(Form::Unknown),
+            Some(at) => types[at] = std::mem::replace(&mut types[at], Layout::Unknown).merge(layout),
+            None if types.len() < MAX_TYPES => types.push(layout),
+            None if types.len() == MAX_TYPES => types.push(Layout::Unknown),
             None => {}
         }
         let now = text(types);
@@ -63,7 +65,7 @@ impl Messages {
         if *boot != peer.boot || schemas.len() >= MAX_ENTRIES {
             (*boot, *schemas) = (peer.boot, BTreeMap::new());
         }
-        schemas.insert(kind, schema.lines().map(Form::of).collect());
+        schemas.insert(kind, schema.lines().map(Layout::of).collect());
     }
 
     /// Checks whether a peer's messages can be decoded as `T`. Returns `None` if the peer's schema is not
@@ -75,8 +77,8 @@ impl Messages {
         drop(peers);
         let key = (kind.to_owned(), type_name::<T>());
         let known = lock(&self.read).get(&key).cloned();
-        let read = known.unwrap_or_else(|| Form::of(&shape::of_taken::<T>()));
-        let misread = |form: &Form| form.misread_as(&read).filter(|misread| misread.is_sure);
+        let read = known.unwrap_or_else(|| Layout::of(&schema::of_taken::<T>()));
+        let misread = |layout: &Layout| layout.misread_as(&read).filter(|misread| misread.is_sure);
         let misreads: Option<Vec<_>> = written.iter().map(misread).collect();
         lock(&self.read).insert(key, read);
         Some(match misreads.unwrap_or_default().first() {
@@ -86,8 +88,8 @@ impl Messages {
     }
 }
 
-fn text(types: &[Form]) -> String {
-    types.iter().map(Form::to_string).collect::<Vec<_>>().join("\n")
+fn text(types: &[Layout]) -> String {
+    types.iter().map(Layout::to_string).collect::<Vec<_>>().join("\n")
 }
 
 #[cfg(test)]

@@ -3,8 +3,8 @@
 pub(crate) mod batch;
 pub(crate) mod command;
 pub(crate) mod endpoint;
-pub(crate) mod followers;
 pub(crate) mod mailbox;
 pub(crate) mod messages;
 pub(crate) mod outbox;
 pub(crate) mod report;
+pub(crate) mod subscribers;

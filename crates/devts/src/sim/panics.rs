@@ -2,7 +2,7 @@
 //! should appear only once, in the report.
 
 use crate::node_core::turn;
-use crate::shape;
+use crate::schema;
 use std::cell::RefCell;
 use std::panic::{self, PanicHookInfo};
 use std::sync::Once;
@@ -50,7 +50,7 @@ fn install() {
 fn capture_panic(info: &PanicHookInfo<'_>) -> bool {
     PANICS.with(|panics| match panics.try_borrow_mut().as_deref_mut() {
         Ok(Some(panics)) => {
-            if !shape::expects_panic() {
+            if !schema::expects_panic() {
                 panics.push(line(info));
             }
             true

@@ -4,7 +4,7 @@ use crate::api::events::Events;
 use crate::api::handle::NodeHandle;
 use crate::api::node::Node;
 use crate::config::{Config, OnMinority, OnPanic, Profile};
-use crate::diagnostics::monitor::{Nobody, Observer, Turns};
+use crate::diagnostics::monitor::{NoopObserver, Observer, Turns};
 use crate::dispatch::any_node::NewNode;
 use crate::joining::error::JoinError;
 use crate::members::info::{InfoError, Published, encode_info};
@@ -144,7 +144,7 @@ impl Options {
             info: Ok(Published::default()),
             on_panic: OnPanic::default(),
             data: None,
-            monitor: Arc::new(Nobody),
+            monitor: Arc::new(NoopObserver),
         }
     }
 }

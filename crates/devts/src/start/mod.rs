@@ -20,7 +20,7 @@ use crate::driver::accept::accept;
 use crate::driver::descriptors;
 use crate::driver::listen::{ListenAddresses, Resolver, listen};
 use crate::joining::seed_fault::SeedFault;
-use crate::keeper;
+use crate::journal_writer;
 use crate::members::info::Published;
 use crate::message::definitions;
 use crate::node_core::turn;
@@ -223,13 +223,13 @@ fn launch(
     fault.map_or(Ok(()), |fault| Err(JoinError::Events(fault)))?;
     let seed = random(&*runtime)?;
     let life = new_life(&*runtime, options.id, data.as_ref())?;
-    let Published { info, shape } = options.info.map_err(JoinError::Info)?;
+    let Published { info, schema } = options.info.map_err(JoinError::Info)?;
     let me = Me { life, address, kind: options.kind.clone(), info };
     let mut config = options.config;
     config.engine.checksum = crc32c::crc32c_append;
     config.engine.encrypted = options.security.as_ref().is_some_and(Protection::encrypts);
     let mut engine = Engine::new(Instant::from_origin(runtime.now()), config.engine.clone(), me, seed);
-    describe(&mut engine, &shape, &state_hooks);
+    describe(&mut engine, &schema, &state_hooks);
     let (journal, mut stored) = data.unzip();
     let log = stored.as_mut().map(|stored| {
         recovery::restore(&mut engine, stored);
@@ -262,7 +262,7 @@ fn launch(
     let hosted = host(core.clone(), seed ^ 1);
     let dispatch = Dispatch::new(core.clone(), hosted, (entries, state_hooks), stored);
     if let Some((journal, log)) = journal.zip(log) {
-        core.tasks.spawn(keeper::run(core.clone(), log, journal));
+        core.tasks.spawn(journal_writer::run(core.clone(), log, journal));
     }
     let task_core = core.clone();
     let dispatch = core.tasks.spawn(async move {
@@ -281,8 +281,8 @@ fn describe(engine: &mut Engine, info_shape: &str, hooks: &StateHooks) {
     if !info_shape.is_empty() {
         engine.set_shape("info", info_shape);
     }
-    if let Some(shape) = hooks.taken.as_ref().filter(|_| hooks.snapshot) {
-        engine.set_shape("state", shape);
+    if let Some(schema) = hooks.taken.as_ref().filter(|_| hooks.snapshot) {
+        engine.set_shape("state", schema);
     }
     if hooks.restore {
         engine.take_states();

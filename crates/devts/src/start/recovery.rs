@@ -76,8 +76,8 @@ pub(super) fn restore(engine: &mut Engine, stored: &mut Recovered) {
             engine.restore_events(origin, first, count, &events);
         }
     }
-    engine.restore(&stored.contents.listed);
-    stored.contents.forgotten.in_order().for_each(|(origin, last)| engine.restore_forgotten(origin, last));
+    engine.restore(&stored.event_set.listed);
+    stored.event_set.forgotten.in_order().for_each(|(origin, last)| engine.restore_forgotten(origin, last));
     stored.ages.iter().for_each(|(origin, age)| engine.restore_age(*origin, *age));
     stored.listed_types().into_iter().for_each(|(origin, types)| engine.restore_types(origin, types));
 }
@@ -85,9 +85,9 @@ pub(super) fn restore(engine: &mut Engine, stored: &mut Recovered) {
 #[cfg(test)]
 mod tests {
     use super::{Engine, Recovered, restore};
-    use crate::contents::Contents;
     use crate::data::Found;
     use crate::data::record::{Records, StoredState};
+    use crate::event_set::EventSet;
     use bytes::Bytes;
     use devts_proto::claim::put_event_header;
     use devts_proto::config::Config;
@@ -121,8 +121,8 @@ mod tests {
             engine.vector()[&origin]
         };
         assert_eq!(position(None, &[1, 5, 7], Some((2, 4))), 5, "event 6 is missing");
-        let contents = Contents { listed: [(origin, 9)].into(), ..Contents::default() };
-        let state = StoredState { contents, ..StoredState::default() }.encode();
+        let event_set = EventSet { listed: [(origin, 9)].into(), ..EventSet::default() };
+        let state = StoredState { event_set, ..StoredState::default() }.encode();
         assert_eq!(position(Some(state.into()), &[8, 9, 11], None), 9, "event 10 is missing");
     }
 }

@@ -8,7 +8,7 @@ use std::task::{Context, Poll, Waker};
 
 /// An item of a [`Feed`](crate::Feed).
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Fed<T> {
+pub enum FeedItem<T> {
     /// The next item.
     Item(T),
     /// This many items were skipped, because the subscriber was too slow or could not decode them. Events
@@ -18,7 +18,7 @@ pub enum Fed<T> {
 
 /// The sending side of one [`Feed`](crate::Feed): a bounded queue that never blocks the sender.
 ///
-/// When the queue is full, the oldest items are dropped and the subscriber receives [`Fed::Lagged`]. See
+/// When the queue is full, the oldest items are dropped and the subscriber receives [`FeedItem::Lagged`]. See
 /// [`feed_from_queue`](crate::toolkit::feed_from_queue) for an example.
 #[derive(Debug)]
 pub struct FeedQueue<T> {
@@ -31,14 +31,14 @@ struct Waiting<T> {
     /// The number of entries that have left the queue.
     before: u64,
     /// Each item with its size in bytes.
-    entries: VecDeque<(Fed<T>, usize)>,
+    entries: VecDeque<(FeedItem<T>, usize)>,
     bytes: usize,
     closed: bool,
     waker: Option<Waker>,
 }
 
 impl<T> Waiting<T> {
-    fn pop(&mut self) -> Option<Fed<T>> {
+    fn pop(&mut self) -> Option<FeedItem<T>> {
         let (entry, bytes) = self.entries.pop_front()?;
         self.bytes -= bytes;
         self.before += 1;
@@ -62,31 +62,31 @@ impl<T> FeedQueue<T> {
             && let Some(entry) = waiting.pop()
         {
             match entry {
-                Fed::Item(_) => dropped += 1,
-                Fed::Lagged(earlier) => missed += earlier,
+                FeedItem::Item(_) => dropped += 1,
+                FeedItem::Lagged(earlier) => missed += earlier,
             }
         }
         missed += dropped;
         match waiting.entries.front_mut() {
             _ if missed == 0 => {}
-            Some((Fed::Lagged(later), _)) => *later += missed,
+            Some((FeedItem::Lagged(later), _)) => *later += missed,
             _ => {
                 waiting.before -= 1;
-                waiting.entries.push_front((Fed::Lagged(missed), 0));
+                waiting.entries.push_front((FeedItem::Lagged(missed), 0));
             }
         }
         waiting.bytes += bytes;
-        waiting.entries.push_back((Fed::Item(item), bytes));
+        waiting.entries.push_back((FeedItem::Item(item), bytes));
         wake(waiting);
         dropped
     }
 
-    /// Reports to the subscriber that `count` items are missing at this point, as [`Fed::Lagged`].
+    /// Reports to the subscriber that `count` items are missing at this point, as [`FeedItem::Lagged`].
     pub fn skip(&self, count: u64) {
         let mut waiting = lock(&self.waiting);
         match waiting.entries.back_mut() {
-            Some((Fed::Lagged(missed), _)) => *missed += count,
-            _ => waiting.entries.push_back((Fed::Lagged(count), 0)),
+            Some((FeedItem::Lagged(missed), _)) => *missed += count,
+            _ => waiting.entries.push_back((FeedItem::Lagged(count), 0)),
         }
         wake(waiting);
     }
@@ -106,7 +106,7 @@ impl<T> FeedQueue<T> {
 
     /// Polls for the next entry, up to entry number `last`. If all queued entries come after that, returns
     /// `Err` with the number of the newest one.
-    pub(crate) fn poll_next(&self, last: u64, cx: &Context<'_>) -> Poll<Result<Option<Fed<T>>, u64>> {
+    pub(crate) fn poll_next(&self, last: u64, cx: &Context<'_>) -> Poll<Result<Option<FeedItem<T>>, u64>> {
         let mut waiting = lock(&self.waiting);
         if !waiting.entries.is_empty() {
             let is_later = waiting.before >= last;

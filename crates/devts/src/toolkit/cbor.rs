@@ -1,7 +1,7 @@
 //! CBOR with the checks that devts applies to events, for nodes that store or replicate a user's values.
 
 use crate::encode::{self, In, Notes};
-use crate::shape::{self, Check};
+use crate::schema::{self, Check};
 use crate::{Codec, CodecError, DecodeError, Error};
 use serde::Serialize;
 use serde::de::{DeserializeOwned, DeserializeSeed};
@@ -24,7 +24,7 @@ use serde::de::{DeserializeOwned, DeserializeSeed};
 /// # devts::Result::Ok(())
 /// ```
 pub fn to_cbor<T: Serialize + DeserializeOwned>(value: &T) -> Result<Vec<u8>, CodecError> {
-    shape::encoded(value, Codec::Cbor, (shape::read::<T>, Check::EachValue))
+    schema::encoded(value, Codec::Cbor, (schema::read::<T>, Check::EachValue))
 }
 
 /// Encodes a value in CBOR without the round trip of [`to_cbor`], which is expensive for a large state.

@@ -14,7 +14,7 @@ use std::sync::{Arc, OnceLock};
 /// # Examples
 ///
 /// ```
-/// use devts::Fed;
+/// use devts::FeedItem;
 /// use devts::toolkit::{FeedQueue, feed_from_queue};
 /// use std::sync::Arc;
 ///
@@ -27,8 +27,8 @@ use std::sync::{Arc, OnceLock};
 /// queue.push("second", 6);
 /// queue.close();
 ///
-/// assert_eq!(feed.next().await, Some(Fed::Lagged(1)));
-/// assert_eq!(feed.next().await, Some(Fed::Item("second")));
+/// assert_eq!(feed.next().await, Some(FeedItem::Lagged(1)));
+/// assert_eq!(feed.next().await, Some(FeedItem::Item("second")));
 /// assert_eq!(feed.next().await, None);
 /// # Ok(()) }) }
 /// ```

@@ -16,5 +16,5 @@ use serde::de::DeserializeOwned;
 /// assert_ne!(schema_of::<Vec<u32>>(), schema_of::<Vec<String>>());
 /// ```
 pub fn schema_of<T: DeserializeOwned>() -> String {
-    crate::shape::of_taken::<T>()
+    crate::schema::of_taken::<T>()
 }

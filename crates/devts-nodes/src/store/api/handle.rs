@@ -153,7 +153,7 @@ impl<M: Machine> StoreHandle<M> {
     /// Returns the current entries under `prefix`, and a stream of all later changes to keys with that
     /// prefix.
     ///
-    /// A watcher that falls behind by more than 1 MiB gets [`Fed::Lagged`](crate::Fed::Lagged) in place of
+    /// A watcher that falls behind by more than 1 MiB gets [`FeedItem::Lagged`](crate::FeedItem::Lagged) in place of
     /// the oldest changes. If the node catches up from a snapshot, the number of missed changes is unknown.
     /// The stream then yields `Lagged(1)`, followed by the latest value of each key that changed.
     ///
@@ -161,12 +161,12 @@ impl<M: Machine> StoreHandle<M> {
     ///
     /// ```no_run
     /// # async fn example(store: devts_nodes::store::StoreHandle) -> devts::Result {
-    /// use devts_nodes::Fed;
+    /// use devts_nodes::FeedItem;
     ///
     /// let (limits, mut changes) = store.watch("limits/").await?;
     /// println!("{} limits are set", limits.len());
     /// while let Some(next) = changes.next().await {
-    ///     if let Fed::Item(change) = next {
+    ///     if let FeedItem::Item(change) = next {
     ///         println!("{} is now {:?}", change.key, change.value);
     ///     }
     /// }

@@ -13,7 +13,7 @@ use crate::store::server::context::{Cx, Handle};
 use crate::store::storage::map::{Outcome, Part, Versioned, Write};
 use crate::store::waiters::watchers::Change;
 use bytes::Bytes;
-use devts::{Fed, Feed, NodeId, RequestError};
+use devts::{Feed, FeedItem, NodeId, RequestError};
 use futures_util::future::{BoxFuture, Either, select};
 use std::pin::pin;
 use std::sync::Arc;
@@ -218,14 +218,14 @@ impl Client {
         let answer = self.node.request(leader, Propose { write: write.clone(), id }).timeout(remaining);
         let mut outcome = pin!(outcome.next());
         let error = match select(outcome.as_mut(), answer).await {
-            Either::Left((Some(Fed::Item(answer)), _)) => return Ok(answer),
+            Either::Left((Some(FeedItem::Item(answer)), _)) => return Ok(answer),
             Either::Left((_, answer)) => return answer.await,
             Either::Right((Err(error), _)) if error.may_have_run() => error,
             Either::Right((answer, _)) => return answer,
         };
         _ = self.node.with(move |server, _| server.writers().lost(id)).await;
         match select(outcome, pin!(self.node.sleep(deadline.saturating_sub(self.node.now())))).await {
-            Either::Left((Some(Fed::Item(answer)), _)) => Ok(answer),
+            Either::Left((Some(FeedItem::Item(answer)), _)) => Ok(answer),
             _ => Err(error),
         }
     }

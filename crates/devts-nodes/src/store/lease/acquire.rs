@@ -12,7 +12,7 @@ use crate::store::server::context::Cx;
 use crate::store::storage::map::{Only, Versioned};
 use crate::store::waiters::watchers::Change;
 use devts::toolkit::log_line;
-use devts::{Fed, Feed, Result, Task};
+use devts::{Feed, FeedItem, Result, Task};
 use futures_util::future::{BoxFuture, Either, select};
 use log::Level;
 use std::pin::pin;
@@ -143,9 +143,9 @@ impl LeaseClient {
                 {
                     let now = match change {
                         None => return Err(StoreError::Stopped),
-                        Some(Fed::Item(change)) if change.key == self.key => change.value,
-                        Some(Fed::Item(_)) => continue,
-                        Some(Fed::Lagged(_)) => self.read_again().await?,
+                        Some(FeedItem::Item(change)) if change.key == self.key => change.value,
+                        Some(FeedItem::Item(_)) => continue,
+                        Some(FeedItem::Lagged(_)) => self.read_again().await?,
                     };
                     if version(now.as_ref()) != version(found.as_ref()) {
                         found = now;

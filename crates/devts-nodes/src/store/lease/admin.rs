@@ -8,7 +8,7 @@ use crate::store::lease_state::ledger;
 use crate::store::server::Server;
 use crate::store::storage::map::{Only, Write};
 use crate::store::waiters::watchers::Change;
-use devts::Fed;
+use devts::FeedItem;
 use futures_util::future::{BoxFuture, select};
 use std::pin::pin;
 
@@ -53,8 +53,8 @@ impl LeaseClient {
             let grant = Grant::read(&found)?;
             if !grant.is_free() {
                 // A live holder renews the lease before it expires, which makes the delete below fail.
-                let is_other = |change: Option<Fed<Change>>| match change {
-                    Some(Fed::Item(change)) => change.key != self.key,
+                let is_other = |change: Option<FeedItem<Change>>| match change {
+                    Some(FeedItem::Item(change)) => change.key != self.key,
                     missed => missed.is_some(),
                 };
                 let changed = async { while is_other(changes.next().await) {} };

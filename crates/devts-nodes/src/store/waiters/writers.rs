@@ -171,7 +171,7 @@ fn take_first<T>(map: &mut BTreeMap<Position, T>, until: Position) -> Option<(Po
 #[cfg(test)]
 mod tests {
     use super::{Answer, Position, Refused, Writers};
-    use devts::Fed;
+    use devts::FeedItem;
     use futures_util::FutureExt;
 
     /// This node applies nothing because its disk hangs, but forwarded writes still complete through the
@@ -188,6 +188,9 @@ mod tests {
         }
         assert_eq!((writers.placed.len(), writers.sent.len(), writers.len()), (2, 0, 0));
         writers.forget(Position { term: 2, index: 0 });
-        assert_eq!(waits.next().now_or_never(), Some(Some(Fed::Item(Answer::Refused(Refused::NotLeader)))));
+        assert_eq!(
+            waits.next().now_or_never(),
+            Some(Some(FeedItem::Item(Answer::Refused(Refused::NotLeader))))
+        );
     }
 }

@@ -92,7 +92,7 @@ fn hash_order_and_the_real_clock_are_reported_as_nondeterminism() {
             sim.only_delivery();
         });
         assert!(matches!(failure.broken(), Broken::Nondeterminism(_)), "{failure}");
-        assert!(failure.to_string().contains("the order of a HashMap or HashSet, SystemTime"), "{failure}");
+        assert!(failure.to_string().contains("iterating over a HashMap or HashSet, SystemTime"), "{failure}");
     }
 }
 

@@ -50,7 +50,10 @@ fn why_shows_that_most_observers_lost_a_killed_node() {
     assert!(votes.observers == 4 && votes.lost.len() >= 3 && votes.heard.is_empty(), "{why}");
     let text = why.to_string();
     assert!(text.contains("n4 at ") && text.contains(" has been down for "), "{text}");
-    assert!(text.contains("n1 has lost it") && text.contains(" of 4 observers), heard by nobody"), "{text}");
+    assert!(
+        text.contains("n1 has lost it") && text.contains(" of 4 observers), heard by no member"),
+        "{text}"
+    );
 }
 
 /// Every member can distinguish a process that exited from one that went silent because it is frozen or its
@@ -71,7 +74,7 @@ fn each_member_knows_whether_a_node_closed_its_connection() {
             let text = why.to_string();
             let me = by + 1;
             let [cause, advice] = match closed {
-                true => [format!("n{me} has lost it: connection closed\n"), "the process has ended".into()],
+                true => [format!("n{me} has lost it: connection closed\n"), "the process has exited".into()],
                 false => [format!("n{me} has lost it: silent for 2."), "the process is frozen".into()],
             };
             assert!(text.contains(&cause) && text.contains(&advice), "{text}");

@@ -74,7 +74,7 @@ fn checkpoint_omits_types_of_peers_without_events() {
         panic!("{steps:?}")
     };
     let state = StoredState::decode(Bytes::copy_from_slice(state));
-    assert_eq!(state.expect("the state should decode").contents.listed, [(life(1), 0)].into());
+    assert_eq!(state.expect("the state should decode").event_set.listed, [(life(1), 0)].into());
     assert_eq!(read(records).types, [(life(7), vec![entry])].into());
 }
 

@@ -1,9 +1,9 @@
 //! Tests of recovery from the records that a process leaves behind.
 
 use super::Recovered;
-use crate::contents::{Contents, Gap};
 use crate::data::Found;
 use crate::data::record::{Records, StoredState};
+use crate::event_set::{EventSet, Gap};
 use bytes::Bytes;
 use devts_proto::claim::{TypeEntry, put_event_header};
 use devts_proto::{Life, NodeId};
@@ -32,7 +32,7 @@ struct Process {
     me: Life,
     peers: [Life; 2],
     state: BTreeSet<Event>,
-    contents: Contents,
+    event_set: EventSet,
     /// The number of events emitted. `waiting` holds those that it emitted to itself and has not handled yet.
     emitted: u64,
     waiting: Vec<u64>,
@@ -66,11 +66,11 @@ impl Process {
     }
 
     fn stored(&self) -> StoredState {
-        let Contents { mut listed, mut gaps, .. } = self.contents.clone();
+        let EventSet { mut listed, mut gaps, .. } = self.event_set.clone();
         listed.insert(self.me, self.emitted);
         gaps.extend(self.waiting.iter().filter_map(|number| Gap::between(self.me, number - 1, *number)));
         StoredState {
-            contents: Contents { listed, gaps, ..Contents::default() },
+            event_set: EventSet { listed, gaps, ..EventSet::default() },
             types: [(self.me, vec![entry()])].into(),
             schema: String::new(),
             bytes: self
@@ -84,11 +84,11 @@ impl Process {
     fn step(&mut self) {
         let at = self.random(2) as usize;
         let peer = self.peers[at];
-        let next = self.contents.last(peer) + 1;
+        let next = self.event_set.last(peer) + 1;
         match self.random(12) {
             0..=3 => {
                 let reaction = self.turn((peer, next));
-                self.contents.advance(peer, next);
+                self.event_set.advance(peer, next);
                 reaction.into_iter().for_each(|range| self.log.reactions(self.me, range, Some((peer, next))));
                 self.log.events(peer, next, 1, &event());
             }
@@ -106,12 +106,12 @@ impl Process {
                 reaction.into_iter().for_each(|range| self.log.reactions(self.me, range, None));
             }
             8 => {
-                self.contents.advance(peer, next + 1);
-                self.contents.gaps.extend(Gap::between(peer, next - 1, next + 1));
+                self.event_set.advance(peer, next + 1);
+                self.event_set.gaps.extend(Gap::between(peer, next - 1, next + 1));
                 self.log.gap(peer, next, next + 1);
             }
             9 => {
-                self.contents.forget(peer, next - 1);
+                self.event_set.forget(peer, next - 1);
                 self.log.forgotten(peer, next - 1);
                 self.peers[at].boot += 1;
             }
@@ -122,7 +122,7 @@ impl Process {
                     self.checkpoint = Some(self.stored().encode().into());
                     self.log = Records::default();
                 }
-                let forgotten = self.contents.forgotten.in_order();
+                let forgotten = self.event_set.forgotten.in_order();
                 forgotten.for_each(|(origin, last)| self.log.forgotten(origin, last));
                 self.waiting.iter().for_each(|number| self.log.events(self.me, *number, 1, &event()));
             }
@@ -139,7 +139,7 @@ fn recovery_replays_each_unapplied_event_exactly_once() {
             me: life(1, 1),
             peers: [life(2, 1), life(3, 1)],
             state: BTreeSet::new(),
-            contents: Contents::default(),
+            event_set: EventSet::default(),
             emitted: 0,
             waiting: Vec::new(),
             reactions: BTreeMap::new(),
@@ -161,9 +161,9 @@ fn recovery_replays_each_unapplied_event_exactly_once() {
         }
         process.waiting.iter().for_each(|number| _ = process.state.insert((process.me, *number)));
         assert_eq!(state, process.state, "seed {seed}");
-        process.contents.advance(process.me, process.emitted);
-        let expected = &process.contents;
-        let recovered = &found.contents;
+        process.event_set.advance(process.me, process.emitted);
+        let expected = &process.event_set;
+        let recovered = &found.event_set;
         assert!(
             !expected.is_missing_any_of(recovered) && !recovered.is_missing_any_of(expected),
             "{expected:?}, {recovered:?}, seed {seed}"
@@ -186,7 +186,7 @@ fn recovery_skips_events_after_a_hole() {
     let found = Recovered::read(Found { state: None, commits: vec![log.bytes.into()] }).unwrap();
     let turns: Vec<_> = found.turns.iter().map(|run| (run.origin, run.first, run.count)).collect();
     assert_eq!(turns, [(peer, 1, 2), (me, 1, 1)]);
-    assert_eq!(found.contents.listed, [(me, 1), (peer, 2)].into());
+    assert_eq!(found.event_set.listed, [(me, 1), (peer, 2)].into());
 }
 
 #[test]

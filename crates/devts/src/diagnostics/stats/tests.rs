@@ -1,6 +1,6 @@
 //! Tests of the exact table output.
 
-use super::{Counted, Feed, Gauge, Lag, PeerStats, Queue, Stats, Tree, Unit, Way};
+use super::{Feed, Gauge, Lag, NodeCounters, PeerStats, Queue, Stats, Tree, Unit, Way};
 use devts_proto::NodeId;
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ fn n(id: u64) -> NodeId {
 fn stats(queues: Vec<Queue>, peers: Vec<PeerStats>, feeds: &[(u64, u64)]) -> Stats {
     let depth = 1 + usize::from(feeds.iter().any(|(origin, by)| origin != by));
     let feeds = feeds.iter().map(|(origin, by)| Feed::new(n(*origin), n(*by))).collect();
-    Stats::new(n(1), queues, peers, (feeds, Tree::new(120, depth)), Counted::default())
+    Stats::new(n(1), queues, peers, (feeds, Tree::new(120, depth)), NodeCounters::default())
 }
 
 fn peer(id: u64, lag: Option<Lag>, change: impl FnOnce(&mut PeerStats)) -> PeerStats {
@@ -82,7 +82,7 @@ fn the_peers_with_the_largest_lag_are_shown() {
 
 #[test]
 fn every_counter_has_a_unique_name() {
-    let counted = Counted::default();
+    let counted = NodeCounters::default();
     let mut names: Vec<&str> = counted.named().into_iter().map(|(name, _)| name).collect();
     names.sort_unstable();
     names.dedup();

@@ -1,6 +1,6 @@
 //! Donor selection: what this node knows about the states of other members, and which of them to request.
 
-use crate::contents::Contents;
+use crate::event_set::EventSet;
 use crate::members::info::make_room;
 use crate::members::member::Member;
 use crate::members::views::View;
@@ -65,8 +65,8 @@ impl Candidates {
     }
 
     /// Returns the members that have announced a lower gap rank than ours and have not been tried since.
-    pub(super) fn with_fewer_gaps(&self, view: &View, contents: &Contents) -> Vec<Life> {
-        let local_rank = contents.gaps.rank();
+    pub(super) fn with_fewer_gaps(&self, view: &View, event_set: &EventSet) -> Vec<Life> {
+        let local_rank = event_set.gaps.rank();
         let has_fewer = |life: &Life| self.ranks.get(&life.node).is_some_and(|rank| *rank < local_rank);
         let donors = self.ready_donors(view).filter(has_fewer);
         donors.filter(|life| !self.mismatches.contains_key(life)).collect()

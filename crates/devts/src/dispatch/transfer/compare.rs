@@ -9,15 +9,15 @@
 //! - *Missed* events are those that normal replication will never deliver to this node: they were emitted
 //!   before it joined, or no member retains them any more. Only a snapshot can supply them.
 
-use crate::contents::{Contents, Gap};
 use crate::dispatch::Dispatch;
+use crate::event_set::{EventSet, Gap};
 use devts_proto::Life;
 use devts_proto::claim::Vector;
 
 impl Dispatch {
     /// Returns the events that this node's state contains, plus every event that this process has emitted.
-    pub(super) fn local_events(&self) -> Contents {
-        let mut local = self.contents.clone();
+    pub(super) fn local_events(&self) -> EventSet {
+        let mut local = self.event_set.clone();
         local.listed.extend(self.life.map(|life| (life, self.core.outbox().count())));
         local
     }
@@ -25,7 +25,7 @@ impl Dispatch {
     /// Returns the missed events beyond this node's positions: those up to the join baseline, and those of
     /// the gap that started the current search.
     pub(super) fn missed_events(&self) -> impl Iterator<Item = Gap> {
-        let unapplied = |origin: Life, last: u64| Gap::between(origin, self.contents.last(origin), last);
+        let unapplied = |origin: Life, last: u64| Gap::between(origin, self.event_set.last(origin), last);
         let baseline = self.transfer.join.baseline.iter();
         let before_join = baseline.filter_map(move |(origin, last)| unapplied(*origin, *last));
         let search_gap = self.transfer.search.as_ref().and_then(|search| search.gap);
@@ -39,7 +39,7 @@ impl Dispatch {
 
     /// Returns whether the state has neither missed events nor gaps. Gaps of forgotten origins are ignored.
     pub(super) fn is_complete(&self) -> bool {
-        self.has_events_before_join() && !self.contents.gaps.iter().any(|gap| self.contents.is_recent(&gap))
+        self.has_events_before_join() && !self.event_set.gaps.iter().any(|gap| self.event_set.is_recent(&gap))
     }
 
     /// Returns whether `donor` is still worth querying after this search has restored a snapshot.
@@ -48,8 +48,10 @@ impl Dispatch {
     /// donor that itself emitted some of the missing events is queried.
     pub(super) fn may_have_more(&self, donor: Life, gap: Option<Gap>) -> bool {
         match gap {
-            Some(gap) => self.contents.missing(gap.origin, gap.last).any(|missing| missing.last >= gap.first),
-            None => self.contents.gaps.iter().any(|missing| missing.origin == donor),
+            Some(gap) => {
+                self.event_set.missing(gap.origin, gap.last).any(|missing| missing.last >= gap.first)
+            }
+            None => self.event_set.gaps.iter().any(|missing| missing.origin == donor),
         }
     }
 
@@ -71,7 +73,7 @@ impl Dispatch {
     /// | A: 1 to 9, with a gap at 3 | not safe |
     ///
     /// If the current search has already restored a snapshot, [`Self::improves_on_restored`] decides instead.
-    pub(super) fn is_better(&self, snapshot: &Contents) -> bool {
+    pub(super) fn is_better(&self, snapshot: &EventSet) -> bool {
         if let Some(original) = self.transfer.search.as_ref().and_then(|search| search.replaced.as_ref()) {
             return self.improves_on_restored(snapshot, original);
         }
@@ -86,8 +88,8 @@ impl Dispatch {
     /// `original` is what this node's own state contained before the first restore. No turn has run since, so
     /// the current state is only a copy of another member's. Overwriting the copy cannot destroy data, and
     /// safety is therefore checked against `original`.
-    fn improves_on_restored(&self, snapshot: &Contents, original: &Contents) -> bool {
-        let restored = &self.contents;
+    fn improves_on_restored(&self, snapshot: &EventSet, original: &EventSet) -> bool {
+        let restored = &self.event_set;
         let has_fewer_gaps = snapshot.gaps.count() < restored.gaps.count();
         // A late response can be older than the restored snapshot, and have fewer gaps only for that reason.
         // Positions must never move backwards, because the engine already discards the events below them.
@@ -99,7 +101,7 @@ impl Dispatch {
     ///
     /// Each position is capped at the last missed event of that origin, or at the `local` position if none
     /// was missed. What remains, and is not in `local`, is either a missed event or fills a local gap.
-    fn without_events_in_flight(&self, snapshot: &Contents, local: &Contents) -> Contents {
+    fn without_events_in_flight(&self, snapshot: &EventSet, local: &EventSet) -> EventSet {
         let view = self.core.views.view();
         let last_missed: Vector = self.missed_events().map(|gap| (gap.origin, gap.last)).collect();
         let mut capped = snapshot.clone();

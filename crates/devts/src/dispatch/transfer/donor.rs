@@ -88,7 +88,7 @@ impl Dispatch {
     /// up to `own_position`.
     fn contains(&self, vector: &Vector, own_position: u64) -> bool {
         vector.iter().all(|(origin, last)| {
-            let have = if self.life == Some(*origin) { own_position } else { self.contents.last(*origin) };
+            let have = if self.life == Some(*origin) { own_position } else { self.event_set.last(*origin) };
             have >= *last
         })
     }
@@ -101,14 +101,14 @@ impl Dispatch {
         let result = timed(&self.core, &mut self.now, "snapshot", || guard(mark, || self.node.snapshot()));
         let why = match self.finish_turn(result) {
             Some(Ok((mut state, schema))) => {
-                let mut vector = self.contents.listed.clone();
-                vector.extend(self.contents.forgotten.in_order());
+                let mut vector = self.event_set.listed.clone();
+                vector.extend(self.event_set.forgotten.in_order());
                 if let Some(life) = self.life {
                     // A snapshot that this node restored may contain more of its own events.
                     let known = vector.entry(life).or_default();
                     *known = own_position.max(*known);
                 }
-                self.contents.gaps.append_to(&mut state);
+                self.event_set.gaps.append_to(&mut state);
                 let state = state.into();
                 return self.core.command(Command::SendSnapshot { to, request_id, vector, state, schema });
             }

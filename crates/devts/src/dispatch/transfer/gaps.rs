@@ -6,9 +6,9 @@
 //! rank, so a gap that all members share causes no transfers.
 
 use super::search::Search;
-use crate::contents::{Contents, Gap};
 use crate::diagnostics::awaited::GAPS;
 use crate::dispatch::Dispatch;
+use crate::event_set::{EventSet, Gap};
 use crate::queues::command::Command;
 use crate::queues::outbox::Gate;
 use devts_proto::NodeId;
@@ -20,7 +20,7 @@ impl Dispatch {
     /// Starts a search for a snapshot that contains the missing events. Reports the gap immediately if no
     /// donor or hook is available.
     pub(in crate::dispatch) async fn gap(&mut self, gap: Gap) {
-        if self.contents.position(gap.origin) >= gap.last {
+        if self.event_set.position(gap.origin) >= gap.last {
             return;
         }
         let donors = self.transfer.candidates.donors_after_gap(&self.core.views.view(), gap.origin);
@@ -39,7 +39,7 @@ impl Dispatch {
 
     /// Records a gap in the event set and in the journal.
     pub(super) fn add_gap(&mut self, gap: Gap) {
-        self.contents.gaps.add(gap);
+        self.event_set.gaps.add(gap);
         if let Some(log) = &self.core.log {
             log.record(|records| records.gap(gap.origin, gap.first, gap.last));
         }
@@ -48,7 +48,7 @@ impl Dispatch {
     /// Reports the gaps of a restored or merged snapshot. Forgotten origins are skipped, because every
     /// restart would report them again.
     pub(super) async fn report_state_gaps(&mut self, mut gaps: Vec<Gap>) {
-        gaps.retain(|gap| self.contents.is_recent(gap));
+        gaps.retain(|gap| self.event_set.is_recent(gap));
         for gap in gaps {
             self.core.monitor.state_gap(gap.origin, gap.first, gap.last);
             self.call_gap_hook(gap).await;
@@ -83,7 +83,7 @@ impl Dispatch {
     /// skips the events before its join without recording a gap.
     pub(super) fn announce_rank(&self) {
         if self.joined && self.hooks.snapshot && self.hooks.restore {
-            let value = self.contents.gaps.rank().to_string();
+            let value = self.event_set.gaps.rank().to_string();
             self.core.command(Command::Announce { key: GAPS.into(), value });
         }
     }
@@ -91,12 +91,12 @@ impl Dispatch {
     /// Starts a search if a member may be able to fill a reported gap. With a `merge` hook the search runs in
     /// the background, because a merged state need not be up to date.
     pub(in crate::dispatch) fn try_fill_gaps(&mut self) {
-        let Some(gap) = self.contents.gaps.iter().next() else { return };
+        let Some(gap) = self.event_set.gaps.iter().next() else { return };
         let takes_states = self.hooks.restore || self.hooks.merge;
         if !takes_states || !self.joined || self.stopping || self.transfer.search.is_some() {
             return;
         }
-        let donors = self.transfer.candidates.with_fewer_gaps(&self.core.views.view(), &self.contents);
+        let donors = self.transfer.candidates.with_fewer_gaps(&self.core.views.view(), &self.event_set);
         let Some(first) = donors.first().map(|donor| donor.node) else { return };
         let merging = self.hooks.merge;
         self.core.set_gate(Gate::Restoring, !merging);
@@ -110,9 +110,10 @@ impl Dispatch {
     ///
     /// The exception is a donor whose position has not reached one of our gaps yet. The missing events may be
     /// in its queue, and handling them will not change its rank.
-    pub(super) fn note_answer(&mut self, donor: NodeId, snapshot: &Contents) {
+    pub(super) fn note_answer(&mut self, donor: NodeId, snapshot: &EventSet) {
         let Some(search) = self.transfer.search.as_mut().filter(|_| self.hooks.merge) else { return };
-        let mut gaps = self.contents.gaps.iter().filter(|gap| self.contents.is_recent(gap)).chain(search.gap);
+        let mut gaps =
+            self.event_set.gaps.iter().filter(|gap| self.event_set.is_recent(gap)).chain(search.gap);
         let is_early = gaps.any(|gap| snapshot.last(gap.origin) < gap.last);
         if is_early && search.early_answers < MAX_EARLY_ANSWERS {
             search.early_answers += 1;

@@ -1,9 +1,9 @@
 //! Tracks the progress of an incoming snapshot and times out unresponsive donors.
 
 use super::search::Search;
-use crate::contents::Gap;
 use crate::diagnostics::awaited::Arriving;
 use crate::dispatch::Dispatch;
+use crate::event_set::Gap;
 use crate::queues::mailbox::Item;
 use devts_proto::{Life, NodeId};
 use log::Level;

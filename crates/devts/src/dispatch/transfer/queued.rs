@@ -4,8 +4,8 @@
 //! skipped. That is right for events that the state contains. Events in the donor's gaps would be lost,
 //! although this node has received them.
 
-use crate::contents::{Contents, Gap, Gaps};
 use crate::dispatch::Dispatch;
+use crate::event_set::{EventSet, Gap, Gaps};
 use crate::queues::mailbox::Item;
 use devts_proto::NodeId;
 use std::collections::VecDeque;
@@ -22,7 +22,7 @@ impl Dispatch {
                 (Item::OwnEvents { first, last, .. }, Some(life)) => (life, *first, *last),
                 _ => return,
             };
-            queued.extend(Gap::between(origin, self.contents.last(origin).max(first - 1), last));
+            queued.extend(Gap::between(origin, self.event_set.last(origin).max(first - 1), last));
         };
         self.held.iter().chain(self.backlog.iter()).for_each(&mut add);
         self.core.mailbox.each(add);
@@ -34,7 +34,7 @@ impl Dispatch {
     ///
     /// That is not possible for a gap in the middle of the snapshot. Queued events in such a gap are
     /// returned: to preserve their origin's order, they have to be handled before the snapshot is applied.
-    pub(super) fn spare_queued_events(&self, snapshot: &mut Contents) -> Option<Gap> {
+    pub(super) fn spare_queued_events(&self, snapshot: &mut EventSet) -> Option<Gap> {
         snapshot.gaps.iter().next()?;
         let queued = self.queued_events();
         queued.iter().for_each(|events| snapshot.trim_trailing_gap(events));
@@ -46,7 +46,7 @@ impl Dispatch {
     pub(super) async fn defer_state(&mut self, donor: NodeId, queued: Gap) {
         let blocking =
             self.transfer.search.as_ref().filter(|search| !search.is_reported && !search.has_restored());
-        let is_next_of_origin = queued.first == self.contents.last(queued.origin) + 1;
+        let is_next_of_origin = queued.first == self.event_set.last(queued.origin) + 1;
         match blocking.and_then(|search| search.gap) {
             Some(gap)
                 if is_next_of_origin && ![gap.origin.node, self.core.node].contains(&queued.origin.node) =>

@@ -7,10 +7,10 @@
 
 use super::JoinPoint;
 use super::search::Search;
-use crate::contents::{Contents, Gap};
 use crate::diagnostics::names::Names;
 use crate::diagnostics::stats::bytes;
 use crate::dispatch::Dispatch;
+use crate::event_set::{EventSet, Gap};
 use crate::members::member::Member;
 use crate::members::picks::UNAVAILABLE;
 use crate::node_core::turn::{Mark, guard, timed};
@@ -39,7 +39,7 @@ impl Dispatch {
         let JoinPoint { baseline, state_existed, was_away } = join;
         self.life = Some(life);
         self.core.log.iter().for_each(|log| log.joined(life));
-        let forgotten = self.contents.forgotten.in_order();
+        let forgotten = self.event_set.forgotten.in_order();
         let forgotten = forgotten.filter(|(origin, last)| baseline.get(origin) < Some(last));
         self.core.monitor.joined(life, &baseline.clone().into_iter().chain(forgotten).collect());
         let state_existed = self.has_state() || (state_existed && self.hooks.restore);
@@ -70,7 +70,7 @@ impl Dispatch {
     /// Returns whether this node has a state that peers may need, because it has recovered one or has
     /// completed its join.
     pub(super) fn has_state(&self) -> bool {
-        self.joined || !self.contents.is_empty()
+        self.joined || !self.event_set.is_empty()
     }
 
     /// Resumes the join after the members have exchanged their stored events.
@@ -260,7 +260,7 @@ impl Dispatch {
         let gap = search.gap;
         let merging = search.merging;
         let had_state = self.has_state();
-        let Some((mut snapshot, state)) = Contents::split(vector, encoded.clone()) else {
+        let Some((mut snapshot, state)) = EventSet::split(vector, encoded.clone()) else {
             let text = format!("node {from} sent an invalid snapshot");
             self.core.log_problem(Level::Warn, "devts::node", &text, &text);
             self.transfer.candidates.clear_rank(from);
@@ -275,7 +275,7 @@ impl Dispatch {
                 false => self.advance().await,
             };
         }
-        if in_background && !self.contents.is_filled_by(&snapshot) {
+        if in_background && !self.event_set.is_filled_by(&snapshot) {
             return self.advance().await;
         }
         // Defer only if we can merge. Once the queued events are handled, this snapshot would be missing them
@@ -301,10 +301,10 @@ impl Dispatch {
     }
 
     /// Updates the event set after the `restore` hook has succeeded.
-    fn restored(&mut self, from: NodeId, snapshot: Contents, forgotten: &[Life], len: usize) {
+    fn restored(&mut self, from: NodeId, snapshot: EventSet, forgotten: &[Life], len: usize) {
         let before = self.local_events();
         self.skip_contained(&snapshot);
-        self.contents.replace(snapshot);
+        self.event_set.replace(snapshot);
         self.note_restored(forgotten);
         let Some(search) = &mut self.transfer.search else { return };
         // Keep the value from the first restore: `is_better` checks later snapshots against it.
@@ -318,10 +318,10 @@ impl Dispatch {
     }
 
     /// Updates the event set after the `merge` hook has succeeded.
-    async fn merged(&mut self, mut snapshot: Contents, forgotten: &[Life]) {
+    async fn merged(&mut self, mut snapshot: EventSet, forgotten: &[Life]) {
         self.life.iter().for_each(|me| snapshot.gaps.forget(*me)); // we always have our own events
         self.skip_contained(&snapshot);
-        let gaps = self.contents.merge(snapshot);
+        let gaps = self.event_set.merge(snapshot);
         self.note_restored(forgotten);
         self.report_state_gaps(gaps).await;
     }
@@ -329,9 +329,9 @@ impl Dispatch {
     /// Passes the new positions to the engine, so that it drops the covered events if they still arrive.
     /// Origins are marked as forgotten only afterwards, so that the engine gets their positions too.
     fn note_restored(&mut self, forgotten: &[Life]) {
-        self.core.monitor.restored(&self.contents.listed);
-        self.core.command(Command::Restored(self.contents.listed.clone()));
-        forgotten.iter().for_each(|origin| self.contents.forget(*origin, 0));
+        self.core.monitor.restored(&self.event_set.listed);
+        self.core.command(Command::Restored(self.event_set.listed.clone()));
+        forgotten.iter().for_each(|origin| self.event_set.forget(*origin, 0));
     }
 
     /// Passes a state to the `merge` or `restore` hook. Returns `None` if it panicked.
@@ -394,16 +394,16 @@ impl Dispatch {
                     if skipped {
                         self.checkpoint(); // recovery would otherwise stop at the hole left by the skipped events
                     }
-                    self.report_state_gaps(self.contents.gaps.iter().collect()).await;
+                    self.report_state_gaps(self.event_set.gaps.iter().collect()).await;
                 }
             }
             Some(gap) => {
                 self.core.set_gate(Gate::Restoring, false);
                 if restored {
                     self.log_restored(gap);
-                    self.report_state_gaps(self.contents.gaps.iter().collect()).await;
+                    self.report_state_gaps(self.event_set.gaps.iter().collect()).await;
                 }
-                if self.contents.last(gap.origin) < gap.last {
+                if self.event_set.last(gap.origin) < gap.last {
                     self.report_gap(gap).await;
                 }
                 self.release();

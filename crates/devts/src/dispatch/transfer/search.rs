@@ -1,7 +1,7 @@
 //! One search for a snapshot: its reason, the remaining donors, and the pending requests.
 
-use crate::contents::{Contents, Gap};
 use crate::dispatch::Dispatch;
+use crate::event_set::{EventSet, Gap};
 use crate::members::views::View;
 use devts_proto::{Life, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,7 +20,7 @@ pub(super) struct Search {
     /// next donor, but still accepts a late response for `join_timeout`.
     pub(super) requests: BTreeMap<u64, (NodeId, bool)>,
     /// What the node's own state contained before a snapshot replaced it. No turn has run since.
-    pub(super) replaced: Option<Contents>,
+    pub(super) replaced: Option<EventSet>,
     /// Whether the node merges the donors' states instead of restoring one of them.
     pub(super) merging: bool,
     /// Whether the gap has already been reported: see [`super::gaps`].
@@ -76,7 +76,7 @@ impl Dispatch {
         let candidates = &self.transfer.candidates;
         match search.gap {
             _ if search.is_in_background() => {
-                search.donors = candidates.with_fewer_gaps(view, &self.contents)
+                search.donors = candidates.with_fewer_gaps(view, &self.event_set)
             }
             // After a partition heals, the nodes of the other side rejoin one by one, so the list is rebuilt
             // each time.

@@ -2,7 +2,7 @@
 //! incorrectly.
 
 use crate::dispatch::Dispatch;
-use crate::shape::{self, KEEP_TYPE};
+use crate::schema::{self, KEEP_TYPE};
 use devts_proto::Life;
 use log::Level;
 
@@ -11,7 +11,7 @@ impl Dispatch {
     pub(in crate::dispatch) async fn learn_state_schema(&mut self, peer: Life, schema: &str) {
         self.transfer.candidates.clear_mismatch(peer);
         let Some(expected) = &self.hooks.taken else { return };
-        let Some(what) = shape::state_misread(schema, expected) else {
+        let Some(what) = schema::state_misread(schema, expected) else {
             return self.note_renamed(schema);
         };
         let node = peer.node;
@@ -28,7 +28,7 @@ impl Dispatch {
     /// Logs a warning if a field or variant of the state appears to have been renamed.
     pub(in crate::dispatch) fn note_renamed(&self, schema: &str) {
         if let Some(text) =
-            self.hooks.taken.as_ref().and_then(|expected| shape::state_renamed(schema, expected))
+            self.hooks.taken.as_ref().and_then(|expected| schema::state_renamed(schema, expected))
         {
             self.core.log_problem(Level::Warn, "devts::node", &text, &text);
         }

@@ -104,7 +104,7 @@ impl Text<'_> {
 
 /// Removes the paths from a type name, since they change when code moves: `alloc::vec::Vec<app::Email>`
 /// becomes `Vec<Email>`.
-pub(in crate::shape) fn without_paths(name: &str) -> String {
+pub(in crate::schema) fn without_paths(name: &str) -> String {
     let mut out = String::new();
     push_without_paths(&mut out, name);
     out

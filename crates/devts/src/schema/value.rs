@@ -1,7 +1,7 @@
 //! Type erasure for values and types, so that tracing and the checks are compiled once instead of once per
 //! type.
 
-use super::form::Form;
+use super::layout::Layout;
 use super::pass::{Refused, Tracer, enter};
 use super::tree::Id;
 use super::written::{self, Whole};
@@ -15,10 +15,10 @@ pub(crate) trait AnyValue {
     /// Appends the value. Fails if it skips a field in CBOR.
     fn write(&self, codec: Codec, out: InPlace<'_>) -> Result<usize, CodecError>;
     fn to_vec(&self, codec: Codec) -> Result<Vec<u8>, CodecError>;
-    /// See [`written::form`].
-    fn form(&self) -> Form;
-    /// See [`written::whole_form`].
-    fn whole_form(&self) -> Whole;
+    /// See [`written::layout`].
+    fn layout(&self) -> Layout;
+    /// See [`written::whole_layout`].
+    fn whole_layout(&self) -> Whole;
     fn type_name(&self) -> &'static str;
 }
 
@@ -35,12 +35,12 @@ impl<T: Serialize> AnyValue for T {
         In(codec, self).to_vec()
     }
 
-    fn form(&self) -> Form {
-        written::form(self)
+    fn layout(&self) -> Layout {
+        written::layout(self)
     }
 
-    fn whole_form(&self) -> Whole {
-        written::whole_form(self)
+    fn whole_layout(&self) -> Whole {
+        written::whole_layout(self)
     }
 
     fn type_name(&self) -> &'static str {

@@ -1,6 +1,6 @@
 //! Infers the [`Layout`] of a value from its `Serialize` implementation.
 
-use super::form::Form;
+use super::layout::Layout;
 use crate::encode;
 use postcard::Error;
 use serde::ser::{
@@ -13,17 +13,17 @@ const MAX_ITEMS: usize = 16;
 
 /// Returns the layout of a value, or `Unknown` if its `Serialize` fails. Only the first items of each list
 /// are inspected.
-pub(super) fn form<T: Serialize + ?Sized>(value: &T) -> Form {
-    value.serialize(Recorder { inspected: MAX_ITEMS }).unwrap_or(Form::Unknown)
+pub(super) fn layout<T: Serialize + ?Sized>(value: &T) -> Layout {
+    value.serialize(Recorder { inspected: MAX_ITEMS }).unwrap_or(Layout::Unknown)
 }
 
 /// A layout that covers all list items, and the number of fields skipped inside [`crate::Cbor`] values, which
 /// the layout shows only as bytes.
-pub(crate) type Whole = (Form, usize);
+pub(crate) type Whole = (Layout, usize);
 
-pub(super) fn whole_form<T: Serialize + ?Sized>(value: &T) -> Whole {
-    let (form, notes) = encode::noted(|| value.serialize(Recorder { inspected: usize::MAX }));
-    (form.unwrap_or(Form::Unknown), notes.left_out)
+pub(super) fn whole_layout<T: Serialize + ?Sized>(value: &T) -> Whole {
+    let (layout, notes) = encode::noted(|| value.serialize(Recorder { inspected: usize::MAX }));
+    (layout.unwrap_or(Layout::Unknown), notes.left_out)
 }
 
 #[derive(Clone, Copy)]
@@ -36,7 +36,7 @@ struct Recorder {
 struct Compound {
     recorder: Recorder,
     variant: Option<(u32, &'static str)>,
-    members: Vec<(String, Form)>,
+    members: Vec<(String, Layout)>,
 }
 
 impl Compound {
@@ -49,8 +49,8 @@ impl Compound {
         Ok(())
     }
 
-    fn into_form(self) -> Form {
-        variant(self.variant, Form::Members(self.members))
+    fn into_layout(self) -> Layout {
+        variant(self.variant, Layout::Members(self.members))
     }
 }
 
@@ -59,17 +59,17 @@ struct Items {
     recorder: Recorder,
     /// How many items were inspected.
     count: usize,
-    different: Vec<Form>,
+    different: Vec<Layout>,
     /// The last key of a map.
-    key: Form,
+    key: Layout,
 }
 
 impl Items {
     fn new(recorder: Recorder) -> Items {
-        Items { recorder, count: 0, different: Vec::new(), key: Form::Unknown }
+        Items { recorder, count: 0, different: Vec::new(), key: Layout::Unknown }
     }
 
-    fn add(&mut self, item: impl FnOnce(&mut Items) -> Result<Form, Error>) -> Result<(), Error> {
+    fn add(&mut self, item: impl FnOnce(&mut Items) -> Result<Layout, Error>) -> Result<(), Error> {
         if self.count >= self.recorder.inspected {
             return Ok(());
         }
@@ -82,32 +82,32 @@ impl Items {
     }
 
     /// Sorts the layouts, so that the result does not depend on the iteration order of a `HashMap`.
-    fn into_form(mut self) -> Form {
+    fn into_layout(mut self) -> Layout {
         if self.different.len() > MAX_ITEMS {
-            return Form::List(Vec::new());
+            return Layout::List(Vec::new());
         }
         self.different.sort_unstable();
-        Form::List(self.different)
+        Layout::List(self.different)
     }
 }
 
-fn variant(variant: Option<(u32, &'static str)>, content: Form) -> Form {
+fn variant(variant: Option<(u32, &'static str)>, content: Layout) -> Layout {
     match variant {
-        Some((number, name)) => Form::Variants(vec![(number, name.to_owned(), content)]),
+        Some((number, name)) => Layout::Variants(vec![(number, name.to_owned(), content)]),
         None => content,
     }
 }
 
 macro_rules! leaves {
     ($($method:ident($type:ty) $name:literal)*) => {$(
-        fn $method(self, _: $type) -> Result<Form, Error> {
-            Ok(Form::Leaf($name))
+        fn $method(self, _: $type) -> Result<Layout, Error> {
+            Ok(Layout::Leaf($name))
         }
     )*};
 }
 
 impl Serializer for Recorder {
-    type Ok = Form;
+    type Ok = Layout;
     type Error = Error;
     type SerializeSeq = Items;
     type SerializeTuple = Compound;
@@ -124,31 +124,36 @@ impl Serializer for Recorder {
         serialize_f64(f64) "f64" serialize_char(char) "char" serialize_str(&str) "str" serialize_bytes(&[u8]) "bytes"
     }
 
-    fn serialize_none(self) -> Result<Form, Error> {
-        Ok(Form::Option(Vec::new()))
+    fn serialize_none(self) -> Result<Layout, Error> {
+        Ok(Layout::Option(Vec::new()))
     }
 
-    fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Result<Form, Error> {
-        Ok(Form::Option(vec![value.serialize(self)?]))
+    fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Result<Layout, Error> {
+        Ok(Layout::Option(vec![value.serialize(self)?]))
     }
 
-    fn serialize_unit(self) -> Result<Form, Error> {
-        Ok(Form::Members(Vec::new()))
+    fn serialize_unit(self) -> Result<Layout, Error> {
+        Ok(Layout::Members(Vec::new()))
     }
 
-    fn serialize_unit_struct(self, _: &'static str) -> Result<Form, Error> {
+    fn serialize_unit_struct(self, _: &'static str) -> Result<Layout, Error> {
         self.serialize_unit()
     }
 
-    fn serialize_unit_variant(self, _: &'static str, number: u32, name: &'static str) -> Result<Form, Error> {
-        Ok(variant(Some((number, name)), Form::Members(Vec::new())))
+    fn serialize_unit_variant(
+        self,
+        _: &'static str,
+        number: u32,
+        name: &'static str,
+    ) -> Result<Layout, Error> {
+        Ok(variant(Some((number, name)), Layout::Members(Vec::new())))
     }
 
     fn serialize_newtype_struct<T: Serialize + ?Sized>(
         self,
         _: &'static str,
         value: &T,
-    ) -> Result<Form, Error> {
+    ) -> Result<Layout, Error> {
         value.serialize(self)
     }
 
@@ -158,7 +163,7 @@ impl Serializer for Recorder {
         number: u32,
         name: &'static str,
         value: &T,
-    ) -> Result<Form, Error> {
+    ) -> Result<Layout, Error> {
         Ok(variant(Some((number, name)), value.serialize(self)?))
     }
 
@@ -208,20 +213,20 @@ impl Serializer for Recorder {
 }
 
 impl SerializeSeq for Items {
-    type Ok = Form;
+    type Ok = Layout;
     type Error = Error;
 
     fn serialize_element<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Error> {
         self.add(|items| value.serialize(items.recorder))
     }
 
-    fn end(self) -> Result<Form, Error> {
-        Ok(self.into_form())
+    fn end(self) -> Result<Layout, Error> {
+        Ok(self.into_layout())
     }
 }
 
 impl SerializeMap for Items {
-    type Ok = Form;
+    type Ok = Layout;
     type Error = Error;
 
     fn serialize_key<T: Serialize + ?Sized>(&mut self, key: &T) -> Result<(), Error> {
@@ -233,29 +238,29 @@ impl SerializeMap for Items {
 
     fn serialize_value<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Error> {
         self.add(|items| {
-            let key = std::mem::replace(&mut items.key, Form::Unknown);
+            let key = std::mem::replace(&mut items.key, Layout::Unknown);
             let value = value.serialize(items.recorder)?;
-            Ok(Form::Members(vec![(String::new(), key), (String::new(), value)]))
+            Ok(Layout::Members(vec![(String::new(), key), (String::new(), value)]))
         })
     }
 
-    fn end(self) -> Result<Form, Error> {
-        Ok(self.into_form())
+    fn end(self) -> Result<Layout, Error> {
+        Ok(self.into_layout())
     }
 }
 
 macro_rules! compounds {
     ($($trait:ident $method:ident($($key:ident)?) $name:expr;)*) => {$(
         impl $trait for Compound {
-            type Ok = Form;
+            type Ok = Layout;
             type Error = Error;
 
             fn $method<T: Serialize + ?Sized>(&mut self, $($key: &'static str,)? value: &T) -> Result<(), Error> {
                 self.add($name, value)
             }
 
-            fn end(self) -> Result<Form, Error> {
-                Ok(self.into_form())
+            fn end(self) -> Result<Layout, Error> {
+                Ok(self.into_layout())
             }
         }
     )*};

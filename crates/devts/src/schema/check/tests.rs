@@ -2,8 +2,8 @@
 
 #![expect(clippy::disallowed_types, reason = "user types may contain them")]
 
-use crate::shape::value::Traced;
-use crate::shape::{Check, Checked};
+use crate::schema::value::Traced;
+use crate::schema::{Check, Checked};
 use crate::{Bytes, Codec};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -275,17 +275,17 @@ fn fields_after_a_type_that_rejects_samples_are_checked() {
         fault::<Message>().unwrap().contains("its form depends on the value"),
         "after a type that is too large"
     );
-    assert_eq!(crate::shape::of_taken::<Aliased>(), "{code:!Code:str,amount=sum:i64,note:str}");
-    let shape = crate::shape::of_taken::<(Uuid, Coded<i64>)>();
-    assert_eq!(shape, "(bytes,{code:!Code:str,inner:?(!Code:str,_),after:i64})");
-    let misread = crate::shape::state_misread(
-        &crate::shape::of_taken::<Coded<u32>>(),
-        &crate::shape::of_taken::<Coded<i64>>(),
+    assert_eq!(crate::schema::of_taken::<Aliased>(), "{code:!Code:str,amount=sum:i64,note:str}");
+    let schema = crate::schema::of_taken::<(Uuid, Coded<i64>)>();
+    assert_eq!(schema, "(bytes,{code:!Code:str,inner:?(!Code:str,_),after:i64})");
+    let misread = crate::schema::state_misread(
+        &crate::schema::of_taken::<Coded<u32>>(),
+        &crate::schema::of_taken::<Coded<i64>>(),
     );
     assert!(misread.unwrap().contains("u32 is read as i64"));
     // Schemas from older releases, which stop at the first type that rejects a sample.
     for given in ["[!Uuid:bytes]", "[(!Uuid:bytes)]", "[{id:!Uuid:bytes}]"] {
-        assert_eq!(crate::shape::state_misread(given, "[bytes={balance:i64,limit:i64}]"), None);
+        assert_eq!(crate::schema::state_misread(given, "[bytes={balance:i64,limit:i64}]"), None);
     }
 }
 

@@ -299,10 +299,10 @@ impl crate::Event for Asked {
 
 #[test]
 fn the_reply_is_part_of_the_schema() {
-    let shape = super::shape::<Asked>();
-    assert_eq!(shape.text, "u8 -> [str]");
-    assert_eq!(shape.fingerprint.hash, fnv1a(shape.text.as_bytes()));
-    assert_eq!(super::of::<Asked>(), shape);
+    let schema = super::schema::<Asked>();
+    assert_eq!(schema.text, "u8 -> [str]");
+    assert_eq!(schema.fingerprint.hash, fnv1a(schema.text.as_bytes()));
+    assert_eq!(super::of::<Asked>(), schema);
 }
 
 /// If this fails, nodes of this version would reject those of the previous one. Raise the wire version
@@ -343,14 +343,14 @@ struct Tagged {
 
 #[test]
 fn a_hash_does_not_depend_on_the_compiler() {
-    let shape = super::shape::<Holds<Tagged>>();
-    assert_eq!(shape.text, "{tag:str,count:u32} -> ()");
+    let schema = super::schema::<Holds<Tagged>>();
+    assert_eq!(schema.text, "{tag:str,count:u32} -> ()");
     // Older releases hashed type names, which compilers from 2024 print without the lifetime.
     let marked = ["{tag:!Tag:str,count:_} -> ()", "{tag:!Tag:str,count:u32} -> ()"];
     assert!(
         marked
             .iter()
-            .all(|text| shape.fingerprint.is_same(&Fingerprint::of_line(fnv1a(text.as_bytes()), "")))
+            .all(|text| schema.fingerprint.is_same(&Fingerprint::of_line(fnv1a(text.as_bytes()), "")))
     );
 }
 
@@ -368,17 +368,17 @@ impl<T: serde::Serialize + DeserializeOwned + Send + 'static, const CBOR: bool> 
 
 #[test]
 fn map_values_are_traced_after_an_untraceable_key() {
-    fn shape<T: serde::Serialize + DeserializeOwned + Send + 'static>() -> super::Shape {
-        super::shape::<Holds<T>>()
+    fn schema<T: serde::Serialize + DeserializeOwned + Send + 'static>() -> super::Schema {
+        super::schema::<Holds<T>>()
     }
     type Key = Tag<'static>;
-    let map = shape::<BTreeMap<Key, u32>>();
+    let map = schema::<BTreeMap<Key, u32>>();
     assert_eq!((&*map.text, map.hidden), ("[str=u32] -> ()", None));
-    assert_eq!(shape::<BTreeMap<Key, Result<u8, Vec<i64>>>>().text, "[str=<Ok:u8|Err:[i64]>] -> ()");
-    let array = shape::<([Key; 3], u8)>();
+    assert_eq!(schema::<BTreeMap<Key, Result<u8, Vec<i64>>>>().text, "[str=<Ok:u8|Err:[i64]>] -> ()");
+    let array = schema::<([Key; 3], u8)>();
     assert_eq!(array.text, "((str*3),_) -> ()");
-    assert_eq!(shape::<[Key; 3]>().hidden, None);
-    let tuple = shape::<(u8, Key, u32)>();
+    assert_eq!(schema::<[Key; 3]>().hidden, None);
+    let tuple = schema::<(u8, Key, u32)>();
     assert_eq!(tuple.text, "(u8,str,_) -> ()");
     assert!(tuple.hidden.is_some_and(|hidden| hidden.contains("behind `Tag")));
     let optional = super::of_restored::<(Option<Picky<27>>, Key, u32)>();

@@ -1,7 +1,7 @@
 //! Tests of state schemas with `#[serde(alias)]`, including compatibility with older releases.
 
 use super::{Picky, full};
-use crate::shape::{self, value::Traced};
+use crate::schema::{self, value::Traced};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
@@ -33,7 +33,7 @@ changed! {
 }
 
 fn misread<Earlier: DeserializeOwned, Later: DeserializeOwned>() -> Option<String> {
-    shape::state_misread(&full::<Earlier>(), &full::<Later>())
+    schema::state_misread(&full::<Earlier>(), &full::<Later>())
 }
 
 /// serde lists aliases among the names of fields and variants.
@@ -57,24 +57,24 @@ fn types_with_aliases_are_compared() {
 #[test]
 fn state_schemas_with_aliases_are_compatible_with_older_releases() {
     fn check<T: DeserializeOwned>() {
-        let earlier = shape::taken(Traced::taken::<T>()).marked_text();
-        let taken = shape::of_restored::<T>().shape;
-        assert_eq!(shape::state_misread(&earlier, &taken), None, "{earlier} {taken}");
-        assert_eq!(shape::state_renamed(&earlier, &taken), None, "{earlier} {taken}");
+        let earlier = schema::taken(Traced::taken::<T>()).marked_text();
+        let taken = schema::of_restored::<T>().schema;
+        assert_eq!(schema::state_misread(&earlier, &taken), None, "{earlier} {taken}");
+        assert_eq!(schema::state_renamed(&earlier, &taken), None, "{earlier} {taken}");
         assert_eq!(
-            shape::Form::of(&taken),
-            shape::Form::of(&earlier),
+            schema::Layout::of(&taken),
+            schema::Layout::of(&earlier),
             "older releases should parse the legacy layout"
         );
     }
-    let taken = shape::of_restored::<(NewPlan, u64, u64)>().shape;
+    let taken = schema::of_restored::<(NewPlan, u64, u64)>().schema;
     assert_eq!(taken, "!<(<Basic=Free|Pro:u8>,u64*2)#>:(<Basic|Free:u8|Pro:!NewPlan>,u64*2)");
-    let is_misread = |earlier| shape::state_misread(earlier, &taken).is_some();
+    let is_misread = |earlier| schema::state_misread(earlier, &taken).is_some();
     assert!(!is_misread("(<Basic|Free:u8|Pro:!Plan>,u32,u64)"), "other changes are allowed");
     assert!(is_misread("(<Basic|Free:u8|Pro:!Plan>,i64,u64)"));
     assert!(is_misread("(<Basic|Free:u8|Pro:u8>,u64,u64)"), "the old enum really had three variants");
-    let taken = shape::of_restored::<Booked>().shape;
-    let merged = shape::state_misread("{plan:<Basic|Free:u8|Pro:u8>,by:!Picky<27>:str}", &taken);
+    let taken = schema::of_restored::<Booked>().schema;
+    let merged = schema::state_misread("{plan:<Basic|Free:u8|Pro:u8>,by:!Picky<27>:str}", &taken);
     assert!(merged.is_some(), "{taken}");
     check::<NewPlan>();
     check::<Refundable>();

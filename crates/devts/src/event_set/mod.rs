@@ -14,7 +14,7 @@ use devts_proto::history::Forgotten;
 ///
 /// For each origin, the set contains every event up to the origin's position, except those in `gaps`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Contents {
+pub(crate) struct EventSet {
     /// The positions of the origins that the cluster still tracks.
     pub(crate) listed: Vector,
     /// The positions of origins that the cluster has forgotten. Disjoint from `listed`.
@@ -22,12 +22,12 @@ pub(crate) struct Contents {
     pub(crate) gaps: Gaps,
 }
 
-impl Contents {
+impl EventSet {
     /// Splits a received or stored snapshot into its event set and the encoded state. Returns `None` if it is
     /// malformed.
-    pub(crate) fn split(vector: Vector, encoded: Bytes) -> Option<(Contents, Bytes)> {
+    pub(crate) fn split(vector: Vector, encoded: Bytes) -> Option<(EventSet, Bytes)> {
         let (gaps, state) = Gaps::split(encoded)?;
-        Some((Contents { listed: vector, gaps, ..Contents::default() }, state))
+        Some((EventSet { listed: vector, gaps, ..EventSet::default() }, state))
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -94,7 +94,7 @@ impl Contents {
     }
 
     /// Returns whether `other` contains an event from one of our gaps.
-    pub(crate) fn is_filled_by(&self, other: &Contents) -> bool {
+    pub(crate) fn is_filled_by(&self, other: &EventSet) -> bool {
         self.gaps.iter().any(|gap| other.contains_any(gap))
     }
 
@@ -109,7 +109,7 @@ impl Contents {
     ///
     /// The table of forgotten origins is bounded. If this set lists so many origins that some may have been
     /// evicted, the forgotten origins of `other` are ignored.
-    pub(crate) fn is_missing_any_of(&self, other: &Contents) -> bool {
+    pub(crate) fn is_missing_any_of(&self, other: &EventSet) -> bool {
         let is_missing = |(origin, last)| self.missing(origin, last).any(|gap| other.contains_any(gap));
         let is_exhaustive = self.listed.len() < Forgotten::MAX;
         other.listed.iter().map(|(origin, last)| (*origin, *last)).any(is_missing)
@@ -127,7 +127,7 @@ impl Contents {
     ///
     /// An origin that `later` does not list had been forgotten by then. The state still contains its events,
     /// so its position is kept.
-    pub(crate) fn advance_to_stored(&mut self, later: Contents) {
+    pub(crate) fn advance_to_stored(&mut self, later: EventSet) {
         let before = std::mem::replace(&mut self.listed, later.listed);
         let gaps = later.gaps;
         self.listed.keys().for_each(|origin| _ = self.forgotten.remove(*origin)); // no longer forgotten
@@ -142,7 +142,7 @@ impl Contents {
     /// Adopts the event set of a restored snapshot, which must be a superset of this one.
     ///
     /// Our gaps beyond the snapshot's positions are kept, because the donor may not know about them.
-    pub(crate) fn replace(&mut self, mut snapshot: Contents) {
+    pub(crate) fn replace(&mut self, mut snapshot: EventSet) {
         let beyond =
             |gap: Gap| Gap::between(gap.origin, snapshot.last(gap.origin).max(gap.first - 1), gap.last);
         let unknown: Vec<Gap> = self.gaps.iter().filter_map(beyond).collect();
@@ -157,13 +157,13 @@ impl Contents {
 
     /// Returns whether our version vector dominates that of `other`, ignoring gaps and the origins that
     /// `other` has forgotten.
-    pub(crate) fn dominates(&self, other: &Contents) -> bool {
+    pub(crate) fn dominates(&self, other: &EventSet) -> bool {
         other.listed.iter().all(|(origin, last)| self.last(*origin) >= *last)
     }
 
     /// Forms the union with the event set of a merged snapshot. Returns the gaps beyond our previous
     /// positions, which have not been reported yet.
-    pub(crate) fn merge(&mut self, snapshot: Contents) -> Vec<Gap> {
+    pub(crate) fn merge(&mut self, snapshot: EventSet) -> Vec<Gap> {
         let mut gaps = self.gaps.clone();
         let mut new_gaps = Vec::new();
         for (&origin, &last) in &snapshot.listed {
@@ -179,14 +179,14 @@ impl Contents {
                 }
             }
         }
-        self.replace(Contents { gaps, ..snapshot });
+        self.replace(EventSet { gaps, ..snapshot });
         new_gaps
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Contents, Forgotten, Gap, Life};
+    use super::{EventSet, Forgotten, Gap, Life};
     use devts_proto::NodeId;
 
     fn life(node: u64) -> Life {
@@ -197,28 +197,28 @@ mod tests {
         Gap { origin: life(node), first, last }
     }
 
-    fn contents<const L: usize, const G: usize>(lives: [(u64, u64); L], gaps: [Gap; G]) -> Contents {
-        let mut contents = Contents::default();
-        lives.into_iter().for_each(|(node, last)| _ = contents.advance(life(node), last));
-        contents.gaps.extend(gaps);
-        contents
+    fn event_set<const L: usize, const G: usize>(lives: [(u64, u64); L], gaps: [Gap; G]) -> EventSet {
+        let mut event_set = EventSet::default();
+        lives.into_iter().for_each(|(node, last)| _ = event_set.advance(life(node), last));
+        event_set.gaps.extend(gaps);
+        event_set
     }
 
     /// Enumerates all event sets over two origins with up to three events each, along with their bit masks.
     /// Each set appears twice: once with the lowest possible positions, and once with position 3 and trailing
     /// gaps.
-    fn all() -> Vec<(Contents, u8)> {
+    fn all() -> Vec<(EventSet, u8)> {
         let sets = (0..1_u8 << 7).map(|number| {
-            let mut contents = Contents::default();
+            let mut event_set = EventSet::default();
             let set = number & 63;
             let knows_all = number >= 64;
             for (node, events) in [(1, set & 7), (2, set >> 3)] {
                 let last = if knows_all { 3 } else { u64::from(8 - events.leading_zeros()) };
-                contents.advance(life(node), last);
+                event_set.advance(life(node), last);
                 let missing = (1..=last).filter(|number| events & (1 << (number - 1)) == 0);
-                contents.gaps.extend(missing.map(|number| gap(node, number, number)));
+                event_set.gaps.extend(missing.map(|number| gap(node, number, number)));
             }
-            (contents, set)
+            (event_set, set)
         });
         sets.collect()
     }
@@ -262,7 +262,7 @@ mod tests {
     }
 
     /// Counts the events in the gaps of the merged set that lie within the original set's positions.
-    fn merged_before(left: &Contents, both: &Contents) -> u64 {
+    fn merged_before(left: &EventSet, both: &EventSet) -> u64 {
         let known =
             |gap: &Gap| (gap.first..=gap.last).filter(|number| *number <= left.last(gap.origin)).count();
         both.gaps.iter().map(|gap| known(&gap) as u64).sum()
@@ -270,30 +270,30 @@ mod tests {
 
     #[test]
     fn dominates_ignores_gaps() {
-        let older = contents([(1, 90)], []);
-        let later = contents([(1, 100)], [gap(1, 1, 95)]);
+        let older = event_set([(1, 90)], []);
+        let later = event_set([(1, 100)], [gap(1, 1, 95)]);
         assert!(later.dominates(&older) && !older.dominates(&later));
     }
 
     #[test]
     fn forgotten_origins_count_in_comparisons() {
-        let mut old = contents([(1, 4), (2, 3)], []);
+        let mut old = event_set([(1, 4), (2, 3)], []);
         old.forget(life(1), 4);
-        let new = contents([(2, 3), (3, 1)], []);
+        let new = event_set([(2, 3), (3, 1)], []);
         assert!(new.is_missing_any_of(&old) && old.is_missing_any_of(&new));
         assert!(
-            !old.is_missing_any_of(&contents([(1, 4)], []))
-                && !contents([(1, 4), (2, 3)], []).is_missing_any_of(&old)
+            !old.is_missing_any_of(&event_set([(1, 4)], []))
+                && !event_set([(1, 4), (2, 3)], []).is_missing_any_of(&old)
         );
         assert_eq!((old.position(life(1)), old.listed.len(), old.forgotten.is_empty()), (4, 2, true));
     }
 
     #[test]
     fn forgotten_origins_are_ignored_when_they_may_have_been_evicted() {
-        let mut old = contents([(1, 1)], []);
+        let mut old = event_set([(1, 1)], []);
         old.forget(life(1), 1);
-        let mut many = Contents::default();
+        let mut many = EventSet::default();
         (2..).take(Forgotten::MAX).for_each(|node| _ = many.advance(life(node), 1));
-        assert!(!many.is_missing_any_of(&old) && many.is_missing_any_of(&contents([(1, 1)], [])));
+        assert!(!many.is_missing_any_of(&old) && many.is_missing_any_of(&event_set([(1, 1)], [])));
     }
 }

@@ -4,7 +4,7 @@ use crate::diagnostics::stats::{Queue, Unit};
 use crate::event::{Event, Older};
 use crate::message::definitions::{Definition, EventType};
 use crate::queues::outbox::OVERHEAD;
-use crate::shape::Fingerprint;
+use crate::schema::Fingerprint;
 use crate::sync::feed::FeedQueue;
 use crate::sync::lock;
 use bytes::Bytes;
@@ -40,14 +40,14 @@ pub(crate) struct Delivery {
 
 /// The subscribers of all event types.
 #[derive(Debug, Default)]
-pub(crate) struct Followers {
-    followed: Mutex<Followed>,
+pub(crate) struct Subscribers {
+    followed: Mutex<Subscriptions>,
     /// The number of types that have ever been subscribed to.
     types: AtomicUsize,
 }
 
 #[derive(Debug, Default)]
-struct Followed {
+struct Subscriptions {
     types: Vec<Type>,
     /// The number of events that were dropped because a subscriber lagged.
     dropped: u64,
@@ -62,7 +62,7 @@ struct Type {
     name: &'static str,
     /// All versions that can be decoded as this type.
     versions: Vec<Definition>,
-    followers: Vec<Weak<EventQueue>>,
+    subscribers: Vec<Weak<EventQueue>>,
 }
 
 impl Type {
@@ -84,12 +84,12 @@ impl<E: Event> Older<E> for Versions {
     }
 }
 
-impl Followers {
+impl Subscribers {
     /// Adds a subscriber of `E`. Returns its queue, and whether this is the first subscription to the type.
     pub(crate) fn add<E: Event>(&self) -> (Arc<EventQueue>, bool) {
         let id = TypeId::of::<E>();
         let queue = Arc::new(FeedQueue::new(BOUND));
-        let is_known = |followed: &Followed| followed.types.iter().any(|entry| entry.id == id);
+        let is_known = |followed: &Subscriptions| followed.types.iter().any(|entry| entry.id == id);
         let known = is_known(&lock(&self.followed));
         // This runs outside of the lock, because it calls the user's `Deserialize`.
         let mut versions = Versions(Vec::new());
@@ -103,12 +103,12 @@ impl Followers {
         }
         let is_new = !is_known(&followed);
         if is_new {
-            followed.types.push(Type { id, name: E::NAME, versions: versions.0, followers: Vec::new() });
+            followed.types.push(Type { id, name: E::NAME, versions: versions.0, subscribers: Vec::new() });
             self.types.store(followed.types.len(), Relaxed);
         }
         let entry = followed.types.iter_mut().find(|entry| entry.id == id).expect("the type was added above");
-        entry.followers.retain(|follower| follower.strong_count() > 0);
-        entry.followers.push(Arc::downgrade(&queue));
+        entry.subscribers.retain(|subscriber| subscriber.strong_count() > 0);
+        entry.subscribers.push(Arc::downgrade(&queue));
         (queue, is_new)
     }
 
@@ -130,7 +130,7 @@ impl Followers {
         let mut readers = Vec::new();
         let mut lagging = Vec::new();
         for followed in lock(&self.followed).types.iter().filter(|followed| followed.name == ty.name) {
-            let subscribers = followed.followers.iter().filter_map(Weak::upgrade);
+            let subscribers = followed.subscribers.iter().filter_map(Weak::upgrade);
             delivery.is_followed = true;
             if followed.reads(ty, theirs) {
                 delivery.is_readable = true;
@@ -165,21 +165,21 @@ impl Followers {
     /// events were either lost or covered by a snapshot.
     pub(crate) fn skip(&self, count: u64) {
         if count > 0 && self.types() > 0 {
-            self.each().iter().for_each(|follower| follower.skip(count));
+            self.each().iter().for_each(|subscriber| subscriber.skip(count));
         }
     }
 
     /// Closes all subscriptions because dispatch has exited. Queued events can still be read.
     pub(crate) fn close(&self) {
         lock(&self.followed).closed = true;
-        self.each().iter().for_each(|follower| follower.close());
+        self.each().iter().for_each(|subscriber| subscriber.close());
     }
 
     fn each(&self) -> Vec<Arc<EventQueue>> {
         lock(&self.followed)
             .types
             .iter()
-            .flat_map(|entry| &entry.followers)
+            .flat_map(|entry| &entry.subscribers)
             .filter_map(Weak::upgrade)
             .collect()
     }

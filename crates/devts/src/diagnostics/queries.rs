@@ -81,13 +81,13 @@ impl Topic {
 }
 
 /// Returns whether a type is a built-in query, which may use a reserved name.
-pub(crate) fn is_question(ty: TypeId) -> bool {
-    let questions = [
+pub(crate) fn is_query(ty: TypeId) -> bool {
+    let queries = [
         TypeId::of::<AskNodes>(),
         TypeId::of::<AskWhy>(),
         TypeId::of::<AskStats>(),
         TypeId::of::<AskEvents>(),
         TypeId::of::<AskEcho>(),
     ];
-    questions.contains(&ty)
+    queries.contains(&ty)
 }

@@ -16,27 +16,27 @@ const LEAVES: [&str; 16] = [
 ];
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Form {
+pub(crate) enum Layout {
     /// An unknown type or a recursive reference. Compatible with every layout.
     Unknown,
     Leaf(&'static str),
     /// An option. Holds the layout of the content, if it is known.
-    Option(Vec<Form>),
+    Option(Vec<Layout>),
     /// A sequence or map. Holds the layouts seen for its items, which are pairs in a map.
-    List(Vec<Form>),
+    List(Vec<Layout>),
     /// The fields of a struct, or the unnamed members of a tuple. Empty for a unit.
-    Members(Vec<(String, Form)>),
+    Members(Vec<(String, Layout)>),
     /// The index, name and content of each variant.
-    Variants(Vec<(u32, String, Form)>),
+    Variants(Vec<(u32, String, Layout)>),
 }
 
 // ---- Parsing ----
 
-impl Form {
+impl Layout {
     /// Parses schema text. Returns `Unknown` if the text is invalid.
-    pub(crate) fn of(text: &str) -> Form {
+    pub(crate) fn of(text: &str) -> Layout {
         let mut parser = Parser { rest: text, left: MAX_PARTS };
-        parser.form(MAX_DEPTH).filter(|_| parser.rest.is_empty()).unwrap_or(Form::Unknown)
+        parser.layout(MAX_DEPTH).filter(|_| parser.rest.is_empty()).unwrap_or(Layout::Unknown)
     }
 }
 
@@ -64,30 +64,30 @@ impl<'a> Parser<'a> {
         Some(name.to_owned())
     }
 
-    fn form(&mut self, depth: usize) -> Option<Form> {
+    fn layout(&mut self, depth: usize) -> Option<Layout> {
         let depth = depth.checked_sub(1)?;
         self.left = self.left.checked_sub(1)?;
         let Some(sign) = self.rest.chars().next().filter(|sign| !",|>)]}=*".contains(*sign)) else {
-            return Some(Form::Unknown);
+            return Some(Layout::Unknown);
         };
         if sign.is_ascii_lowercase() {
             let name = self.until(&[',', '|', '>', ')', ']', '}', '=', '*']);
-            return LEAVES.iter().find(|leaf| **leaf == name).map(|leaf| Form::Leaf(leaf));
+            return LEAVES.iter().find(|leaf| **leaf == name).map(|leaf| Layout::Leaf(leaf));
         }
         self.rest = &self.rest[sign.len_utf8()..];
         match sign {
-            '?' => Some(Form::Option(vec![self.form(depth)?])),
+            '?' => Some(Layout::Option(vec![self.layout(depth)?])),
             '[' => self.list(depth),
             '(' => self.tuple(depth),
             '{' => self.fields(depth),
             '<' => self.variants(depth),
             '!' => {
                 self.skip_name();
-                if self.take(':') { self.form(depth) } else { Some(Form::Unknown) }
+                if self.take(':') { self.layout(depth) } else { Some(Layout::Unknown) }
             }
             '^' | '_' | '~' => {
                 self.rest = self.rest.trim_start_matches(|sign: char| sign.is_ascii_digit());
-                Some(Form::Unknown)
+                Some(Layout::Unknown)
             }
             _ => None,
         }
@@ -110,16 +110,16 @@ impl<'a> Parser<'a> {
         self.rest = &self.rest[end.unwrap_or(self.rest.len())..];
     }
 
-    fn list(&mut self, depth: usize) -> Option<Form> {
+    fn list(&mut self, depth: usize) -> Option<Layout> {
         let text = self.rest;
-        let mut item = self.form(depth)?;
+        let mut item = self.layout(depth)?;
         let hides_value = self.has_untraceable(text); // this may be a map whose value was not traced
         if self.take('=') {
-            item = Form::Members(vec![(String::new(), item), (String::new(), self.form(depth)?)]);
+            item = Layout::Members(vec![(String::new(), item), (String::new(), self.layout(depth)?)]);
         } else if hides_value {
-            item = Form::Unknown;
+            item = Layout::Unknown;
         }
-        self.take(']').then(|| Form::List(vec![item]))
+        self.take(']').then(|| Layout::List(vec![item]))
     }
 
     /// Returns whether the input consumed since `text` contains an untraceable type. The parts after such a
@@ -128,13 +128,13 @@ impl<'a> Parser<'a> {
         text[..text.len() - self.rest.len()].contains('!')
     }
 
-    fn tuple(&mut self, depth: usize) -> Option<Form> {
+    fn tuple(&mut self, depth: usize) -> Option<Layout> {
         let mut members = Vec::new();
         let mut hides_others = false;
         while !self.take(')') {
             let text = self.rest;
             let before = self.left;
-            let member = self.form(depth)?;
+            let member = self.layout(depth)?;
             let times: usize = if self.take('*') { self.until(&[',', ')']).parse().ok()? } else { 1 };
             self.left = before.checked_sub(times.checked_mul(before - self.left)?)?;
             members.extend((0..times).map(|_| (String::new(), member.clone())));
@@ -143,52 +143,52 @@ impl<'a> Parser<'a> {
                 return None;
             }
         }
-        Some(if hides_others { Form::Unknown } else { Form::Members(members) })
+        Some(if hides_others { Layout::Unknown } else { Layout::Members(members) })
     }
 
-    fn fields(&mut self, depth: usize) -> Option<Form> {
+    fn fields(&mut self, depth: usize) -> Option<Layout> {
         let mut fields = Vec::new();
         while !self.take('}') {
             let name = self.name(&[':'])?;
-            fields.push((name, self.take(':').then(|| self.form(depth))??));
+            fields.push((name, self.take(':').then(|| self.layout(depth))??));
             if !self.take(',') && !self.rest.starts_with('}') {
                 return None;
             }
         }
-        Some(Form::Members(fields))
+        Some(Layout::Members(fields))
     }
 
     /// Returns the content of a unit variant.
-    fn unit(&mut self) -> Option<Form> {
+    fn unit(&mut self) -> Option<Layout> {
         self.left = self.left.checked_sub(1)?;
-        Some(Form::Members(Vec::new()))
+        Some(Layout::Members(Vec::new()))
     }
 
-    fn variants(&mut self, depth: usize) -> Option<Form> {
+    fn variants(&mut self, depth: usize) -> Option<Layout> {
         let mut variants = Vec::new();
         while !self.take('>') {
             let name = self.name(&[':', '|', '>'])?;
-            let form = if self.take(':') { self.form(depth)? } else { self.unit()? };
-            variants.push((variants.len() as u32, name, form));
+            let layout = if self.take(':') { self.layout(depth)? } else { self.unit()? };
+            variants.push((variants.len() as u32, name, layout));
             if !self.take('|') && !self.rest.starts_with('>') {
                 return None;
             }
         }
-        Some(Form::Variants(variants))
+        Some(Layout::Variants(variants))
     }
 }
 
 // ---- Formatting ----
 
 /// Formats the layout as schema text.
-impl fmt::Display for Form {
+impl fmt::Display for Layout {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Form::Unknown => f.write_str("_"),
-            Form::Leaf(name) => f.write_str(name),
-            Form::Option(content) => write!(f, "?{}", merged(content)),
-            Form::List(items) => write!(f, "[{}]", merged(items)),
-            Form::Members(members) => {
+            Layout::Unknown => f.write_str("_"),
+            Layout::Leaf(name) => f.write_str(name),
+            Layout::Option(content) => write!(f, "?{}", merged(content)),
+            Layout::List(items) => write!(f, "[{}]", merged(items)),
+            Layout::Members(members) => {
                 let named = members.first().is_some_and(|(name, _)| !name.is_empty());
                 f.write_str(if named { "{" } else { "(" })?;
                 for (number, (name, member)) in members.iter().enumerate() {
@@ -198,13 +198,13 @@ impl fmt::Display for Form {
                 }
                 f.write_str(if named { "}" } else { ")" })
             }
-            Form::Variants(variants) => {
+            Layout::Variants(variants) => {
                 f.write_str("<")?;
                 let last = variants.iter().map(|(number, ..)| *number).max().unwrap_or(0);
                 for number in 0..=last.min(MAX_PARTS as u32) {
                     let comma = if number > 0 { "|" } else { "" };
                     match variants.iter().find(|(known, ..)| *known == number) {
-                        Some((_, name, Form::Members(content))) if content.is_empty() => {
+                        Some((_, name, Layout::Members(content))) if content.is_empty() => {
                             write!(f, "{comma}{name}")?
                         }
                         Some((_, name, content)) => write!(f, "{comma}{name}:{content}")?,
@@ -218,29 +218,31 @@ impl fmt::Display for Form {
 }
 
 /// Merges the layouts of a list's items, each of which may reveal different parts of the item type.
-fn merged(items: &[Form]) -> Form {
-    items.iter().cloned().reduce(Form::merge).unwrap_or(Form::Unknown)
+fn merged(items: &[Layout]) -> Layout {
+    items.iter().cloned().reduce(Layout::merge).unwrap_or(Layout::Unknown)
 }
 
-impl Form {
+impl Layout {
     /// Merges the layouts of two values of the same type.
-    pub(crate) fn merge(self, other: Form) -> Form {
+    pub(crate) fn merge(self, other: Layout) -> Layout {
         match (self, other) {
-            (Form::Unknown, form) | (form, Form::Unknown) => form,
-            (Form::Option(one), Form::Option(other)) => Form::Option(joined(one, other)),
-            (Form::List(one), Form::List(other)) => Form::List(joined(one, other)),
-            (Form::Members(one), Form::Members(other)) if one.len() == other.len() => {
+            (Layout::Unknown, layout) | (layout, Layout::Unknown) => layout,
+            (Layout::Option(one), Layout::Option(other)) => Layout::Option(joined(one, other)),
+            (Layout::List(one), Layout::List(other)) => Layout::List(joined(one, other)),
+            (Layout::Members(one), Layout::Members(other)) if one.len() == other.len() => {
                 let pairs = one.into_iter().zip(other);
-                Form::Members(pairs.map(|((name, one), (_, other))| (name, one.merge(other))).collect())
+                Layout::Members(pairs.map(|((name, one), (_, other))| (name, one.merge(other))).collect())
             }
-            (Form::Variants(mut one), Form::Variants(other)) => {
+            (Layout::Variants(mut one), Layout::Variants(other)) => {
                 for (number, name, content) in other {
                     match one.iter_mut().find(|(known, ..)| *known == number) {
-                        Some((.., known)) => *known = std::mem::replace(known, Form::Unknown).merge(content),
+                        Some((.., known)) => {
+                            *known = std::mem::replace(known, Layout::Unknown).merge(content)
+                        }
                         None => one.push((number, name, content)),
                     }
                 }
-                Form::Variants(one)
+                Layout::Variants(one)
             }
             (one, _) => one,
         }
@@ -248,23 +250,23 @@ impl Form {
 }
 
 /// Merges all item layouts of two lists into at most one.
-fn joined(one: Vec<Form>, other: Vec<Form>) -> Vec<Form> {
-    one.into_iter().chain(other).reduce(Form::merge).into_iter().collect()
+fn joined(one: Vec<Layout>, other: Vec<Layout>) -> Vec<Layout> {
+    one.into_iter().chain(other).reduce(Layout::merge).into_iter().collect()
 }
 
 #[cfg(test)]
 mod tests {
-    use super::Form;
+    use super::Layout;
 
     #[test]
     fn schema_text_round_trips() {
         for text in
             ["{a:u8,b:?i64}", "(u8,[str])", "<A|B:{x:u8}|C:(u8,u8)>", "[(str,<_:_|B:?u8>)]", "()", "?_", "[]"]
         {
-            assert_eq!(Form::of(text).to_string().replace("[_]", "[]"), text);
+            assert_eq!(Layout::of(text).to_string().replace("[_]", "[]"), text);
         }
-        let items = ["<A>", "<_:_|B:?_>", "<_:_|B:?u8>"].map(Form::of).to_vec();
-        assert_eq!(Form::List(items).to_string(), "[<A|B:?u8>]");
+        let items = ["<A>", "<_:_|B:?_>", "<_:_|B:?u8>"].map(Layout::of).to_vec();
+        assert_eq!(Layout::List(items).to_string(), "[<A|B:?u8>]");
     }
 
     /// The text comes from a peer and cannot be trusted.
@@ -273,7 +275,7 @@ mod tests {
         let deep = "[".repeat(1 << 20);
         let large = format!("{}u8{}", "(".repeat(9), "*4000)".repeat(9));
         for text in ["", "{", "{a", "(u8*x)", "(u8*99999999999)", "<A:u8", "u9", "(u8;u8)", &deep, &large] {
-            assert_eq!(Form::of(text), Form::Unknown, "{text:.40}");
+            assert_eq!(Layout::of(text), Layout::Unknown, "{text:.40}");
         }
         // Repetition copies a member along with its content, so it must count against the size limit.
         let names = "n".repeat(3000);
@@ -281,7 +283,7 @@ mod tests {
         for text in
             [format!("({{{names}:u8}}*1000)"), format!("(<{names}>*1000)"), format!("(<{variants}>*100)")]
         {
-            assert_eq!(Form::of(&text), Form::Unknown, "{text:.40}");
+            assert_eq!(Layout::of(&text), Layout::Unknown, "{text:.40}");
         }
     }
 }

@@ -20,7 +20,7 @@
 //! `detail` and `first` are still written, although current nodes do not compare them with each other. At
 //! startup, the previous process's table is compared with older tables in the journal.
 
-use super::form::Form;
+use super::layout::Layout;
 use super::tree::Tree;
 use super::{Fingerprint, fnv1a};
 use crate::Codec;
@@ -33,7 +33,7 @@ const DETAIL: u8 = 255;
 
 /// The legacy hashes of a schema, as far as they are known.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Former {
+pub(super) struct LegacyHashes {
     source: Source,
     cut: Option<u64>,
     /// The `first` and `detail` hashes. Their texts contain type names, so there are two pairs: as the
@@ -53,13 +53,13 @@ enum Source {
 
 /// Returns whether a legacy hash shows that two schemas are the same.
 pub(super) fn is_same(ours: &Fingerprint, theirs: &Fingerprint) -> bool {
-    let (Former { source, cut, marked }, other) = (ours.former, theirs.former);
+    let (LegacyHashes { source, cut, marked }, other) = (ours.legacy, theirs.legacy);
     let has_cut = cut == Some(theirs.hash);
     let [first, detail] = other.marked[0];
     // If both hashes of a pair are equal, that side has no `detail` hash.
     let agrees = |of: &[u64; 2]| of[0] == first && (of.contains(&detail) || of[1] == first);
     match (source, other.source) {
-        (Source::Current, Source::Current) => ours.names_fields() && has_cut, // see `Former::of_event`
+        (Source::Current, Source::Current) => ours.names_fields() && has_cut, // see `LegacyHashes::of_event`
         (_, Source::Lock) => has_cut || marked.as_flattened().contains(&theirs.hash),
         _ if cut.is_some() && other.cut.is_some() => cut == other.cut,
         _ => marked.iter().any(agrees),
@@ -72,30 +72,30 @@ pub(super) fn texts(first: &Tree, detailed: &Tree, codec: Codec) -> [String; 3] 
     [first.marked_text(), newest.marked_text(), newest.text()]
 }
 
-impl Former {
+impl LegacyHashes {
     /// Computes the legacy hashes of an event.
     ///
     /// In a codec with field names, older releases wrote `cut` in the position of the current hash. A `text`
     /// without `+` has no `cut` of its own. It gets the hash of the text with `+`, so that a field can be
     /// changed to a type that accepts more values.
-    pub(super) fn of_event([first, detail, mut cut]: [String; 3], text: &str, codec: Codec) -> Former {
+    pub(super) fn of_event([first, detail, mut cut]: [String; 3], text: &str, codec: Codec) -> LegacyHashes {
         if codec.names_fields() && !text.ends_with('+') {
             cut.push('+');
         }
         let unborrowed = [&first, &detail].map(|text| text.replace("<'_>", "").replace("'_, ", ""));
         let marked = [[first, detail], unborrowed].map(|texts| texts.map(|text| fnv1a(text.as_bytes())));
-        Former { source: Source::Current, cut: Some(fnv1a(cut.as_bytes())), marked }
+        LegacyHashes { source: Source::Current, cut: Some(fnv1a(cut.as_bytes())), marked }
     }
 
     /// Computes the legacy hashes of a state. Lock files only ever held its `cut` hash.
-    pub(super) fn of_state(detailed: &Tree) -> Former {
+    pub(super) fn of_state(detailed: &Tree) -> LegacyHashes {
         let cut = fnv1a(detailed.text().as_bytes());
-        Former { source: Source::Current, cut: Some(cut), marked: [[cut; 2]; 2] }
+        LegacyHashes { source: Source::Current, cut: Some(cut), marked: [[cut; 2]; 2] }
     }
 
     /// Describes the hash in a lock file line. Only current lines include the text that was hashed.
-    pub(super) fn of_line(hash: u64, has_text: bool) -> Former {
-        Former {
+    pub(super) fn of_line(hash: u64, has_text: bool) -> LegacyHashes {
+        LegacyHashes {
             source: if has_text { Source::Current } else { Source::Lock },
             cut: None,
             marked: [[hash; 2]; 2],
@@ -105,8 +105,8 @@ impl Former {
 
 /// Returns the type table entries for a schema. The last entry is the type itself.
 pub(crate) fn entries(name: &str, version: u16, of: &Fingerprint) -> Vec<TypeEntry> {
-    let [first, detail] = of.former.marked[0];
-    let entry = |version, (shape, codec)| TypeEntry { name: name.into(), version, shape, codec };
+    let [first, detail] = of.legacy.marked[0];
+    let entry = |version, (schema, codec)| TypeEntry { name: name.into(), version, shape: schema, codec };
     let others = [(of.hash, CURRENT), (detail, DETAIL)].into_iter().filter(|(hash, _)| *hash != first);
     others.map(|other| entry(u16::MAX, other)).chain([entry(version, (first, of.codec))]).collect()
 }
@@ -135,10 +135,10 @@ impl TableReader {
     fn of_type(self, entry: &TypeEntry) -> Fingerprint {
         let TableReader { current, cut, detail } = self;
         let source = if current.is_some() { Source::Current } else { Source::Table };
-        let former = Former { source, cut, marked: [[entry.shape, detail.unwrap_or(entry.shape)]; 2] };
+        let legacy = LegacyHashes { source, cut, marked: [[entry.shape, detail.unwrap_or(entry.shape)]; 2] };
         // Old tables with the same `first` but different `detail` hashes must not end up with the same hash.
         let hash = current.unwrap_or(entry.shape ^ detail.unwrap_or(0));
-        Fingerprint { codec: entry.codec, hash, former }
+        Fingerprint { codec: entry.codec, hash, legacy }
     }
 }
 
@@ -151,23 +151,23 @@ pub(super) fn with_aliases(by_name: &str, earlier: &str) -> String {
 }
 
 /// Splits a state schema into the text with aliases and the text that older releases use.
-pub(super) fn state_texts(shape: &str) -> (&str, &str) {
-    shape.strip_prefix("!<").and_then(|rest| rest.split_once("#>:")).unwrap_or((shape, shape))
+pub(super) fn state_texts(schema: &str) -> (&str, &str) {
+    schema.strip_prefix("!<").and_then(|rest| rest.split_once("#>:")).unwrap_or((schema, schema))
 }
 
 /// Returns the layouts by which two state schemas should be compared.
 ///
 /// A state from an older release may match only the legacy text. In that text, most variants with an alias
 /// have left a `!` mark.
-pub(super) fn comparable(written: &str, taken: &str) -> (Form, Form) {
+pub(super) fn comparable(written: &str, taken: &str) -> (Layout, Layout) {
     let ((written, written_legacy), (taken, earlier)) = (state_texts(written), state_texts(taken));
-    let agree = |(written, taken): &(Form, Form)| written.misread_as(taken).is_none();
-    let marks = |shape: &str| shape.matches('!').count();
-    let by_name = (Form::of(written), Form::of(taken));
+    let agree = |(written, taken): &(Layout, Layout)| written.misread_as(taken).is_none();
+    let marks = |schema: &str| schema.matches('!').count();
+    let by_name = (Layout::of(written), Layout::of(taken));
     if written != written_legacy || marks(written) < marks(earlier) || agree(&by_name) {
         return by_name;
     }
-    Some((Form::of(written), Form::of(earlier))).filter(agree).unwrap_or(by_name)
+    Some((Layout::of(written), Layout::of(earlier))).filter(agree).unwrap_or(by_name)
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 //! journals or lock files.
 
 use super::fnv1a;
-use super::former::{self, Former};
+use super::legacy::{self, LegacyHashes};
 use crate::Codec;
 
 /// The fingerprint of a schema from this binary, a type table or a lock file.
@@ -12,18 +12,18 @@ pub(crate) struct Fingerprint {
     pub(super) codec: u8,
     /// The hash of the schema text.
     pub(crate) hash: u64,
-    pub(super) former: Former,
+    pub(super) legacy: LegacyHashes,
 }
 
 impl Fingerprint {
-    pub(super) fn new(text: &str, codec: Codec, former: Former) -> Fingerprint {
-        Fingerprint { codec: codec.number(), hash: fnv1a(text.as_bytes()), former }
+    pub(super) fn new(text: &str, codec: Codec, legacy: LegacyHashes) -> Fingerprint {
+        Fingerprint { codec: codec.number(), hash: fnv1a(text.as_bytes()), legacy }
     }
 
     /// Creates a fingerprint from a line of a lock file, which does not record the codec. `text` is the
     /// unvalidated rest of the line.
     pub(crate) fn of_line(hash: u64, text: &str) -> Fingerprint {
-        Fingerprint { codec: 0, hash, former: Former::of_line(hash, fnv1a(text.as_bytes()) == hash) }
+        Fingerprint { codec: 0, hash, legacy: LegacyHashes::of_line(hash, fnv1a(text.as_bytes()) == hash) }
     }
 
     /// Returns whether this is the fingerprint of `text`.
@@ -33,7 +33,7 @@ impl Fingerprint {
 
     /// Returns whether both fingerprints describe the same schema, by the current hash or a legacy one.
     pub(crate) fn is_same(&self, theirs: &Fingerprint) -> bool {
-        self.hash == theirs.hash || former::is_same(self, theirs)
+        self.hash == theirs.hash || legacy::is_same(self, theirs)
     }
 
     /// Returns whether events with the schema `theirs` can be decoded with this schema. In a codec with field

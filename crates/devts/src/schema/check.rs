@@ -2,7 +2,7 @@
 //! for example, shifts the indexes of the variants after it.
 
 use super::fault_in;
-use super::form::Form;
+use super::layout::Layout;
 use super::pass::unless_panic;
 use super::value::{AnyValue, Sample};
 use crate::encode::{self, Codec, CodecError, DecodeError, Encode, InPlace, Notes};
@@ -34,17 +34,17 @@ pub(crate) fn read<T: Serialize + DeserializeOwned>(
 /// Returns whether a decoded value matches the original. If re-encoding gives different bytes, their layouts
 /// are compared instead, because a `HashMap` changes its order and a type may normalize strings.
 fn is_same(value: &dyn AnyValue, (codec, bytes): (Codec, &[u8]), written: &dyn AnyValue) -> bool {
-    value.to_vec(codec).is_ok_and(|again| again == bytes) || value.whole_form() == written.whole_form()
+    value.to_vec(codec).is_ok_and(|again| again == bytes) || value.whole_layout() == written.whole_layout()
 }
 
 /// Checks a sample's round trip in postcard, and describes the mismatch if there is one. `expected` is the
 /// layout that `Deserialize` expects. A panic in the user's `Serialize` is ignored.
-pub(super) fn sample(sample: &dyn Sample, expected: &Form) -> Option<String> {
+pub(super) fn sample(sample: &dyn Sample, expected: &Layout) -> Option<String> {
     unless_panic(|| {
         // An encoding error may be specific to this sample. A real value would report its own error when it
         // is sent.
         let bytes = sample.to_vec(Codec::Postcard).ok()?;
-        let misread = sample.form().misread_as(expected).map(|misread| misread.what);
+        let misread = sample.layout().misread_as(expected).map(|misread| misread.what);
         match sample.decode(Codec::Postcard, &bytes) {
             // Manual implementations may use different layouts that produce the same bytes.
             Ok(back) => misread.filter(|_| back.to_vec(Codec::Postcard) != Ok(bytes)),

@@ -1,6 +1,6 @@
 //! Decides whether postcard data that was written with one schema is decoded correctly with another.
 
-use super::form::Form;
+use super::layout::Layout;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The maximum number of aliases of a field or variant, because the text may come from a peer.
@@ -29,33 +29,33 @@ impl Misread {
     }
 }
 
-impl Form {
+impl Layout {
     /// Finds the first part that would be misread if a value with this layout were decoded as `read`.
     /// Differences that make decoding fail may go unreported, because they cannot produce a wrong value.
-    pub(crate) fn misread_as(&self, read: &Form) -> Option<Misread> {
+    pub(crate) fn misread_as(&self, read: &Layout) -> Option<Misread> {
         self.part_misread(read).or_else(|| self.moved(read))
     }
 
     /// Like [`Self::misread_as`], but does not detect fields that have moved into or out of a nested struct.
-    fn part_misread(&self, read: &Form) -> Option<Misread> {
+    fn part_misread(&self, read: &Layout) -> Option<Misread> {
         match (self, read) {
-            (Form::Unknown, _) | (_, Form::Unknown) => None,
-            (Form::Leaf(one), Form::Leaf(other)) if is_same(one, other) => None,
-            (Form::Leaf(one), Form::Leaf(other)) => Misread::sure(format!("{one} is read as {other}")),
-            (Form::Option(content), Form::Option(read)) | (Form::List(content), Form::List(read)) => {
+            (Layout::Unknown, _) | (_, Layout::Unknown) => None,
+            (Layout::Leaf(one), Layout::Leaf(other)) if is_same(one, other) => None,
+            (Layout::Leaf(one), Layout::Leaf(other)) => Misread::sure(format!("{one} is read as {other}")),
+            (Layout::Option(content), Layout::Option(read)) | (Layout::List(content), Layout::List(read)) => {
                 let read = read.first()?;
                 content.iter().find_map(|content| content.misread_as(read))
             }
-            (Form::Variants(variants), Form::Variants(read)) => {
+            (Layout::Variants(variants), Layout::Variants(read)) => {
                 let known = read.iter().flat_map(|(_, name, _)| names(name)).collect();
                 variants.iter().find_map(|variant| variant_misread(variant, read, &known))
             }
-            (Form::Members(members), Form::Members(read)) if members.len() == read.len() => {
+            (Layout::Members(members), Layout::Members(read)) if members.len() == read.len() => {
                 members_misread(members, read)
             }
-            (Form::Members(_), _) | (_, Form::Members(_)) => self.parts_misread(read),
+            (Layout::Members(_), _) | (_, Layout::Members(_)) => self.parts_misread(read),
             (one, other) if one.is_text() && other.is_text() => None,
-            (Form::Option(_), Form::Leaf(_)) | (Form::Leaf(_), Form::Option(_)) => {
+            (Layout::Option(_), Layout::Leaf(_)) | (Layout::Leaf(_), Layout::Option(_)) => {
                 Misread::sure(format!("{} is read as {}", self.kind(), read.kind()))
             }
             _ => Misread::perhaps(format!("{} is read as {}", self.kind(), read.kind())),
@@ -63,13 +63,13 @@ impl Form {
     }
 
     /// Compares the flattened fields, since struct boundaries do not appear in the encoding.
-    fn parts_misread(&self, read: &Form) -> Option<Misread> {
+    fn parts_misread(&self, read: &Layout) -> Option<Misread> {
         let written = self.parts()?;
         let parts = read.parts()?;
         if written.len() == parts.len() {
             return written.iter().zip(parts).find_map(|((_, part), (_, read))| part.misread_as(read));
         }
-        let only = |one: &Form, other: &Form| {
+        let only = |one: &Layout, other: &Layout| {
             let known: BTreeSet<_> = other.names().flat_map(names).collect();
             one.names().find(|name| names(name).all(|name| !known.contains(name))).map(str::to_owned)
         };
@@ -82,8 +82,8 @@ impl Form {
 
     /// Finds a field that is decoded as another field because it has moved. This is detectable only for names
     /// that occur exactly once in both layouts.
-    fn moved(&self, read: &Form) -> Option<Misread> {
-        let (Form::Members(_), Form::Members(_)) = (self, read) else { return None };
+    fn moved(&self, read: &Layout) -> Option<Misread> {
+        let (Layout::Members(_), Layout::Members(_)) = (self, read) else { return None };
         let written = self.parts()?;
         let parts = read.parts()?;
         let from = field_indexes(&written);
@@ -98,20 +98,20 @@ impl Form {
 
     /// Finds the first field or variant that is decoded under a different name. The encoding cannot tell a
     /// harmless rename from a change of meaning.
-    pub(super) fn renamed<'a>(&'a self, read: &'a Form) -> Option<(&'a str, &'a str)> {
+    pub(super) fn renamed<'a>(&'a self, read: &'a Layout) -> Option<(&'a str, &'a str)> {
         let changed = |name: &'a str, read: &'a str| {
             (!share_name(name, read) && !name.is_empty() && !read.is_empty()).then_some((name, read))
         };
         match (self, read) {
-            (Form::Option(content), Form::Option(read)) | (Form::List(content), Form::List(read)) => {
+            (Layout::Option(content), Layout::Option(read)) | (Layout::List(content), Layout::List(read)) => {
                 content.first()?.renamed(read.first()?)
             }
-            (Form::Members(members), Form::Members(read)) if members.len() == read.len() => {
+            (Layout::Members(members), Layout::Members(read)) if members.len() == read.len() => {
                 members.iter().zip(read).find_map(|((name, member), (as_name, read))| {
                     changed(name, as_name).or_else(|| member.renamed(read))
                 })
             }
-            (Form::Variants(variants), Form::Variants(read)) => {
+            (Layout::Variants(variants), Layout::Variants(read)) => {
                 variants.iter().find_map(|(number, name, content)| {
                     let (_, as_name, read) = read.iter().find(|(other, ..)| other == number)?;
                     changed(name, as_name).or_else(|| content.renamed(read))
@@ -123,15 +123,15 @@ impl Form {
 
     /// Flattens the layout into its named parts, in encoding order. Returns `None` if a part is unknown,
     /// since it may stand for several.
-    fn parts(&self) -> Option<Vec<(&str, &Form)>> {
+    fn parts(&self) -> Option<Vec<(&str, &Layout)>> {
         let mut parts = Vec::new();
         self.add_parts("", &mut parts);
-        parts.iter().all(|(_, part)| **part != Form::Unknown).then_some(parts)
+        parts.iter().all(|(_, part)| **part != Layout::Unknown).then_some(parts)
     }
 
-    fn add_parts<'a>(&'a self, name: &'a str, parts: &mut Vec<(&'a str, &'a Form)>) {
+    fn add_parts<'a>(&'a self, name: &'a str, parts: &mut Vec<(&'a str, &'a Layout)>) {
         match self {
-            Form::Members(members) => members
+            Layout::Members(members) => members
                 .iter()
                 .for_each(|(own, member)| member.add_parts(if own.is_empty() { name } else { own }, parts)),
             other => parts.push((name, other)),
@@ -140,33 +140,33 @@ impl Form {
 
     /// Returns the field names.
     fn names(&self) -> impl Iterator<Item = &str> {
-        let members = if let Form::Members(members) = self { &members[..] } else { &[] };
+        let members = if let Layout::Members(members) = self { &members[..] } else { &[] };
         members.iter().map(|(name, _)| &name[..]).filter(|name| !name.is_empty())
     }
 
     /// Returns whether this is encoded as a length followed by bytes.
     fn is_text(&self) -> bool {
         match self {
-            Form::Leaf(name) => matches!(*name, "char" | "str" | "bytes"),
-            Form::List(items) => items.iter().all(|item| *item == Form::Leaf("u8")),
+            Layout::Leaf(name) => matches!(*name, "char" | "str" | "bytes"),
+            Layout::List(items) => items.iter().all(|item| *item == Layout::Leaf("u8")),
             _ => false,
         }
     }
 
     fn kind(&self) -> &'static str {
         match self {
-            Form::Unknown => "something",
-            Form::Leaf(name) => name,
-            Form::Option(_) => "an option",
-            Form::List(_) => "a list",
-            Form::Members(_) => "a struct",
-            Form::Variants(_) => "an enum",
+            Layout::Unknown => "something",
+            Layout::Leaf(name) => name,
+            Layout::Option(_) => "an option",
+            Layout::List(_) => "a list",
+            Layout::Members(_) => "a struct",
+            Layout::Variants(_) => "an enum",
         }
     }
 }
 
 /// Maps each field name to its index, or to `None` if the name occurs more than once.
-fn field_indexes<'a>(parts: &[(&'a str, &Form)]) -> BTreeMap<&'a str, Option<usize>> {
+fn field_indexes<'a>(parts: &[(&'a str, &Layout)]) -> BTreeMap<&'a str, Option<usize>> {
     let mut field_indexes = BTreeMap::new();
     for (index, &(name, _)) in parts.iter().enumerate() {
         for name in names(name) {
@@ -200,7 +200,7 @@ fn is_same(one: &str, other: &str) -> bool {
 
 /// Compares fields in order. A field with a different name counts as renamed, unless its old name now belongs
 /// to another field.
-fn members_misread(members: &[(String, Form)], read: &[(String, Form)]) -> Option<Misread> {
+fn members_misread(members: &[(String, Layout)], read: &[(String, Layout)]) -> Option<Misread> {
     let known: BTreeSet<_> = read.iter().flat_map(|(name, _)| names(name)).collect();
     members.iter().zip(read).find_map(|((name, member), (as_name, as_member))| {
         if !share_name(name, as_name) && names(name).any(|name| known.contains(name)) {
@@ -212,8 +212,8 @@ fn members_misread(members: &[(String, Form)], read: &[(String, Form)]) -> Optio
 }
 
 fn variant_misread(
-    (number, name, content): &(u32, String, Form),
-    read: &[(u32, String, Form)],
+    (number, name, content): &(u32, String, Layout),
+    read: &[(u32, String, Layout)],
     known: &BTreeSet<&str>,
 ) -> Option<Misread> {
     let found = read.iter().find(|(other, ..)| other == number);
@@ -228,11 +228,14 @@ fn variant_misread(
 
 #[cfg(test)]
 mod tests {
-    use super::Form;
+    use super::Layout;
 
     fn misread(written: &str, read: &str) -> Option<String> {
-        assert!(Form::of(written) != Form::Unknown && Form::of(read) != Form::Unknown, "{written} {read}");
-        Form::of(written).misread_as(&Form::of(read)).map(|misread| misread.what)
+        assert!(
+            Layout::of(written) != Layout::Unknown && Layout::of(read) != Layout::Unknown,
+            "{written} {read}"
+        );
+        Layout::of(written).misread_as(&Layout::of(read)).map(|misread| misread.what)
     }
 
     #[test]
@@ -294,7 +297,7 @@ mod tests {
     #[test]
     fn adding_or_removing_an_option_is_a_certain_mismatch() {
         for (written, read) in [("{weight:?u32}", "{weight:u32}"), ("{weight:u32}", "{weight:?u32}")] {
-            assert!(Form::of(written).misread_as(&Form::of(read)).is_some_and(|misread| misread.is_sure));
+            assert!(Layout::of(written).misread_as(&Layout::of(read)).is_some_and(|misread| misread.is_sure));
         }
     }
 
@@ -307,7 +310,7 @@ mod tests {
             ("<A|B:{a:u8}>", "<A|B:{b:u8}|C>", Some(("a", "b"))),
             ("{a:u8,b:(u8,str)}", "{a:u16,b:{c:u8,d:str}}", None),
         ] {
-            assert_eq!(Form::of(written).renamed(&Form::of(read)), names, "{written} {read}");
+            assert_eq!(Layout::of(written).renamed(&Layout::of(read)), names, "{written} {read}");
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Compares type tables of the current and of older releases with current schemas.
 
 use super::{CURRENT, CUT, DETAIL, TableReader, entries};
-use crate::shape::{Fingerprint, Holds, Picky, fnv1a, shape};
+use crate::schema::{Fingerprint, Holds, Picky, fnv1a, schema};
 use devts_proto::claim::TypeEntry;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use std::collections::BTreeMap;
@@ -18,7 +18,7 @@ const DETAIL_TEXT: (u8, &str) = (DETAIL, "{id:str,by:[!Picky<27>:str]}");
 const FIRST_TEXT: (u8, &str) = (0, "{id:!Picky<16>:str,by:_}");
 
 fn of<T: Serialize + DeserializeOwned + Send + 'static>() -> Fingerprint {
-    shape::<Holds<T>>().fingerprint
+    schema::<Holds<T>>().fingerprint
 }
 
 fn table(texts: &[(u8, &str)]) -> Vec<TypeEntry> {
@@ -78,7 +78,7 @@ fn id_and_string_types_are_compatible_in_type_tables() {
 #[test]
 #[cfg(feature = "cbor")]
 fn legacy_cbor_hash_stops_at_the_first_id_field() {
-    let ours = shape::<Holds<Sold<u8>, true>>().fingerprint;
+    let ours = schema::<Holds<Sold<u8>, true>>().fingerprint;
     let is_same = |text| ours.is_same(&read(&[(CURRENT, text), (1, "named {id:!Picky<16>:str}")]));
     assert!(is_same("named {id:str}") && !is_same("named {id:u8}"));
 }
