@@ -51,6 +51,26 @@ pub fn bound_ids(names: &[String]) -> Vec<Option<NodeId>> {
     names.iter().filter_map(id).collect()
 }
 
+/// Returns one of the 65 536 further ids that a certificate bound to `bound` is valid for.
+///
+/// They let the nodes and guests of one machine share its certificate. The block of ids lies at a
+/// pseudo-random position that the certificate's holder cannot choose, so it does not contain the ids of
+/// other certificates. Peers and data directories depend on this function, so it must never change.
+pub fn derived_id(bound: NodeId, slot: u16) -> NodeId {
+    // The finaliser of SplitMix64.
+    let mut hash = bound.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
+    hash = (hash ^ (hash >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
+    hash = (hash ^ (hash >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
+    hash ^= hash >> 31;
+    // The highest bit keeps the block away from zero, and from the small ids that people assign.
+    NodeId((hash & !0xFFFF) | (1 << 63) | u64::from(slot))
+}
+
+/// Returns whether a certificate bound to `bound` is valid for `node`.
+pub fn covers(bound: NodeId, node: NodeId) -> bool {
+    node == bound || node == derived_id(bound, node.0 as u16)
+}
+
 /// Identifies one process of a node, from its start to its exit.
 ///
 /// A restarted node keeps its id and gets a higher boot number. Each process is a separate *origin* of

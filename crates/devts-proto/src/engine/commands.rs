@@ -90,6 +90,11 @@ impl Engine {
         self.join.refuses_joiners = !admits;
     }
 
+    /// Stops this node from testing the advertised addresses of its peers. Must precede [`Engine::join`].
+    pub fn decline_dial_backs(&mut self) {
+        self.join.dials_back = false;
+    }
+
     /// Appends event types to this node's type table, which holds at most 65 535 entries.
     pub fn add_types(&mut self, entries: Vec<TypeEntry>) {
         self.events.types.get_or_insert_with(self.env.own_life(), Vec::new).extend(entries);

@@ -338,7 +338,7 @@ impl Engine {
             self.join.seed_reached(&mut self.env, seed, life.node);
         }
         self.relay.path_found(&mut self.env, life.node);
-        dial_back::dial_back_if_asked(&mut self.env, id);
+        dial_back::dial_back_if_asked(&mut self.env, &self.join, id);
     }
 
     /// Handles the acceptance implied by a peer's `Resume`. A member that had refused this node counted as

@@ -63,7 +63,7 @@ impl Engine {
         self.events.note_all_ended(&self.env);
         for link in self.env.active_links() {
             self.sync_new_link(link, None);
-            dial_back::dial_back_if_asked(&mut self.env, link);
+            dial_back::dial_back_if_asked(&mut self.env, &self.join, link);
         }
     }
 

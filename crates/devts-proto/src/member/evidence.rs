@@ -9,7 +9,7 @@
 mod evaluation;
 mod subject;
 
-pub use evaluation::Evaluation;
+pub use evaluation::{Evaluation, Observers};
 
 use super::liveness::Loss;
 use super::tally::{Rule, Tally};

@@ -2,7 +2,7 @@
 
 use crate::world::{World, id};
 use devts_proto::engine::Refusal;
-use devts_proto::id::bound_ids;
+use devts_proto::id::{bound_ids, derived_id};
 use std::time::Duration;
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -84,5 +84,15 @@ fn malformed_certificate_id_is_not_treated_as_unbound() {
     }
     for name in ["", "a.example", "urn:devts:nodes:0000000000000001", "urn:devts:nod\u{e9}:1"] {
         assert_eq!(bound(name), [], "{name}");
+    }
+}
+
+#[test]
+fn certificate_covers_the_ids_derived_from_its_own_and_no_others() {
+    for (holder, may_join) in [(2, true), (3, false)] {
+        let mut world = world(&[&[1], &[holder]]);
+        world.start_with(derived_id(id(2), 7).get(), &[0], true, 1000);
+        world.run(MINUTE);
+        assert_eq!(world.view(0).len() == 2, may_join, "with the certificate of node {holder}");
     }
 }

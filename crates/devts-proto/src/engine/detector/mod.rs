@@ -16,7 +16,7 @@ use crate::claim::{Claim, Report, Sight};
 use crate::config::Config;
 use crate::id::{LinkId, NodeId};
 use crate::member::rings::OBSERVERS;
-use crate::member::{Evaluation, Evidence, Novelty, Rule, Tally, What};
+use crate::member::{Evaluation, Evidence, Novelty, Observers, Rule, Tally, What};
 use crate::time::Instant;
 use crate::wire::Frame;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -188,10 +188,14 @@ impl Detector {
         self.batch_at.filter(|at| now < *at)
     }
 
-    /// Returns whether at least `many` members of the view are accused.
-    fn has_accused(&self, env: &Env, many: usize) -> bool {
-        let in_view = |node: &&NodeId| env.members.alive(**node).is_some();
-        self.accused.keys().filter(in_view).take(many).count() == many
+    /// Whether members of at least `processes` different processes are accused. The nodes of one process
+    /// share an address and fail together, which is no mass failure. Members already removed need no verdict.
+    fn has_accused(&self, env: &Env, processes: usize) -> bool {
+        let mut addresses = BTreeSet::new();
+        self.accused.keys().filter_map(|node| env.members.alive(*node)).any(|member| {
+            addresses.insert(member.address);
+            addresses.len() >= processes
+        })
     }
 
     /// Returns when the next accused member is due for evaluation.
@@ -259,8 +263,13 @@ impl Detector {
         let heard = liveness.filter(|liveness| !liveness.is_gone()).and_then(|liveness| liveness.heard_at());
         let members = &env.members;
         let before = self.evidence.is_suspected(node);
+        let in_same_process = |observer: &NodeId| {
+            members.alive(*observer).is_some_and(|observer| observer.address == claim.address)
+        };
+        let siblings: Vec<NodeId> = observers.iter().copied().filter(in_same_process).collect();
+        let observers = Observers { all: &observers, siblings: &siblings };
         let evaluation =
-            self.evidence.evaluate(now, &claim, &observers, (me, heard), |life| members.is_alive(life));
+            self.evidence.evaluate_with(now, &claim, observers, (me, heard), |life| members.is_alive(life));
         env.counters.suspected += u64::from(!before && self.evidence.is_suspected(node));
         match evaluation {
             Evaluation::Fine => None,

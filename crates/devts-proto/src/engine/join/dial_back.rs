@@ -21,7 +21,8 @@ impl Join {
     pub(crate) fn features(&self, env: &Env) -> u64 {
         let asks = if self.asks_for_dial_back { ASKS_FOR_DIAL_BACK } else { 0 };
         let encrypted = if env.config.encrypted { ENCRYPTED } else { 0 };
-        cluster_hash(&env.config.cluster) | DIALS_BACK | KNOWS_NOT_ADMITTED | asks | encrypted
+        let dials_back = if self.dials_back { DIALS_BACK } else { 0 };
+        cluster_hash(&env.config.cluster) | dials_back | KNOWS_NOT_ADMITTED | asks | encrypted
     }
 
     /// Returns whether the sponsor's dial-back result is still pending.
@@ -59,8 +60,8 @@ impl Join {
 }
 
 /// Dials back the peer of an active link if it requested that. A joiner defers this until it is a member.
-pub(crate) fn dial_back_if_asked(env: &mut Env, id: LinkId) {
-    if env.stage != Stage::Member {
+pub(crate) fn dial_back_if_asked(env: &mut Env, join: &Join, id: LinkId) {
+    if env.stage != Stage::Member || !join.dials_back {
         return;
     }
     let asks = |link: &&mut Link| !link.relayed && link.features & ASKS_FOR_DIAL_BACK != 0;

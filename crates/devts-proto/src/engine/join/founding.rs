@@ -84,7 +84,9 @@ impl Join {
         let before = core::mem::replace(&mut self.founding.sees_majority, sees_majority);
         let life = env.own_life();
         let address = env.members.me().address;
-        if before && sees_majority && self.may_vote_for(env, life, address) {
+        // A single instance without seed addresses has no other candidate to wait for.
+        let is_only_candidate = env.config.expect == 1 && self.seeds.is_empty();
+        if (before || is_only_candidate) && sees_majority && self.may_vote_for(env, life, address) {
             // A candidate's own vote is a lease like any other, and is renewed each round.
             self.founding.voted_for = Some((life, now + TERM));
             self.ask_for_votes(env);

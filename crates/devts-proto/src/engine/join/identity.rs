@@ -7,7 +7,7 @@ use crate::claim::Claim;
 use crate::engine::env::Env;
 use crate::engine::env::link::Link;
 use crate::engine::{Output, Refusal, Stage};
-use crate::id::{LinkId, bound_ids};
+use crate::id::{LinkId, bound_ids, covers};
 use crate::wire::Hello;
 use alloc::boxed::Box;
 use alloc::format;
@@ -48,7 +48,8 @@ impl Join {
     pub(crate) fn refuses_other_id(&mut self, env: &mut Env, id: LinkId, hello: &Hello) -> bool {
         let bound = env.links.get(&id).map(|link| bound_ids(&link.names)).unwrap_or_default();
         let node = hello.life.node;
-        if bound.is_empty() || bound.contains(&Some(node)) || is_of_other_cluster(env, hello) {
+        let is_covered = bound.iter().flatten().any(|bound| covers(*bound, node));
+        if bound.is_empty() || is_covered || is_of_other_cluster(env, hello) {
             return false;
         }
         let bound = bound.iter().map(|id| id.map_or("without a valid id".into(), |id| id.to_string()));

@@ -56,6 +56,8 @@ pub(super) struct Join {
     pub(super) rule: Option<Admission>,
     /// No peer has verified this node's advertised address yet.
     pub(super) asks_for_dial_back: bool,
+    /// Whether this node tests the advertised addresses of peers that ask for it.
+    pub(super) dials_back: bool,
     /// The sponsor whose dial-back result is pending.
     pub(super) dial_back_by: Option<Life>,
     /// Incomplete welcomes, per link, since several sponsors may respond at once.
@@ -76,6 +78,7 @@ impl Join {
             refuses_joiners: false,
             rule: None,
             asks_for_dial_back: true,
+            dials_back: true,
             dial_back_by: None,
             arriving: BTreeMap::new(),
             was_away: false,
@@ -404,12 +407,14 @@ impl Join {
 
 /// Returns the maximum backoff between dials of a seed that leads to no member.
 fn max_seed_backoff(env: &Env) -> Duration {
-    let longest = match env.members.count() {
-        _ if founding::founds_by_majority(env) || founding::is_in_minority(env) => ROUND,
+    let is_alone = || env.members.others().all(|member| member.address == env.members.me().address);
+    let longest = if founding::founds_by_majority(env) || founding::is_in_minority(env) {
+        ROUND
+    } else if env.stage_is_joining() || is_alone() {
         // The view of a joiner can contain a member that is no longer able to admit it.
-        _ if env.stage_is_joining() => MAX_BACKOFF_ALONE,
-        1 => MAX_BACKOFF_ALONE,
-        _ => env.config.redial.1,
+        MAX_BACKOFF_ALONE
+    } else {
+        env.config.redial.1
     };
     longest.min(env.config.redial.1)
 }

@@ -22,6 +22,22 @@ pub enum Evaluation {
     Down(Rule, Tally),
 }
 
+/// The observers of a member.
+#[derive(Clone, Copy, Debug)]
+pub struct Observers<'a> {
+    /// All observers whose reports count.
+    pub all: &'a [NodeId],
+    /// The observers that run in the member's own process. They crash with it, so their reports are not
+    /// needed to remove it immediately.
+    pub siblings: &'a [NodeId],
+}
+
+impl<'a> Observers<'a> {
+    fn independent(all: &'a [NodeId]) -> Observers<'a> {
+        Observers { all, siblings: &[] }
+    }
+}
+
 impl Evidence {
     /// Evaluates the reports about `subject`.
     ///
@@ -32,6 +48,18 @@ impl Evidence {
         now: Instant,
         subject: &Claim,
         observers: &[NodeId],
+        last_heard: (NodeId, Option<Instant>),
+        counts: impl Fn(Life) -> bool,
+    ) -> Evaluation {
+        self.evaluate_with(now, subject, Observers::independent(observers), last_heard, counts)
+    }
+
+    /// Like [`Evidence::evaluate`], for a member that may share its process with some of its observers.
+    pub fn evaluate_with(
+        &mut self,
+        now: Instant,
+        subject: &Claim,
+        observers: Observers<'_>,
         (me, heard): (NodeId, Option<Instant>),
         counts: impl Fn(Life) -> bool,
     ) -> Evaluation {
@@ -98,7 +126,8 @@ impl Evidence {
             return Some(now);
         }
         let known = self.subjects.get_mut(&me.life.node)?;
-        let (since, tally, _) = known.count(now, me, observers, None, self.grace, counts)?;
+        let (since, tally, _) =
+            known.count(now, me, Observers::independent(observers), None, self.grace, counts)?;
         let low = Thresholds::of(tally.observers).low;
         (tally.is_suspect() && tally.ok.len() < low).then(|| since + self.grace / 2)
     }

@@ -1,7 +1,7 @@
 //! The evidence about one member: each observer's latest report, the accusation time, and the diagnostic
 //! history.
 
-use super::{FACTS, Fact, Tally, What};
+use super::{FACTS, Fact, Observers, Tally, What};
 use crate::claim::{Claim, Report, Sight};
 use crate::id::{Life, NodeId};
 use crate::time::Instant;
@@ -94,7 +94,7 @@ impl Subject {
         &mut self,
         now: Instant,
         subject: &Claim,
-        observers: &[NodeId],
+        Observers { all: observers, siblings }: Observers<'_>,
         local_contact: Option<(NodeId, Instant)>,
         grace: Duration,
         counts: impl Fn(Life) -> bool,
@@ -131,7 +131,8 @@ impl Subject {
         // Immediate removal requires all accusations to be recent. An observer that lost its link long ago
         // may have reconnected without having reported that yet.
         let is_old = |latest: &Latest| latest.at + grace * 2 < now && lost.contains(&latest.observer());
-        let at_once = lost.len() == observers.len() && !valid.iter().any(is_old);
+        let is_accounted_for = |observer| lost.contains(observer) || siblings.contains(observer);
+        let at_once = !lost.is_empty() && observers.iter().all(is_accounted_for) && !valid.iter().any(is_old);
         let tally = Tally { observers: observers.len(), lost, undialable, ok, at_once };
         Some((since, tally, until.into_iter().max()))
     }
