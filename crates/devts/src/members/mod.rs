@@ -3,4 +3,5 @@
 pub(crate) mod info;
 pub(crate) mod member;
 pub(crate) mod picks;
+mod placement;
 pub(crate) mod views;
