@@ -104,13 +104,10 @@ fn certificate_can_pin_the_node_id() {
             assert!(error.to_string().contains("`node_id` must be"), "{error}");
             let first = ledger(&runtime, ()).security(certificate.clone()).await.unwrap();
             assert_eq!(first.id(), id(5));
-            let guest = ledger(&runtime, first.address())
-                .security(certificate)
-                .guest()
-                .await
-                .unwrap_err()
-                .to_string();
-            assert!(guest.contains("for a guest") && guest.contains("urn:devts:node"), "{guest}");
+            let guest = ledger(&runtime, first.address()).security(certificate).guest().await.unwrap();
+            assert_ne!(guest.id(), first.id(), "a guest gets an id derived from the certificate's");
+            guest.stop().await.unwrap();
+            until(&runtime, async || first.view().len() == 1).await;
             let several = authority.certificates(&node(&[&urn(6), &urn(7)]));
             ledger(&runtime, ()).security(several.clone()).await.unwrap_err();
             let second = ledger(&runtime, first.address()).node_id(id(7)).security(several).must_join();

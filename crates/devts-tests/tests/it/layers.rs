@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The top-level modules of `src`, lowest layer first.
-const LAYERS: [&str; 30] = [
+const LAYERS: [&str; 31] = [
     "macros",
     "address",
     "text",
@@ -33,6 +33,7 @@ const LAYERS: [&str; 30] = [
     "dispatch",
     "journal_writer",
     "start",
+    "process",
     "toolkit",
     "testing",
     "sim",

@@ -43,6 +43,7 @@ mod metrics;
 mod multiple_nodes;
 mod partition;
 mod picking;
+mod process;
 mod queued_events;
 mod reactions;
 mod restarts;

@@ -11,6 +11,7 @@ pub(crate) mod feed;
 pub(crate) mod handle;
 pub(crate) mod node;
 pub(crate) mod questions;
+mod readiness;
 pub(crate) mod reply;
 pub(crate) mod request;
 pub(crate) mod returned;

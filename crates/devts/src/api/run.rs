@@ -1,7 +1,7 @@
 //! `run_until` and `try_run_until`, which keep an application's nodes running until it is time to shut down.
 
 use crate::api::cluster::Cluster;
-use crate::api::handle::NodeHandle;
+use crate::api::handle::{NodeHandle, StopError};
 use crate::{Error, Result};
 use futures_util::future::{Either, select, select_all};
 use std::error::Error as StdError;
@@ -42,7 +42,7 @@ use std::pin::pin;
 pub async fn run_until<const COUNT: usize>(future: impl Future, nodes: [&Cluster; COUNT]) -> Result {
     const { assert!(COUNT > 0, "there is no node to run") };
     output_unless_stopped(future, &nodes).await;
-    stop_all(&nodes).await
+    Ok(stop_all(&nodes).await?)
 }
 
 /// Like [`run_until`], for a future that can fail, such as a server.
@@ -78,7 +78,7 @@ where
         .await
         .and_then(|output| output.err())
         .map(Error::from_boxed);
-    let stopped = stop_all(&nodes).await;
+    let stopped = stop_all(&nodes).await.map_err(Error::from);
     error.map_or(stopped, Err)
 }
 
@@ -108,17 +108,21 @@ async fn output_unless_stopped<F: Future>(future: F, nodes: &[&Cluster]) -> Opti
     }
 }
 
-async fn stop_all(nodes: &[&Cluster]) -> Result {
+/// Waits for the stop guards of all nodes, then stops the nodes in the given order.
+pub(crate) async fn stop_all(nodes: &[&Cluster]) -> std::result::Result<(), StopError> {
     for node in nodes {
         node.core.start_grace_period();
     }
     for node in nodes {
         node.core.wait_for_stop_guards().await;
     }
+    for node in nodes {
+        node.core.end_grace_period();
+    }
     let mut result = Ok(());
     for node in nodes {
         let stopped = NodeHandle::<()>::new(node.core.clone()).stop().await;
         result = result.and(stopped);
     }
-    Ok(result?)
+    result
 }

@@ -69,6 +69,15 @@ impl Cluster {
         self.core.wait_for_stop_request().await;
     }
 
+    /// Returns whether the node has begun to stop, or is about to because its process is stopping.
+    ///
+    /// Unlike [`stop_requested`](Cluster::stop_requested), this stays `false` while stop guards delay the
+    /// stop. It becomes `true` before any node of the process stops, so background work can check it to avoid
+    /// using a node that is gone.
+    pub fn is_stopping(&self) -> bool {
+        self.core.is_past_grace_period()
+    }
+
     /// Logs the error and stops the node after its queued turns, without waiting for stop guards.
     ///
     /// [`stop`](crate::NodeHandle::stop), [`stopped`](crate::NodeHandle::stopped) and

@@ -19,7 +19,7 @@ const BACK_OFF: Duration = Duration::from_millis(50);
 const RATE: u32 = 500;
 
 /// Accepts connections until the node stops.
-pub(crate) async fn accept(core: Arc<Core>, listener: Box<dyn Listener>) {
+pub(crate) async fn accept(core: Arc<Core>, listener: Arc<dyn Listener>) {
     loop {
         match listener.accept().await {
             Ok((stream, from)) => {

@@ -8,11 +8,13 @@ use crate::sync::lock;
 use crate::sync::within;
 use devts_proto::LinkId;
 use devts_proto::engine::DialFailure;
+use devts_rt::Stream;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use log::Level;
 use std::io;
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -101,7 +103,7 @@ async fn first_of(
 }
 
 async fn dial_one(core: &Core, address: SocketAddr) -> Result<Dialled, DialFailure> {
-    let error = match within(&*core.runtime, CONNECT_TIMEOUT, core.transport.connect(address)).await {
+    let error = match within(&*core.runtime, CONNECT_TIMEOUT, pin!(open_stream(core, address))).await {
         Some(Ok(stream)) => return Ok(Dialled { stream, to: address }),
         Some(Err(error)) => error,
         None => io::ErrorKind::TimedOut.into(),
@@ -110,6 +112,21 @@ async fn dial_one(core: &Core, address: SocketAddr) -> Result<Dialled, DialFailu
     core.log_line(Level::Debug, "devts::transport", format_args!("cannot connect to {address}: {error}"));
     let refused = error.kind() == io::ErrorKind::ConnectionRefused;
     Err(if refused { DialFailure::Refused } else { DialFailure::Unreachable })
+}
+
+/// Connects to an address. Other nodes of this process are reached locally, because a machine behind NAT
+/// often cannot reach its own advertised address.
+async fn open_stream(core: &Core, address: SocketAddr) -> io::Result<Box<dyn Stream>> {
+    let local = core.shared_port.get().filter(|_| address == *lock(&core.address));
+    let Some((last, preferred)) = local.and_then(|local| local.split_last()) else {
+        return core.transport.connect(address).await;
+    };
+    for address in preferred {
+        if let Ok(stream) = core.transport.connect(*address).await {
+            return Ok(stream);
+        }
+    }
+    core.transport.connect(*last).await
 }
 
 /// Filters the addresses of a seed name down to those worth dialling. Removes this node's own address and,

@@ -60,7 +60,11 @@ impl Driver {
     }
 
     fn report_alone(&mut self, now: Instant) {
-        if self.engine.view().filter(|claim| !claim.is_guest()).nth(1).is_some() {
+        let address = *lock(&self.core.address);
+        let sees_other_process =
+            self.engine.view().any(|claim| !claim.is_guest() && claim.address != address);
+        // One node reports for the whole process: the first, which has the seed addresses.
+        if sees_other_process || self.port.as_ref().is_some_and(|port| !port.is_acceptor()) {
             self.isolation.alone_since = None;
             return;
         }

@@ -1,6 +1,7 @@
 //! The byte stream of a link, with its write buffer, its waker and its optional TLS session.
 
 use super::buffer::{Buffer, MAX_READ};
+use super::port::HelloReader;
 use crate::secure::{self, Fault, Secure, Tls};
 use crate::sync::lock;
 use bytes::Bytes;
@@ -100,6 +101,8 @@ pub(super) struct LinkStream {
     is_named: bool,
     /// The TLS session. `None` on a plaintext link.
     pub(super) tls: Option<Tls>,
+    /// Set on a connection to a shared port, until its `Hello` shows which node it is for.
+    pub(super) hello_reader: Option<Box<HelloReader>>,
 }
 
 /// The result of a read.
@@ -137,7 +140,20 @@ impl LinkStream {
             unread: true,
             is_named: false,
             tls,
+            hello_reader: None,
         }
+    }
+
+    /// Moves a link that another node of the process has accepted to this node's driver.
+    ///
+    /// The peer's certificate is checked and passed to the engine again, because each node tracks changes of
+    /// keys and authorities by itself.
+    pub(super) fn adopt(mut self, id: LinkId, ready: Arc<Ready>) -> LinkStream {
+        if let Some(tls) = &mut self.tls {
+            tls.forget_verification();
+        }
+        let adopted = LinkStream::new(id, self.stream, ready, (self.peer, self.accepted), self.tls);
+        LinkStream { unread: false, ..adopted }
     }
 
     /// Re-arms the waker. Must be called before reading, so that a wakeup during the read is not lost.

@@ -4,8 +4,9 @@
 //! The metrics reference in the manual lists the same metrics, and must be kept in sync.
 
 use super::Driver;
+use crate::View;
 use crate::diagnostics::stats::{Gauge, NodeCounters, PeerStats, Queue, Stats, Unit, Way};
-use crate::{NodeId, View};
+use crate::node_core::Core;
 use devts_proto::Instant;
 use devts_proto::claim::GUEST;
 use metrics::Label;
@@ -81,10 +82,17 @@ const COUNTERS: Table<NodeCounters, u64> = &[
     ("devts_dials_failed_total", "dials that ended without a connection", |all| all.dials_failed),
 ];
 
+const READY: (&str, &str) = ("devts_ready", "1 while this node can serve requests");
+
 const GAUGES: Table<(Stats, View), u64> = &[
     ("devts_members", "members in this node's view, itself included, guests not", |(_, view)| {
         view.iter().filter(|member| member.kind != GUEST).count() as u64
     }),
+    (
+        "devts_instances",
+        "instances in this node's view, including its own: the nodes of a process count once",
+        |(_, view)| view.instances().len() as u64,
+    ),
     ("devts_members_suspected", "members that this node suspects now", |(stats, _)| {
         members(stats, |peer| peer.is_suspected)
     }),
@@ -137,7 +145,8 @@ type Series = (&'static str, Option<&'static str>);
 /// The metrics that this node has published. Its gauges are reset to 0 when it stops.
 #[derive(Default)]
 pub(super) struct Metrics {
-    node: Option<NodeId>,
+    /// The labels `node` and `kind`. Empty until the first publication.
+    node_labels: Vec<Label>,
     next: Instant,
     /// The last published values. Only increments are published, so that the counters stay monotonic when a
     /// node restarts within the same process.
@@ -152,17 +161,20 @@ impl Driver {
         if self.core.has_joined.load(Relaxed) && (now >= self.metrics.next || self.is_done()) {
             self.metrics.next = now + INTERVAL;
             let figures = (self.stats(now), self.core.views.view());
-            self.metrics.publish(&figures);
+            self.metrics.publish(&self.core, &figures);
         }
     }
 }
 
 impl Metrics {
-    fn publish(&mut self, figures: &(Stats, View)) {
+    fn publish(&mut self, core: &Core, figures: &(Stats, View)) {
         let (stats, _) = figures;
-        if self.node.replace(stats.node).is_none() {
+        if self.node_labels.is_empty() {
+            self.node_labels =
+                vec![Label::new("node", core.node.to_string()), Label::new("kind", core.kind.clone())];
             describe();
         }
+        self.set((READY.0, None), f64::from(u8::from(core.not_ready().is_none())));
         COUNTERS.iter().for_each(|(name, _, value)| self.count((name, None), value(&stats.counted)));
         GAUGES.iter().for_each(|(name, _, value)| self.set((name, None), value(figures) as f64));
         for Gauge { name, text, value } in &stats.gauges {
@@ -190,8 +202,7 @@ impl Metrics {
     }
 
     fn labels(&self, (_, queue): Series) -> Vec<Label> {
-        let node = self.node.map(|node| Label::new("node", node.to_string()));
-        node.into_iter().chain(queue.map(|queue| Label::new("queue", queue))).collect()
+        self.node_labels.iter().cloned().chain(queue.map(|queue| Label::new("queue", queue))).collect()
     }
 }
 
@@ -202,6 +213,7 @@ impl Drop for Metrics {
 }
 
 fn describe() {
+    metrics::describe_gauge!(READY.0, READY.1);
     let described = |(name, text): (&'static str, &'static str)| metrics::describe_counter!(name, text);
     COUNTERS.iter().map(|metric| (metric.0, metric.1)).for_each(described);
     QUEUE_COUNTERS.iter().map(|metric| (metric.0, metric.1)).for_each(described);

@@ -20,6 +20,7 @@ pub(crate) mod listen;
 #[cfg(feature = "metrics")]
 mod metrics;
 mod outputs;
+pub(crate) mod port;
 mod seeds;
 mod state_requests;
 mod stats;
@@ -49,6 +50,7 @@ use futures_util::future::AbortHandle;
 use isolation::Isolation;
 use link::{LinkStream, Ready};
 use log::Level;
+use port::Registration;
 use seeds::Seed;
 use state_requests::StateRequests;
 use std::collections::{BTreeSet, VecDeque};
@@ -78,6 +80,8 @@ pub(crate) struct Driver {
     links: Table<LinkId, LinkStream>,
     /// The TLS configuration. `None` if links are plaintext.
     secure: Option<Secure>,
+    /// Set if the node belongs to a `Process`, whose nodes share a port.
+    port: Option<Registration>,
     untrusted: Untrusted,
     handshakes: HandshakeBudget,
     answers: Answers,
@@ -185,6 +189,7 @@ impl Driver {
         seeds: Vec<String>,
         must_join: bool,
         secure: Option<Secure>,
+        port: Option<Registration>,
         dispatch: AbortHandle,
     ) -> Driver {
         let now = Instant::from_origin(core.runtime.now());
@@ -198,6 +203,7 @@ impl Driver {
             dispatch,
             links: Table::default(),
             secure,
+            port,
             untrusted: Untrusted::default(),
             handshakes: HandshakeBudget::default(),
             answers: Answers::default(),
@@ -239,6 +245,7 @@ impl Driver {
     fn round(&mut self, now: Instant) -> bool {
         self.take_keys(now);
         self.take_reports(now);
+        self.take_handovers(now);
         self.take_commands(now);
         self.ready.take(&mut self.to_read);
         self.read(now);

@@ -3,10 +3,12 @@
 use super::Driver;
 use super::buffer::MAX_READ;
 use super::link::{LinkStream, Read};
+use super::port::HelloReader;
 use super::seeds;
 use crate::joining::seed_fault::SeedFault;
 use crate::queues::report::{Dialled, Report};
 use crate::secure::Fault;
+use bytes::Bytes;
 use devts_proto::config::MAX_FRAME;
 use devts_proto::engine::Engine;
 use devts_proto::wire::Outgoing;
@@ -45,7 +47,9 @@ impl Driver {
 
     fn add(&mut self, id: LinkId, stream: Box<dyn Stream>, (peer, accepted): (SocketAddr, bool)) {
         let tls = self.secure.as_ref().map(|secure| if accepted { secure.accept() } else { secure.dial() });
-        self.links.insert(id, LinkStream::new(id, stream, self.ready.clone(), (peer, accepted), tls));
+        let mut link = LinkStream::new(id, stream, self.ready.clone(), (peer, accepted), tls);
+        link.hello_reader = (accepted && self.port.is_some()).then(|| Box::new(HelloReader::new()));
+        self.links.insert(id, link);
         self.to_read.push(id);
     }
 
@@ -78,20 +82,13 @@ impl Driver {
         let Some(link) = self.links.get_mut(&id) else { return true };
         link.reset_waker();
         let mut budget = MAX_READ;
-        loop {
+        while let Some(link) = self.links.get_mut(&id) {
             match link.read(&mut self.buffer, budget) {
                 Read::Bytes(bytes) => {
-                    if let Some(names) = link.take_names() {
-                        // The trusted authorities may have changed since the certificate was verified,
-                        // earlier in the handshake.
-                        if self.secure.as_ref().is_some_and(|secure| link.is_outdated(secure)) {
-                            self.refuse_untrusted(now, id, &Fault::Stranger);
-                            return true;
-                        }
-                        self.engine.handle_certificate(id, names);
-                    }
                     budget = budget.saturating_sub(bytes.len()); // a TLS link may exceed the limit
-                    self.engine.handle_received(now, id, bytes);
+                    if !self.hand_over(now, id, &bytes) {
+                        self.pass_to_engine(now, id, bytes);
+                    }
                 }
                 Read::Nothing => return true,
                 Read::End => return false,
@@ -105,6 +102,21 @@ impl Driver {
                 return true;
             }
         }
+        true // the link was refused or handed over
+    }
+
+    /// Passes received plaintext to the engine, preceded by the names in the peer's certificate.
+    pub(super) fn pass_to_engine(&mut self, now: Instant, id: LinkId, bytes: Bytes) {
+        let Some(link) = self.links.get_mut(&id) else { return };
+        if let Some(names) = link.take_names() {
+            // The trusted authorities may have changed since the certificate was verified, earlier in the
+            // handshake.
+            if self.secure.as_ref().is_some_and(|secure| link.is_outdated(secure)) {
+                return self.refuse_untrusted(now, id, &Fault::Stranger);
+            }
+            self.engine.handle_certificate(id, names);
+        }
+        self.engine.handle_received(now, id, bytes);
     }
 
     /// Writes to all links with pending data. Returns whether any of them has more.

@@ -6,7 +6,9 @@ use crate::sync::lock;
 use devts_proto::NodeId;
 use devts_proto::engine::{Queue, Unit};
 use futures_util::Stream;
+use std::collections::BTreeSet;
 use std::fmt;
+use std::net::SocketAddr;
 use std::ops::Deref;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
@@ -59,6 +61,15 @@ impl View {
     /// Versions are not comparable between nodes.
     pub fn version(&self) -> u64 {
         self.0.0
+    }
+
+    /// Returns the address of each running instance, in ascending order.
+    ///
+    /// The nodes of a [`Process`](crate::Process) share an address and count as one instance. Guests are left
+    /// out.
+    pub fn instances(&self) -> Vec<SocketAddr> {
+        let members = self.iter().filter(|member| !member.is_guest());
+        members.map(|member| member.address).collect::<BTreeSet<_>>().into_iter().collect()
     }
 
     /// Returns the member with this id, if it is in the view.

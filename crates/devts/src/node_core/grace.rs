@@ -23,6 +23,8 @@ pub(super) struct Grace {
     /// Whether the node stops as soon as the last guard is gone. `run_until` starts the grace period without
     /// this, because a node must keep working while the guards of the other nodes are alive.
     pub(super) stops_afterwards: bool,
+    /// Whether the guards of all nodes that stop together are gone, so that any of them may stop now.
+    pub(super) has_ended: bool,
 }
 
 impl Grace {

@@ -115,6 +115,34 @@ impl Core {
         }
     }
 
+    /// Records that the nodes that stop together with this one no longer wait for any guard.
+    pub(crate) fn end_grace_period(&self) {
+        lock(&self.lifecycle).grace.has_ended = true;
+    }
+
+    /// Whether the node is stopping, or only waits for other nodes to stop before it.
+    pub(crate) fn is_past_grace_period(&self) -> bool {
+        let lifecycle = lock(&self.lifecycle);
+        lifecycle.grace.has_ended || lifecycle.stage != Stage::Running
+    }
+
+    /// Whether the node has stopped because it was asked to, without any failure.
+    pub(crate) fn has_stopped_on_request(&self) -> bool {
+        lock(&self.lifecycle).stage == Stage::Stopped(Cause::Requested)
+    }
+
+    /// Returns the reason why the node cannot serve requests, if there is one.
+    pub(crate) fn not_ready(&self) -> Option<String> {
+        if self.is_stopping() {
+            return Some("it is stopping or has failed".into());
+        }
+        // A request for a snapshot is often refused at once. Only a transfer keeps the handlers waiting.
+        if let Some(arriving) = self.awaited.get().filter(|arriving| arriving.len > 0) {
+            return Some(format!("it is catching up, and has received {arriving}"));
+        }
+        lock(&self.not_ready_reason).clone()
+    }
+
     /// Adds a stop guard and returns its id, unless a stop has been requested.
     pub(crate) fn add_stop_guard(&self, grace: Duration) -> Option<u64> {
         let task = self.current_task();

@@ -60,6 +60,10 @@ pub(crate) struct Core {
     pub(crate) advertised_name: Mutex<Option<(String, SocketAddr)>>,
     /// The address of another process with the same node id, while this node waits for it to stop.
     pub(crate) duplicate: Mutex<Option<SocketAddr>>,
+    /// The local addresses of the node's port, once another node of the process shares it.
+    pub(crate) shared_port: OnceLock<Vec<SocketAddr>>,
+    /// Set by `Cluster::mark_not_ready`.
+    pub(crate) not_ready_reason: Mutex<Option<String>>,
     pub(crate) kind: String,
     pub(crate) config: Config,
     pub(crate) on_panic: OnPanic,
@@ -161,6 +165,8 @@ impl Core {
             address: Mutex::new(parts.address),
             advertised_name: Mutex::new(parts.advertised),
             duplicate: Mutex::new(None),
+            shared_port: OnceLock::new(),
+            not_ready_reason: Mutex::new(None),
             kind: parts.kind,
             on_panic: parts.on_panic,
             on_minority: parts.on_minority,

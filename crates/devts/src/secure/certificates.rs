@@ -7,7 +7,7 @@ use crate::date::format_utc;
 use crate::sync::lock;
 use crate::text;
 use devts_proto::NodeId;
-use devts_proto::id::{NODE_URN, bound_ids};
+use devts_proto::id::{NODE_URN, bound_ids, covers};
 use rustls::crypto::aws_lc_rs::default_provider;
 use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -139,7 +139,9 @@ impl Certificates {
         now: Duration,
     ) -> Result<(), CertificateError> {
         let why = match new.refusal(now).filter(|_| old.refusal(now).is_none()) {
-            _ if !new.nodes.is_empty() && !new.nodes.contains(&node) => format!("it is not for node {node}"),
+            _ if !new.nodes.is_empty() && !new.nodes.iter().any(|bound| covers(*bound, node)) => {
+                format!("it is not for node {node}")
+            }
             Some(why) => why,
             None => return Ok(()),
         };

@@ -36,6 +36,10 @@ impl Secure {
 pub(crate) enum Tls {}
 
 impl Tls {
+    pub(crate) fn forget_verification(&mut self) {
+        match *self {}
+    }
+
     pub(crate) fn names(&self) -> Vec<String> {
         match *self {}
     }

@@ -149,7 +149,7 @@ impl Secure {
     /// Certificates are verified as of the time when the link was opened, so that expiry alone does not close
     /// an established link.
     pub(crate) fn still_trusts(&self, tls: &Tls) -> bool {
-        if tls.start.generation == self.generation {
+        if tls.start.generation == Some(self.generation) {
             return true;
         }
         let Some((leaf, intermediates)) = tls.peer().and_then(<[_]>::split_first) else { return true };
@@ -179,7 +179,7 @@ impl Secure {
             Source::Keys { .. } => Clock(None).now(),
             Source::Certificates { clock, .. } => clock.now(),
         };
-        Start { generation: self.generation, at }
+        Start { generation: Some(self.generation), at }
     }
 }
 

@@ -45,7 +45,8 @@ impl Connection {
 /// Records when a link was opened, so that its peer can be verified again after the credentials change.
 pub(super) struct Start {
     /// The generation of the keys or certificates at that time.
-    pub(super) generation: u64,
+    /// `None` if another node started the link, since each node counts changes separately.
+    pub(super) generation: Option<u64>,
     pub(super) at: UnixTime,
 }
 
@@ -71,6 +72,11 @@ impl Tls {
             tls.process(&mut [], &mut [], &[]).expect("writing the ClientHello needs no input");
         }
         tls
+    }
+
+    /// Makes the next `Secure::still_trusts` verify the peer again.
+    pub(crate) fn forget_verification(&mut self) {
+        self.start.generation = None;
     }
 
     /// Returns whether this node initiated the connection.

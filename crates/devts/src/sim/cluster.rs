@@ -5,9 +5,10 @@ mod process;
 use super::failure::Broken;
 use super::place::Place;
 use super::recorder::{Counts, ProcessObserver, Recorder};
+use crate::process::Settings;
 use crate::sync::lock;
-use crate::{Builder, Error, Life, Node, NodeHandle};
-use devts_rt::Runtime;
+use crate::{Builder, Error, Life, Node, NodeHandle, Process};
+use devts_rt::{BoxFuture, Runtime};
 use devts_sim::{Fault, FaultError, Machine, MachineId, Plan, World};
 use process::supervise;
 use std::fmt;
@@ -17,8 +18,16 @@ use std::time::Duration;
 /// The port that every node listens on.
 const PORT: u16 = 4000;
 
-/// Creates the builder for a node each time the node starts.
-pub(crate) type Make<N> = Box<dyn FnMut(&Place) -> Builder<N> + Send>;
+/// The user's closure, called each time a machine starts its program.
+type Make<N> = Box<dyn FnMut(&Place) -> Program<N> + Send>;
+
+/// What a machine runs.
+enum Program<N> {
+    /// A single node.
+    Node(Box<Builder<N>>),
+    /// A process whose startup code joins its other nodes, and returns the builder of the observed node.
+    Process(Process, BoxFuture<crate::Result<Builder<N>>>),
+}
 
 /// A callback that receives a node's index and its state after each turn, or `None` when its process exits.
 pub(crate) type AfterTurn<N> = Box<dyn FnMut(usize, Option<&N>) + Send>;
@@ -54,6 +63,8 @@ pub struct SimCluster<N>(Arc<Inner<N>>);
 
 struct Inner<N> {
     world: World,
+    /// The address of each machine's port.
+    addresses: Arc<[String]>,
     recorder: Arc<Recorder>,
     make: Mutex<Make<N>>,
     after_turn: Mutex<Vec<AfterTurn<N>>>,
@@ -84,7 +95,7 @@ struct Slot<N> {
 enum State<N> {
     Down,
     Joining { since: Duration },
-    Running { handle: NodeHandle<N>, life: Life },
+    Running { handle: NodeHandle<N>, life: Life, process: Option<Process> },
 }
 
 impl<N> Slot<N> {
@@ -94,7 +105,8 @@ impl<N> Slot<N> {
     /// has updated `self.state`.
     fn state(&self) -> &State<N> {
         match &self.state {
-            State::Running { handle, .. } if handle.core.has_stopped() => &State::Down,
+            State::Running { handle, process: None, .. } if handle.core.has_stopped() => &State::Down,
+            State::Running { process: Some(process), .. } if process.has_stopped() => &State::Down,
             state => state,
         }
     }
@@ -120,8 +132,33 @@ impl<N: Node> SimCluster<N> {
     pub fn new(
         world: &World,
         nodes: usize,
-        make: impl FnMut(&Place) -> Builder<N> + Send + 'static,
+        mut make: impl FnMut(&Place) -> Builder<N> + Send + 'static,
     ) -> SimCluster<N> {
+        SimCluster::with_programs(world, nodes, Box::new(move |place| Program::Node(Box::new(make(place)))))
+    }
+
+    /// Adds `instances` machines that each run a [`Process`]. See [`Sim::processes`](super::Sim::processes).
+    pub fn of_processes<F>(
+        world: &World,
+        instances: usize,
+        mut start: impl FnMut(Process, Place) -> F + Send + 'static,
+    ) -> SimCluster<N>
+    where
+        F: Future<Output = crate::Result<Builder<N>>> + Send + 'static,
+    {
+        let make = move |place: &Place| {
+            let address = place.instances[place.node].clone();
+            let process = Process::with_settings(Settings::simulated(
+                place.instances.to_vec(),
+                address,
+                place.runtime(),
+            ));
+            Program::Process(process.clone(), Box::pin(start(process, place.clone())))
+        };
+        SimCluster::with_programs(world, instances, Box::new(make))
+    }
+
+    fn with_programs(world: &World, nodes: usize, make: Make<N>) -> SimCluster<N> {
         let slot = |index| Slot {
             machine: world.machine(&MachineId(index).to_string()),
             start: 0,
@@ -131,14 +168,16 @@ impl<N: Node> SimCluster<N> {
             full: false,
             jumps: Vec::new(),
         };
+        let slots: Vec<Slot<N>> = (0..nodes).map(slot).collect();
         SimCluster(Arc::new(Inner {
+            addresses: slots.iter().map(|slot| format!("{}:{PORT}", slot.machine.ip())).collect(),
             world: world.clone(),
             recorder: Recorder::new(world.tracer()),
-            make: Mutex::new(Box::new(make)),
+            make: Mutex::new(make),
             after_turn: Mutex::default(),
             ended: Mutex::default(),
             restart_if: Mutex::default(),
-            slots: Mutex::new((0..nodes).map(slot).collect()),
+            slots: Mutex::new(slots),
         }))
     }
 
@@ -178,6 +217,14 @@ impl<N: Node> SimCluster<N> {
         }
     }
 
+    /// Returns the process of `node`, or `None` while it is down or starting, or if it runs a single node.
+    pub fn process(&self, node: usize) -> Option<Process> {
+        match lock(&self.0.slots).get(node).map(Slot::state) {
+            Some(State::Running { process, .. }) => process.clone(),
+            _ => None,
+        }
+    }
+
     /// Returns handles to all running nodes.
     pub fn running(&self) -> Vec<NodeHandle<N>> {
         self.lives().into_iter().map(|(_, _, handle)| handle).collect()
@@ -187,7 +234,7 @@ impl<N: Node> SimCluster<N> {
     pub(crate) fn lives(&self) -> Vec<(usize, Life, NodeHandle<N>)> {
         let slots = lock(&self.0.slots);
         let running = slots.iter().enumerate().filter_map(|(node, slot)| match slot.state() {
-            State::Running { handle, life } => Some((node, *life, handle.clone())),
+            State::Running { handle, life, .. } => Some((node, *life, handle.clone())),
             _ => None,
         });
         running.collect()
@@ -362,7 +409,7 @@ impl<N: Node> SimCluster<N> {
             let start = slot.start;
             let observer = ProcessObserver::new(self.0.recorder.clone(), node as u16, start);
             slot.observer = Some(observer.clone());
-            (Place { node, start, machine, seeds }, observer)
+            (Place { node, start, machine, seeds, instances: self.0.addresses.clone() }, observer)
         };
         self.0.recorder.count(|counts| counts.starts += 1);
         let machine = place.machine.clone();

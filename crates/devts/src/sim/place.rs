@@ -34,6 +34,8 @@ pub struct Place {
     pub(crate) start: u16,
     pub(crate) machine: Machine,
     pub(crate) seeds: Vec<String>,
+    /// The addresses of all machines of the cluster.
+    pub(crate) instances: Arc<[String]>,
 }
 
 impl Place {

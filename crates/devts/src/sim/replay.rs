@@ -27,7 +27,8 @@ fn parse_choice(count: u64, seed: Option<&str>, seeds: Option<&str>) -> Result<S
     if let Some(seed) = seed {
         return number(SEED, "77 runs seed 77 and no other", seed).map(SeedChoice::One);
     }
-    match seeds {
+    // `Process::from_env` reads the same variable as a list of addresses.
+    match seeds.filter(|value| !value.contains([':', ','])) {
         Some(seeds) => match number(SEEDS, "1000 runs the seeds 0 to 999", seeds)? {
             0 => Err(format!("{SEEDS} is 0, so nothing would be tested: set it to at least 1")),
             count => Ok(SeedChoice::Count(count)),

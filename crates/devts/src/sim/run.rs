@@ -170,6 +170,12 @@ impl<N: Node> Run<N> {
         self.cluster.node(node)
     }
 
+    /// Returns the process of `node` in a run set up with [`Sim::processes`](super::Sim::processes), or
+    /// `None` while it is down or starting.
+    pub fn process(&self, node: usize) -> Option<crate::Process> {
+        self.cluster.process(node)
+    }
+
     /// Returns handles to all running nodes.
     pub fn running(&self) -> Vec<NodeHandle<N>> {
         self.cluster.running()

@@ -6,7 +6,7 @@ use super::observe::Observed;
 use super::place::Place;
 use super::recorder::Recorder;
 use super::run::{Run, RunData};
-use crate::{Builder, Node, Result};
+use crate::{Builder, Node, Process, Result};
 use devts_sim::{Faults, Plan, Rng, World};
 use std::fmt;
 use std::future::Future;
@@ -161,9 +161,50 @@ impl<N: Node> Sim<N> {
         count: usize,
         make: impl FnMut(&Place) -> Builder<N> + Send + 'static,
     ) -> Run<N> {
+        self.set_cluster(SimCluster::new(&self.world, count, make))
+    }
+
+    /// Runs a [`Process`] with several nodes on each of `count` machines.
+    ///
+    /// `start` is the program's startup code, and runs on every start and restart. Its process knows the
+    /// addresses and number of the instances, and keeps its data on the simulated disk. `start` joins the
+    /// nodes that the program depends on, and returns the builder of the last node, not yet awaited.
+    /// Observers, workloads and the delivery check see that node. If any node stops, the whole process does.
+    ///
+    /// ```
+    /// # use devts::sim::Sim;
+    /// # struct Stock;
+    /// # #[devts::node("stock")] impl devts::Node for Stock {}
+    /// struct Shop { stock: devts::NodeHandle<Stock> }
+    /// # #[devts::node("shop")] impl devts::Node for Shop {}
+    ///
+    /// devts::sim::seeds(1).check(|sim: &mut Sim<Shop>| {
+    ///     sim.processes(3, async |process, _place| {
+    ///         let stock = process.join(Stock).await?;
+    ///         Ok(process.join(Shop { stock }))
+    ///     });
+    ///     let sizes = sim.observe(|shop: &Shop| shop.stock.view().instances().len());
+    ///     sim.always("at most three instances", move || sizes.all(|size| *size <= 3));
+    /// });
+    /// ```
+    ///
+    /// # Panics
+    ///
+    /// Panics if the nodes have already been set, or if `count` is 0.
+    pub fn processes<F>(
+        &mut self,
+        count: usize,
+        start: impl FnMut(Process, Place) -> F + Send + 'static,
+    ) -> Run<N>
+    where
+        F: Future<Output = Result<Builder<N>>> + Send + 'static,
+    {
+        self.set_cluster(SimCluster::of_processes(&self.world, count, start))
+    }
+
+    fn set_cluster(&mut self, cluster: SimCluster<N>) -> Run<N> {
         assert!(self.cluster.is_none(), "call `nodes` or `joining` once: all nodes of a run have one type");
-        assert!(count > 0, "a cluster needs at least one node");
-        let cluster = SimCluster::new(&self.world, count, make);
+        assert!(!cluster.is_empty(), "a cluster needs at least one node");
         let run = Run { cluster: cluster.clone(), shared: RunData::new(self.rng.fork()) };
         (self.cluster, self.run) = (Some(cluster), Some(run.clone()));
         run

@@ -52,7 +52,13 @@ impl<N: Node> SimCluster<N> {
         let running = self.lives();
         let lives: BTreeSet<Life> = running.iter().map(|(_, life, _)| *life).collect();
         for (node, _, handle) in &running {
-            missing.extend(view_difference(*node, &handle.view(), &lives));
+            let mut view = handle.view();
+            if self.process(*node).is_some() {
+                // The other nodes of each process are not tracked.
+                let observed = view.iter().filter(|member| member.kind == handle.core.kind);
+                view = View::new(view.version(), observed.cloned().collect());
+            }
+            missing.extend(view_difference(*node, &view, &lives));
         }
         missing.extend(self.recorder().missing(&lives));
         shorten(missing)

@@ -2,11 +2,12 @@
 
 use crate::members::member::Member;
 use crate::node_core::turn;
+use crate::sync::lock;
 use devts_proto::claim::Claim;
 use std::fmt;
 use std::ops::Deref;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 /// A node that wants to connect, as passed to the rule of [`Builder::admit`](crate::Builder::admit).
 ///
@@ -52,7 +53,10 @@ impl Deref for Peer {
 type Judge = dyn Fn(&Peer) -> Result<(), String> + Send;
 
 /// The admission rule of a node.
-pub(crate) struct Admission(Box<Judge>);
+///
+/// The nodes of a process share one rule, which need not be `Sync`.
+#[derive(Clone)]
+pub(crate) struct Admission(Arc<Mutex<Box<Judge>>>);
 
 impl fmt::Debug for Admission {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -62,14 +66,14 @@ impl fmt::Debug for Admission {
 
 impl Admission {
     pub(crate) fn new(judge: impl Fn(&Peer) -> Result<(), String> + Send + 'static) -> Admission {
-        Admission(Box::new(judge))
+        Admission(Arc::new(Mutex::new(Box::new(judge))))
     }
 
     /// Applies the rule, and returns the reason if the peer is refused. A panic in the rule counts as a
     /// refusal.
     pub(crate) fn judge(&self, claim: &Claim, names: &[String]) -> Result<(), String> {
         let peer = Peer { member: Member::new(claim, &Arc::default()), names: names.to_vec() };
-        catch_unwind(AssertUnwindSafe(|| (self.0)(&peer))).unwrap_or_else(|panic| {
+        catch_unwind(AssertUnwindSafe(|| lock(&self.0)(&peer))).unwrap_or_else(|panic| {
             log::error!(target: "devts", "the admission rule (`Builder::admit`) panicked: {}", turn::text(&*panic));
             Err("its admission rule failed".into())
         })

@@ -6,8 +6,10 @@ use crate::api::node::Node;
 use crate::config::{Config, OnMinority, OnPanic, Profile};
 use crate::diagnostics::monitor::{NoopObserver, Observer, Turns};
 use crate::dispatch::any_node::NewNode;
+use crate::driver::port::Port;
 use crate::joining::error::JoinError;
 use crate::members::info::{InfoError, Published, encode_info};
+use crate::node_core::Core;
 use crate::secure::Protection;
 use crate::start;
 use crate::start::admission::{Admission, Peer};
@@ -96,7 +98,11 @@ pub struct Builder<N> {
     events: Events<N>,
     pub(crate) turns: Turns<N>,
     pub(crate) options: Options,
+    starter: Starter,
 }
+
+/// Starts a node from its options. A `Process` uses its own, which fills in the shared settings.
+pub(crate) type Starter = Box<dyn FnOnce(Options, NewNode) -> BoxFuture<Result<Arc<Core>, JoinError>> + Send>;
 
 /// The part of a [`Builder`] that does not depend on the node's type.
 pub(crate) struct Options {
@@ -109,9 +115,14 @@ pub(crate) struct Options {
     pub(crate) timeout: Option<Duration>,
     pub(crate) on_minority: OnMinority,
     pub(crate) id: Option<NodeId>,
-    pub(crate) bind: String,
+    /// `None` for a free port on loopback.
+    pub(crate) bind: Option<String>,
     pub(crate) advertise: Option<String>,
+    /// The port that the node shares with the other nodes of its `Process`.
+    pub(crate) port: Option<Arc<Port>>,
     pub(crate) config: Config,
+    /// Whether the user has replaced `config`, so that it is not inherited within a `Process`.
+    pub(crate) has_own_config: bool,
     pub(crate) runtime: Option<Arc<dyn Runtime>>,
     pub(crate) transport: Option<Arc<dyn Transport>>,
     pub(crate) security: Option<Protection>,
@@ -134,9 +145,11 @@ impl Options {
             timeout: None,
             on_minority: OnMinority::default(),
             id: None,
-            bind: "127.0.0.1:0".into(),
+            bind: None,
             advertise: None,
+            port: None,
             config: Config::default(),
+            has_own_config: false,
             runtime: None,
             transport: None,
             security: None,
@@ -149,6 +162,10 @@ impl Options {
     }
 }
 
+fn start_alone(options: Options, node: NewNode) -> BoxFuture<Result<Arc<Core>, JoinError>> {
+    Box::pin(start::start(options, node))
+}
+
 impl<N> fmt::Debug for Builder<N> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Builder {{ kind: {:?}, seeds: {:?} }}", self.options.kind, self.options.seeds)
@@ -157,7 +174,12 @@ impl<N> fmt::Debug for Builder<N> {
 
 impl<N: Node> Builder<N> {
     pub(crate) fn new(seeds: Vec<String>, node: N, kind: String, events: Events<N>) -> Builder<N> {
-        Builder { node, events, turns: None, options: Options::new(seeds, kind) }
+        let starter: Starter = Box::new(start_alone);
+        Builder { node, events, turns: None, options: Options::new(seeds, kind), starter }
+    }
+
+    pub(crate) fn started_by(self, starter: Starter) -> Builder<N> {
+        Builder { starter, ..self }
     }
 
     /// Prevents the node from starting a new cluster on its own.
@@ -273,7 +295,7 @@ impl<N: Node> Builder<N> {
     /// Binding `0.0.0.0` requires [`Builder::advertise`], and any non-loopback address requires
     /// [`Builder::security`].
     pub fn bind(mut self, address: impl fmt::Display) -> Self {
-        self.options.bind = address.to_string();
+        self.options.bind = Some(address.to_string());
         self
     }
 
@@ -317,6 +339,7 @@ impl<N: Node> Builder<N> {
     /// Replaces the configuration. This overrides earlier calls to [`Builder::timeout`].
     pub fn config(mut self, config: Config) -> Self {
         (self.options.config, self.options.timeout) = (config, None);
+        self.options.has_own_config = true;
         self
     }
 
@@ -412,8 +435,8 @@ impl<N: Node> IntoFuture for Builder<N> {
     type IntoFuture = BoxFuture<Self::Output>;
 
     fn into_future(self) -> Self::IntoFuture {
-        let Builder { node, events, turns, options } = self;
-        let started = start::start(options, NewNode::new(node, events, turns));
+        let Builder { node, events, turns, options, starter } = self;
+        let started = starter(options, NewNode::new(node, events, turns));
         Box::pin(async { Ok(NodeHandle::new(started.await?)) })
     }
 }

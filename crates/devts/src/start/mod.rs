@@ -19,6 +19,7 @@ use crate::driver::Driver;
 use crate::driver::accept::accept;
 use crate::driver::descriptors;
 use crate::driver::listen::{ListenAddresses, Resolver, listen};
+use crate::driver::port::{Endpoint, Port, Registration};
 use crate::joining::seed_fault::SeedFault;
 use crate::journal_writer;
 use crate::members::info::Published;
@@ -33,7 +34,7 @@ use crate::sync::within;
 use crate::{JoinError, address, runtimes};
 use devts_proto::claim::GUEST;
 use devts_proto::engine::{Engine, Me};
-use devts_proto::id::NODE_URN;
+use devts_proto::id::{covers, derived_id};
 use devts_proto::{Instant, Life, NodeId};
 use devts_rt::{Listener, Runtime, Transport};
 use futures_util::FutureExt;
@@ -54,17 +55,17 @@ const ABORT_TIMEOUT: Duration = Duration::from_secs(1);
 pub(crate) async fn start(mut options: Options, node: NewNode) -> Result<Arc<Core>, JoinError> {
     take_settings(&mut options).map_err(JoinError::Config)?;
     check(&options, &node.state_hooks)?;
-    options.id = node_id(&options)?;
     if options.kind == GUEST {
         (options.config.engine.expect, options.on_minority) = (0, OnMinority::Continue); // a guest never founds a cluster
     }
     options.seeds = seeds(&options)?;
-    let addresses =
-        ListenAddresses::new(&options.bind, options.advertise.as_deref(), options.security.is_some())?;
+    let bind = options.bind.as_deref().unwrap_or("127.0.0.1:0");
+    let addresses = ListenAddresses::new(bind, options.advertise.as_deref(), options.security.is_some())?;
     let runtime = match options.runtime.take() {
         Some(runtime) => runtime,
         None => runtimes::choose().map_err(JoinError::NoRuntime)?,
     };
+    options.id = node_id(&options, &*runtime)?;
     descriptors::check(&options.config);
     let transport = options.transport.take().unwrap_or_else(|| runtime.transport());
     let id_stored_in = options.data.as_ref().filter(|_| options.id.is_none());
@@ -77,15 +78,15 @@ pub(crate) async fn start(mut options: Options, node: NewNode) -> Result<Arc<Cor
     };
     let until = runtime.now().saturating_add(options.config.join_timeout); // starts after recovery, which can be slow
     let resolver = Resolver { runtime: &*runtime, transport: &*transport, until };
-    let (listener, address) = listen(addresses, resolver).await?;
+    let endpoint =
+        endpoint(options.port.as_deref(), options.advertise.as_deref(), addresses, resolver).await?;
     let seeds = options.seeds.clone();
     let must_join = options.must_join;
     let may_wait_for_others = must_join || options.config.engine.expect > 0;
     let must_be_reached = must_join && options.advertise.is_some();
     let joined = oneshot();
     let dialled_back = oneshot();
-    let core =
-        launch(options, node, data, runtime, transport, (listener, address), (joined.0, dialled_back.0))?;
+    let core = launch(options, node, data, runtime, transport, endpoint, (joined.0, dialled_back.0))?;
     let joining = Joining { core: Some(core.clone()), until };
     joining
         .wait(joined.1, must_be_reached.then_some(dialled_back.1), may_wait_for_others.then_some(seeds))
@@ -156,21 +157,22 @@ fn owner(options: &Options) -> Owner {
     Owner { cluster: options.config.engine.cluster.clone(), kind: options.kind.clone(), node: options.id }
 }
 
-/// Returns the configured node id, or the id that the certificate is bound to.
-///
-/// A guest never adopts the certificate's id, because the node with that id may be running.
-fn node_id(options: &Options) -> Result<Option<NodeId>, JoinError> {
+/// Returns the configured node id, or one that the node's certificate is bound to.
+fn node_id(options: &Options, runtime: &dyn Runtime) -> Result<Option<NodeId>, JoinError> {
     let allowed = options.security.as_ref().map(Protection::nodes).unwrap_or_default();
-    let must = match (options.id, allowed.as_slice()) {
-        (id, []) => return Ok(id),
-        (None, _) if options.kind == GUEST => format!(
-            "set for a guest if its certificate is for certain nodes, here {allowed:?}: use a certificate without a name `{NODE_URN}..`"
-        ),
-        (None, [only]) => return Ok(Some(*only)),
-        (Some(id), allowed) if allowed.contains(&id) => return Ok(Some(id)),
-        _ => format!("a node id of the certificate, which is for {allowed:?}"),
-    };
-    Err(JoinError::Config(ConfigError { field: "node_id".into(), must }))
+    match (options.id, allowed.as_slice()) {
+        (id, []) => Ok(id),
+        // The certificate's own node may be running. Its process uses the lower half of the slots.
+        (None, [bound, ..]) if options.kind == GUEST => {
+            Ok(Some(derived_id(*bound, random(runtime)? as u16 | 0x8000)))
+        }
+        (None, [bound]) => Ok(Some(*bound)),
+        (Some(id), allowed) if allowed.iter().any(|bound| covers(*bound, id)) => Ok(Some(id)),
+        _ => {
+            let must = format!("a node id of the certificate, which is for {allowed:?}");
+            Err(JoinError::Config(ConfigError { field: "node_id".into(), must }))
+        }
+    }
 }
 
 /// Normalises the seed addresses to `host:port`. With `must_join`, there must be at least one.
@@ -182,10 +184,21 @@ fn seeds(options: &Options) -> Result<Vec<String>, JoinError> {
     options.seeds.iter().map(|seed| address::seed(seed).map_err(|_| fault(seed))).collect()
 }
 
-/// Returns the advertised host name and the listener's address, or `None` if no host name is advertised.
-fn advertised_name(advertise: Option<String>, listener: &dyn Listener) -> Option<(String, SocketAddr)> {
-    let name = address::parse(&advertise?).ok().filter(|name| name.parse::<SocketAddr>().is_err())?;
-    Some((name, listener.address()))
+/// Opens the node's port, unless an earlier node of its process has done so.
+async fn endpoint(
+    port: Option<&Port>,
+    advertise: Option<&str>,
+    addresses: ListenAddresses,
+    resolver: Resolver<'_>,
+) -> Result<Endpoint, JoinError> {
+    if let Some(shared) = port.and_then(Port::endpoint) {
+        return Ok(shared);
+    }
+    let (listener, address) = listen(addresses, resolver).await?;
+    let advertised = advertise.and_then(|text| address::parse(text).ok());
+    let name = advertised.filter(|name| name.parse::<SocketAddr>().is_err());
+    let advertised_name = name.map(|name| (name, listener.address()));
+    Ok(Endpoint { listener: listener.into(), address, advertised_name })
 }
 
 /// Generates the boot number: the start time in milliseconds, followed by three random digits.
@@ -216,7 +229,7 @@ fn launch(
     data: Option<(Journal, Recovered)>,
     runtime: Arc<dyn Runtime>,
     transport: Arc<dyn Transport>,
-    (listener, address): (Box<dyn Listener>, SocketAddr),
+    Endpoint { listener, address, advertised_name }: Endpoint,
     (join, dialled_back): (Sender<Outcome>, Sender<Outcome>),
 ) -> Result<Arc<Core>, JoinError> {
     let NewNode { entries, state_hooks, fault, host } = node;
@@ -243,7 +256,7 @@ fn launch(
     let parts = Parts {
         node: life.node,
         address,
-        advertised: advertised_name(options.advertise, &*listener),
+        advertised: advertised_name,
         kind: options.kind,
         config,
         on_panic: options.on_panic,
@@ -268,12 +281,31 @@ fn launch(
     let dispatch = core.tasks.spawn(async move {
         reported(&task_core, "dispatch", task_core.driver.hold(dispatch.run())).await;
     });
-    core.tasks.spawn(accept(core.clone(), listener));
+    let port = start_accepting(&core, options.port, listener, &mut engine);
     let secure = options.security.and_then(|protection| protection.secure(&core));
-    let driver = Driver::new(core.clone(), engine, options.seeds, options.must_join, secure, dispatch);
+    let driver = Driver::new(core.clone(), engine, options.seeds, options.must_join, secure, port, dispatch);
     let running = Running { core: core.clone(), driver: Some(driver), left: false };
     core.runtime.spawn(Box::pin(drive(running)));
     Ok(core)
+}
+
+/// Accepts connections on the node's own port, or registers the node with the port of its process.
+fn start_accepting(
+    core: &Arc<Core>,
+    port: Option<Arc<Port>>,
+    listener: Arc<dyn Listener>,
+    engine: &mut Engine,
+) -> Option<Registration> {
+    let Some(port) = port else {
+        core.tasks.spawn(accept(core.clone(), listener));
+        return None;
+    };
+    let registration = port.register(core, listener);
+    if core.shared_port.get().is_some() {
+        // A dial-back from this node would reach the first node locally, and hide a wrong advertised address.
+        engine.decline_dial_backs();
+    }
+    Some(registration)
 }
 
 /// Passes the schemas of the node's info and state to the engine, and whether the node can restore snapshots.

@@ -1,16 +1,16 @@
 //! Supervises the processes of a simulated cluster: runs each node until it exits, and restarts it if needed.
 
-use super::{Inner, PORT, SimCluster, State};
+use super::{Inner, Program, SimCluster, State};
 use crate::node_core::turn;
 use crate::sim::failure::Broken;
 use crate::sim::place::Place;
 use crate::sim::recorder::ProcessObserver;
 use crate::sync::lock;
-use crate::{Builder, Error, JoinError, Node, NodeHandle, StopError};
+use crate::{Builder, Error, JoinError, Node, NodeHandle, Process, Result, StopError};
 use devts_rt::Runtime;
 use devts_sim::MachineId;
 use futures_util::FutureExt;
-use std::future::IntoFuture;
+use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, TryLockError, Weak};
 use std::time::Duration;
@@ -65,31 +65,33 @@ impl<N: Node> Inner<N> {
         true
     }
 
-    /// Creates the node's builder and attaches it to its machine and observer. Returns `None` if the user's
-    /// closure panics.
-    fn builder(self: &Arc<Self>, place: &Place, observer: &Arc<ProcessObserver>) -> Option<Builder<N>> {
+    /// Calls the user's closure. Returns `None` if it panics.
+    fn program(&self, place: &Place) -> Option<Program<N>> {
         let made = catch_unwind(AssertUnwindSafe(|| (lock(&self.make))(place)));
-        let builder = match made {
-            Ok(builder) => builder,
-            Err(panic) => {
-                // If this run captures panics, `panicked` has already recorded this one with its source
-                // location.
-                if !self.recorder.panicked() && !self.recorder.allowed().panics {
-                    self.recorder.fail(Broken::Panicked { text: turn::text(&*panic) });
-                }
-                return None;
+        let report = |panic: Box<dyn Any + Send>| {
+            // If this run captures panics, `panicked` has already recorded this one with its source location.
+            if !self.recorder.panicked() && !self.recorder.allowed().panics {
+                self.recorder.fail(Broken::Panicked { text: turn::text(&*panic) });
             }
         };
+        made.map_err(report).ok()
+    }
+
+    /// Attaches the observer and the `after_turn` callbacks to the observed node.
+    fn observe(
+        self: &Arc<Self>,
+        mut builder: Builder<N>,
+        place: &Place,
+        observer: &Arc<ProcessObserver>,
+    ) -> Builder<N> {
         let inner = Arc::downgrade(self);
         let process = (place.node, place.start);
         let seen =
             move |seen: &N| inner.upgrade().into_iter().for_each(|inner| inner.call_observers(process, seen));
-        let builder = builder.runtime(place.machine.clone());
-        let mut builder = builder.bind(format!("{}:{PORT}", place.machine.ip()));
         builder.options.id.get_or_insert(place.id());
         builder.options.monitor = observer.clone();
         builder.turns = Some(Box::new(seen));
-        Some(builder)
+        builder
     }
 
     /// Returns whether the process identified by node index and start number is still alive.
@@ -113,9 +115,15 @@ impl<N: Node> Inner<N> {
         self.recorder.check_invariants();
     }
 
-    fn mark_running(&self, place: &Place, observer: &ProcessObserver, handle: &NodeHandle<N>) {
+    fn mark_running(
+        &self,
+        place: &Place,
+        observer: &ProcessObserver,
+        handle: &NodeHandle<N>,
+        process: Option<Process>,
+    ) {
         let Some(life) = observer.life() else { return };
-        lock(&self.slots)[place.node].state = State::Running { handle: handle.clone(), life };
+        lock(&self.slots)[place.node].state = State::Running { handle: handle.clone(), life, process };
         self.recorder.check_invariants();
     }
 
@@ -155,21 +163,35 @@ async fn run_process<N: Node>(
     place: &Place,
     observer: &Arc<ProcessObserver>,
 ) -> bool {
-    let builder = inner.upgrade().and_then(|inner| inner.builder(place, observer));
-    let Some(builder) = builder else { return false };
-    let joined = AssertUnwindSafe(builder.into_future()).catch_unwind().await;
-    let Some(cluster) = inner.upgrade() else { return false };
-    let handle = match joined {
-        Ok(Ok(handle)) => handle,
-        Ok(Err(error)) => {
-            let is_transient = error.is_retryable() || matches!(error, JoinError::Stopped);
-            return cluster.should_restart(place, error, is_transient);
-        }
-        Err(_) => return cluster.should_restart(place, Error::msg("its start panicked"), false),
+    let Some(program) = inner.upgrade().and_then(|inner| inner.program(place)) else { return false };
+    let process = match &program {
+        Program::Node(_) => None,
+        Program::Process(process, _) => Some(process.clone()),
     };
-    cluster.mark_running(place, observer, &handle);
+    let joined = AssertUnwindSafe(start(inner, program, place, observer)).catch_unwind().await;
+    let handle = match joined.unwrap_or_else(|_| Err(Error::msg("its start panicked"))) {
+        Ok(handle) => handle,
+        Err(error) => {
+            if let Some(process) = process {
+                // The port must be free for the next start. The startup error is the one to report.
+                let _ = process.stop_nodes().await;
+            }
+            let is_transient = error
+                .downcast_ref()
+                .is_some_and(|error: &JoinError| error.is_retryable() || matches!(error, JoinError::Stopped));
+            return inner.upgrade().is_some_and(|cluster| cluster.should_restart(place, error, is_transient));
+        }
+    };
+    let Some(cluster) = inner.upgrade() else { return false };
+    cluster.mark_running(place, observer, &handle, process.clone());
     drop(cluster);
-    let stopped = handle.stopped().await;
+    let stopped = match process {
+        Some(process) => {
+            process.any_node_stops().await;
+            process.stop_nodes().await
+        }
+        None => handle.stopped().await,
+    };
     let Some(cluster) = inner.upgrade() else { return false };
     match stopped {
         Ok(()) | Err(StopError::TurnsDropped) => false,
@@ -186,4 +208,19 @@ async fn run_process<N: Node>(
             cluster.should_restart(place, error, is_transient)
         }
     }
+}
+
+/// Runs a program's startup, and returns the observed node once it has joined.
+async fn start<N: Node>(
+    inner: &Weak<Inner<N>>,
+    program: Program<N>,
+    place: &Place,
+    observer: &Arc<ProcessObserver>,
+) -> Result<NodeHandle<N>> {
+    let builder = match program {
+        Program::Node(builder) => builder.runtime(place.machine.clone()).bind(&place.instances[place.node]),
+        Program::Process(_, startup) => startup.await?,
+    };
+    let builder = inner.upgrade().ok_or(JoinError::Stopped)?.observe(builder, place, observer);
+    Ok(builder.await?)
 }

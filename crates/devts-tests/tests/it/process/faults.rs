@@ -1,0 +1,132 @@
+//! Three processes on simulated machines, under crashes, partitions and key rotation.
+
+use super::{Chat, Instance, until_fully_linked};
+use crate::common::{ArcRuntime, seeds};
+use devts::{Cluster, Keyring, Process};
+use devts_sim::{Fault, Machine, World};
+use futures_util::future::join_all;
+use std::sync::Arc;
+use std::time::Duration;
+
+struct Service {
+    machines: Vec<Machine>,
+    instances: Vec<Instance>,
+    keys: Keyring,
+}
+
+impl Service {
+    /// Starts three instances at the same time, and waits until all their nodes are linked.
+    async fn start(world: &World, key: &str) -> Service {
+        let machines: Vec<Machine> = ["n1", "n2", "n3"].map(|name| world.machine(name)).into();
+        let addresses: Vec<String> =
+            machines.iter().map(|machine| format!("{}:2233", machine.ip())).collect();
+        let keys: Keyring = key.parse().unwrap();
+        let start = |(machine, address): (&Machine, &String)| {
+            let machine = machine.clone();
+            let address = address.clone();
+            let keys = keys.clone();
+            Instance::start(Process::new(&addresses), move |first| {
+                first.runtime(machine).bind(address).expect(3).security(keys)
+            })
+        };
+        let instances = join_all(machines.iter().zip(&addresses).map(start)).await;
+        let service = Service { machines, instances, keys };
+        service.until_fully_linked().await;
+        service
+    }
+
+    fn nodes(&self) -> Vec<&Cluster> {
+        self.instances.iter().flat_map(Instance::nodes).collect()
+    }
+
+    async fn until_fully_linked(&self) {
+        let runtime: ArcRuntime = Arc::new(self.machines[0].clone());
+        until_fully_linked(&runtime, &self.nodes()).await;
+    }
+}
+
+fn simulate(test: impl AsyncFn(&World, Service, &str)) {
+    let key = Keyring::generate().unwrap();
+    for seed in seeds() {
+        eprintln!("random seed {seed}");
+        let world = World::new(seed);
+        world.block_on(async { test(&world, Service::start(&world, &key).await, &key).await }).unwrap();
+    }
+}
+
+#[test]
+fn killed_process_is_out_of_all_views_within_100_ms() {
+    for extra_nodes in [0, 3] {
+        simulate(async |world, service, _| {
+            for _ in 0..extra_nodes {
+                service.instances[2].process.join(Chat).await.unwrap();
+            }
+            world.sleep(Duration::from_secs(10)).await;
+            world.apply(&Fault::Kill { node: service.machines[2].id() }).unwrap();
+            world.sleep(Duration::from_millis(100)).await;
+            let sizes: Vec<usize> = service.nodes()[..6].iter().map(|node| node.view().len()).collect();
+            assert_eq!(sizes, [6; 6], "with {extra_nodes} extra nodes");
+        });
+    }
+}
+
+#[test]
+fn process_that_one_other_process_still_hears_stays_in_all_views() {
+    simulate(async |world, service, _| {
+        let [from, to] = [0, 1].map(|machine| service.machines[machine].id().into());
+        world.apply(&Fault::Cut { from, to, both: true }).unwrap();
+        world.sleep(Duration::from_secs(30)).await;
+        for node in service.nodes() {
+            assert_eq!((node.view().len(), node.counted().engine.failed), (9, 0));
+        }
+    });
+}
+
+#[test]
+fn isolated_process_keeps_its_own_nodes_and_rejoins() {
+    simulate(async |world, service, _| {
+        for other in [1, 2] {
+            let [from, to] = [0, other].map(|machine| service.machines[machine].id().into());
+            world.apply(&Fault::Cut { from, to, both: true }).unwrap();
+        }
+        world.sleep(Duration::from_secs(30)).await;
+        let sizes: Vec<usize> = service.nodes().iter().map(|node| node.view().len()).collect();
+        assert_eq!(sizes, [3, 3, 3, 6, 6, 6, 6, 6, 6]);
+        world.apply(&Fault::Heal).unwrap();
+        service.until_fully_linked().await;
+    });
+}
+
+#[test]
+fn key_rotation_closes_and_restores_handed_over_links() {
+    simulate(async |world, service, old| {
+        let new = Keyring::generate().unwrap();
+        let opened = || service.instances[0].ledger.counted().engine.links_up;
+        let before = opened();
+        for keys in [format!("{old},{new}"), format!("{new},{old}"), new] {
+            service.keys.replace(&keys).unwrap();
+            world.sleep(Duration::from_secs(3)).await;
+        }
+        service.until_fully_linked().await;
+        assert!(opened() >= before + 8, "each link that used the old key is replaced");
+        for node in service.nodes() {
+            assert_eq!(node.counted().engine.failed, 0);
+        }
+    });
+}
+
+#[test]
+fn last_node_leaves_no_task_or_socket_behind() {
+    simulate(async |world, service, _| {
+        // Each instance stops its nodes in a different order.
+        let [a, b, c] = &service.instances[..] else { unreachable!() };
+        a.cache.stop().await.unwrap();
+        b.chat.stop().await.unwrap();
+        c.ledger.stop().await.unwrap();
+        for instance in &service.instances {
+            instance.process.stop().await.unwrap();
+        }
+        world.sleep(Duration::from_secs(5)).await;
+        assert_eq!(world.left(), Default::default());
+    });
+}

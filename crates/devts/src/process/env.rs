@@ -1,0 +1,168 @@
+//! Reads environment variables as people write them, and the security settings among them.
+
+use crate::secure::Protection;
+use std::collections::BTreeMap;
+use std::error::Error as StdError;
+use std::ffi::{OsStr, OsString};
+use std::fmt;
+
+pub(super) const SEEDS: &str = "DEVTS_SEEDS";
+pub(super) const EXPECT: &str = "DEVTS_EXPECT";
+pub(super) const CLUSTER: &str = "DEVTS_CLUSTER";
+pub(super) const BIND: &str = "DEVTS_BIND";
+pub(super) const ADVERTISE: &str = "DEVTS_ADVERTISE";
+pub(super) const DATA: &str = "DEVTS_DATA";
+pub(super) const KEY_FILE: &str = "DEVTS_KEY_FILE";
+const KEYS: &str = "DEVTS_KEYS";
+const CERTIFICATE_FILES: [&str; 3] = ["DEVTS_CA_FILE", "DEVTS_CERT_FILE", "DEVTS_CERT_KEY_FILE"];
+
+/// An environment variable is missing or invalid.
+#[derive(Debug)]
+pub struct EnvError {
+    variable: String,
+    problem: String,
+    source: Option<Box<dyn StdError + Send + Sync>>,
+}
+
+impl EnvError {
+    pub(super) fn new(variable: &str, problem: impl Into<String>) -> EnvError {
+        EnvError { variable: variable.into(), problem: problem.into(), source: None }
+    }
+
+    /// Returns the name of the variable.
+    pub fn variable(&self) -> &str {
+        &self.variable
+    }
+}
+
+impl fmt::Display for EnvError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {}", self.variable, self.problem)
+    }
+}
+
+impl StdError for EnvError {
+    fn source(&self) -> Option<&(dyn StdError + 'static)> {
+        self.source.as_deref().map(|source| source as &(dyn StdError + 'static))
+    }
+}
+
+/// Reads an environment variable the way [`Process::from_env`](crate::Process::from_env) does.
+///
+/// Removes surrounding whitespace, a carriage return, and the quotes that `docker run --env-file` leaves in
+/// the value. Returns `None` if the variable is unset or nothing remains.
+///
+/// # Errors
+///
+/// Fails if the value is not UTF-8.
+pub fn variable(name: &str) -> Result<Option<String>, EnvError> {
+    Variables::of_process().get(name)
+}
+
+/// Reads the cluster key or certificates from the variables of
+/// [`Process::from_env`](crate::Process::from_env).
+///
+/// Returns `None` if none of these variables is set.
+///
+/// # Errors
+///
+/// Fails if a key or file cannot be used, or if more than one method is configured.
+pub fn security_from_env() -> Result<Option<Protection>, EnvError> {
+    Variables::of_process().security()
+}
+
+/// A copy of an environment.
+pub(super) struct Variables(BTreeMap<OsString, OsString>);
+
+impl FromIterator<(OsString, OsString)> for Variables {
+    fn from_iter<I: IntoIterator<Item = (OsString, OsString)>>(pairs: I) -> Variables {
+        Variables(pairs.into_iter().collect())
+    }
+}
+
+impl Variables {
+    pub(super) fn of_process() -> Variables {
+        std::env::vars_os().collect()
+    }
+
+    /// See [`variable`].
+    pub(super) fn get(&self, name: &str) -> Result<Option<String>, EnvError> {
+        let Some(value) = self.0.get(OsStr::new(name)) else { return Ok(None) };
+        let value = value.to_str().ok_or_else(|| EnvError::new(name, "is not valid UTF-8"))?;
+        Ok(Some(unquote(value).to_owned()).filter(|value| !value.is_empty()))
+    }
+
+    /// See [`security_from_env`].
+    pub(super) fn security(&self) -> Result<Option<Protection>, EnvError> {
+        let mut set = Vec::new();
+        for name in [KEY_FILE, KEYS].into_iter().chain(CERTIFICATE_FILES) {
+            set.extend(self.get(name)?.map(|value| (name, value)));
+        }
+        match set.as_slice() {
+            [] => Ok(None),
+            [(first @ (KEY_FILE | KEYS), _), (second, _), ..] => {
+                Err(EnvError::new(first, format!("and {second} are both set: unset one of them")))
+            }
+            set => load(set).map(Some),
+        }
+    }
+}
+
+/// Loads the key or certificates that the variables in `set` refer to.
+#[cfg(feature = "tls")]
+fn load(set: &[(&str, String)]) -> Result<Protection, EnvError> {
+    use crate::secure::{Certificates, Keyring};
+
+    fn unusable(name: &str, problem: &str, source: impl StdError + Send + Sync + 'static) -> EnvError {
+        EnvError { source: Some(Box::new(source)), ..EnvError::new(name, problem) }
+    }
+
+    match set {
+        [(KEY_FILE, path)] => {
+            Ok(Keyring::from_file(path).map_err(|error| unusable(KEY_FILE, "cannot be used", error))?.into())
+        }
+        [(KEYS, keys)] => {
+            Ok(keys.parse::<Keyring>().map_err(|error| unusable(KEYS, "cannot be used", error))?.into())
+        }
+        [(first, authorities), (second, certificate), (third, key)] => {
+            let problem = format!("cannot be used with {second} and {third}");
+            let loaded = Certificates::from_files(authorities, certificate, key);
+            Ok(loaded.map_err(|error| unusable(first, &problem, error))?.into())
+        }
+        _ => {
+            let missing = CERTIFICATE_FILES.into_iter().find(|name| set.iter().all(|(set, _)| set != name));
+            let problem = format!("is not set: certificates need all of {}", CERTIFICATE_FILES.join(", "));
+            Err(EnvError::new(missing.expect("fewer than three are set"), problem))
+        }
+    }
+}
+
+#[cfg(not(feature = "tls"))]
+fn load(set: &[(&str, String)]) -> Result<Protection, EnvError> {
+    Err(EnvError::new(set[0].0, "is set, but devts was built without its `tls` feature"))
+}
+
+/// Removes surrounding whitespace and one pair of matching quotes.
+fn unquote(value: &str) -> &str {
+    fn trim(text: &str) -> &str {
+        text.trim_matches(|c: char| c.is_whitespace() || c == '\u{feff}')
+    }
+    let value = trim(value);
+    let quoted = ['"', '\''].into_iter().find_map(|quote| value.strip_prefix(quote)?.strip_suffix(quote));
+    quoted.map_or(value, trim)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::unquote;
+
+    #[test]
+    fn whitespace_and_matching_quotes_are_removed() {
+        for value in ["shop", " shop\r\n", "\"shop\"", "'shop'\r", "\u{feff}\" shop \""] {
+            assert_eq!(unquote(value), "shop", "{value:?}");
+        }
+        for value in ["\"", "\"shop'", "bob's shop"] {
+            assert_eq!(unquote(value), value);
+        }
+    }
+}

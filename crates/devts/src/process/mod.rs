@@ -1,0 +1,221 @@
+//! Several nodes in one process, with one port, one data directory and one set of settings.
+//!
+//! Start with [`Process`]. The other items are its errors, and helpers for tools that read the same
+//! environment variables.
+
+mod data;
+mod env;
+mod joining;
+mod readiness;
+mod running;
+mod settings;
+mod systemd;
+
+pub use env::{EnvError, security_from_env, variable};
+pub use readiness::NotReady;
+pub use running::Outcome;
+
+use crate::api::node::Node;
+use crate::driver::port::Port;
+use crate::node_core::Core;
+use crate::start::builder::{Builder, join};
+use crate::start::seeds::ToSeeds;
+use crate::sync::lock;
+use crate::sync::oneshot::Sender;
+use env::Variables;
+use joining::Inherited;
+pub(crate) use settings::Settings;
+use std::ffi::OsString;
+use std::fmt;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+/// One instance of a service: its nodes share a port, a data directory and their settings.
+///
+/// ```no_run
+/// # struct Orders;
+/// # #[devts::node("orders")] impl devts::Node for Orders {}
+/// # struct Chat;
+/// # #[devts::node("chat")] impl devts::Node for Chat {}
+/// # async fn serve(_: devts::NodeHandle<Orders>, _: devts::NodeHandle<Chat>) -> std::io::Result<()> { Ok(()) }
+/// # async fn run() -> devts::Result {
+/// let process = devts::Process::from_env()?;
+/// let orders = process.join(Orders).await?;
+/// let chat = process.join(Chat).await?;
+/// process.run_until(serve(orders, chat)).await
+/// # }
+/// ```
+///
+/// Without any environment variable this program runs alone. With the variables of [`Process::from_env`], the
+/// same program is one instance of a cluster.
+///
+/// Each node remains a member with its own id, mailbox and journal, so a slow handler in one node does not
+/// delay the others. Members that share an address are shown and counted as one instance.
+///
+/// A `Process` is cheap to clone. Dropping it does not stop its nodes.
+#[derive(Clone)]
+pub struct Process(Arc<Shared>);
+
+struct Shared {
+    port: Arc<Port>,
+    /// Held during each join, because a node inherits its settings from the nodes before it.
+    join_order: futures_util::lock::Mutex<()>,
+    state: Mutex<State>,
+}
+
+struct State {
+    settings: Settings,
+    /// The settings of the first node, once it has joined.
+    inherited: Option<Inherited>,
+    /// The nodes in the order in which they joined.
+    nodes: Vec<Arc<Core>>,
+    /// The number of joins that have been started and have not completed.
+    joins: usize,
+    /// Notified when another node has joined.
+    on_join: Vec<Sender<()>>,
+    is_stopping: bool,
+}
+
+impl Process {
+    /// Creates a process from the `DEVTS_*` environment variables.
+    ///
+    /// | variable | meaning | default |
+    /// |---|---|---|
+    /// | `DEVTS_SEEDS` | addresses of the instances, such as `a:2233,b:2233,c:2233`; it may include this one | none: the process runs alone |
+    /// | `DEVTS_EXPECT` | the number of instances; see [`Builder::expect`] | 1 without seeds, otherwise none |
+    /// | `DEVTS_ADVERTISE` | the address at which the others reach this instance | the bound address, with `$HOSTNAME` in place of an unspecified one |
+    /// | `DEVTS_BIND` | the address to listen on | port 2233 of all interfaces with a key or certificate, otherwise loopback |
+    /// | `DEVTS_KEY_FILE` or `DEVTS_KEYS` | the file with the cluster key, or the key itself | plaintext, on loopback only |
+    /// | `DEVTS_CA_FILE`, `DEVTS_CERT_FILE`, `DEVTS_CERT_KEY_FILE` | PEM files, as an alternative to a key | none |
+    /// | `DEVTS_CLUSTER` | the cluster name; see [`Builder::cluster`] | none |
+    /// | `DEVTS_DATA` | the directory for [`Process::path`] | `devts-data` without seeds, otherwise none |
+    ///
+    /// Surrounding whitespace and quotes are removed, and an empty value counts as unset. A host without a
+    /// port means port 2233.
+    ///
+    /// A process created this way also integrates with its supervisor: [`Process::run_until`] handles
+    /// ctrl-c and `SIGTERM`, and notifies systemd if `NOTIFY_SOCKET` is set.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error that names the variable if a value is invalid, or if two variables contradict each
+    /// other.
+    pub fn from_env() -> Result<Process, EnvError> {
+        let settings = Settings::read(&Variables::of_process())?;
+        systemd::limit_startup();
+        Ok(Process::with_settings(Settings { is_supervised: true, ..settings }))
+    }
+
+    /// Creates a process from the variables of [`Process::from_env`], given as name-value pairs.
+    ///
+    /// Use it in tests, or for settings from a file. It neither handles signals nor notifies systemd.
+    ///
+    /// ```
+    /// let process = devts::Process::from_vars([("DEVTS_DATA", "/var/lib/shop")])?;
+    /// assert_eq!(process.path("store")?, std::path::Path::new("/var/lib/shop").join("store"));
+    /// # devts::Result::Ok(())
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// The same as [`Process::from_env`].
+    pub fn from_vars(
+        variables: impl IntoIterator<Item = (impl Into<OsString>, impl Into<OsString>)>,
+    ) -> Result<Process, EnvError> {
+        let variables = variables.into_iter().map(|(name, value)| (name.into(), value.into()));
+        Ok(Process::with_settings(Settings::read(&variables.collect())?))
+    }
+
+    /// Creates a process that ignores the environment. Configure it on the builder of its first node.
+    ///
+    /// It neither handles signals nor notifies systemd.
+    ///
+    /// ```
+    /// # struct Orders;
+    /// # #[devts::node("orders")] impl devts::Node for Orders {}
+    /// # struct Chat;
+    /// # #[devts::node("chat")] impl devts::Node for Chat {}
+    /// # fn main() -> devts::Result { devts::block_on(async {
+    /// let process = devts::Process::new(());
+    /// let orders = process.join(Orders).cluster("shop").await?;
+    /// let chat = process.join(Chat).await?;
+    /// assert_eq!(chat.address(), orders.address());
+    /// process.stop().await
+    /// # }) }
+    /// ```
+    pub fn new(seeds: impl ToSeeds) -> Process {
+        Process::with_settings(Settings::new(seeds.to_seeds()))
+    }
+
+    pub(crate) fn with_settings(settings: Settings) -> Process {
+        let state = State {
+            settings,
+            inherited: None,
+            nodes: Vec::new(),
+            joins: 0,
+            on_join: Vec::new(),
+            is_stopping: false,
+        };
+        Process(Arc::new(Shared {
+            port: Arc::default(),
+            join_order: futures_util::lock::Mutex::new(()),
+            state: Mutex::new(state),
+        }))
+    }
+
+    /// Sets how long [`Process::run_until`] keeps serving after ctrl-c or `SIGTERM`.
+    ///
+    /// The default is 5 s, or 1 s for a process that runs alone.
+    #[must_use]
+    pub fn with_drain_timeout(self, timeout: Duration) -> Process {
+        lock(&self.0.state).settings.drain_timeout = timeout;
+        self
+    }
+
+    /// Returns a builder that starts a node in this process when it is awaited.
+    ///
+    /// The first node opens the port and joins the cluster through the seed addresses. Options on its builder
+    /// override the environment. All instances should start the same kind of node first, because a new
+    /// cluster is founded by a quorum of one kind.
+    ///
+    /// Later nodes join through the first, and inherit its address, cluster name, security, admission rule,
+    /// runtime, [`Config`](crate::Config) and expected number of instances. The node id, data directory,
+    /// info, and the policies for panics and minorities belong to each node.
+    ///
+    /// Nodes join one at a time, so a `joined` hook must not wait for a later node of its process.
+    ///
+    /// # Errors
+    ///
+    /// Awaiting the builder fails as [`join`] does. It also returns
+    /// [`JoinError::Config`](crate::JoinError::Config) if a later node sets an address, cluster name,
+    /// security or admission rule of its own, and [`JoinError::Stopped`](crate::JoinError::Stopped) if the
+    /// process is stopping. The nodes that have already joined keep running.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the join future stops the node that was joining, and no other.
+    pub fn join<N: Node>(&self, node: N) -> Builder<N> {
+        let process = self.clone();
+        join((), node).started_by(Box::new(move |options, node| Box::pin(process.start_node(options, node))))
+    }
+
+    /// Returns whether all nodes have stopped, so that the port is free.
+    #[cfg(feature = "sim")]
+    pub(crate) fn has_stopped(&self) -> bool {
+        self.nodes().iter().all(|node| node.has_stopped())
+    }
+
+    /// Returns the nodes in join order, except those that have stopped on request.
+    fn nodes(&self) -> Vec<Arc<Core>> {
+        let nodes = lock(&self.0.state).nodes.clone();
+        nodes.into_iter().filter(|node| !node.has_stopped_on_request()).collect()
+    }
+}
+
+impl fmt::Debug for Process {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let nodes = self.nodes();
+        let kinds: Vec<&str> = nodes.iter().map(|node| node.kind.as_str()).collect();
+        f.debug_struct("Process").field("nodes", &kinds).finish_non_exhaustive()
+    }
+}

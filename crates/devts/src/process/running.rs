@@ -1,0 +1,171 @@
+//! The main task of a process, and its graceful shutdown.
+
+use super::{Process, systemd};
+use crate::api::cluster::Cluster;
+use crate::api::run::stop_all;
+use crate::node_core::Core;
+use crate::runtimes::ctrl_c;
+use crate::sync::lock;
+use crate::sync::oneshot::oneshot;
+use crate::{Error, Result, StopError};
+use futures_util::future::{Either, select, select_all};
+use log::Level;
+use std::error::Error as StdError;
+use std::future::pending;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How often a starting process checks whether it can report readiness to systemd.
+const READY_POLL: Duration = Duration::from_millis(50);
+
+/// The output of a future for [`Process::run_until`]: `()`, or a `Result` whose error converts to a boxed
+/// error.
+pub trait Outcome {
+    /// Converts the output to the result of `run_until`.
+    ///
+    /// # Errors
+    ///
+    /// Returns the error that the output contains.
+    fn into_result(self) -> Result;
+}
+
+impl Outcome for () {
+    fn into_result(self) -> Result {
+        Ok(())
+    }
+}
+
+impl<T, E: Into<Box<dyn StdError + Send + Sync>>> Outcome for std::result::Result<T, E> {
+    fn into_result(self) -> Result {
+        self.map(drop).map_err(Error::from_boxed)
+    }
+}
+
+impl Process {
+    /// Runs `server` until it completes or a node stops, then [stops](Process::stop) all nodes.
+    ///
+    /// In a process created by [`Process::from_env`], ctrl-c and `SIGTERM` also end the call. After a signal,
+    /// [`Process::ready`] fails, but the nodes and `server` keep running until `server` completes or the
+    /// [drain timeout](Process::with_drain_timeout) expires. This lets a load balancer move traffic away. A
+    /// second signal exits immediately.
+    ///
+    /// Under systemd, this sends `READY=1` as soon as the process is ready. If that takes longer than 40 s,
+    /// or the program never calls this method, `READY=1` is sent anyway, so that a missing quorum
+    /// does not block the machine's startup.
+    ///
+    /// ```
+    /// # struct Shop;
+    /// # #[devts::node("shop")] impl devts::Node for Shop {}
+    /// # fn main() -> devts::Result { devts::block_on(async {
+    /// let process = devts::Process::new(());
+    /// process.join(Shop).await?;
+    /// let server = async { Err::<(), _>(std::io::Error::other("port 8080 is in use")) };
+    /// let error = process.run_until(server).await.unwrap_err();
+    /// assert_eq!(error.to_string(), "port 8080 is in use");
+    /// # Ok(()) }) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// Returns the error of `server` once all nodes have stopped. If `server` did not fail, returns the error
+    /// of a node that did. Fails immediately if no node is running.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future drops `server` and leaves the remaining nodes running. Call [`Process::stop`] to
+    /// stop them.
+    pub async fn run_until(&self, server: impl IntoFuture<Output: Outcome>) -> Result {
+        let nodes = self.nodes();
+        let Some(first) = nodes.first() else {
+            return Err(Error::msg("the process has no running node: await `process.join(..)` first"));
+        };
+        let served = {
+            let node_stops = pin!(self.any_node_stops());
+            let supervisor = pin!(self.until_stopped_by_supervisor(first));
+            match select(select(node_stops, supervisor), pin!(server.into_future())).await {
+                Either::Left(_) => Ok(()),
+                Either::Right((output, _)) => output.into_result(),
+            }
+        };
+        served.and(self.stop().await)
+    }
+
+    /// Stops all nodes and waits until they have left the cluster.
+    ///
+    /// Work that holds a [stop guard](Cluster::delay_stop), such as a running scheduled job, finishes first,
+    /// while all nodes are still working. Then the nodes stop in the reverse of the order in which they
+    /// joined, so the `stopping` hook of a node can use the nodes that were started before it.
+    ///
+    /// # Errors
+    ///
+    /// Returns the error of a node that failed, after all nodes have stopped.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future can leave some nodes running. Calling this method again stops them.
+    pub async fn stop(&self) -> Result {
+        Ok(self.stop_nodes().await?)
+    }
+
+    pub(crate) async fn stop_nodes(&self) -> std::result::Result<(), StopError> {
+        self.begin_stopping();
+        let nodes: Vec<Cluster> = self.nodes().into_iter().rev().map(|core| Cluster { core }).collect();
+        stop_all(&nodes.iter().collect::<Vec<_>>()).await
+    }
+
+    fn begin_stopping(&self) {
+        let mut state = lock(&self.0.state);
+        let notify = !std::mem::replace(&mut state.is_stopping, true) && state.settings.is_supervised;
+        drop(state);
+        if notify {
+            systemd::notify("STOPPING=1");
+        }
+    }
+
+    /// Completes when a node has stopped, including one that joins after this call.
+    pub(crate) async fn any_node_stops(&self) {
+        let mut watched = Vec::new();
+        loop {
+            // Subscribe before reading the list, so that no join is missed in between.
+            let (sender, joined) = oneshot();
+            lock(&self.0.state).on_join.push(sender);
+            for node in self.nodes() {
+                if !watched.iter().any(|known| Arc::ptr_eq(known, &node)) {
+                    watched.push(node);
+                }
+            }
+            if watched.is_empty() {
+                return;
+            }
+            let stops = select_all(watched.iter().map(|node| Box::pin(node.wait_for_end())));
+            if let Either::Left(_) = select(stops, joined).await {
+                return;
+            }
+        }
+    }
+
+    /// Reports readiness to systemd, waits for a signal, and then for the drain timeout.
+    async fn until_stopped_by_supervisor(&self, first: &Core) {
+        let settings = lock(&self.0.state).settings.clone();
+        if !settings.is_supervised {
+            return pending().await;
+        }
+        let signal = pin!(ctrl_c());
+        let report_ready = pin!(async {
+            if systemd::is_listening() {
+                while self.ready().is_err() {
+                    first.runtime.sleep(READY_POLL).await;
+                }
+                systemd::notify("READY=1");
+            }
+            pending::<()>().await;
+        });
+        select(signal, report_ready).await;
+        self.begin_stopping();
+        let timeout = settings.drain_timeout;
+        let text = format!("received a stop signal: serving for up to {timeout:?} more before shutting down");
+        first.log_line(Level::Info, "devts", text);
+        first.runtime.sleep(timeout).await;
+    }
+}

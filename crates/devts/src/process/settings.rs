@@ -1,0 +1,220 @@
+//! The settings of a process, and how they become the options of its first node.
+
+use super::data::TemporaryDirectory;
+use super::env::{ADVERTISE, BIND, CLUSTER, DATA, EXPECT, EnvError, KEY_FILE, SEEDS, Variables};
+use crate::address;
+use crate::config::ConfigError;
+use crate::joining::error::JoinError;
+use crate::secure::Protection;
+use crate::start::builder::Options;
+use devts_proto::config::MAX_NAME;
+use devts_rt::Runtime;
+use std::net::{Ipv6Addr, SocketAddr, TcpListener};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+const DEFAULT_PORT: u16 = 2233;
+
+/// Long enough for a load balancer to notice that an instance is no longer ready.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
+/// A process that runs alone has no load balancer to wait for, only its last requests.
+const DRAIN_TIMEOUT_ALONE: Duration = Duration::from_secs(1);
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Settings {
+    pub(super) seeds: Vec<String>,
+    pub(super) expect: Option<usize>,
+    pub(super) cluster: Option<String>,
+    pub(super) bind: Option<String>,
+    pub(super) advertise: Option<String>,
+    pub(super) hostname: Option<String>,
+    pub(super) security: Option<Protection>,
+    pub(super) data: Option<PathBuf>,
+    /// Set if `data` is to be removed afterwards.
+    pub(super) temporary: Option<Arc<TemporaryDirectory>>,
+    /// Set by the simulator.
+    pub(super) runtime: Option<Arc<dyn Runtime>>,
+    pub(super) drain_timeout: Duration,
+    /// Whether the settings were read from variables, so that errors should name them.
+    pub(super) has_variables: bool,
+    /// Whether this is the program's own environment, so that signals and systemd concern this process.
+    pub(super) is_supervised: bool,
+}
+
+impl Settings {
+    pub(super) fn new(seeds: Vec<String>) -> Settings {
+        let drain_timeout = if seeds.is_empty() { DRAIN_TIMEOUT_ALONE } else { DRAIN_TIMEOUT };
+        Settings { seeds, drain_timeout, ..Settings::default() }
+    }
+
+    /// Returns the settings of a simulated instance that listens on `address`, which is one of `instances`.
+    #[cfg(feature = "sim")]
+    pub(crate) fn simulated(instances: Vec<String>, address: String, runtime: Arc<dyn Runtime>) -> Settings {
+        Settings {
+            expect: Some(instances.len()),
+            bind: Some(address),
+            data: Some("data".into()),
+            runtime: Some(runtime),
+            ..Settings::new(instances)
+        }
+    }
+
+    pub(super) fn read(variables: &Variables) -> Result<Settings, EnvError> {
+        let seeds = variables.get(SEEDS)?.map(|list| parse_seeds(&list)).transpose()?.unwrap_or_default();
+        let expect = variables.get(EXPECT)?.map(|count| parse_expect(&count)).transpose()?;
+        if let Some(count @ 2..) = expect.filter(|_| seeds.is_empty()) {
+            let problem = format!("is not set, but {EXPECT} is {count}: list the addresses of the instances");
+            return Err(EnvError::new(SEEDS, problem));
+        }
+        let cluster = variables.get(CLUSTER)?;
+        if cluster.as_ref().is_some_and(|name| name.len() > MAX_NAME) {
+            return Err(EnvError::new(CLUSTER, format!("is longer than {MAX_NAME} bytes")));
+        }
+        let bind = variables.get(BIND)?.map(|text| parse_address(BIND, &text, DEFAULT_PORT)).transpose()?;
+        let port = bind.as_deref().map_or(DEFAULT_PORT, port_of);
+        let advertise = variables.get(ADVERTISE)?.map(|text| parse_address(ADVERTISE, &text, port));
+        Ok(Settings {
+            expect,
+            cluster,
+            bind,
+            advertise: advertise.transpose()?,
+            hostname: variables.get("HOSTNAME").unwrap_or_default(),
+            security: variables.security()?,
+            data: variables.get(DATA)?.map(PathBuf::from),
+            has_variables: true,
+            ..Settings::new(seeds)
+        })
+    }
+
+    pub(super) fn runs_alone(&self) -> bool {
+        self.seeds.is_empty()
+    }
+
+    /// Fills in the options of the first node that its builder has left unset.
+    pub(super) fn apply(&self, options: &mut Options) -> Result<(), JoinError> {
+        options.seeds.clone_from(&self.seeds);
+        if options.config.engine.expect == 0 {
+            options.expect = options.expect.or(self.expect).or(self.runs_alone().then_some(1));
+        }
+        if options.config.engine.cluster.is_empty() {
+            options.cluster = options.cluster.take().or_else(|| self.cluster.clone());
+        }
+        options.security = options.security.take().or_else(|| self.security.clone());
+        options.runtime = options.runtime.take().or_else(|| self.runtime.clone());
+        options.bind = options.bind.take().or_else(|| self.bind.clone());
+        options.advertise = options.advertise.take().or_else(|| self.advertise.clone());
+        if !self.has_variables {
+            return Ok(());
+        }
+        if self.runs_alone() {
+            log::info!(target: "devts", "{SEEDS} is not set: running as a single instance");
+        }
+        if options.bind.is_none() {
+            options.bind = self.default_bind(options)?;
+        }
+        if options.advertise.is_none() {
+            options.advertise = self.default_advertise(options)?;
+        }
+        Ok(())
+    }
+
+    /// Returns `None` for a free port on loopback.
+    fn default_bind(&self, options: &Options) -> Result<Option<String>, JoinError> {
+        if options.security.is_none() {
+            // A loopback port could never be reached from there, and the join would only time out.
+            let remote = self.seeds.iter().chain(&options.advertise).find(|address| !is_loopback(address));
+            return remote.map_or_else(|| Ok(options.advertise.clone()), |remote| Err(key_required(remote)));
+        }
+        if let Some(advertised) =
+            options.advertise.as_ref().filter(|address| port_of(address) != DEFAULT_PORT)
+        {
+            log::warn!(
+                target: "devts",
+                "advertising {advertised} but listening on port {DEFAULT_PORT}: set {BIND} unless that port is forwarded"
+            );
+        }
+        let has_ipv6 = TcpListener::bind((Ipv6Addr::UNSPECIFIED, 0)).is_ok();
+        Ok(Some(format!("{}:{DEFAULT_PORT}", if has_ipv6 { "[::]" } else { "0.0.0.0" })))
+    }
+
+    /// Returns `None` for the bound address.
+    fn default_advertise(&self, options: &Options) -> Result<Option<String>, JoinError> {
+        let bound = options.bind.as_ref().and_then(|bind| bind.parse::<SocketAddr>().ok());
+        let Some(bound) = bound.filter(|bound| bound.ip().is_unspecified()) else { return Ok(None) };
+        match &self.hostname {
+            Some(hostname) => Ok(Some(format!("{hostname}:{}", bound.port()))),
+            None if options.security.is_none() => Err(key_required(bound)),
+            None => Err(JoinError::Config(ConfigError {
+                field: ADVERTISE.into(),
+                must: format!(
+                    "set to the address at which the other instances reach this one, such as `10.0.0.7:{}`",
+                    bound.port()
+                ),
+            })),
+        }
+    }
+
+    /// Rewrites an error of the first node, so that it names a variable instead of a builder method.
+    pub(super) fn name_variable(&self, error: JoinError) -> JoinError {
+        match error {
+            error if !self.has_variables => error,
+            JoinError::NotLoopback(error) => key_required(error.address),
+            JoinError::Address { what: "bind", address, source } if self.bind.as_ref() == Some(&address) => {
+                JoinError::Address { what: BIND, address, source }
+            }
+            JoinError::Address { what: "advertise", address, source } => {
+                JoinError::Address { what: ADVERTISE, address, source }
+            }
+            JoinError::Config(error) if error.field == "expect" && self.expect.is_some() => {
+                JoinError::Config(ConfigError { field: EXPECT.into(), ..error })
+            }
+            error => error,
+        }
+    }
+}
+
+fn key_required(address: impl std::fmt::Display) -> JoinError {
+    let must = format!(
+        "set, because {address} is not a loopback address: create a key with `devts keygen cluster.keys`, and \
+         copy it to every instance"
+    );
+    JoinError::Config(ConfigError { field: KEY_FILE.into(), must })
+}
+
+fn parse_seeds(list: &str) -> Result<Vec<String>, EnvError> {
+    let parse = |text| {
+        let seed = parse_address(SEEDS, text, DEFAULT_PORT)?;
+        address::seed(&seed).map_err(|why| EnvError::new(SEEDS, format!("is invalid: {text:?} {why}")))
+    };
+    address::split(list).map(parse).collect()
+}
+
+fn parse_expect(text: &str) -> Result<usize, EnvError> {
+    let problem = || format!("is {text:?}: set it to the number of instances, such as 3");
+    text.parse().ok().filter(|count| *count > 0).ok_or_else(|| EnvError::new(EXPECT, problem()))
+}
+
+/// Parses `host:port`, or a host that gets `default_port`.
+fn parse_address(variable: &str, text: &str, default_port: u16) -> Result<String, EnvError> {
+    let parsed = address::parse(text).or_else(|why| {
+        let with_port = address::parse(&format!("{text}:{default_port}"));
+        // Without a colon only the host can be wrong, and the second error says how.
+        with_port.map_err(
+            |host_error| if text.contains(':') || text.parse::<u64>().is_ok() { why } else { host_error },
+        )
+    });
+    parsed.map_err(|why| EnvError::new(variable, format!("is invalid: {text:?} {why}")))
+}
+
+fn port_of(address: &str) -> u16 {
+    address.rsplit(':').next().and_then(|port| port.parse().ok()).unwrap_or(DEFAULT_PORT)
+}
+
+fn is_loopback(address: &str) -> bool {
+    let Ok(address) = address::parse(address) else { return true }; // the join reports it
+    match address.parse::<SocketAddr>() {
+        Ok(address) => address.ip().is_loopback(),
+        Err(_) => address.to_ascii_lowercase().starts_with("localhost:"),
+    }
+}
