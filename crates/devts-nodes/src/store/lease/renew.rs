@@ -309,7 +309,8 @@ impl Claim {
             // every poll of the work is directly preceded by a check that the lease is valid.
             poll_fn(|cx| {
                 lease.ownership.waker.register(cx.waker());
-                if lease.ownership.is_stopping() {
+                // Other nodes of the process may stop before this one, and the work must not see them fail.
+                if lease.ownership.is_stopping() || node.is_stopping() {
                     return Poll::Ready(Ended::Stopped);
                 }
                 if lease.ownership.is_given_up() {
@@ -334,6 +335,14 @@ impl Claim {
             })
             .await
         };
+        if matches!(ended, Ended::Stopped) {
+            // Keep the claim for the `stopping` hook. A release from here could be cut short by the stop.
+            poll_fn(|cx| {
+                lease.ownership.waker.register(cx.waker());
+                if lease.ownership.is_stopping() { Poll::Ready(()) } else { Poll::Pending }
+            })
+            .await;
+        }
         // Release the lease only now that the work has been dropped.
         drop(self);
         // Work often fails because its node is stopping. Report that as a stop, not as a failure.

@@ -205,6 +205,12 @@ impl Replica {
         from_core(self.raft.log().last_position())
     }
 
+    /// Whether this node knows the leader and has applied an entry of its term, and with it all earlier
+    /// commits.
+    pub(crate) fn is_current(&self) -> bool {
+        self.term() > 0 && self.leader().is_some() && self.applied_at().term == self.term()
+    }
+
     pub(crate) fn term(&self) -> u64 {
         self.raft.current_term().get()
     }

@@ -48,12 +48,13 @@ impl Server {
         Box::pin(async move {
             if cx.expected() == 0 {
                 return Err(devts::Error::msg(
-                    "a `Store` needs to know its number of voters: add `.expect(3)` to `join`",
+                    "a `Store` needs to know its number of voters: set `DEVTS_EXPECT`, or add `.expect(3)` to `join`",
                 ));
             }
             let opened = self.open_disk(cx).await;
             self.opened(opened.map_err(|error| self.explain(error))?, cx).map_err(devts::Error::msg)?;
             self.restart_timer(cx);
+            self.publish_readiness(cx);
             Ok(())
         })
     }

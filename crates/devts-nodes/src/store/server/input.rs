@@ -23,6 +23,7 @@ impl Server {
         self.machine.tick(self.replica.as_ref().map(Replica::applied_at).unwrap_or_default(), cx.now());
         self.advance(cx);
         self.heartbeat_during_write(cx);
+        self.publish_readiness(cx);
         if let Some(open) = self.open_backup.take_if(|open| open.has_expired(cx.now())) {
             discard(cx, open);
         }

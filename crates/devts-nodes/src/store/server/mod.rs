@@ -63,6 +63,8 @@ pub(crate) struct Server {
     open_backup: Option<OpenBackup>,
     /// Whether the disk has persisted which store it belongs to.
     has_joined_store: bool,
+    /// Whether this node has applied a leader's commits since it started or last had no quorum.
+    has_caught_up: bool,
     /// Whether a checkpoint is being written. Appends to the write-ahead log continue meanwhile.
     writes_checkpoint: bool,
     members: Members,
@@ -94,6 +96,7 @@ impl Server {
             backup: None,
             open_backup: None,
             has_joined_store: false,
+            has_caught_up: false,
             writes_checkpoint: false,
             members: Members::default(),
             votes: Votes::default(),

@@ -81,6 +81,28 @@ impl Server {
         ledgers.map(|(name, ledger)| (name.to_owned(), ledger.runs)).collect()
     }
 
+    /// Reports to the process whether calls to the store can succeed.
+    ///
+    /// An election does not make a node unready. Calls wait for it, and all instances would otherwise leave
+    /// the load balancer at the same time.
+    pub(crate) fn publish_readiness(&mut self, cx: &Cx) {
+        let has_quorum = self.has_joined_store && self.is_serving();
+        self.has_caught_up =
+            has_quorum && (self.has_caught_up || self.replica.as_ref().is_some_and(Replica::is_current));
+        if self.has_caught_up {
+            cx.mark_ready();
+        } else if has_quorum {
+            cx.mark_not_ready("the store is electing a leader or catching up with it");
+        } else if self.replica.is_some() {
+            cx.mark_not_ready("the store has no quorum");
+        } else {
+            cx.mark_not_ready(format_args!(
+                "a new store needs all {} instances for its first start, and an existing one a quorum",
+                cx.expected()
+            ));
+        }
+    }
+
     pub(crate) fn publish_gauges(&mut self, cx: &mut Cx) {
         let status = self.status_without_leases(cx.now());
         GAUGES.iter().for_each(|(name, text, value)| cx.set_gauge(name, text, value(&status)));
