@@ -190,8 +190,8 @@ impl fmt::Display for Incompatible {
         }
         write!(
             f,
-            "event `{name}` version {version} is defined differently here (shape {ours:016x}) and in node \
-             {origin} (shape {theirs:016x}): use one definition, or increment the version of the newer one"
+            "event `{name}` version {version} is defined differently here (schema {ours:016x}) and in node \
+             {origin} (schema {theirs:016x}): use one definition, or increment the version of the newer one"
         )
     }
 }
