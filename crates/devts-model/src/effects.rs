@@ -8,8 +8,8 @@ use std::sync::Arc;
 /// because no rule waits longer than that.
 const CHECK_EVERY: u8 = 12;
 
-/// The maximum number of turns per node in one round. Reaching this limit means that the views never
-/// stabilize.
+/// The maximum number of times that each node acts in one round. Reaching this limit means that the views
+/// never stabilize.
 const MAX_TURNS: usize = 20;
 
 /// Returns the `order`-th permutation of `0..count`, in lexicographic order.
@@ -170,7 +170,7 @@ impl World {
         }
     }
 
-    /// Mirrors `Engine::on_digest`: neighbours whose views differ send each other their full view.
+    /// Mirrors `view_sync::on_digest`: neighbours whose views differ send each other their full view.
     fn compare(&mut self) {
         for (a, b) in self.pairs() {
             let (Some(a_side), Some(b_side)) = (&self.nodes[a], &self.nodes[b]) else { continue };
@@ -194,7 +194,8 @@ impl World {
         }
     }
 
-    /// Moves each node's outgoing frames onto the wires, and tears down the links that the nodes have closed.
+    /// Moves each node's outgoing frames into the queues of frames in flight, and tears down the links that
+    /// the nodes have closed.
     fn settle(&mut self) {
         let count = self.nodes.len();
         for number in 0..count {

@@ -25,8 +25,9 @@ impl Hash for World {
     }
 }
 
-/// All incarnation numbers and report numbers that occur in a state, sorted. The first element of each pair
-/// identifies the counter: a `Life`, or an observer and its subject.
+/// All incarnation numbers and report numbers that occur in a state, sorted. Each entry pairs a counter's id
+/// with its value. The id stands for a `Life` in `incarnations`, and for an observer and its subject in
+/// `reports`.
 #[derive(Default)]
 struct Ranks {
     incarnations: Vec<(u64, u64)>,
@@ -172,8 +173,8 @@ impl Key<'_> {
             .push(peer.down_at.map_or(0xff, |incarnation| self.ranks.incarnation(peer.life, incarnation)));
         match peer.liveness.heard_at() {
             Some(at) => self.age(at),
-            // The peer has never been heard, so derive the length of the silence from the time until its next
-            // deadline.
+            // No frame has ever arrived from the peer, so derive the length of its silence from the time
+            // until its next deadline.
             None => self.until(peer.liveness.deadline(now, config)),
         }
     }

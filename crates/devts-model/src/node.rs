@@ -13,12 +13,12 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The subset of frames that the membership protocol uses.
 #[derive(Clone, Debug)]
 pub enum Frame {
-    /// Claims about the sender or other nodes.
+    /// Membership claims about the sender or other nodes.
     Members(Vec<Claim>),
     /// Failure detector reports.
     Reports(Vec<Report>),
-    /// Sent on a new link to notify the receiver that the sender had declared it failed at this incarnation
-    /// number.
+    /// Sent on a new link to a node that the sender had declared failed. Holds the process and incarnation
+    /// number that were declared failed.
     WasDown(Life, u32),
 }
 
@@ -31,7 +31,7 @@ pub enum Bug {
     WitnessesIgnored,
     /// A failed member is never readmitted.
     NoReturn,
-    /// A peer that still lists a failed member is not corrected.
+    /// A node does not correct a peer that still has a failed member in its view.
     NoCorrection,
     /// A member does not refute its removal if some observer still hears from it.
     NoRefutation,
@@ -59,12 +59,12 @@ pub struct Node {
     pub(crate) closed: Vec<NodeId>,
     /// The number of view changes in this step.
     pub(crate) changes: u8,
-    /// Whether the node originated a claim or report in this step, as opposed to forwarding one.
+    /// Whether the node created a membership claim or report in this step, as opposed to forwarding one.
     pub(crate) sent_own: bool,
     bug: Option<Bug>,
 }
 
-/// Returns the initial claim of a newly started process.
+/// Returns the initial membership claim of a newly started process.
 pub(crate) fn first_claim(life: Life) -> Claim {
     let address = std::net::SocketAddr::from(([127, 0, 0, 1], 1));
     let kind = String::new();
@@ -101,10 +101,9 @@ impl Node {
         self.peers.get(&node).is_some_and(|peer| peer.linked)
     }
 
-    // ---- links
-    // ---------------------------------------------------------------------------------------------
+    // ---- links ----
 
-    /// Records the peer's claim from a handshake. Mirrors `on_hello` and `admit_peer`.
+    /// Records the peer's membership claim from a handshake. Mirrors `on_hello` and `admit_peer`.
     pub(crate) fn on_handshake(&mut self, now: Instant, claim: &Claim) {
         self.learn_claim(now, Some(claim.life.node), claim);
     }
@@ -152,7 +151,7 @@ impl Node {
         self.members.view().map(|claim| (claim.life, claim.incarnation)).collect()
     }
 
-    /// Mirrors `Engine::send_full_view`.
+    /// Mirrors the engine's `send_view` and `send_standing_reports`.
     pub(crate) fn send_full_view(&mut self, now: Instant, peer: Life) {
         let claims = self.members.view().filter(|claim| claim.life != peer).cloned().collect();
         self.out.push((peer.node, Frame::Members(claims)));
@@ -162,8 +161,7 @@ impl Node {
         }
     }
 
-    // ---- frames
-    // --------------------------------------------------------------------------------------------
+    // ---- frames ----
 
     /// Mirrors `Engine::on_frame`.
     pub(crate) fn receive(&mut self, now: Instant, from: NodeId, frame: Frame, config: &Config) {
@@ -243,7 +241,7 @@ impl Node {
         self.broadcast(None, &Frame::Members(vec![me]));
     }
 
-    /// Mirrors `Engine::correct_claims`.
+    /// Mirrors `view_sync::correct_claims`.
     fn correct_claims(&mut self, now: Instant, to: NodeId, claims: &[Claim]) {
         if self.bug == Some(Bug::NoCorrection) {
             return;
@@ -262,10 +260,9 @@ impl Node {
         }
     }
 
-    // ---- reports and verdicts
-    // ------------------------------------------------------------------------------
+    // ---- reports and verdicts ----
 
-    /// Mirrors `Engine::on_reports`.
+    /// Mirrors `Detector::on_reports`.
     fn on_reports(&mut self, now: Instant, from: NodeId, reports: &[Report]) {
         let me = self.me().node;
         let known = |node: NodeId| node == me || self.members.get(node).is_some();

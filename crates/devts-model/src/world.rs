@@ -24,11 +24,11 @@ pub struct Faults {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Granularity {
     /// Whether each frame delivery, timer and new link is a separate step. If not, a step is a round in which
-    /// the nodes take turns in some order. On its turn, a node establishes its links, optionally fires its
-    /// timer, receives all pending frames, and fires its timer.
+    /// the nodes act one after another in some order. When a node acts, it establishes its links, optionally
+    /// fires its timer, receives all pending frames, and fires its timer.
     pub frames: bool,
-    /// Whether faults can occur while frames are in flight. With rounds, this means after the first node's
-    /// turn.
+    /// Whether faults can occur while frames are in flight. With rounds, this means that a fault can occur
+    /// after the first node has acted.
     pub abrupt: bool,
     /// Whether dials can be refused. If not, a node detects a lost peer only by timeout.
     pub refusals: bool,
@@ -55,8 +55,11 @@ pub enum Step {
     Deliver(usize, usize),
     /// The node's timer fires and changes its state.
     Timer(usize),
-    /// A round. The fields are the index of the permutation in which the nodes take turns, whether each node
-    /// fires its timer before receiving, and whether all nodes take a turn or only the first.
+    /// A round in which the nodes act one after another. The fields are:
+    ///
+    /// - the index of the permutation that gives the order of the nodes,
+    /// - whether each node fires its timer before receiving, and
+    /// - whether all nodes act, or only the first.
     Round(usize, bool, bool),
     /// The clock advances by half a grace period.
     Tick,
@@ -137,8 +140,7 @@ impl World {
         }
     }
 
-    // ---- properties
-    // ----------------------------------------------------------------------------------------
+    // ---- properties ----
 
     /// Returns the number of ticks since the last fault.
     pub fn quiet(&self) -> u8 {
@@ -201,8 +203,7 @@ impl World {
         (0..count).flat_map(move |a| (a + 1..count).map(move |b| (a, b)))
     }
 
-    // ---- possible steps
-    // ------------------------------------------------------------------------------------
+    // ---- possible steps ----
 
     /// Appends all enabled transitions to `steps`.
     pub fn steps(&self, steps: &mut Vec<Step>) {

@@ -86,8 +86,7 @@ fn assert_detected(bug: Bug, nodes: usize, faults: Faults, granularity: Granular
     println!("{bug:?}: {}", violation.expect("the model checker must find this bug"));
 }
 
-// ---- the rules
-// -----------------------------------------------------------------------------------------------
+// ---- the rules ----
 
 #[test]
 fn three_nodes_converge_after_crash_and_restart() {
@@ -146,8 +145,7 @@ mod nightly {
     }
 }
 
-// ---- the model detects deliberate bugs
-// -----------------------------------------------------------------------
+// ---- the model detects deliberate bugs ----
 
 #[test]
 fn model_detects_missing_removal_rule() {

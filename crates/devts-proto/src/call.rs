@@ -61,7 +61,7 @@ pub enum RequestError {
     NoHandler,
     /// The peer has reached its limit of concurrent requests.
     Busy,
-    /// The request is part of a cycle of turns that wait for each other.
+    /// The request is part of a cycle of handlers that wait for each other's replies.
     Deadlock,
     /// The handler failed with this error.
     Remote(String),
@@ -94,7 +94,7 @@ pub enum CallError {
     },
     /// The channel is closed.
     Closed,
-    /// The call would deadlock, because a turn would wait for itself.
+    /// The call would deadlock, because the calling handler would end up waiting for itself.
     Deadlock,
 }
 
@@ -108,8 +108,8 @@ pub enum ChannelEnd {
     NoHandler,
     /// The other end dropped the channel, failed, left or restarted.
     PeerGone,
-    /// The other end refused the channel, because it is stopping or this node has too many channels open to
-    /// it.
+    /// The other end refused the channel, either because that node is stopping or because this node already
+    /// has too many channels open to it.
     Busy,
 }
 

@@ -1,4 +1,5 @@
-//! Plain data types carried on the wire: membership claims, observer reports and event headers.
+//! Plain data types carried on the wire: membership records (*claims*), failure detector reports and event
+//! headers.
 
 use crate::id::Life;
 use alloc::string::String;
@@ -21,7 +22,7 @@ pub struct Claim {
     pub life: Life,
     /// The incarnation number, as in SWIM. Only the process itself raises it, to refute an accusation.
     pub incarnation: u32,
-    /// Raised by the process itself whenever its address, info or readiness changes.
+    /// A counter that the process raises whenever its address, info or readiness changes.
     pub revision: u32,
     /// The node has left or is leaving.
     pub left: bool,
@@ -50,7 +51,8 @@ pub enum Sight {
     Ok = 0,
     /// There was a link, but it is now silent or closed.
     Lost = 1,
-    /// The observer has not reached the process since it started or last refuted.
+    /// The observer has never reached the member since the member started, or since the member last refuted
+    /// an accusation.
     Undialable = 2,
     /// The observer has removed the member from its view. This is reported to nodes that still list the
     /// member.
@@ -123,7 +125,8 @@ pub fn event_at(bytes: &[u8]) -> Option<(usize, u16)> {
     if bytes.len() - EVENT_HEADER < len { None } else { Some((len, ty)) }
 }
 
-/// Delimits one run of consecutive events within an emitted batch.
+/// Marks where a *run*, a group of consecutive events that is sent as one frame, starts within an emitted
+/// batch.
 ///
 /// A run is at most [`crate::config::MAX_RUN`] bytes long, unless it consists of a single larger event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

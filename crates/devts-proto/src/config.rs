@@ -7,22 +7,23 @@ use core::time::Duration;
 
 /// The maximum message size of any node, in bytes, excluding headers. [`Config::max_message`] can be lower.
 pub const MAX_MESSAGE: usize = 16 << 20;
-/// The maximum size of a run of events, in bytes.
+/// The maximum size of a *run*, a batch of consecutive events that is sent as one frame, in bytes.
 ///
 /// An event with a 64 KiB payload fits together with its header and encoding overhead. Fragmenting and
 /// reassembling such events was measured to cost 50 % more.
 pub const MAX_RUN: usize = 64 * 1024 + 64;
-/// The maximum frame size: a run plus its frame header.
+/// The maximum frame size: the largest batch of events plus the frame header.
 pub const MAX_FRAME: usize = MAX_RUN + 64;
-/// The maximum length of the schema of a value that has no type table entry.
+/// The maximum length of a schema that is announced outside the table of event types, such as the schema of a
+/// snapshot.
 pub const MAX_SHAPE: usize = 32 * 1024;
-/// The maximum length of an info schema, which every member stores.
+/// The maximum length of the schema of a member's `info`. Every member stores these schemas.
 pub const MAX_INFO_SHAPE: usize = 1024;
 /// The maximum number of bytes that a peer may send up to the end of its `Hello`.
 pub const MAX_GREETING: usize = 4 * 1024;
 /// The maximum length of an event name, a node kind or an address, in bytes.
 pub const MAX_NAME: usize = 255;
-/// The maximum size of a member's `info`, in bytes. This keeps a claim below 5 KiB.
+/// The maximum size of a member's `info`, in bytes. This keeps a membership record below 5 KiB.
 pub const MAX_INFO: usize = 4 * 1024;
 /// The maximum number of membership claims per frame.
 pub const MAX_CLAIMS: usize = 64;
@@ -48,7 +49,8 @@ pub struct Config {
     /// In a full mesh, every node connects to every other node and sends its events directly. Larger clusters
     /// use a broadcast tree. All members should use the same value.
     pub full_mesh: usize,
-    /// The heartbeat interval between an observer and its subject: 10 ms to 1 min, default 500 ms (WAN: 1 s).
+    /// The heartbeat interval between an observer and the member that it monitors: 10 ms to 1 min, default
+    /// 500 ms (WAN: 1 s).
     ///
     /// Other links, which exist in clusters of more than nine members, use eight times this interval.
     pub heartbeat: Duration,
@@ -63,8 +65,9 @@ pub struct Config {
     pub silent_after: Duration,
     /// The grace period in which other members can contradict a report that a member is lost.
     ///
-    /// Such a contradiction is valid for three grace periods, and an accused member without one is removed
-    /// after at most two. Must be at least `heartbeat`. The default is 1 s (WAN: 3 s).
+    /// A report that the member is still reachable remains valid for three grace periods. Without such a
+    /// report, the accused member is removed after at most two grace periods. Must be at least `heartbeat`.
+    /// The default is 1 s (WAN: 3 s).
     pub grace: Duration,
     /// The handshake timeout, measured from accept or connect. Default 5 s.
     pub handshake: Duration,
@@ -83,9 +86,10 @@ pub struct Config {
     pub forget_after: Duration,
     /// The size of the event history in bytes, shared by all origins. Default 16 MiB.
     ///
-    /// Each emitter may be ahead of its slowest receiver by half of its share, which is 128 KiB if 64 members
-    /// emit. Only event bytes are counted. Large batches stay in the buffer in which they were emitted or
-    /// received, so actual memory use can be up to five times as high.
+    /// Each emitter gets a share of the history, and may be ahead of its slowest receiver by half of that
+    /// share. With 64 emitting members, that is 128 KiB. Only event bytes are counted. Large batches stay in
+    /// the buffer in which they were emitted or received, so actual memory use can be up to five times as
+    /// high.
     pub history: usize,
     /// How many bytes of events one peer may send before this node's handlers have consumed them. The same
     /// limit applies separately to calls. Default 4 MiB.
@@ -113,7 +117,7 @@ pub struct Config {
     /// How long a member may block an emitter, or throttle it to less than half the speed of other receivers,
     /// before it is excluded from backpressure.
     ///
-    /// Unless an excluded member catches up, it sees a gap or restores a snapshot. Default 5 s.
+    /// An excluded member that does not catch up sees a gap or restores a snapshot. Default 5 s.
     pub slow_after: Duration,
     /// The CRC-32C implementation for plaintext frames. The default is portable, and a driver can set a
     /// faster one.

@@ -7,8 +7,8 @@ use alloc::vec::Vec;
 
 /// Returns a shortest path from `from` to `to` of at most `max_len` nodes, including both ends.
 ///
-/// `neighbours` returns the nodes in a given set that a node has a link to. `turn` seeds the choice among
-/// equally short paths.
+/// `neighbours(node, set)` returns the nodes in `set` to which `node` has a link. `turn` is a random seed for
+/// the choice among equally short paths.
 pub fn shortest_path(
     members: impl IntoIterator<Item = NodeId>,
     neighbours: impl Fn(NodeId, &BTreeSet<NodeId>) -> Vec<NodeId>,

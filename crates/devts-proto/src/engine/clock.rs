@@ -31,7 +31,7 @@ pub(super) struct Clock {
     /// The earliest deadline, and when it was computed.
     due: Instant,
     computed_at: Instant,
-    /// An input, command or output since `computed_at` may have moved a deadline forward.
+    /// Set if an input, command or output since `computed_at` may have made a deadline earlier.
     outdated: bool,
     housekeeping_at: Instant,
 }
@@ -141,7 +141,8 @@ impl Engine {
         self.clock.due = now;
     }
 
-    /// Garbage-collects members that departed long ago, and checks for missed events of expired origins.
+    /// Garbage-collects members that departed long ago, and reports a gap if this node turns out to have
+    /// missed events of such a member.
     fn forget_expired(&mut self) {
         for life in self.env.members.forget(self.env.now, self.env.config.forget_after) {
             self.untrack(life, Undeliverable::PeerDown);
@@ -153,7 +154,7 @@ impl Engine {
         self.events.report_missed(&mut self.env);
     }
 
-    /// Returns when the driver must next call the engine.
+    /// Returns the time at which the driver must next call the engine.
     pub(super) fn next_call(&mut self) -> Instant {
         let now = self.env.now;
         let again = self.clock.computed_at + PRECISION;
@@ -211,8 +212,8 @@ impl Engine {
         let (mut changed, mut due) = self.env.peers.take_changed(self.env.now);
         let under_way = OnceCell::new();
         let mut earliest = Instant::NEVER;
-        // Healthy peers are folded into the cached deadline. The others stay in `changed` and are recomputed
-        // every time.
+        // The deadlines of healthy peers are merged into the cached deadline. Unhealthy peers stay in
+        // `changed`, so their deadlines are recomputed every time.
         changed.retain(|node| {
             let Some(peer) = self.env.peers.get(node) else { return false };
             let (at, is_kept) = self.peer_deadline(*node, peer, &under_way);
@@ -224,8 +225,8 @@ impl Engine {
         earliest.min(due)
     }
 
-    /// Returns the deadline of a peer, and whether it can be cached because it depends only on the peer's
-    /// record.
+    /// Returns the next deadline of a peer, and whether that deadline can be cached. It can be cached if it
+    /// depends only on the peer's own record.
     ///
     /// `under_way` lazily holds the dials in progress, which are needed only for unhealthy peers.
     fn peer_deadline(&self, node: NodeId, peer: &Peer, under_way: &OnceCell<Vec<NodeId>>) -> (Instant, bool) {
@@ -256,7 +257,8 @@ fn close_stalled_handshakes(env: &mut Env) {
     }
 }
 
-/// Returns when a link times out, either in the handshake or because a joiner's sponsor has gone silent.
+/// Returns the time at which a link times out, either because its handshake has not completed or, while this
+/// node is joining, because the member that admits it has gone silent.
 #[inline]
 fn stalls_at(env: &Env, link: &Link) -> Option<Instant> {
     match link.phase {
@@ -272,8 +274,10 @@ fn sponsor_silent_at(env: &Env, sponsor: NodeId) -> Option<Instant> {
     env.peers.get(&sponsor).map(|peer| peer.any_link.silent_at(env.config.handshake))
 }
 
-/// Returns the deadline of a link's handshake. A process that holds a joiner's node id gets no more time than
-/// a silent member.
+/// Returns the deadline of a link's handshake.
+///
+/// A link that checks for another process with this node's id times out after at most `silent_after`, like a
+/// silent member.
 fn handshake_deadline(env: &Env, link: &Link) -> Instant {
     let duplicate = matches!(link.purpose, Some(DialPurpose::Duplicate { .. }));
     let time =
@@ -281,14 +285,16 @@ fn handshake_deadline(env: &Env, link: &Link) -> Instant {
     link.since + time
 }
 
-/// Returns when a link is due for its next heartbeat or standalone acknowledgement.
+/// Returns the time at which a link is due for its next heartbeat or standalone acknowledgement.
 fn next_write(env: &Env, link: &Link) -> Instant {
     let heartbeat = if link.is_active() { link.next_heartbeat(env.config.heartbeat) } else { Instant::NEVER };
     AckKind::ALL.into_iter().map(|what| link.acks.due(what)).fold(heartbeat, Instant::min)
 }
 
-/// Sends the acknowledgements that are due. All pending ones of the same kind go with them, so that one timer
-/// serves all links.
+/// Sends the acknowledgements that are due.
+///
+/// Once an acknowledgement of one kind (calls or events) is due on any link, the pending ones of that kind
+/// are sent on all links. One timer therefore serves all links.
 fn send_due_acks(env: &mut Env, events: &mut EventDelivery) {
     for what in AckKind::ALL {
         if env.now < next_ack(env, what) {
@@ -300,7 +306,7 @@ fn send_due_acks(env: &mut Env, events: &mut EventDelivery) {
     }
 }
 
-/// Returns when the next standalone acknowledgement of this kind is due.
+/// Returns the time at which the next standalone acknowledgement of this kind is due.
 fn next_ack(env: &Env, what: AckKind) -> Instant {
     env.links.values().map(|link| link.acks.due(what)).min().unwrap_or(Instant::NEVER)
 }

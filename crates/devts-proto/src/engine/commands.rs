@@ -19,9 +19,9 @@ use core::net::SocketAddr;
 impl Engine {
     /// Starts joining by dialling `seeds` seed addresses, which the driver identifies by index.
     ///
-    /// If none responds, this node founds a new cluster, unless `must_join` is set. It keeps dialling in
-    /// either case. With [`crate::Config::expect`], it founds a cluster only with a majority, regardless of
-    /// `must_join`.
+    /// If no seed responds, this node founds a new cluster, unless `must_join` is set. It keeps dialling the
+    /// seeds in either case. With [`crate::Config::expect`], it founds a cluster only with a majority,
+    /// regardless of `must_join`.
     pub fn join(&mut self, now: Instant, seeds: usize, must_join: bool) {
         self.set_now(now);
         debug_assert!(self.env.stage == Stage::Idle, "join must be called only once");
@@ -76,16 +76,18 @@ impl Engine {
         gossip::announce_self(&mut self.env);
     }
 
-    /// Declares that this node restores snapshots. Events from before its join can then be reported as a gap,
-    /// if a member of the same kind has them in its state.
+    /// Declares that this node can restore snapshots.
+    ///
+    /// The engine may then report a gap for events that were emitted before this node joined, provided that a
+    /// member of the same kind has those events in its state.
     pub fn take_states(&mut self) {
         self.events.takes_states = true;
     }
 
     /// Sets whether this node admits joiners, which it does by default.
     ///
-    /// A node that is about to stop because it is in a minority should refuse them. Otherwise it would rejoin
-    /// the same minority after every restart.
+    /// A node that is about to stop because it is in a minority should refuse joiners. Otherwise a restarted
+    /// node would rejoin the same minority every time.
     pub fn admit_joiners(&mut self, admits: bool) {
         self.join.refuses_joiners = !admits;
     }
@@ -100,7 +102,8 @@ impl Engine {
         self.events.types.get_or_insert_with(self.env.own_life(), Vec::new).extend(entries);
     }
 
-    /// Announces to peers the schema of the values named `of`, a name of at most 255 bytes.
+    /// Announces a schema to the peers. `of` names the values that the schema describes, in at most 255
+    /// bytes.
     ///
     /// A schema that is too long for a frame is sent as unknown. The name `info` refers to this node's
     /// current info, so call this after [`Engine::set_info`].
@@ -123,11 +126,12 @@ impl Engine {
         }
     }
 
-    /// Emits runs of encoded events, and returns the sequence number of the last event.
+    /// Emits a batch of encoded events, and returns the sequence number of the last event. `marks` divides
+    /// the batch into runs.
     ///
-    /// Call this only while [`Engine::may_emit`] returns `true`. The batch that crosses the limit is still
-    /// accepted. If a large batch fills at least a quarter of its buffer, the history takes the buffer and
-    /// leaves `bytes` empty. Otherwise `bytes` is unchanged.
+    /// Call this only while [`Engine::may_emit`] returns `true`. The batch that makes the send window
+    /// overflow is still accepted. If a large batch fills at least a quarter of its buffer, the event history
+    /// takes over the buffer and leaves `bytes` empty. Otherwise `bytes` is unchanged.
     pub fn emit(&mut self, now: Instant, marks: &[RunMark], bytes: &mut Vec<u8>) -> u64 {
         self.set_now(now);
         self.events.emit(&mut self.env, marks, bytes)
@@ -146,7 +150,8 @@ impl Engine {
         self.events.is_flushed(&self.env)
     }
 
-    /// Asks peers to acknowledge this node's events immediately, because a caller is waiting for that.
+    /// Asks peers to acknowledge this node's events immediately, because a caller is waiting for the
+    /// acknowledgements.
     pub fn hasten(&mut self) {
         self.events.hasten(&mut self.env);
     }
@@ -156,8 +161,8 @@ impl Engine {
         credit::consumed(&mut self.env, via, events, calls);
     }
 
-    /// Records that the node has restored a snapshot with the events up to `vector`, so that they are not
-    /// delivered again.
+    /// Records that the node has restored a snapshot that contains the events up to `vector`, so that those
+    /// events are not delivered again.
     pub fn restored(&mut self, now: Instant, vector: &Vector) {
         self.set_now(now);
         self.events.restored(&mut self.env, vector);
@@ -169,7 +174,8 @@ impl Engine {
         rpc::send_with(&mut self.env, to, ty, body, None)
     }
 
-    /// Like [`Engine::send`], but followed by either `Delivered` or `Undeliverable` with this receipt.
+    /// Like [`Engine::send`], but the engine later outputs either `Delivered` or `Undeliverable` with this
+    /// `receipt`.
     pub fn send_confirmed(
         &mut self,
         to: NodeId,
@@ -201,8 +207,8 @@ impl Engine {
         rpc::with_session(&mut self.env, to, |session| session.reply(request, outcome, body));
     }
 
-    /// Records that the handler of a request returned without replying. The reply then no longer depends on a
-    /// turn of this node, which matters for deadlock detection.
+    /// Records that the handler of a request returned without replying. Deadlock detection needs to know
+    /// this, because the reply no longer has to wait for this node's handlers.
     pub fn deferred(&mut self, to: Life, request: RequestId) {
         self.set_now(self.env.now);
         rpc::with_session(&mut self.env, to, |session| session.deferred(request));
@@ -250,7 +256,8 @@ impl Engine {
     /// Requests a snapshot from `donor`. Exactly one `StateGiven` or `StateRefused` with the id `ask`
     /// follows.
     ///
-    /// Expired origins are removed from `vector`, since a donor that joined later may not know them.
+    /// Origins that departed more than `forget_after` ago are removed from `vector`, since a donor that
+    /// joined later may not know them.
     pub fn ask_state(&mut self, donor: NodeId, ask: u64, vector: Vector, merge: bool) {
         rpc::ask_state(&mut self.env, &mut self.events, donor, ask, vector, merge);
     }

@@ -11,8 +11,8 @@ use crate::time::Instant;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-/// Maximum number of failed members dialled per maximum backoff of [`crate::Config::redial`]. With more
-/// failed members, the backoff grows proportionally.
+/// Maximum number of failed members that are dialled within one maximum backoff of [`crate::Config::redial`].
+/// If more members have failed, the backoff grows proportionally.
 pub(super) const DIALLED: u32 = 16;
 
 impl Engine {
@@ -48,8 +48,8 @@ impl Engine {
 
     /// Returns the maximum backoff between dials of a failed member.
     ///
-    /// Its former observers dial it as often as in a small cluster. Other nodes dial less often, to limit the
-    /// traffic while half of a large cluster is down.
+    /// The member's former observers dial it as often as in a small cluster. Other nodes dial less often, to
+    /// limit the traffic while half of a large cluster is down.
     pub(super) fn max_dial_backoff(&self, node: NodeId) -> Duration {
         let max_backoff = self.env.config.redial.1;
         let max_backoff = match self.detector.required_uptime(&self.env, node).is_zero() {
@@ -63,7 +63,8 @@ impl Engine {
         }
     }
 
-    /// Redials a member whose active link was lost: immediately, or after a backoff if the link was `brief`.
+    /// Redials a member whose active link was lost. The dial is immediate, unless the link was short-lived
+    /// (`brief`), in which case it follows a backoff.
     pub(super) fn redial_after_loss(&mut self, node: NodeId, brief: bool) {
         let now = self.env.now;
         let longest = self.env.config.redial_after;
@@ -120,7 +121,8 @@ fn failed_members_to_dial(env: &Env) -> u32 {
     mine as u32
 }
 
-/// Returns when a peer should next be dialled because its link is missing, silent or only a tunnel.
+/// Returns the time at which a peer should next be dialled. A peer is dialled if it has no link, if its link
+/// is silent, or if its link is a tunnel.
 pub(super) fn member_next_dial(env: &Env, node: NodeId, peer: &Peer, under_way: &[NodeId]) -> Instant {
     if env.members.alive(node).is_some() && !env.needs_link(node, peer) {
         return Instant::NEVER;

@@ -9,8 +9,8 @@ use alloc::vec::Vec;
 
 /// Sends a heartbeat on every link on which one is due soon.
 ///
-/// This also runs when a heartbeat arrives. Idle members thereby synchronise, and each wakes up a few times
-/// per second instead of once per link.
+/// This also runs when a heartbeat arrives. The heartbeats of idle members therefore become synchronised, and
+/// each member wakes up a few times per second instead of once per link.
 pub(super) fn send(env: &mut Env, events: &mut EventDelivery) {
     let now = env.now;
     let early = env.config.heartbeat - env.config.heartbeat / 4;
@@ -34,8 +34,8 @@ pub(super) fn send(env: &mut Env, events: &mut EventDelivery) {
     }
 }
 
-/// Switches a link to relaxed heartbeats if this node does not observe the peer and has nothing in flight to
-/// it.
+/// Switches a link to the longer, relaxed heartbeat interval if this node does not observe the peer and has
+/// nothing in flight to it.
 pub(super) fn relax(env: &mut Env, events: &mut EventDelivery, id: LinkId, node: NodeId) {
     let now = env.now;
     if env.neighbours.observes(node) || env.neighbours_outdated() || events.awaits_events(id) {
@@ -53,7 +53,7 @@ pub(super) fn relax(env: &mut Env, events: &mut EventDelivery, id: LinkId, node:
     }
 }
 
-/// Returns when the next heartbeat is due.
+/// Returns the time at which the next heartbeat is due.
 pub(super) fn next_due(env: &Env) -> Instant {
     let up = env.links.values().filter(|link| link.is_active());
     up.map(|link| link.next_heartbeat(env.config.heartbeat)).min().unwrap_or(Instant::NEVER)

@@ -29,8 +29,8 @@ impl Engine {
 
     /// Reports the address that a dial connected to. Must be called before [`Engine::handle_link_up`].
     ///
-    /// The address is used in reports about seeds. A joiner also redials a seed each time it resolves to a
-    /// new address.
+    /// The address is used in error reports about seeds. In addition, a joiner redials a seed each time the
+    /// seed resolves to a new address.
     pub fn handle_dialled_address(&mut self, link: LinkId, address: SocketAddr) {
         if let Some(link) = self.env.links.get_mut(&link) {
             link.remote = Some(address);
@@ -126,8 +126,8 @@ impl Engine {
         self.events.reassign_repairs(&mut self.env, link.id);
         self.events.replace_parent(&mut self.env, link.id);
         self.events.recount_receivers(&mut self.env);
-        // A sponsor that disconnects before completing its welcome leaves the seed undecided. A cluster
-        // exists there, so this node must retry instead of founding one.
+        // If a member disconnects before it has finished admitting this node, the seed stays undecided. A
+        // cluster exists there, so this node must retry instead of founding one.
         if !link.is_active() || self.env.stage_is_joining() {
             if let Some(DialPurpose::Seed(seed)) = link.purpose
                 && (link.is_active() || (lost && link.peer().is_some()))
@@ -254,8 +254,9 @@ impl Engine {
         let purpose = link.purpose;
         let has_joined_meanwhile = link.sent_hello_as_joiner && self.env.stage == Member;
         match refusal {
-            // The refusal protects another process with this id from joiners, but this node has since joined
-            // elsewhere. The next `Hello` identifies it as a member, and the newer process then wins.
+            // The refusal keeps joiners from displacing another process with this id, but this node has since
+            // joined through another member. The next `Hello` identifies this node as a member, and the newer
+            // process then wins.
             Refusal::Superseded if has_joined_meanwhile => {}
             Refusal::Superseded if self.join.looks_for_protected(&mut self.env, id, at) => return,
             Refusal::ClusterFull | Refusal::Version | Refusal::Superseded => {
@@ -341,8 +342,8 @@ impl Engine {
         dial_back::dial_back_if_asked(&mut self.env, &self.join, id);
     }
 
-    /// Handles the acceptance implied by a peer's `Resume`. A member that had refused this node counted as
-    /// silent until now.
+    /// Handles a peer's `Resume` as proof that the peer accepts this node. If the peer had refused this node
+    /// before, its frames count as a sign of life again from now on.
     pub(super) fn admitted_by_peer(&mut self, id: LinkId) {
         let Some((link, life)) = self.env.links.get_mut(&id).and_then(Link::with_peer) else { return };
         let relayed = link.relayed;
@@ -355,10 +356,11 @@ impl Engine {
 
     /// Sends the initial state on a new link: schemas, membership, reports, positions and credit.
     ///
-    /// The order matters. A joiner ignores reports until it has the view and the welcome, and ages must
-    /// precede the positions and claims that they describe.
+    /// The order matters. A joiner ignores failure detector reports until it has the view and the `Welcome`
+    /// frame. The ages of departed processes must precede the positions and membership claims of those
+    /// processes.
     pub(super) fn sync_new_link(&mut self, id: LinkId, welcome: Option<Welcome>) {
-        // A joiner syncs its links later, once its welcome is complete.
+        // A joiner sends this state later, once it has become a member.
         if self.env.stage != Member {
             return;
         }
@@ -397,8 +399,8 @@ impl Engine {
             view_sync::send_recent_reports(&mut self.env, &mut self.detector, id, since);
             view_sync::schedule_view_check(&mut self.env, id);
         }
-        // The position in the peer's own events is always sent, even if it is 0, since it starts the peer's
-        // stream.
+        // The position in the peer's own events is always sent, even if it is 0, since the peer does not
+        // start sending its events without it.
         let direct = (life, self.events.history.position(life));
         self.env.send_frame(id, &Frame::Have(alloc::vec![direct]));
         let have = self.events.advertised(&self.env).filter(|(origin, _)| *origin != life).collect();

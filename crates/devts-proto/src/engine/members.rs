@@ -1,4 +1,6 @@
 //! Applies membership changes, and updates the components of the engine in the required order.
+//!
+//! A *claim* is the gossiped membership record of one process.
 
 use super::detector::view_sync;
 use super::env::link::{Link, Phase};
@@ -24,7 +26,8 @@ impl Engine {
                 None => self.env.close_misbehaving(id, "did not send its own claim in the handshake"),
             },
             Phase::Active(_) if self.env.stage_is_joining() => {
-                // A joiner buffers claims until its welcome is complete, up to one view per link.
+                // A joiner buffers membership claims until it has become a member, up to one full view per
+                // link.
                 let early = &mut self.join.arriving.entry(id).or_default().claims;
                 let capacity = self.env.config.max_members.saturating_sub(early.len());
                 early.extend(claims.into_iter().take(capacity));
@@ -43,10 +46,11 @@ impl Engine {
         }
     }
 
-    /// Completes a handshake with the peer's claim: adds the peer to the view, activates the link and sends
-    /// `Resume`.
+    /// Completes a handshake when the peer's membership claim arrives: adds the peer to the view, activates
+    /// the link and sends `Resume`.
     ///
-    /// A sponsor captures its version vector as the joiner's baseline *before* it announces the joiner.
+    /// If the peer is joining, this node's version vector becomes the joiner's *baseline*, after which it
+    /// receives events. The vector is captured *before* the joiner is announced.
     fn admit_peer(&mut self, id: LinkId, claim: Claim) {
         let life = claim.life;
         if self.env.peers.get(&life.node).is_some_and(|peer| peer.life == life)
@@ -82,23 +86,24 @@ impl Engine {
         }
     }
 
-    /// Builds the welcome for a joiner from this node's current state.
+    /// Builds the welcome for a joiner: its initial event positions, the possible snapshot donors, and the
+    /// former members.
     fn welcome_for(&self, joiner: Life) -> Welcome {
         let mut remembered = self.env.members.departed();
         let before = self.env.members.alive(joiner.node).filter(|claim| claim.life != joiner);
         // The node may have restarted before its previous process was detected as failed.
         remembered.extend(before.cloned());
         Welcome {
-            // Include expired origins. A node that was offline for hours does not know that they expired, and
-            // would announce them.
+            // Include origins that departed more than `forget_after` ago. A node that was offline for hours
+            // does not know that they expired, and would announce them.
             baseline: self.events.history.vector().into_iter().collect(),
             donors: donors_for(&self.env, joiner.node),
             remembered,
         }
     }
 
-    /// Applies a list of claims. `eager` is set right after joining, when neighbours are chosen only once all
-    /// members are known.
+    /// Applies a list of membership claims. `eager` is set right after joining, when the choice of neighbours
+    /// is deferred until all members are known.
     pub(super) fn learn_claims(&mut self, via: LinkId, claims: &[Claim], eager: bool) {
         for claim in claims {
             self.learn_claim(Some(via), claim, eager);
@@ -163,8 +168,8 @@ impl Engine {
         via.and_then(|via| self.env.links.get(&via)?.active_peer()) == Some(claim.life)
     }
 
-    /// Forwards a member's update only to peers that have no link to it. In a full mesh the member has sent
-    /// it to all other peers itself.
+    /// Forwards a member's update only to the peers that have no link to that member. In a full mesh, the
+    /// member has sent the update to all other peers itself.
     fn forward_to_disconnected(&mut self, claim: &Claim) {
         let is_cut_off = |link: &&Link| {
             let to = link.active_peer().and_then(|life| self.env.members.alive(life.node));
@@ -184,8 +189,8 @@ impl Engine {
         self.detector.evidence.removed(now, node, verdict.clone());
         let jitter = self.env.rng.below(512);
         let longest = self.max_dial_backoff(node);
-        // Only the responsible nodes redial early, to avoid a thundering herd on a process that is
-        // restarting.
+        // Only the nodes that are responsible for the member redial early, to avoid a thundering herd on a
+        // process that is restarting.
         let first = if self.env.is_responsible_for(node) { self.env.config.redial.0 } else { longest };
         if let Some(peer) = self.env.peers.get_mut(&node) {
             peer.failed_at_incarnation = Some(claim.incarnation);
@@ -207,8 +212,9 @@ impl Engine {
 
     /// Clears a guest's view when it has lost contact with every member.
     ///
-    /// A guest normally learns of failures from members. This applies only in a full mesh, where live members
-    /// return with their next link. In a large cluster that would take too long.
+    /// A guest normally learns of failures from members. The view is cleared only in a full mesh, where each
+    /// live member is added again as soon as it reconnects. In a large cluster, rebuilding the view would
+    /// take too long.
     pub(super) fn remove_all_if_unheard(&mut self) {
         let env = &self.env;
         if !env.members.me().is_guest() || env.stage != Stage::Member || !env.is_mesh() {
@@ -335,8 +341,8 @@ impl Engine {
 
     pub(super) fn member_joined(&mut self, via: Option<LinkId>, claim: &Claim, eager: bool) {
         let now = self.env.now;
-        // While a whole view is being learned, the neighbour set is stale, so tracking is left to
-        // `update_neighbours`.
+        // While a whole view is being received, the set of neighbours is stale, so `update_neighbours`
+        // creates the peer record instead.
         if self.env.is_mesh() && self.env.members.count() <= self.env.config.full_mesh && !eager {
             track(&mut self.env, claim, now + YIELD_DIAL);
         }

@@ -112,8 +112,8 @@ impl Engine {
         }
     }
 
-    /// Sets the admission rule, which receives the claim and the certificate names of each directly
-    /// connecting peer.
+    /// Sets the admission rule. The rule is called with the membership claim and the certificate names of
+    /// each peer that connects directly.
     ///
     /// An error refuses the peer, and its text is sent as the reason. The rule runs while the engine handles
     /// an input, so it must return quickly.
@@ -133,8 +133,8 @@ impl Engine {
         if now >= self.env.gossip.batch.next_flush() {
             gossip::flush(&mut self.env);
         }
-        // Deadlock probes and stream ends are evaluated only when the queue is empty, so that they follow all
-        // outputs that they depend on.
+        // Deadlock probes and `Ended` outputs are evaluated only when the output queue is empty, so that they
+        // come after all outputs that they depend on.
         while !self.env.out.is_empty()
             || self.rpc.follow_probes(&mut self.env)
             || self.events.report_ends(&mut self.env)
@@ -154,7 +154,7 @@ impl Engine {
         !self.env.out.is_empty()
     }
 
-    /// Returns this node's own claim.
+    /// Returns this node's own membership record.
     pub fn me(&self) -> &Claim {
         self.env.members.me()
     }
@@ -185,8 +185,8 @@ impl Engine {
         self.events.is_expired(&self.env, origin)
     }
 
-    /// Returns whether a process departed so long ago that members no longer list it, according to this
-    /// node's records or a donor's.
+    /// Returns whether a process departed so long ago that members no longer list it. The time of departure
+    /// comes from this node's own records or from a snapshot donor.
     pub fn is_forgotten(&self, origin: Life) -> bool {
         let age = self.events.noted_age(&self.env, origin);
         age.is_some_and(|age| age >= self.env.config.forget_after * 2) && !self.env.members.is_alive(origin)
@@ -217,7 +217,8 @@ impl Engine {
         self.env.peers.get(&node).is_some_and(|peer| peer.is_stopping)
     }
 
-    /// Returns whether enough observers have lost a node that it must refute.
+    /// Returns whether so many observers have lost contact with a node that it must refute their reports to
+    /// stay in the view.
     pub fn is_suspected(&self, node: NodeId) -> bool {
         self.detector.evidence.is_suspected(node)
     }
@@ -247,13 +248,13 @@ impl Engine {
         self.events.history.bytes()
     }
 
-    /// Returns whether the sponsor's dial-back result is still pending. Sponsors of older versions do not
-    /// dial back.
+    /// Returns whether this node is still waiting for the member that admitted it to test its advertised
+    /// address. Members that run older versions do not perform this test.
     pub fn awaits_dial_back(&self) -> bool {
         self.join.awaits_dial_back(&self.env)
     }
 
-    /// Returns the node behind the first seed address that led to one.
+    /// Returns the node that was reached through the first working seed address.
     pub fn seed_node(&self) -> Option<NodeId> {
         self.join.seeds.iter().find_map(|seed| seed.leads_to)
     }

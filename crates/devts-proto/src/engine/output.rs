@@ -21,12 +21,12 @@ use core::net::SocketAddr;
 pub enum Output {
     /// Open a byte stream, then call `handle_link_up` or `handle_dial_failed` with this id.
     Dial { link: LinkId, to: Target },
-    /// The link has data to send: call [`super::Engine::transmit`] and write the result. Until then, this is
-    /// repeated at most once.
+    /// The link has data to send: call [`super::Engine::transmit`] and write the result. Until `transmit` is
+    /// called, this output is repeated at most once.
     Write(LinkId),
     /// Write `last`, with a timeout of 1 s, then close the stream. The engine has already removed the link.
     Close { link: LinkId, reason: CloseReason, last: Vec<u8> },
-    /// This node has founded a cluster or was admitted by a sponsor.
+    /// This node has founded a cluster, or has been admitted by a member (its *sponsor*).
     Joined {
         /// The existing members, sponsor first. Those of the same kind can be asked for a snapshot.
         donors: Vec<NodeId>,
@@ -51,8 +51,8 @@ pub enum Output {
     Supersedes { older: Life, address: SocketAddr },
     /// A peer has tested this node's advertised address.
     DialledBack { by: NodeId, address: SocketAddr, result: DialBack },
-    /// The schema of a named value at a peer. Precedes the first such value. Older versions do not send
-    /// schemas.
+    /// The schema of a named value of a peer, such as its snapshot. This output precedes the first such
+    /// value. Older versions do not send schemas.
     Shape {
         by: Life,
         /// The name of the value, as passed to [`super::Engine::set_shape`].
@@ -60,8 +60,8 @@ pub enum Output {
         /// The schema, or an empty string if it is unknown.
         shape: String,
     },
-    /// The schema of a node's info. Precedes the first claim with that info, unless an older version
-    /// forwarded the claim.
+    /// The schema of a node's info. This output precedes the first membership claim with that info, unless a
+    /// node that runs an older version forwarded the claim.
     Info {
         of: NodeId,
         /// The checksum of the info ([`crate::Config::checksum`]).
@@ -82,15 +82,16 @@ pub enum Output {
     /// `via` is the peer that sent them. Once they are handled, call [`super::Engine::consumed`] with `via`
     /// and `events.len()`.
     Events { origin: Life, first: u64, count: u32, events: Bytes, via: NodeId },
-    /// More events of a departed member are being fetched. They precede the events of its node's next
-    /// process.
+    /// More events of a departed member are being fetched. If that node has restarted, these events are
+    /// delivered before the events of its new process.
     Ending { origin: Life },
-    /// All events of a departed member that any member has have now been output. This follows each
-    /// [`MemberChange`] that removes a member, and each [`Output::Ending`].
+    /// The event stream of a departed member is complete: every event that any member holds has been output.
+    /// This follows each [`MemberChange`] that removes a member, and each [`Output::Ending`].
     Ended { origin: Life },
     /// No reachable node has the events `first..=last` of `origin`. Delivery continues after them.
     Gap { origin: Life, first: u64, last: u64 },
-    /// The process has been forgotten, and none of its events will follow.
+    /// The process departed so long ago that the engine has removed it from the event history. None of its
+    /// events will follow.
     Forgotten { origin: Life },
     /// A call from a peer, in the order sent. After handling it, call `consumed` with `from` and `cost`.
     Call { from: Life, call: Call, cost: usize },
@@ -120,7 +121,8 @@ pub enum Output {
         ask: u64,
         /// The version vector of the requester's state.
         vector: Vector,
-        /// Whether the requester can merge a state that is missing some of its own events.
+        /// Whether the requester can merge a snapshot that does not include all events that the requester
+        /// has.
         merge: bool,
     },
     /// The snapshot requested with `ask_state`.
@@ -152,7 +154,8 @@ pub enum DialFailure {
     Unreachable,
     /// The name resolves only to members of the view, so nothing was dialled.
     Known,
-    /// The seed's name has not resolved yet but may soon. Until then a joiner does not found a cluster.
+    /// The seed's name has not resolved yet but may soon. A joiner does not found a cluster while a seed is
+    /// in this state.
     Unresolved,
 }
 
@@ -196,7 +199,7 @@ pub enum CloseReason {
 pub struct MemberChange {
     /// The kind of change.
     pub kind: ChangeKind,
-    /// The member's claim. For `Left` and `Failed` this is its last known claim.
+    /// The member's membership record. For `Left` and `Failed` this is the last known one.
     pub member: Claim,
     /// The version of the view after this change. Each change raises it by one.
     pub version: u64,
@@ -260,7 +263,7 @@ pub struct Counters {
     pub events_delivered: u64,
     /// Duplicate events that were received and dropped.
     pub events_known: u64,
-    /// Runs that arrived out of order and were requested again.
+    /// Batches of events that arrived out of order and were requested again.
     pub runs_early: u64,
     /// Events reported as gaps.
     pub events_missed: u64,

@@ -241,7 +241,8 @@ impl Engine {
 fn on_hint(env: &mut Env, events: &mut EventDelivery, join: &mut Join, id: LinkId) {
     let link = env.links.get_mut(&id).expect("the link that delivered the frame is still open");
     let hint = link.decoder.take_hint();
-    // During the handshake, accept only padding and the schema that precedes the peer's own claim.
+    // During the handshake, accept only padding and the info schema that precedes the peer's own membership
+    // claim.
     let may_be_early = |hint: &Hint| match hint {
         Hint::Padding { .. } => true,
         Hint::Info { of, .. } => link.peer().is_some_and(|life| life.node == *of),

@@ -27,8 +27,8 @@ impl Engine {
         }
     }
 
-    /// Restores the final position of a forgotten process. Call this in the order in which the processes were
-    /// forgotten.
+    /// Restores the final position of a process that had been removed from the event history. Call this in
+    /// the order in which the processes were removed.
     pub fn restore_forgotten(&mut self, origin: Life, last: u64) {
         self.events.forgotten.raise(origin, last);
     }
@@ -73,8 +73,8 @@ impl Engine {
         })
     }
 
-    /// Returns whether this joiner continues from its disk because no member can donate a snapshot. It then
-    /// fetches the missed events as it would after a partition.
+    /// Returns whether this joiner continues from the state on its disk, which it does if no member can send
+    /// it a snapshot. It then fetches the missed events as it would after a partition.
     pub(super) fn resumes_from_disk(&self, arriving: &Arriving) -> bool {
         let kind = &self.env.members.me().kind;
         let is_donor =
@@ -83,22 +83,23 @@ impl Engine {
         has_stored && !self.env.members.others().chain(&arriving.claims).any(is_donor)
     }
 
-    /// Returns whether this node was away for so long that the members no longer remember any previous
-    /// process of it. They may then also have forgotten origins whose events it has missed.
+    /// Returns whether this node was away for so long that the members no longer remember any of its previous
+    /// processes. The members may then also have discarded the positions of origins whose events this node
+    /// has missed.
     pub fn was_away(&self) -> bool {
         self.join.was_away
     }
 
-    /// Returns the departed processes with their ages, to be passed to [`Engine::restore_age`] after a
-    /// restart.
+    /// Returns the departed processes, each with the time since its departure. Pass these to
+    /// [`Engine::restore_age`] after a restart.
     pub fn ended(&self) -> impl Iterator<Item = (Life, Duration)> {
         self.events.departed.keys().map(move |origin| (*origin, self.events.age(&self.env, *origin)))
     }
 
-    /// Restores how long a process had been departed when this node last ran.
+    /// Restores the time that had passed since a process departed, as of when this node last ran.
     ///
-    /// Without this it would count as having departed just now, and a node that restarts often would never
-    /// forget it.
+    /// Without this, the process would count as having departed just now, and a node that restarts often
+    /// would never garbage-collect it.
     pub fn restore_age(&mut self, origin: Life, age: Duration) {
         if let Some(until) = self.events.departed.get_mut(&origin) {
             *until = self.env.forget_at(age);

@@ -53,8 +53,8 @@ pub struct PeerStats {
     /// Whether the peer is in the view. If not, it has failed, and events are retained for it while the
     /// history has capacity.
     pub is_member: bool,
-    /// Whether the peer has been silent for `redial_after`, or enough observers have lost it that it must
-    /// refute.
+    /// Whether the peer has been silent for `redial_after`, or so many observers have lost contact with it
+    /// that it must refute their reports.
     pub is_suspected: bool,
     /// This node's events that the peer has not acknowledged. `None` if it acknowledges through the broadcast
     /// tree instead.
@@ -86,7 +86,8 @@ pub struct PeerStats {
 pub struct Lag {
     /// The number of unacknowledged events.
     pub events: u64,
-    /// The size of those that the history still retains, in bytes, rounded up to whole batches.
+    /// The size of the unacknowledged events that the history still retains, in bytes, rounded up to whole
+    /// batches.
     pub bytes: u64,
 }
 

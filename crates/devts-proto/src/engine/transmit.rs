@@ -20,7 +20,7 @@ use alloc::vec::Vec;
 /// Maximum bytes of one lane per write, so that a backlog in one lane does not block the others.
 pub(super) const LANE_SHARE: usize = MAX_FRAME;
 
-/// Capacity that the control frame buffer retains. More is rarely needed twice.
+/// Capacity that the buffer for control frames retains after a write. A larger burst is rarely repeated.
 const RETAINED_CAPACITY: usize = 4 * 1024;
 
 impl EventDelivery {
@@ -60,8 +60,8 @@ impl Engine {
         link.fill_first_packet(out.buffer(), buffered);
         let loaded = link.has_payload && link.is_active() && link.flow.synced;
         if loaded {
-            // On a slow link with a backlog, make two passes. The first gives each of the five classes a
-            // fifth, and the second fills the remainder by priority.
+            // On a slow link with a backlog, make two passes. The first gives each of the five traffic
+            // classes a fifth of the write, and the second fills the remainder by priority.
             let (shares, piece) = match room < LANE_SHARE && link.filled_last_write {
                 true => ([room / 5, room], (room / 2).max(1)),
                 false => ([LANE_SHARE, 0], room),
@@ -107,8 +107,8 @@ impl Engine {
         }
     }
 
-    /// Writes pending payload until `out` reaches `end`, with at most `share` bytes per lane. In small
-    /// writes, events are limited to a share too.
+    /// Writes pending payload until `out` reaches `end`, with at most `share` bytes per session lane. If
+    /// `share` is smaller than a full frame, events are limited to `share` bytes too.
     fn write_payload(&mut self, id: LinkId, out: &mut Outgoing, end: usize, (share, piece): (usize, usize)) {
         let room = |out: &Outgoing| share.min(end.saturating_sub(out.len()));
         let calls = has_lane_data(&self.env, id);
@@ -168,8 +168,8 @@ impl Engine {
     }
 }
 
-/// Returns whether this write includes the last call that a caller is waiting on, so that an acknowledgement
-/// should be requested.
+/// Returns whether to request an acknowledgement, because this write includes the last call that a caller is
+/// waiting on.
 fn has_awaited_call(env: &mut Env, id: LinkId) -> bool {
     let peer = env.links.get(&id).and_then(|link| env.peers.get_mut(&link.active_peer()?.node));
     peer.is_some_and(|peer| peer.link == Some(id) && peer.session.take_ack_request())

@@ -1,4 +1,8 @@
-//! Completes a join: applies the sponsor's welcome, or raises the boot number if another process has used it.
+//! Completes a join.
+//!
+//! The member that admits this node (the *sponsor*) sends a *welcome*, which holds the initial event
+//! positions (the *baseline*) and the possible snapshot donors. This module applies the welcome, or raises
+//! the boot number if another process has already used it.
 
 use super::dials::DIALLED;
 use super::env::neighbours::track;
@@ -67,7 +71,8 @@ impl Engine {
         }
     }
 
-    /// Handles claims about former members, sent by the sponsor or by a member that readmits this node.
+    /// Handles the membership claims of former members. They are sent by the member that admits or readmits
+    /// this node.
     pub(super) fn on_remembered(&mut self, id: LinkId, claims: Vec<Claim>) {
         if self.env.stage == Stage::Member {
             return self.remember_failed(&claims);
@@ -80,8 +85,8 @@ impl Engine {
         }
     }
 
-    /// Tracks members that failed before this node joined, since they can return. Events are retained for
-    /// them, and they are dialled.
+    /// Records the members that failed before this node joined, since they can return. This node retains
+    /// events for those members and dials them.
     pub(super) fn remember_failed(&mut self, claims: &[Claim]) {
         let now = self.env.now;
         let mut failed_count = 0;

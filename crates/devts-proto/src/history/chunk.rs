@@ -1,4 +1,7 @@
-//! Chunks, the unit of storage and eviction in a log. Each holds consecutive events in contiguous memory.
+//! Chunks, the unit of storage and eviction in the event history. Each chunk holds consecutive events of one
+//! origin in contiguous memory.
+//!
+//! A *run* is a batch of consecutive events that fits into one frame.
 
 use super::segment::{Segment, fit, walk};
 use super::{Cursor, Piece};
@@ -17,8 +20,8 @@ const MIN_SHARED_EVENT: usize = 1024;
 #[derive(Debug)]
 pub(super) enum Chunk {
     Segment(Segment),
-    /// A large run, or a single event larger than a run, in the buffer in which it was emitted or received.
-    /// `base` is the number of the origin's bytes before it.
+    /// A large batch, or a single event larger than `MAX_RUN`, kept in the buffer in which it was emitted or
+    /// received. `base` is the total size of the origin's earlier events.
     Shared {
         first: u64,
         count: u32,
@@ -52,7 +55,7 @@ impl Chunk {
         }
     }
 
-    /// Returns the bytes charged against the history's bound.
+    /// Returns how many bytes the chunk counts towards the history's memory limit.
     pub(super) fn cost(&self) -> usize {
         match self {
             Chunk::Segment(segment) => segment.cost(),
@@ -60,7 +63,7 @@ impl Chunk {
         }
     }
 
-    /// Returns the cumulative bytes of the origin before the run that contains `seq`.
+    /// Returns the total size of the origin's events before the batch that contains event `seq`.
     pub(super) fn bytes_before(&self, seq: u64) -> u64 {
         match self {
             Chunk::Segment(segment) => segment.base() + segment.run_offset(seq) as u64,
@@ -68,7 +71,7 @@ impl Chunk {
         }
     }
 
-    /// Returns the count and bytes of the whole events from `next` on that fit into `limit` bytes.
+    /// Returns as many whole events from `next` on as fit into `limit` bytes, together with their count.
     pub(super) fn piece(&self, next: u64, limit: usize) -> (u32, &[u8]) {
         match self {
             Chunk::Segment(segment) => segment.piece(next, limit),
@@ -101,7 +104,7 @@ impl Chunk {
         if let Chunk::Shared { events, .. } = self
             && events.len() > MAX_RUN
         {
-            // Always fragment such an event, since the credit may never cover all of it.
+            // Always fragment an event larger than `MAX_RUN`, since the credit may never cover all of it.
             return read_fragment(events, cursor, room.min(piece));
         }
         if cursor.offset == 0 {

@@ -1,4 +1,5 @@
-//! A bounded table of the final positions of processes that no member lists any more.
+//! A bounded table of the last sequence numbers of *forgotten* processes, which departed so long ago that no
+//! member lists them any more.
 //!
 //! Such a process may still return, and a node that was offline may have missed some of its events.
 
@@ -40,8 +41,8 @@ impl Forgotten {
         self.lives.remove(&first).map(|_| first)
     }
 
-    /// Inserts a process if `last` exceeds its stored position. Processes without events therefore take no
-    /// space.
+    /// Inserts a process if `last` exceeds its stored position. A process that emitted no events is therefore
+    /// never inserted.
     pub(crate) fn raise(&mut self, life: Life, last: u64) {
         if last > self.get(life).unwrap_or(0) {
             self.insert(life, last);
@@ -61,8 +62,8 @@ impl Forgotten {
         lives.into_iter().map(|(_, life, last)| (life, last))
     }
 
-    /// Returns the highest boot number if the table is full. An unknown process up to that number may have
-    /// been evicted.
+    /// Returns the highest stored boot number if the table is full. A process that is not in the table and
+    /// whose boot number is at most this high may have been evicted.
     pub(crate) fn evicted_upto(&self) -> Option<u64> {
         let boots = self.lives.keys().map(|life| life.boot);
         (self.lives.len() == Self::MAX).then(|| boots.max()).flatten()

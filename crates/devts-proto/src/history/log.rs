@@ -51,13 +51,13 @@ impl Log {
         LAST_SEQUENCE - self.position
     }
 
-    /// Returns the bytes charged against the history's bound.
+    /// Returns how many bytes the log counts towards the history's memory limit.
     pub(super) fn cost(&self) -> usize {
         let chunks: usize = self.chunks.iter().map(Chunk::cost).sum();
         chunks + self.assembly.as_ref().map_or(0, Assembly::cost)
     }
 
-    /// Returns the retained bytes after event `seq`, rounded up to whole runs.
+    /// Returns the size of the retained events after event `seq`, rounded up to whole batches.
     pub(super) fn bytes_after(&self, seq: u64) -> u64 {
         if seq >= self.position {
             return 0;
@@ -132,9 +132,10 @@ impl Log {
         self.chunks.push_back(chunk);
     }
 
-    /// Appends the new part of a received run of `count` events starting at `first`.
+    /// Appends the events of a received batch that are not stored yet. The batch has `count` events, starting
+    /// at sequence number `first`.
     ///
-    /// A run is accepted only if it continues the log. This is what makes delivery ordered and free of
+    /// A batch is accepted only if it continues the log. This is what makes delivery ordered and free of
     /// duplicates.
     pub(super) fn accept(&mut self, pool: &mut Pool, first: u64, count: u32, events: &Bytes) -> Accepted {
         let Some(last) = last_of(first, count) else { return Accepted::Malformed };
@@ -145,7 +146,7 @@ impl Log {
         if first > next {
             return Accepted::Early { next };
         }
-        // Runs from different peers can overlap, so skip the prefix that is already stored.
+        // Batches from different peers can overlap, so skip the prefix that is already stored.
         let known = next - first;
         let Some(new) = new_part(events, known, count) else { return Accepted::Malformed };
         let count = (u64::from(count) - known) as u32;
@@ -156,12 +157,13 @@ impl Log {
         Accepted::Deliver { first: next, count, events: new }
     }
 
-    /// Appends events recovered from disk, skipping known ones and splitting the rest into runs.
+    /// Appends events recovered from disk, skipping known ones and splitting the rest into batches that fit
+    /// into a frame.
     ///
     /// Returns `false` if earlier events are missing or `events` does not contain exactly `count` events.
     pub(super) fn restore(&mut self, pool: &mut Pool, first: u64, count: u32, events: &[u8]) -> bool {
-        // The checkpoint may already cover these events. Rewind the empty log, so that they are available to
-        // peers.
+        // The restored checkpoint may already have moved the position past these events. If the log is empty,
+        // move the position back, so that the events are stored and available to peers.
         if self.chunks.is_empty() && (1..=self.position).contains(&first) {
             self.position = first - 1;
         }
@@ -210,8 +212,8 @@ impl Log {
     fn assemble(&mut self, pool: &mut Pool, part: FragmentRef<'_>) -> bool {
         let total = part.total as usize;
         let offset = part.offset as usize;
-        // Only a first fragment starts a reassembly, and a repeated one for the same event keeps the
-        // progress.
+        // Only a first fragment starts a reassembly. A repeated first fragment of the same event does not
+        // discard the bytes received so far.
         if offset == 0 && !self.assembly.as_ref().is_some_and(|assembly| assembly.is_of(part.seq, total)) {
             self.drop_assembly(pool);
             self.assembly = Some(Assembly::new(part.seq, total));
@@ -233,8 +235,8 @@ impl Log {
         FragmentAccepted::Deliver { first: self.position, count: 1, events: event }
     }
 
-    /// Reads the next run or fragment at `cursor` and advances it. `room` is the available credit, and
-    /// `piece` is the maximum size of one read.
+    /// Reads the next batch of events or the next fragment, and advances `cursor`. `room` is the available
+    /// credit, and `piece` is the maximum size of one read.
     pub(super) fn read(&self, cursor: &mut Cursor, room: usize, piece: usize) -> Piece<'_> {
         cursor.next = cursor.next.max(1);
         if cursor.next > self.position {
@@ -296,8 +298,9 @@ impl Log {
 
     /// Returns the last sequence number of the oldest chunk if that chunk makes up most of the log.
     ///
-    /// That is the case if it is the only chunk, or a single event larger than both a run and the rest of the
-    /// log. Evicting such a chunk before it is forwarded would lose its events for all downstream nodes.
+    /// That is the case if it is the only chunk, or if it is a single event that is larger than `MAX_RUN` and
+    /// at least as large as the rest of the log. Evicting such a chunk before it is forwarded would lose its
+    /// events for all downstream nodes.
     pub(super) fn end_of_main_chunk(&self) -> Option<u64> {
         let oldest = self.chunks.front()?;
         let is_long = matches!(oldest, Chunk::Shared { events, .. } if events.len() > MAX_RUN);
@@ -381,8 +384,8 @@ fn last_of(first: u64, count: u32) -> Option<u64> {
     first.checked_add(u64::from(count) - 1).filter(|last| *last <= LAST_SEQUENCE)
 }
 
-/// Returns `events` without the first `known` events. Returns `None` if it does not contain exactly `count`
-/// events or exceeds the size of a run.
+/// Returns `events` without the first `known` events. Returns `None` if `events` does not contain exactly
+/// `count` events or is longer than `MAX_RUN`.
 fn new_part(events: &Bytes, known: u64, count: u32) -> Option<Bytes> {
     if events.len() > MAX_RUN {
         return None;

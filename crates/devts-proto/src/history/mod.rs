@@ -74,7 +74,7 @@ pub enum Piece<'a> {
     End,
 }
 
-/// The result of accepting a run.
+/// The result of accepting a *run*, a received batch of consecutive events.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Accepted {
     /// These events continue the log. They were stored and must be delivered.
@@ -86,14 +86,14 @@ pub enum Accepted {
         /// The events with their headers.
         events: Bytes,
     },
-    /// Events before the run are missing. Nothing was stored.
+    /// Events before this batch are missing. Nothing was stored.
     Early {
         /// The first missing event.
         next: u64,
     },
     /// All events were duplicates.
     Known,
-    /// The run's content does not match its count or sequence numbers. Nothing was stored.
+    /// The content of the batch does not match its count or sequence numbers. Nothing was stored.
     Malformed,
 }
 
@@ -172,8 +172,8 @@ impl History {
         self.me = me;
     }
 
-    /// Appends this node's own events and returns the last sequence number. Does nothing if there are more
-    /// than [`History::numbers_left`].
+    /// Appends this node's own events and returns the last sequence number. Does nothing if the number of
+    /// events exceeds [`History::numbers_left`].
     ///
     /// A large batch is stored without copying. `bytes` is then replaced by an empty buffer, recycled if
     /// possible.
@@ -201,7 +201,7 @@ impl History {
         LAST_SEQUENCE - self.position(self.me)
     }
 
-    /// Accepts a received run of `count` events of `origin`, starting at sequence number `first`.
+    /// Accepts a received batch of `count` events of `origin`, starting at sequence number `first`.
     pub fn accept(&mut self, origin: Life, first: u64, count: u32, events: &Bytes) -> Accepted {
         // Only `append` may extend the local log. A peer can at most echo events that exist.
         if origin == self.me {
@@ -298,7 +298,7 @@ impl History {
         self.logs.iter().map(|(origin, log)| (*origin, log.position())).collect()
     }
 
-    /// Returns the retained bytes of `origin` after event `seq`, rounded up to whole runs.
+    /// Returns the size of the retained events of `origin` after event `seq`, rounded up to whole batches.
     pub fn bytes_after(&self, origin: Life, seq: u64) -> u64 {
         self.logs.get(&origin).map_or(0, |log| log.bytes_after(seq))
     }
@@ -346,8 +346,8 @@ impl History {
 
     /// Drops the events of `origin` up to `upto`, which all members have acknowledged.
     ///
-    /// The most recent ones are kept for clusters that merge with this one later. They take an eighth of the
-    /// bound across all origins.
+    /// The most recent events are kept anyway, for clusters that merge with this one later. Across all
+    /// origins, they take an eighth of the memory limit.
     pub fn retire(&mut self, origin: Life, upto: u64) {
         let kept = self.pool.kept();
         if let Some(log) = self.logs.get_mut(&origin)
@@ -371,7 +371,7 @@ impl History {
     ///
     /// - Events above the origin's entry in `protect`.
     /// - A chunk that makes up most of its log, while `under_way` reports that it is still being sent.
-    ///   Otherwise an event larger than its origin's share could never be forwarded.
+    ///   Otherwise an event larger than its origin's share of the memory could never be forwarded.
     pub fn evict(&mut self, protect: &Vector, under_way: impl Fn(Life, u64) -> bool) -> usize {
         let mut dropped = 0;
         let mut kept = Vec::new();

@@ -1,18 +1,18 @@
-//! The history's allocator, which recycles segments and emit buffers and accounts all memory against the
-//! bound.
+//! The event history's allocator. It recycles segments and the buffers of emitted events, and counts all
+//! memory against the history's limit (the *bound*).
 
 use super::segment::{SEGMENT, SMALLEST, Segment};
 use alloc::vec::Vec;
 use bytes::Bytes;
 
-/// Maximum number of free segments to keep. These 2 MiB exceed what all links read between two
+/// Maximum number of free segments to keep. They total 2 MiB, which is more than all links read between two
 /// acknowledgements.
 const MAX_FREE: usize = 8;
 
-/// Maximum number of free buffers to keep. These 4 MiB match the default receive window of one peer.
+/// Maximum number of free buffers to keep. They total 4 MiB, the default receive window of one peer.
 const MAX_BUFFERS: usize = 16;
 
-/// Minimum number of segments in an origin's share of the bound.
+/// Minimum number of segments into which an origin's share of the memory is divided.
 ///
 /// An emitter can be half a share ahead of its slowest receiver. Those events must remain available even
 /// though the newest segment is partly empty and the oldest is about to be evicted.

@@ -45,7 +45,7 @@ pub(super) fn fit(bytes: &[u8], limit: usize) -> (u32, usize) {
     (count, at)
 }
 
-/// An index entry: the number of events and bytes before the start of a run.
+/// An index entry: the number of events and bytes that precede an appended batch in the segment.
 #[derive(Clone, Copy, Debug, Default)]
 struct Mark {
     events: u32,
@@ -61,7 +61,7 @@ pub(super) struct Segment {
     bytes: Vec<u8>,
     /// The sparse index, in ascending order. The start of the segment is implicit.
     marks: Vec<Mark>,
-    /// The start of the last run, where most reads begin.
+    /// The start of the most recently appended batch, where most reads begin.
     latest: Mark,
 }
 
@@ -135,7 +135,7 @@ impl Segment {
         self.first + u64::from(self.count) - 1
     }
 
-    /// Returns the cumulative bytes of the origin before this segment.
+    /// Returns the total size of the origin's events before this segment.
     pub(super) fn base(&self) -> u64 {
         self.base
     }
@@ -150,7 +150,7 @@ impl Segment {
         self.mark_before(seq).offset as usize
     }
 
-    /// Returns the count and bytes of the whole events from `next` on that fit into `limit` bytes.
+    /// Returns as many whole events from `next` on as fit into `limit` bytes, together with their count.
     pub(super) fn piece(&self, next: u64, limit: usize) -> (u32, &[u8]) {
         debug_assert!((self.first..=self.last()).contains(&next), "event is not in this segment");
         let start = self.place(next);
@@ -169,7 +169,8 @@ impl Segment {
         &rest[..walk(rest, 1).expect("a segment holds whole events")]
     }
 
-    /// Returns the count and byte length of the events from `start` on to send within `limit`.
+    /// Chooses how many events to send from `start` on, within `limit` bytes. Returns their count and byte
+    /// length.
     ///
     /// Stops at an index mark if that fills at least half of the limit, so that a backlog is sent without
     /// parsing every event header.

@@ -7,15 +7,15 @@ use crate::time::Instant;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-/// Number of most recently departed members sent to a joiner. They may restart soon with a clock that was set
-/// back.
+/// Number of most recently departed members that are sent to a joiner. The joiner needs their boot numbers,
+/// since such a node may restart soon with a clock that was set back.
 const RECENTLY_LEFT: usize = 256;
 
 /// Minimum number of former members to remember, however small the cluster is.
 pub(super) const MIN_REMEMBERED: usize = 64;
 
-/// Assumed membership duration of a node that failed before this node joined. The real duration is unknown
-/// and may be days.
+/// How long a node that failed before this node joined is assumed to have been a member. The real duration is
+/// unknown and may be days.
 const ASSUMED_MEMBERSHIP: Duration = Duration::from_secs(24 * 3600);
 
 /// How long a failed guest is remembered. This only needs to cover a brief disconnection.
@@ -42,9 +42,9 @@ impl Known {
 }
 
 impl Members {
-    /// Returns the claims of former members to send to a joiner.
+    /// Returns the membership claims of former members, to be sent to a joiner.
     ///
-    /// These are all failed members and the most recent ones that left. Nodes that left before this node
+    /// These are all failed members and the members that left most recently. Nodes that left before this node
     /// joined have had time to restart, and are omitted unless they keep data on disk.
     pub fn departed(&self) -> Vec<Claim> {
         let left = |known: &Known| match known.state {
@@ -96,8 +96,10 @@ impl Members {
         self.persistent_nodes.iter().any(|node| self.known.get(node).is_some_and(Known::has_left))
     }
 
-    /// Returns how many former members are remembered: the largest view size so far, which a partition cannot
-    /// exceed, but at least 64.
+    /// Returns how many former members are remembered.
+    ///
+    /// This is the largest view size so far, since a partition cannot remove more members than that. It is at
+    /// least 64.
     pub fn remembered(&self) -> usize {
         self.peak_size.max(MIN_REMEMBERED)
     }
@@ -106,10 +108,12 @@ impl Members {
         self.known.values().filter(|known| known.state != State::Alive)
     }
 
-    /// Forgets the nodes that failed or left more than `after` ago, and returns their processes.
+    /// Removes the records of the nodes that failed or left more than `after` ago, and returns their
+    /// processes.
     ///
-    /// If more than [`Members::remembered`] remain, it also evicts those with the longest absence relative to
-    /// their time as members. On a tie, the most recently started process is evicted first.
+    /// If more than [`Members::remembered`] former members remain, this also removes those with the longest
+    /// absence relative to their time as members. On a tie, the most recently started process is removed
+    /// first.
     pub fn forget(&mut self, now: Instant, after: Duration) -> Vec<Life> {
         let mut absent: Vec<_> = self
             .absent()

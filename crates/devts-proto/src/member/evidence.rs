@@ -2,7 +2,8 @@
 //!
 //! Only the latest report of each observer about each member is kept. Reports are ordered by their
 //! per-observer number, so duplicated or reordered gossip is harmless. A report applies to one incarnation
-//! number of one process, so a refutation or a restart voids it.
+//! number of one process. It becomes void when the member restarts, or when the member *refutes* it by
+//! raising its incarnation number.
 //!
 //! The caller supplies the time, each member's observers, and which reports count.
 
@@ -48,9 +49,9 @@ pub enum What {
         /// The member's incarnation number in the report.
         incarnation: u32,
     },
-    /// Enough observers lost contact that the member must refute.
+    /// So many observers lost contact that the member must refute their reports.
     Suspected(Box<Tally>),
-    /// The member refuted, and now has this incarnation number.
+    /// The member refuted the reports against it, and now has this incarnation number.
     Refuted(u32),
     /// The member was removed from the view.
     Down(Rule, Box<Tally>),
@@ -72,8 +73,9 @@ pub enum Novelty {
     Old,
     /// The report renews an earlier `Ok` from the same observer.
     Confirmation,
-    /// Another node removed the member shortly after the first. This can change the verdict, but need not be
-    /// forwarded, since one removal report is enough to make the member refute.
+    /// The report says that a node removed the member, and another node reported the same shortly before. It
+    /// can change the verdict, but need not be forwarded, since one removal report is enough to make the
+    /// member refute.
     RepeatedRemoval,
     /// The report is new and can change the verdict.
     New,
@@ -162,7 +164,7 @@ impl Evidence {
         self.latest(observer, subject).map(|latest| latest.report)
     }
 
-    /// Returns when an observer's latest report about a member was recorded.
+    /// Returns the time at which an observer's latest report about a member was recorded.
     pub fn reported_at(&self, observer: NodeId, subject: NodeId) -> Option<Instant> {
         self.latest(observer, subject).map(|latest| latest.at)
     }
@@ -173,7 +175,8 @@ impl Evidence {
         latest.applies_to(subject).then_some((latest.report.sight, latest.at))
     }
 
-    /// Returns a report that some node has removed `subject` from its view, unless that has been refuted.
+    /// Returns a report that some node has removed `subject` from its view, unless the member has refuted
+    /// that report.
     pub fn removal_report(&self, subject: &Claim) -> Option<Report> {
         self.valid(subject).map(|latest| latest.report).find(|report| report.sight == Sight::Out)
     }
@@ -187,8 +190,8 @@ impl Evidence {
 
     /// Returns the report that supersedes an outdated accusation, and when it arrived.
     ///
-    /// Returns `None` during the first grace period, in which the newer report may still be in flight to the
-    /// sender.
+    /// Returns `None` for one grace period after the newer report arrived, since it may still be on its way
+    /// to the node that sent the outdated one.
     pub fn newer_report(&self, now: Instant, outdated: &Report) -> Option<(Report, Instant)> {
         let Latest { report, at, .. } = *self.latest(outdated.observer.node, outdated.subject.node)?;
         let missed = report.is_later_than(outdated) && now >= at + self.grace;
@@ -203,8 +206,8 @@ impl Evidence {
 
     /// Returns the reports that a new neighbour needs or may have missed.
     ///
-    /// These are all reports about members that are accused, removed, or were reported on at or after
-    /// `since`. Only members for which `concern` returns `true` are included.
+    /// These are all reports about members that are accused, that have been removed, or that have a report
+    /// from `since` or later. Only members for which `concern` returns `true` are included.
     pub fn standing(&self, since: Instant, concern: impl Fn(NodeId) -> bool) -> Vec<Report> {
         let matters = |latest: &Latest| latest.accuses() || (!latest.revoked && latest.at >= since);
         let concerned = self.subjects.iter().filter(|(node, _)| concern(**node)).map(|(_, subject)| subject);
@@ -226,7 +229,7 @@ impl Evidence {
         self.valid(subject).any(Latest::accuses)
     }
 
-    /// Returns whether enough observers have lost the member that it must refute.
+    /// Returns whether so many observers have lost contact with the member that it must refute their reports.
     pub fn is_suspected(&self, node: NodeId) -> bool {
         self.subjects.get(&node).is_some_and(|subject| subject.suspected)
     }
@@ -291,11 +294,12 @@ impl Evidence {
         subject.refuted_at = Some(now);
         subject.accused_since = None;
         subject.suspected = false;
-        // Mark the accusations instead of deleting them. Their numbers are still needed to reject duplicates.
+        // Mark the accusations as revoked instead of deleting them. Their report numbers are still needed to
+        // reject duplicates.
         subject.reports.iter_mut().for_each(|latest| latest.revoked |= latest.accuses());
     }
 
-    /// Returns when a member last refuted or was readmitted.
+    /// Returns the time at which a member last refuted or was readmitted.
     pub fn refuted_at(&self, node: NodeId) -> Option<Instant> {
         self.subjects.get(&node)?.refuted_at
     }
@@ -315,8 +319,9 @@ impl Evidence {
         }
     }
 
-    /// Returns since when a member is accused, and each observer's latest report with its arrival time and
-    /// whether it is revoked. Intended for tests that compare two nodes.
+    /// Returns the time since which a member has been accused, and the latest report of each observer. Each
+    /// report comes with its arrival time and whether it is revoked. Intended for tests that compare two
+    /// nodes.
     pub fn reports_on(
         &self,
         node: NodeId,

@@ -4,8 +4,8 @@ use crate::config::Config;
 use crate::time::Instant;
 use core::time::Duration;
 
-/// Factor by which the heartbeat interval and the silence timeouts grow on a relaxed link, which no observer
-/// depends on.
+/// Factor by which the heartbeat interval and the silence timeouts grow on a *relaxed* link. A link is
+/// relaxed if failure detection does not depend on it.
 pub const RELAXED_FACTOR: u32 = 8;
 
 /// The local failure detection state for one member.
@@ -67,7 +67,7 @@ impl Liveness {
         self.relaxed = relaxed;
     }
 
-    /// Returns when normal heartbeats were requested, if no frame has arrived since.
+    /// Returns the time at which the normal heartbeat interval was requested, if no frame has arrived since.
     pub fn awaited_since(&self) -> Option<Instant> {
         (self.heard < self.since).then_some(self.since)
     }
@@ -82,7 +82,7 @@ impl Liveness {
     /// Records a refused dial, which means that the host is up but no process is listening.
     ///
     /// One refusal marks a previously connected member as gone. A member that was never reached may still be
-    /// starting, so it takes two.
+    /// starting, so two refusals are needed.
     pub fn refused(&mut self) {
         self.refused += 1;
         self.closed = true;
@@ -105,7 +105,7 @@ impl Liveness {
         self.gone
     }
 
-    /// Returns when the last frame arrived, or `None` if there never was a link.
+    /// Returns the time at which the last frame arrived, or `None` if there never was a link.
     pub fn heard_at(&self) -> Option<Instant> {
         self.had_link.then_some(self.heard)
     }
@@ -116,8 +116,8 @@ impl Liveness {
         self.since = (self.since + late).min(now);
     }
 
-    /// Returns when the member will have been silent for `silence`, scaled by [`RELAXED_FACTOR`] on a relaxed
-    /// link.
+    /// Returns the time at which the member will have been silent for `silence`. On a relaxed link, `silence`
+    /// is multiplied by [`RELAXED_FACTOR`].
     pub fn silent_at(&self, silence: Duration) -> Instant {
         self.heard.max(self.since).plus(if self.relaxed { RELAXED_FACTOR } else { 1 }, silence)
     }
@@ -133,7 +133,7 @@ impl Liveness {
         }
     }
 
-    /// Returns when the health next changes if no frame arrives.
+    /// Returns the time at which the health next changes if no frame arrives.
     pub fn deadline(&self, now: Instant, config: &Config) -> Instant {
         let redial = self.silent_at(config.redial_after);
         if redial > now { redial } else { self.silent_at(config.silent_after) }

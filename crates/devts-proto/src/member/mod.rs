@@ -1,5 +1,5 @@
-//! One node's view of the membership: the latest claim about each node, and the versioned view derived from
-//! them.
+//! One node's knowledge of the membership: the latest membership record (*claim*) of each node, and the
+//! versioned view derived from those records.
 //!
 //! [`rings`] assigns observers to members, and [`evidence`] evaluates their reports. A failed member is
 //! remembered, since the same process can return.
@@ -38,7 +38,7 @@ pub enum State {
 /// A current or former member.
 #[derive(Clone, Debug)]
 pub struct Known {
-    /// The latest claim about the node's newest process.
+    /// The latest membership record of the node's newest process.
     pub claim: Claim,
     /// The membership state.
     pub state: State,
@@ -53,13 +53,13 @@ pub struct Known {
 }
 
 impl Known {
-    /// Returns whether the node left gracefully. The stored claim does not record this.
+    /// Returns whether the node left gracefully. The `left` flag of the stored claim is not set in that case.
     pub fn has_left(&self) -> bool {
         matches!(self.state, State::Left(_))
     }
 }
 
-/// The effect of applying a claim.
+/// The effect of applying a received membership claim.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Learnt {
     /// The claim changed nothing.
@@ -69,7 +69,7 @@ pub enum Learnt {
     /// A new process joined the view and replaced an older process of the same node, which had this claim and
     /// state.
     Replaced(Claim, State),
-    /// A member has changed its claim.
+    /// A member has changed its membership claim.
     Updated {
         /// The address, info or readiness changed, which is visible to users.
         seen: bool,
@@ -80,7 +80,7 @@ pub enum Learnt {
     Left,
     /// A member that was considered failed turned out to have left.
     HadLeft,
-    /// A removed process refuted, so it is alive and should be dialled.
+    /// A removed process has refuted its removal, so it is alive and should be dialled.
     Refuted,
     /// The claim is about this node. If `true`, a newer process has this node's id. If `false`, this node
     /// must refute the claim.
@@ -212,10 +212,11 @@ impl Members {
         self.rings.subjects(node)
     }
 
-    /// Returns the claims that correct a peer which still lists an outdated process as alive.
+    /// Returns the membership claims to send to a peer whose `claim` describes a process that has since left
+    /// or been replaced.
     ///
-    /// If a newer process has since left, its arrival is sent before its departure, because a peer ignores
-    /// the departure of a process that it does not know.
+    /// If a newer process has joined and left in the meantime, its arrival is sent before its departure,
+    /// because a peer ignores the departure of a process that it does not know.
     pub fn corrections(&self, claim: &Claim) -> impl Iterator<Item = Claim> {
         let gone = |known: &&Known| known.state != State::Alive && !claim.left;
         let known = self.known.get(&claim.life.node).filter(gone);
@@ -226,8 +227,8 @@ impl Members {
         newer.map(|known| announced(known, false)).into_iter().chain(left.map(|known| announced(known, true)))
     }
 
-    /// Returns the stored claim if this node has removed the same process as failed and `claim` does not
-    /// refute that.
+    /// Returns the stored membership claim if this node has removed the same process as failed, and `claim`
+    /// does not refute the removal with a higher incarnation number.
     pub fn unrefuted_failure(&self, claim: &Claim) -> Option<&Claim> {
         let known = self.known.get(&claim.life.node).filter(|known| matches!(known.state, State::Down(_)))?;
         (known.claim.life == claim.life && known.claim.incarnation >= claim.incarnation)
@@ -244,7 +245,7 @@ impl Members {
         self.known.values().filter(|known| matches!(known.state, State::Down(_)))
     }
 
-    /// Merges a claim received from any peer into the table.
+    /// Merges a membership claim received from any peer into the table.
     pub fn learn(&mut self, claim: &Claim, now: Instant) -> Learnt {
         if claim.life.node == self.me.life.node {
             return self.learn_of_me(claim);
@@ -317,7 +318,7 @@ impl Members {
         self.version += 1;
     }
 
-    /// Merges a claim about a known process.
+    /// Merges a membership claim about a known process.
     fn refresh(&mut self, claim: &Claim, now: Instant) -> Learnt {
         let known =
             self.known.get_mut(&claim.life.node).expect("the caller has checked that the entry exists");

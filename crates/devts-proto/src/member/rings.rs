@@ -67,8 +67,8 @@ impl Rings {
         }
     }
 
-    /// Returns the observers of a member: on each ring, the nearest predecessor that is neither chosen
-    /// already nor `passed_over`.
+    /// Returns the observers of a member. Each ring contributes the member's nearest predecessor, skipping
+    /// nodes that an earlier ring has chosen and nodes for which `passed_over` returns `true`.
     ///
     /// The result has fewer than [`OBSERVERS`] entries only if there are not enough members.
     pub fn observers(&self, subject: NodeId, passed_over: impl Fn(NodeId) -> bool) -> Vec<NodeId> {

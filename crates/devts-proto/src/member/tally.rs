@@ -1,7 +1,7 @@
 //! The thresholds and rules by which observers' reports remove a member.
 //!
-//! A single member that still hears from the subject vetoes its removal. Without a veto, stronger evidence
-//! removes the subject sooner:
+//! The member that the reports are about is their *subject*. A single member that still hears from the
+//! subject vetoes its removal. Without a veto, stronger evidence removes the subject sooner:
 //!
 //! | evidence | delay |
 //! |---|---|
@@ -21,8 +21,9 @@ pub struct Thresholds {
     /// A majority of the observers. This many `Lost` reports remove the member, unless another member vouches
     /// for it.
     pub high: usize,
-    /// A quarter of the observers, but at least one. This many `Lost` reports make the member suspected, and
-    /// it must refute unless as many members vouch for it. Fewer reports are treated as noise.
+    /// A quarter of the observers, but at least one. This many `Lost` reports make the member suspected. The
+    /// member must then refute the reports, unless equally many members vouch for it. Fewer reports are
+    /// treated as noise.
     pub low: usize,
 }
 
@@ -60,7 +61,7 @@ pub struct Tally {
 }
 
 impl Tally {
-    /// Returns whether enough observers have lost the member that it must refute.
+    /// Returns whether so many observers have lost contact with the member that it must refute their reports.
     pub(super) fn is_suspect(&self) -> bool {
         self.lost.len() >= Thresholds::of(self.observers).low
     }

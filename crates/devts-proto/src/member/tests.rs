@@ -1,4 +1,4 @@
-//! Tests the rules for merging claims, and that the result is independent of their order.
+//! Tests the rules for merging membership claims, and that the result is independent of their order.
 
 use super::departed::MIN_REMEMBERED;
 use super::*;
@@ -66,7 +66,8 @@ fn full_cluster_accepts_only_restarts_of_its_members() {
     assert_eq!(members.me().incarnation, u32::MAX);
 }
 
-/// This node cannot know how long such a member had been running, so it assumes a long membership.
+/// This node cannot know how long a member that failed before the join had been running, so it assumes a long
+/// membership.
 #[test]
 fn short_lived_members_are_forgotten_before_members_that_failed_before_the_join() {
     let at = |minutes| Instant::from_origin(Duration::from_secs(60 * minutes));

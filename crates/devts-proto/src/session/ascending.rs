@@ -1,8 +1,8 @@
 //! A sorted map for keys that are inserted and removed in roughly ascending order, such as request ids and
 //! deadlines.
 //!
-//! Operations at either end take constant time. Others move up to half of the entries, which takes less than
-//! a microsecond for a thousand requests.
+//! Operations at either end take constant time. Other operations move up to half of the entries, which takes
+//! less than a microsecond for a thousand requests.
 
 use alloc::collections::VecDeque;
 

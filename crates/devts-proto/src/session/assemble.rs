@@ -37,8 +37,8 @@ impl Inbound {
         Some(self.boundary + self.expected.map_or(MAX_VARINT, |(_, whole)| whole) as u64)
     }
 
-    /// Strips the already received prefix from `bytes`, which start at `offset`. Fails if they would leave a
-    /// hole.
+    /// Strips the already received prefix from `bytes`, which start at `offset`. Fails if `offset` is beyond
+    /// the bytes received so far.
     pub(super) fn fresh(&self, offset: u64, mut bytes: Bytes) -> Result<Bytes, SessionError> {
         if offset > self.received || offset.checked_add(bytes.len() as u64).is_none() {
             return Err(SessionError::Gap);

@@ -1,8 +1,8 @@
 //! The channels of a session, with per-channel flow control.
 //!
 //! Credit is counted in *weight*: a message's body length plus [`OVERHEAD`], so that empty messages are
-//! limited too. The receiver grants the weight that it has consumed plus its window. A message needs credit
-//! for at most half a window, since a larger one could otherwise never be sent.
+//! limited too. The receiver grants the weight that it has consumed plus its window. Sending a message never
+//! requires more than half a window of free credit. Without that cap, a large message could never be sent.
 
 use crate::id::ChannelId;
 use alloc::collections::{BTreeMap, VecDeque};
@@ -61,8 +61,8 @@ impl Channel {
         self.sent + self.max_weight() <= self.limit
     }
 
-    /// Marks `bytes` of message bodies as consumed, in order. Only one empty message is consumed per call,
-    /// since the application reports each separately.
+    /// Marks `bytes` of message bodies as consumed, oldest first. At most one empty message is consumed per
+    /// call, since the application reports each empty message separately.
     fn consume(&mut self, bytes: usize) {
         self.partly_read += bytes;
         let mut any = false;
@@ -223,7 +223,8 @@ impl Channels {
         Arrival::Accepted
     }
 
-    /// Marks `bytes` as consumed. Returns a new limit to grant once it has grown by half a window.
+    /// Marks `bytes` as consumed. Returns a new credit limit for the peer once the limit can be raised by
+    /// half a window.
     pub(super) fn consumed(&mut self, id: ChannelId, bytes: usize) -> Option<u64> {
         let channel = self.map.get_mut(&id)?;
         channel.consume(bytes);

@@ -71,9 +71,11 @@ impl Session {
         self.received_requests.defer(request);
     }
 
-    /// Sends a deadlock probe, which states that a turn of this node is waiting for the reply to `request`.
+    /// Sends a deadlock probe, which states that this node's handlers are blocked until the reply to
+    /// `request` arrives.
     ///
-    /// The chain of waits started with wait number `wait` of `initiator`.
+    /// `initiator` is the node that sent the first probe of the chain, and `wait` identifies the wait that
+    /// caused it.
     pub fn probe(&mut self, initiator: Life, wait: u64, request: RequestId) {
         message::put_probe(&mut self.scratch, initiator, wait, request);
         self.push(Lane::Replies, &[]);
@@ -124,8 +126,8 @@ impl Session {
     /// cases the peer first receives everything sent earlier. `NoHandler` refuses a channel that the peer
     /// opened, and can overtake earlier calls.
     pub fn channel_close(&mut self, channel: ChannelId, why: ChannelEnd) {
-        // These messages bypass the `session` limit. There are at most two per channel, and opening the
-        // channel was subject to it.
+        // These messages bypass the `session` buffer limit. That is safe because there are at most two of
+        // them per channel, and the limit was checked when the channel was opened.
         match why {
             ChannelEnd::Closed if self.channels.close(channel) => {
                 message::put_channel_close(&mut self.scratch, channel);

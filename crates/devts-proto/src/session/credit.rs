@@ -28,8 +28,8 @@ impl Session {
 
     /// Returns whether credit should be sent now.
     ///
-    /// That is the case if it has grown by a quarter of a window, the peer needs it to complete a message, or
-    /// none has been sent on this link.
+    /// That is the case if the limit has grown by a quarter of a window, if the peer needs more credit to
+    /// complete a message, or if no credit has been sent on this link yet.
     pub fn credit_due(&self) -> bool {
         if !self.agreement.established {
             return false;
@@ -50,8 +50,8 @@ impl Session {
     /// It allows one window of unconsumed bytes, or the rest of an incomplete message if that is more.
     fn calls_limit(&self) -> u64 {
         let calls = &self.inbound[Lane::Calls as usize];
-        // The reply lane has no flow control, so stop granting credit to a peer that does not acknowledge its
-        // replies. Otherwise they would pile up without bound.
+        // The reply lane has no flow control, so stop granting credit to a peer that does not acknowledge our
+        // replies. Otherwise the replies would pile up without bound.
         if self.outgoing[Lane::Replies as usize].held() > self.limits.session {
             return calls.granted;
         }
@@ -87,7 +87,8 @@ impl Session {
     /// Returns the offset up to which each lane may be acknowledged.
     pub fn received(&self) -> [u64; 3] {
         let [calls, replies, bulk] = Lane::ALL.map(|lane| self.inbound[lane as usize].received());
-        // Never acknowledge a refused send before the peer has its refusal. See the `refusals` module.
+        // Never acknowledge a refused send before the peer has received the refusal. See the `refusals`
+        // module.
         [calls.min(self.refusals.limit()), replies, bulk]
     }
 

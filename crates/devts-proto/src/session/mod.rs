@@ -52,8 +52,8 @@ struct Limits {
     requests: usize,
 }
 
-/// An unacknowledged send or channel opening: its end offset in the lane, and the data needed to report its
-/// outcome.
+/// A send or channel opening that the peer has not acknowledged. Holds the call's end offset in the lane, and
+/// the data needed to report its outcome.
 #[derive(Debug)]
 struct Record {
     end: u64,
@@ -169,14 +169,14 @@ impl Session {
         if self.agreement.established { self.outgoing[lane as usize].next_chunk(room) } else { None }
     }
 
-    /// Records that a caller is waiting for all calls so far to be acknowledged, for a receipt or for
-    /// capacity.
+    /// Records that a caller is waiting for all calls so far to be acknowledged, because it needs a delivery
+    /// receipt or buffer capacity.
     fn await_ack(&mut self) {
         self.awaited = self.outgoing[Lane::Calls as usize].end();
     }
 
-    /// Returns `true` once when all awaited calls have been transmitted, so that an acknowledgement can be
-    /// requested.
+    /// Returns whether to request an acknowledgement now. This is `true` exactly once after all calls that a
+    /// caller is waiting on have been transmitted.
     pub(crate) fn take_ack_request(&mut self) -> bool {
         // Requesting earlier would get an acknowledgement that does not cover the awaited calls.
         let sent =
@@ -222,7 +222,8 @@ impl Session {
         self.outgoing[Lane::Calls as usize].held() + self.records.len() * size_of::<Record>()
     }
 
-    /// Returns `true` once after a call was rejected with `Full`, as soon as half of the buffer is free.
+    /// Returns whether to wake a caller whose call was rejected with `Full`. This is `true` exactly once, as
+    /// soon as half of the buffer is free.
     pub fn take_room(&mut self) -> bool {
         if self.full && self.held() <= self.limits.session / 2 { mem::take(&mut self.full) } else { false }
     }
@@ -273,15 +274,15 @@ impl Session {
 
     /// Withdraws a request, and returns `true` if the peer will not execute it.
     ///
-    /// Bytes cannot be removed from a lane, so an unsent request has its timeout zeroed and expires on
-    /// arrival.
+    /// Bytes cannot be removed from a lane. An unsent request therefore has its timeout set to zero, so that
+    /// it has already expired when it reaches the peer.
     fn withdraw(&mut self, request: RequestId) -> bool {
         let remaining = self.sent_requests.remove(request);
         remaining.is_some_and(|remaining| self.outgoing[Lane::Calls as usize].write_zero(remaining))
     }
 
-    /// Returns whether the reply to the peer's request depends on a turn of this node. That holds until the
-    /// request is answered or deferred, even before it has arrived.
+    /// Returns whether the reply to the peer's request depends on a handler of this node running. This is
+    /// true until the request is answered or deferred, including the time before the request has arrived.
     pub fn owes(&self, request: RequestId) -> bool {
         self.received_requests.owes(request)
     }

@@ -47,7 +47,8 @@ pub enum Incoming {
     StateGiven { ask: u64, vector: Vector, state: Bytes },
     /// The peer refused a snapshot request.
     StateRefused { ask: u64, why: StateRefusal },
-    /// A deadlock probe: a turn of the peer is waiting for the reply to `request`. See [`Session::owes`].
+    /// A deadlock probe: the peer's handlers are blocked until the reply to `request` arrives. See
+    /// [`Session::owes`].
     Probe {
         /// The process that started the probe.
         initiator: Life,
@@ -149,7 +150,7 @@ impl Session {
         loop {
             let before = self.inbound[lane as usize].boundary();
             let Some(message) = self.inbound[lane as usize].next(&mut bytes, max)? else { return Ok(()) };
-            // The cost is the message's full size in the lane, so that it matches the credit that it used.
+            // The cost is the message's full size in the lane, which equals the credit that the message used.
             let cost = (self.inbound[lane as usize].boundary() - before) as usize;
             match lane {
                 Lane::Calls => self.on_call(now, Message::read(lane, message)?, cost, out)?,
@@ -200,7 +201,7 @@ impl Session {
             Message::Open { channel, ty, window, body } => {
                 match self.channels.opened_by_peer(channel, window, channels) {
                     Opening::Accepted => {
-                        // The first credit tells the opener this node's window.
+                        // The first credit message also informs the peer of this node's window size.
                         self.push_channel_credit(channel, self.channels.window());
                         self.deliver(Call::Open { channel, ty, body }, cost, out);
                     }

@@ -1,8 +1,8 @@
 //! Lets a stopping node refuse calls that are still arriving.
 //!
-//! An acknowledgement promises that a call will be handled. It could overtake the refusal, which travels in
-//! another lane and may be retransmitted after a reconnect. The call lane is therefore not acknowledged past
-//! a refused send until the peer has acknowledged the refusal.
+//! An acknowledgement promises that a call will be handled. The acknowledgement of a refused call could
+//! overtake its refusal, which travels in another lane and may be retransmitted after a reconnect. The call
+//! lane is therefore not acknowledged past a refused send until the peer has acknowledged the refusal.
 
 use super::lane::Lane;
 use super::message;
@@ -17,8 +17,8 @@ pub(super) struct Refusals {
     pub(super) requests: bool,
     /// New sends are refused.
     pub(super) sends: bool,
-    /// For each unacknowledged refusal, the end offsets of the send in the call lane and of the refusal in
-    /// the reply lane.
+    /// One entry per unacknowledged refusal: the end offset of the refused send in the call lane, and the end
+    /// offset of the refusal in the reply lane.
     unacked: VecDeque<(u64, u64)>,
     /// The most recent range of the reply lane that contains only refusals.
     tail: (u64, u64),
@@ -40,7 +40,7 @@ impl Refusals {
 
     /// Returns whether the reply lane contains only refusals from `base` to `end`.
     ///
-    /// Those need not be flushed, since the end of the session fails the same calls.
+    /// Refusals need not be flushed, since the refused calls also fail when the session ends.
     pub(super) fn are_all_since(&self, base: u64, end: u64) -> bool {
         self.tail.1 == end && self.tail.0 <= base
     }
@@ -66,8 +66,8 @@ impl Session {
         self.refusals.sends = true;
     }
 
-    /// Returns whether the refusal of a send is unacknowledged. Once it is acknowledged, this node must send
-    /// the acknowledgement that it withheld.
+    /// Returns whether the peer has yet to acknowledge the refusal of a send. Once the peer has done so, this
+    /// node must send the acknowledgement of the call lane that it withheld.
     pub fn has_unacked_refusals(&self) -> bool {
         !self.refusals.unacked.is_empty()
     }

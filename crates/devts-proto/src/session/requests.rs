@@ -68,7 +68,8 @@ impl SentRequests {
 #[derive(Debug)]
 struct Received {
     deadline: Instant,
-    /// The handler has returned without replying, so the reply does not depend on a turn of this node.
+    /// The handler has returned without replying, so the reply no longer has to wait for this node's
+    /// handlers.
     deferred: bool,
 }
 

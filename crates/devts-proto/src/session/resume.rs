@@ -4,13 +4,13 @@
 //! both generations. Each end sends a [`Resume`] at the start of every link, after [`Session::end`], and when
 //! [`Resumed::say_again`] is set. The receiver applies these rules:
 //!
-//! 1. The peer's generation is new, so it has ended the previous session. If that session was established
-//!    here, all pending operations fail. Otherwise nothing was transmitted in it, and they are kept. This end
-//!    expects offset zero in each lane and sends another `Resume`.
-//! 2. The peer knows this end's generation. The session is established, and sending continues from the peer's
-//!    offsets.
-//! 3. The peer does not know this end's generation, perhaps because its `Resume` is still in flight. This end
-//!    sends it again.
+//! 1. If the peer's generation is new, the peer has ended the previous session. If that session was
+//!    established here, all pending operations fail. Otherwise nothing was transmitted in it, and the
+//!    operations are kept. This end expects offset zero in each lane and sends another `Resume`.
+//! 2. If the peer knows this end's generation, the session is established, and sending continues from the
+//!    peer's offsets.
+//! 3. If the peer does not know this end's generation, perhaps because this end's `Resume` is still in
+//!    flight, this end sends its `Resume` again.
 //!
 //! Until the session is established, nothing is sent, and received data is ignored as belonging to an earlier
 //! session. Links are ordered, so all data after the establishing `Resume` belongs to the new session. The

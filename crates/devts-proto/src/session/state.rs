@@ -66,7 +66,8 @@ impl States {
         self.peer_requests.len() + self.sending.len()
     }
 
-    /// Registers a snapshot request from the peer. Returns `false` if it has too many outstanding.
+    /// Registers a snapshot request from the peer. Returns `false` if the peer has too many requests
+    /// outstanding.
     pub(super) fn asked(&mut self, ask: u64) -> Result<bool, SessionError> {
         if self.peer_requests.contains(&ask) {
             return Err(CodecError::Invalid("state ask").into());

@@ -110,7 +110,8 @@ fn types(r: &mut Reader) -> Result<Frame, CodecError> {
     Ok(Frame::Types { origin, first, entries: parts::entries(r, most)? })
 }
 
-/// Decodes a run. Its events are validated later, when the history accepts them.
+/// Decodes a `Run` frame, which holds a batch of events. The events are validated later, when the event
+/// history accepts them.
 fn run(r: &mut Reader) -> Result<Frame, CodecError> {
     let origin = r.life()?;
     let first = r.u64()?;

@@ -51,7 +51,7 @@ impl OpenFrame {
     }
 }
 
-/// A run whose events are being appended. The event count is filled in when it is finished.
+/// A `Run` frame whose events are being appended. The event count is filled in when the frame is finished.
 #[derive(Debug)]
 #[must_use = "the run is invalid until `finish` is called"]
 pub struct OpenRun {
@@ -60,7 +60,7 @@ pub struct OpenRun {
 }
 
 impl OpenRun {
-    /// Completes the run, which contains `count` events.
+    /// Completes the frame, which contains `count` events.
     pub fn finish(self, checksum: Checksum, out: &mut Vec<u8>, count: u32) {
         let events = out.len() - self.count - 4;
         debug_assert!(
@@ -72,8 +72,8 @@ impl OpenRun {
     }
 }
 
-/// Starts a run at the end of `out`. Append at most [`crate::config::MAX_RUN`] bytes of whole events, then
-/// finish it.
+/// Starts a `Run` frame, which holds a batch of consecutive events, at the end of `out`. Append at most
+/// [`crate::config::MAX_RUN`] bytes of whole events, then finish the frame.
 pub fn begin_run(out: &mut Vec<u8>, origin: Life, first: u64) -> OpenRun {
     let frame = OpenFrame::begin(out, Tag::Run);
     put_position(out, origin, first);
@@ -103,7 +103,7 @@ pub fn begin_data(out: &mut Vec<u8>, lane: u8, offset: u64) -> OpenFrame {
     frame
 }
 
-/// Appends a run of `count` whole events.
+/// Appends a `Run` frame with `count` whole events.
 pub fn encode_run(
     checksum: Checksum,
     out: &mut Vec<u8>,
@@ -117,9 +117,10 @@ pub fn encode_run(
     run.finish(checksum, out, count);
 }
 
-/// Adds a run of `count` whole events to a write, sharing their memory if possible.
+/// Adds a `Run` frame with `count` whole events to a write, sharing their memory if possible.
 ///
-/// `sum` computes the checksum from the frame's header and body, which lets the caller cache it across links.
+/// `sum` computes the checksum from the frame's header and body, which lets the caller cache the checksum
+/// across links.
 pub fn put_run(
     out: &mut Outgoing,
     origin: Life,

@@ -18,7 +18,8 @@ use core::net::SocketAddr;
 /// The number of lanes: independent byte streams that a session multiplexes on a link.
 pub const LANES: usize = 3;
 
-/// The first type number of hints. Unknown frames from this number on are skipped.
+/// The lowest type number of a hint, an optional frame. Unknown frames with this type number or a higher one
+/// are skipped.
 pub(super) const IGNORABLE: u8 = 0xC0;
 
 /// Defines an enum of frame types with conversions from and to their wire values.
@@ -125,7 +126,7 @@ pub enum Frame {
     Welcome {
         /// For each origin, the last event that the joiner will not receive.
         baseline: Vec<(Life, u64)>,
-        /// The existing members, sponsor first.
+        /// The existing members, starting with the sender.
         donors: Vec<NodeId>,
         /// Whether this is the last `Welcome`.
         last: bool,
@@ -137,7 +138,8 @@ pub enum Frame {
     Remembered(Vec<Claim>),
     /// Observer reports, at most [`crate::config::MAX_REPORTS`] per frame.
     Reports(Vec<Report>),
-    /// A hash of the sender's view. A receiver whose hash differs responds with its claims and reports.
+    /// A hash of the sender's view. A receiver whose hash differs responds with its membership claims and
+    /// failure detector reports.
     Digest {
         /// The hash of all processes in the view in ascending order, with their incarnation numbers and
         /// revisions.
@@ -174,7 +176,7 @@ pub enum Frame {
         /// The events with their headers ([`crate::claim::event_at`]).
         events: Bytes,
     },
-    /// A fragment of an event that is not sent in one run.
+    /// A fragment of an event that is too large to be sent whole.
     Fragment {
         /// The process that emitted the event.
         origin: Life,
@@ -283,7 +285,8 @@ pub enum RefuseCode {
     Unsteady = 7,
     /// The dialler expected another node at this address, or belongs to another cluster.
     NotThatNode = 8,
-    /// The dialler has the sender's node id and would replace it, so another member must admit it.
+    /// The dialler has the sender's node id and would replace the sender, so another member must admit the
+    /// dialler.
     Elsewhere = 9,
     /// The node's certificate is bound to a different node id.
     IdMismatch = 10,

@@ -35,15 +35,16 @@ pub fn cluster_hash(name: &str) -> u64 {
 pub const DIALS_BACK: u64 = 1;
 /// Bit of [`Hello::features`]: the sender requests a dial-back.
 pub const ASKS_FOR_DIAL_BACK: u64 = 2;
-/// Bit of [`Hello::features`], set by the acceptor: its view contains no other process with the dialler's
-/// node id.
+/// Bit of [`Hello::features`], set by the accepting node: its view contains no other process with the
+/// dialling node's id.
 pub const ID_IS_FREE: u64 = 4;
 /// Bit of [`Hello::features`]: the sender is joining, and founds a cluster only with a majority of the
 /// expected nodes.
 pub const FOUNDS_BY_MAJORITY: u64 = 8;
 /// Bit of [`Hello::features`]: the sender and the joiners that have contacted it form a majority.
 pub const SEES_MAJORITY: u64 = 16;
-/// Bit of [`Hello::features`]: from the dialler it requests a vote, and from the acceptor it grants one.
+/// Bit of [`Hello::features`]: the dialling node sets it to request a vote, and the accepting node sets it to
+/// grant the vote.
 pub const VOTE: u64 = 32;
 /// Bit of [`Hello::features`]: the sender understands the refusal code `NotAdmitted`.
 pub const KNOWS_NOT_ADMITTED: u64 = 64;
@@ -69,7 +70,7 @@ pub struct Hello {
     pub life: Life,
     /// The sender's incarnation number.
     pub incarnation: u32,
-    /// The revision of the sender's claim.
+    /// The revision of the sender's membership record.
     pub revision: u32,
     /// The sender is not in a cluster yet and asks to join.
     pub joining: bool,

@@ -29,31 +29,31 @@ pub enum Hint {
     DialledBack { address: SocketAddr, result: DialBack },
     /// `len` zero bytes, which enlarge a write so that it needs a full-size packet.
     Padding { len: usize },
-    /// The schema of the sender's values named `of`, which have no type table entry. All schemas are sent at
-    /// the start of a link, ahead of any value.
+    /// The schema of a value that is not an event, such as the sender's snapshot. `of` names the value. All
+    /// schemas are sent at the start of a link, ahead of any value.
     Shape {
         of: String,
         /// The schema, or an empty string if it is too long.
         shape: String,
     },
-    /// The schema of a node's info. The claim with that info follows.
+    /// The schema of a node's info. The membership claim with that info follows.
     Info {
         of: NodeId,
         /// The checksum of the info.
         info: u32,
         shape: String,
     },
-    /// The address from which `node` connected to the sender, which relays the receiver's tunnel to it. The
-    /// node may be directly reachable there.
+    /// Sent by a node that relays the receiver's tunnel to `node`: the address from which `node` connected to
+    /// the relay. `node` may be directly reachable at that address.
     SeenAt { node: NodeId, address: SocketAddr },
-    /// How many seconds ago each process departed. Their claims or positions follow in a welcome or snapshot.
-    /// A long list is split into several frames.
+    /// How many seconds ago each process departed. The membership claims or positions of these processes
+    /// follow in a `Welcome` or a snapshot. A long list is split into several frames.
     Ended(Vec<(Life, u64)>),
     /// Nodes that keep data on disk, for which events are retained until they restart. The list must fit into
     /// one frame.
     KeepData(Vec<NodeId>),
-    /// The sender's positions in expired origins, whose events it has dropped. The list must fit into one
-    /// frame.
+    /// The sender's positions in origins that departed more than `forget_after` ago, whose events it has
+    /// dropped. The list must fit into one frame.
     Expired {
         /// Whether the sender has a state that contains these events.
         has_state: bool,

@@ -15,9 +15,9 @@ use alloc::vec::Vec;
 const LIST_CAPACITY: usize = MAX_FRAME - 64;
 /// Maximum number of positions per `Have` frame.
 const MAX_HAVE: usize = LIST_CAPACITY / POSITION;
-/// Maximum number of positions per `Welcome` frame, which take three quarters of the space.
+/// Maximum number of positions per `Welcome` frame. The positions may take three quarters of the frame.
 const MAX_BASELINE: usize = LIST_CAPACITY / 4 * 3 / POSITION;
-/// Maximum number of donors per `Welcome` frame, which take the remaining quarter.
+/// Maximum number of donors per `Welcome` frame. The donors may take the remaining quarter of the frame.
 const MAX_DONORS: usize = LIST_CAPACITY / 4 / 8;
 
 /// Appends `Have` frames with all of `positions`.

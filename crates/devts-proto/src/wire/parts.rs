@@ -1,4 +1,4 @@
-//! Encodings shared by several frames: positions, addresses, claims, reports and type entries.
+//! Encodings shared by several frames: positions, addresses, membership claims, reports and type entries.
 
 use crate::claim::{Claim, Report, Sight, TypeEntry};
 use crate::codec::{CodecError, Reader, put_bytes, put_life, put_varint};
@@ -180,7 +180,8 @@ fn claim(r: &mut Reader) -> Result<Claim, CodecError> {
         ready: flags & READY != 0,
         address: address(r)?,
         kind: r.string(MAX_NAME, "kind")?,
-        // Copy the info. A claim is long-lived, and a slice would keep the whole receive buffer alive.
+        // Copy the info. A membership claim is long-lived, and a slice would keep the whole receive buffer
+        // alive.
         info: Bytes::copy_from_slice(&r.bytes(MAX_INFO, "info")?),
     })
 }

@@ -35,8 +35,9 @@ fn node_rejected_by_admission_rule_does_not_join() {
     }
 }
 
-/// Either node 3 or both other nodes renew their certificate with a name that the other side rejects. The
-/// rule takes effect when the existing links break and have to be re-established.
+/// A renewed certificate has a name that the admission rule rejects. In one case node 3 renews its
+/// certificate, and in the other case both of its peers do. The rule takes effect when the existing links
+/// break and have to be re-established.
 #[test]
 fn member_rejected_by_all_peers_becomes_isolated() {
     let second = Duration::from_secs(1);

@@ -110,7 +110,7 @@ fn a_restarted_process_replaces_a_crashed_one_at_once() {
 }
 
 /// Simulates two supervisors that each run a process with the same id. A supervisor restarts its process
-/// within 10 s if it stops or is refused, or if it has not joined after 30 s. If `apart` is set, the two
+/// within 10 s if the process stops, is refused, or has not joined after 30 s. If `apart` is set, the two
 /// processes cannot reach each other.
 ///
 /// Returns the number of view changes on a third node over ten minutes.
@@ -147,8 +147,7 @@ fn supervised_processes_with_same_id_do_not_keep_evicting_each_other() {
     assert!(changes.iter().all(|changes| *changes <= 5), "{changes:?}");
 }
 
-// ---- both are members
-// --------------------------------------------------------------------------------------
+// ---- both are members ----
 
 /// Starts a second process with the id `node`. The process is isolated at first, so it founds its own
 /// cluster.
@@ -205,7 +204,8 @@ fn older_process_yields_to_unreachable_newer_process() {
     assert_eq!(world.hosts[newer].seen.older, []);
 }
 
-/// After a process has replaced another, the members protect it from being replaced for ten minutes.
+/// After a process has replaced another process with the same id, the members do not let a third process
+/// replace it for ten minutes.
 #[test]
 fn recent_replacement_is_protected_from_third_process() {
     let mut world = cluster(4);

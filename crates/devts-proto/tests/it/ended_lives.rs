@@ -1,4 +1,4 @@
-//! Tests incarnations that have ended: how long they are remembered, whether their events are retained, and
+//! Tests processes that have terminated: how long they are remembered, whether their events are retained, and
 //! what a member learns about them after a partition.
 
 use crate::local_node::{LocalNode, address, event, handshake_frames, hello, life};
@@ -12,8 +12,8 @@ use std::time::Duration;
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// By the time the member returns, the events of the oldest incarnations have been dropped, so it must report
-/// gaps for them.
+/// By the time the member returns, the events of the oldest short-lived processes have been dropped, so it
+/// must report gaps for those events.
 #[test]
 fn returning_member_gets_events_or_gap_for_every_short_lived_origin() {
     let mut world = cluster(3);
@@ -44,7 +44,8 @@ fn returning_member_gets_events_or_gap_for_every_short_lived_origin() {
     assert!((30..40).contains(&gaps.len()), "{gaps:?}");
 }
 
-/// Each process runs for 20 hours and passes the ages of ended incarnations on to its successor.
+/// Each process of the node runs for 20 hours, and passes on to its successor how long ago each departed
+/// process terminated.
 #[test]
 fn ended_origins_expire_across_daily_restarts() {
     let me = Me { life: life(1), address: address(1), kind: "local".into(), info: Bytes::new() };
@@ -83,8 +84,8 @@ fn announced(local: &mut LocalNode) -> Vec<Life> {
     have.flatten().map(|(origin, _)| origin).collect()
 }
 
-/// All restored incarnations count as having ended at startup. The oldest is a previous incarnation of this
-/// node, whose events may exist nowhere else.
+/// All processes whose events are restored from disk count as having departed at startup. The oldest is a
+/// previous process of this node, whose events may exist nowhere else.
 #[test]
 fn restore_retains_events_of_recent_origins_and_own_node() {
     let previous_self = Life { node: id(1), boot: 1 };
@@ -107,8 +108,8 @@ fn restore_retains_events_of_recent_origins_and_own_node() {
     assert!(is_kept(previous_self) && is_kept(lives[99]) && !is_kept(lives[1]));
 }
 
-/// A member that was down for ten hours considers these incarnations more recent than they are, and still
-/// announces them.
+/// A joiner needs the positions of expired origins too. A member that was down for ten hours underestimates
+/// how long ago those origins departed, and still announces them.
 #[test]
 fn joiner_baseline_includes_expired_origins() {
     let mut local = restarted(|engine| {
@@ -173,8 +174,8 @@ fn failed_member_is_forgotten_on_time_despite_rolling_replacement() {
     assert!(!is_known(&world));
 }
 
-/// The incarnations ended one second apart. Only the newer half of those remembered are announced, so that no
-/// node announces an origin that another node has already forgotten.
+/// The processes departed one second apart. A node announces only the newer half of the processes that it
+/// remembers, so that it never announces one that another node has already garbage-collected.
 #[test]
 fn oldest_origins_are_forgotten_when_limit_is_exceeded() {
     let lives: Vec<Life> = (0..40_000).map(|age| Life { node: id(100_000 + age), boot: 1 }).collect();

@@ -1,5 +1,5 @@
-//! Tests origins that ended too long ago to be announced regularly: when a node sends their positions, and
-//! when the receiver reports a gap for them.
+//! Tests *expired* origins, which departed too long ago to be included in regular position announcements.
+//! Covers when a node sends their positions, and when the receiver reports a gap for them.
 
 use crate::local_node::{LocalNode, life};
 use crate::world::id;
@@ -12,7 +12,7 @@ use std::time::Duration;
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// Creates node 1 with state transfer enabled, and links it to node 2, whose kind is `peer`.
+/// Creates node 1 with state transfer enabled, and links it to node 2, whose kind is `kind`.
 fn linked(kind: &str, forgotten: impl IntoIterator<Item = (Life, u64)>) -> (LocalNode, LinkId) {
     let mut local = LocalNode::prepared((life(1), kind), Config::default(), 0, |engine| {
         engine.take_states();
@@ -82,8 +82,8 @@ fn events_covered_by_snapshot_are_not_reported_as_gap() {
     assert_eq!(gaps(&local), [(life(6), 1, 4)], "a joiner has none, and a member one at a time");
 }
 
-/// Once the table of forgotten origins has overflowed, the node cannot know whether it once had the events of
-/// an older origin.
+/// A bounded table holds the final positions of garbage-collected origins. Once it has overflowed, the node
+/// cannot know whether it ever received the events of an older origin.
 #[test]
 fn gaps_are_reported_only_for_recent_origins_after_table_overflow() {
     let started = |boot| Life { node: id(9), boot };

@@ -142,7 +142,8 @@ fn majority_bootstraps_when_surviving_member_is_firewalled() {
     assert!(world.run_until(10 * SECOND, World::views_agree));
 }
 
-/// The new processes have the same ids as the old processes, which redirect them to each other.
+/// The new processes have the same ids as the old processes. Each old process redirects its successor to
+/// another old process.
 #[test]
 fn new_processes_bootstrap_after_all_old_processes_stop() {
     for expect in [0, 3] {
@@ -273,8 +274,8 @@ fn timeouts_of_unresponsive_seed_addresses_overlap() {
     }
 }
 
-/// The member knows a previous process with the joiner's id, or only that process's boot number. All other
-/// nodes that respond are still joining.
+/// The only member that responds knows a previous process with the joiner's id, or just that process's boot
+/// number. All other nodes that respond are still joining.
 #[test]
 fn joiner_redials_responsive_member_before_bootstrapping() {
     for features in [0, ID_IS_FREE] {
@@ -315,7 +316,8 @@ fn join_fails_if_any_address_of_seed_name_is_another_cluster() {
     }
 }
 
-/// The joiner must keep dialling its only seed address as often as if the sponsor had never responded.
+/// The seed crashes while it is admitting the joiner. The joiner must keep dialling that address as often as
+/// if the seed had never responded.
 #[test]
 fn joiner_joins_soon_after_crashed_sponsor_restarts() {
     for moment in 6..20 {

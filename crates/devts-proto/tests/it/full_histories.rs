@@ -229,7 +229,8 @@ proptest! {
         size in prop_oneof![8..200usize, 1000..9000usize, 20_000..70_000usize],
         latency in 1..13u64,
     ) {
-        // The first burst must arrive within two seconds, since receivers are excluded after `slow_after`.
+        // Keep the receive window large enough for the first burst to arrive within two seconds, since slower
+        // receivers are excluded after `slow_after`.
         let window = 1 << window.max(history - 4);
         let history = 1 << history;
         let mut config = Config::default();

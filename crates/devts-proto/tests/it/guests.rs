@@ -16,8 +16,8 @@ fn join_guest(world: &mut World) -> usize {
     guest
 }
 
-/// The one remaining member decides alone. If the guest counted as an observer, the member would have to wait
-/// for its report.
+/// The one remaining member detects the failure on its own. If the guest counted as an observer, the member
+/// would have to wait for the guest's report.
 #[test]
 fn guest_sees_failures_but_is_not_an_observer() {
     let mut world = cluster(2);
@@ -32,7 +32,7 @@ fn guest_sees_failures_but_is_not_an_observer() {
     assert_eq!(observers.collect::<Vec<_>>(), [1]);
 }
 
-/// A guest that cannot reach a member neither reports it nor removes it from its own view.
+/// A guest that cannot reach a member neither reports that member nor removes it from the guest's own view.
 #[test]
 fn guest_does_not_report_unreachable_members() {
     let mut world = cluster(2);
@@ -73,7 +73,8 @@ fn failed_guest_is_forgotten_quickly() {
     assert_eq!([known(100), known(3)], [false, true]);
 }
 
-/// The first process redirects the second process to members that can admit it, which excludes guests.
+/// The first process redirects the second process to a member that can admit it. A guest cannot admit
+/// joiners, so it must not be chosen.
 #[test]
 fn duplicate_id_is_not_redirected_to_guest() {
     let mut world = cluster(1);
@@ -142,7 +143,8 @@ fn stalled_guest_does_not_block_emitters() {
     }
 }
 
-/// Otherwise, the guest's parent in the tree would retain large events from every emitter for it.
+/// If a stalled guest prevented eviction, its parent in the broadcast tree would retain large events from
+/// every emitter.
 #[test]
 fn stalled_guest_does_not_prevent_eviction() {
     let (mut world, guest) = broadcast_tree_with_guest(1 << 20);

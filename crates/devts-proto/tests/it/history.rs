@@ -1,5 +1,5 @@
-//! Tests edge cases of the event history: gaps, duplicates, malformed runs, sequence number overflow and the
-//! memory limit.
+//! Tests edge cases of the event history: gaps, duplicates, malformed batches, sequence number overflow and
+//! the memory limit.
 
 use bytes::Bytes;
 use devts_proto::claim::{RunMark, Vector, put_event_header};

@@ -13,15 +13,15 @@ use proptest::prelude::*;
 const ORIGINS: usize = 3;
 const BOUND: usize = 1 << 20;
 const MAX_MESSAGE: usize = 256 << 10;
-/// How far each origin may exceed the limit after an eviction, for free segments and one partially assembled
-/// event.
+/// How many bytes each origin may exceed the memory limit by after an eviction. This allows for free segments
+/// and one partially assembled event.
 const LARGEST: usize = MAX_MESSAGE + EVENT_HEADER;
 
 fn life(origin: usize) -> Life {
     Life { node: NodeId::new(origin as u64 + 1).expect("not zero"), boot: 9 }
 }
 
-/// Returns the encoded event `seq` of `origin`. Most events are small, but some are larger than a run.
+/// Returns the encoded event `seq` of `origin`. Most events are small, but some are larger than `MAX_RUN`.
 fn event(origin: usize, seq: u64) -> Vec<u8> {
     let mut rng = Rng::new(seq * ORIGINS as u64 + origin as u64);
     let len = match rng.below(1000) {
@@ -52,7 +52,7 @@ fn check_run(origin: usize, first: u64, count: u32, events: &[u8]) {
     assert_eq!(at, events.len());
 }
 
-/// Appends the next `count` events to the history of `origin`, in runs of random length.
+/// Appends the next `count` events to the history of `origin`, in batches of random length.
 fn emit(history: &mut History, origin: usize, count: u64, rng: &mut Rng) {
     let before = history.position(life(origin));
     let mut bytes = Vec::new();
@@ -70,8 +70,8 @@ fn emit(history: &mut History, origin: usize, count: u64, rng: &mut Rng) {
     assert_eq!(history.append(&marks, &mut bytes), before + count);
 }
 
-/// Returns the maximum size of a single read. One in three capacities gets a small size, to simulate a slow
-/// link.
+/// Returns the maximum size of a single read. If `capacity` is a multiple of three, the size is small, to
+/// simulate a slow link.
 fn max_piece_len(capacity: usize) -> usize {
     if capacity.is_multiple_of(3) { capacity / 7 + 1 } else { MAX_RUN }
 }
@@ -257,7 +257,7 @@ impl Model {
                 self.history.skip_to(life(origin), self.positions[origin]);
             }
             Action::Forget { origin } => {
-                // Let the forgotten origin return, with its previous position as the baseline.
+                // Remove the origin from the history, and then let it return at its previous position.
                 self.history.forget(life(origin));
                 assert!(!self.history.knows(life(origin)));
                 self.history.skip_to(life(origin), self.positions[origin]);

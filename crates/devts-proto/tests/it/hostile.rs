@@ -28,7 +28,8 @@ fn handshake_timeout_is_not_extended_by_trickling_bytes() {
     local.connect(3);
 }
 
-/// Otherwise, a new link would resume the broken session, and callers on both nodes would wait forever.
+/// A protocol violation must end the session. Otherwise, a new link would resume the broken session, and
+/// callers on both nodes would wait forever.
 #[test]
 fn a_broken_session_ends_and_callers_get_an_error() {
     let mut local = LocalNode::new();
@@ -132,7 +133,8 @@ fn unknown_refusal_code_fails_the_join() {
     assert!(!joiner.outputs.iter().any(|output| matches!(output, Output::Joined { .. })));
 }
 
-/// Before the `Hello`, the peer could belong to a different cluster.
+/// A refusal that arrives before the peer's `Hello` must be ignored, since the peer could belong to a
+/// different cluster.
 #[test]
 fn a_refusal_before_the_hello_has_no_effect() {
     for (reason, at) in [(Refusal::Superseded, Some(address(9))), (Refusal::ClusterFull, None)] {
@@ -146,8 +148,8 @@ fn a_refusal_before_the_hello_has_no_effect() {
     }
 }
 
-/// Only forged claims can exhaust the incarnation numbers. After that, the process can no longer refute
-/// reports against it.
+/// Only forged membership claims can exhaust the incarnation numbers. After that, the process can no longer
+/// refute reports against it.
 #[test]
 fn node_reports_exhausted_incarnation_numbers() {
     let mut local = LocalNode::new();

@@ -98,8 +98,8 @@ fn reports_from_or_about_unknown_nodes_are_ignored() {
     );
 }
 
-/// The sender becomes an observer of the lost member when another member leaves, and does not repeat its
-/// report.
+/// A node reports a member as lost without being one of its observers. It becomes an observer when another
+/// member leaves, but does not repeat its report.
 #[test]
 fn an_earlier_report_counts_once_its_sender_becomes_an_observer() {
     let rings = |without: u64| {
@@ -197,7 +197,8 @@ fn responses_to_digest_flood_are_bounded() {
     assert!(!local.sent(liar).is_empty(), "a peer that reads is answered again");
 }
 
-/// Otherwise, two nodes whose views never converge would exchange digests forever.
+/// If every mismatched digest were answered with another digest, two nodes whose views never converge would
+/// exchange digests forever.
 #[test]
 fn mismatched_digest_is_answered_only_once() {
     let (mut local, _, liar) = cluster();
@@ -209,7 +210,8 @@ fn mismatched_digest_is_answered_only_once() {
     assert_eq!(digests(&local.sent(liar)), 0);
 }
 
-/// Superseded reports from the same observers are not buffered for the peer.
+/// While a peer is stalled, only each observer's latest report is kept for it. Older reports are not
+/// buffered.
 #[test]
 fn stalled_peer_receives_only_latest_reports() {
     let (mut local, honest, liar) = cluster();
@@ -260,7 +262,7 @@ fn stale_report_is_corrected_with_latest_report() {
     );
 }
 
-/// A small outdated claim about a departed member triggers a large response.
+/// A small, outdated membership claim about a departed member triggers a large response.
 #[test]
 fn responses_to_stale_claims_of_departed_members_are_bounded() {
     let (mut local, _, liar) = cluster();
@@ -282,8 +284,8 @@ fn responses_to_stale_claims_of_departed_members_are_bounded() {
     assert!((60_000..2_000_000).contains(&sent), "{sent} bytes");
 }
 
-/// This node may be the only one that has both reports, and anti-entropy does not exchange reports when the
-/// views are equal.
+/// A peer sends back an old report of this node. This node must respond with its newer report, because it may
+/// be the only node that has both, and anti-entropy does not exchange reports when the views are equal.
 #[test]
 fn node_corrects_outdated_copy_of_its_own_report() {
     let (mut local, honest, other) = cluster();

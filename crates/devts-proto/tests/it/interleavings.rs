@@ -134,9 +134,13 @@ proptest! {
     }
 }
 
-/// Regression cases for `survivors_agree_on_the_events_of_dead_origins`. They cover a joiner with two seeds,
-/// an origin's first run, a repair that skips a node that has the events, a sponsor that crashes before
-/// sending its `Welcome`, and two clusters that merge after all emitters have crashed.
+/// Regression cases for `survivors_agree_on_the_events_of_dead_origins`. They cover:
+///
+/// - a joiner with two seeds,
+/// - the first batch of events of an origin,
+/// - a repair that skips a node that has the events,
+/// - a member that crashes before sending its `Welcome` to a joiner, and
+/// - two clusters that merge after all emitters have crashed.
 #[test]
 fn crash_regression_cases_pass() {
     let found: [(u64, &[Action]); 6] = [
@@ -242,8 +246,9 @@ fn crashes(seed: u64, steps: &[Action]) -> Result<(), TestCaseError> {
     let alive = world.alive();
     let vectors: Vec<_> = alive.iter().map(|host| world.hosts[*host].engine.vector()).collect();
     for (at, host) in alive.iter().enumerate() {
-        // A gap is only allowed if every node that had the event is dead. Joiners are exempt: if the sponsor
-        // crashed before announcing the joiner, the other members may have evicted the event.
+        // A gap is only allowed if every node that had the event is dead. Joiners are exempt: if the
+        // admitting member crashed before announcing the joiner, the other members may have evicted the
+        // event.
         let gaps = &world.hosts[*host].seen.gaps;
         for (origin, first, last) in gaps.iter().filter(|_| *host < 3) {
             let had = |other: &&usize| {

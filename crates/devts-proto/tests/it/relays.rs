@@ -360,8 +360,8 @@ fn member_is_reached_through_relay_after_idle_link_breaks() {
     assert_eq!(late, 0);
 }
 
-/// The node's most recent reports about the other members say that they are alive, and the only member that
-/// could forward newer reports is dead.
+/// The isolated node has last been told that the other members are alive. The only member that could forward
+/// newer reports to it is dead.
 #[test]
 fn a_node_that_loses_its_only_relay_removes_all_others() {
     let mut world = World::new(23);
@@ -399,7 +399,7 @@ fn traffic_is_relayed_around_mtu_black_hole() {
 }
 
 /// Without a relay, an MTU black hole acts as a partition: callers get an error, and missed events are
-/// delivered after it heals.
+/// delivered after the path recovers.
 #[test]
 fn mtu_black_hole_without_relay_fails_requests() {
     let mut world = cluster(2);

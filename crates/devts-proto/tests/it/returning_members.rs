@@ -117,7 +117,8 @@ impl Accusers {
     }
 }
 
-/// The member's claim is ignored until it is readmitted, but the address in its handshake is used.
+/// The member's membership claim is ignored until the member is readmitted, but the address in its handshake
+/// is used.
 #[test]
 fn a_refused_member_is_dialled_at_the_address_in_its_handshake() {
     let mut local = LocalNode::new();
@@ -131,8 +132,8 @@ fn a_refused_member_is_dialled_at_the_address_in_its_handshake() {
     assert!(local.dialled.contains(&address(99)) && !local.dialled.contains(&address(2)));
 }
 
-/// Two nodes can refuse each other because of flap damping. Each must count the other's refusal as proof that
-/// it is reachable.
+/// Two nodes can refuse each other because of flap damping. Each must count the refusal as proof that the
+/// other node is reachable.
 #[test]
 fn a_refusal_proves_that_a_flapping_member_is_reachable() {
     let mut local = LocalNode::new();
@@ -156,7 +157,8 @@ fn a_refusal_proves_that_a_flapping_member_is_reachable() {
     assert!(local.has_member(2));
 }
 
-/// One member still hears from all other members, so the fault must be in this node's own connectivity.
+/// This node has lost most of its links. One peer still hears from those members, so the fault must be in
+/// this node's own connectivity.
 #[test]
 fn isolated_node_does_not_apply_flap_damping() {
     let mut local = LocalNode::new();
@@ -175,7 +177,7 @@ fn isolated_node_does_not_apply_flap_damping() {
     }
 }
 
-/// A neighbour that forwards the claims and reports of 200 other members.
+/// A neighbour that forwards the membership claims and reports of 200 other members.
 struct Gossiper {
     link: LinkId,
     incarnations: BTreeMap<u64, u32>,
@@ -220,8 +222,9 @@ impl Gossiper {
     }
 }
 
-/// The member refuted together with many other members. Most of them are not neighbours of this node, and
-/// some have refuted again since.
+/// The member refuted an accusation at the same time as many other members, so that accusation must not count
+/// as an earlier failure. Most of those members are not neighbours of this node, and some have refuted again
+/// since.
 #[test]
 fn a_mass_failure_does_not_count_as_a_flap() {
     let mut local = LocalNode::new();
@@ -238,7 +241,8 @@ fn a_mass_failure_does_not_count_as_a_flap() {
     assert!(local.has_member(150));
 }
 
-/// This node has no link to the member, but other members hear from it, and it may have the missing events.
+/// This node has no link to a member that may have the missing events, but other members still hear from that
+/// member.
 #[test]
 fn gap_report_is_delayed_while_potential_source_is_unreachable() {
     let mut local = LocalNode::new();
@@ -307,8 +311,8 @@ fn join_next_life(local: &mut LocalNode) -> LinkId {
     link
 }
 
-/// Takes the event deliveries and end-of-origin notifications from the node's outputs, and formats them as
-/// strings.
+/// Takes the `Events` outputs and the notifications about the end of an event stream from the node's outputs,
+/// and formats them as strings.
 fn take_deliveries(local: &mut LocalNode) -> Vec<String> {
     let take_deliveries = std::mem::take(&mut local.outputs).into_iter().filter_map(|output| match output {
         Output::Events { origin, first, .. } => Some(format!("event {first} of {}", origin.boot)),
@@ -319,8 +323,8 @@ fn take_deliveries(local: &mut LocalNode) -> Vec<String> {
     take_deliveries.collect()
 }
 
-/// Only the restarted process has the last event of its predecessor, whose end may already have been
-/// reported.
+/// Only the restarted process has the last event of its predecessor. `Ended` may already have been output for
+/// the predecessor by then.
 #[test]
 fn end_notification_follows_events_recovered_by_restarted_process() {
     for was_removed in [false, true] {

@@ -140,8 +140,8 @@ fn two_slow_readers_are_excluded_one_after_the_other() {
     assert_eq!(readers.settle()[..2], [0, 0]);
 }
 
-/// One of the slowest reader's two peers is fast, which meets the threshold of one half. Once the slowest
-/// reader is excluded, the second reader becomes the slowest.
+/// A reader is excluded if at least half of the other readers are much faster. Here, one of the other two is.
+/// Once the slowest reader is excluded, the second reader becomes the slowest and is excluded too.
 #[test]
 fn reader_is_excluded_if_half_of_its_peers_are_much_faster() {
     let mut readers = Readers::new(&[4000, 1000, 800]);
@@ -150,7 +150,8 @@ fn reader_is_excluded_if_half_of_its_peers_are_much_faster() {
     assert_eq!(readers.settle()[0], 0);
 }
 
-/// The fast readers can buffer more than the amount by which the emitter may run ahead.
+/// The receive windows of the fast readers are larger than the amount by which the emitter may run ahead of
+/// its receivers.
 #[test]
 fn slow_reader_is_detected_despite_large_buffers() {
     let mut config = Config::default();
@@ -221,7 +222,8 @@ fn slow_pausing_reader_is_excluded_among_faster_readers() {
     assert_eq!(readers.settle()[..2], [0; 2]);
 }
 
-/// The emitter normally ignores an excluded reader, but its last events would be lost if it stopped first.
+/// The emitter normally ignores an excluded reader, but the emitter's last events would be lost if it stopped
+/// before that reader had them.
 #[test]
 fn flush_waits_for_excluded_reader() {
     let mut readers = Readers::with_excluded_reader(4000);

@@ -1,5 +1,5 @@
-//! Tests the splitting of long lists across frames, in-place encoding of runs, and how much the codec copies
-//! and allocates.
+//! Tests the splitting of long lists across frames, in-place encoding of event batches, and how much the
+//! codec copies and allocates.
 
 use crate::wire_samples::{decode, encode, established, frames, hello, life, seal};
 use allocation_counter::measure;
@@ -114,7 +114,8 @@ fn frame_encode_splits_long_lists() {
     assert_eq!(all(encode(&welcome)), [welcome]);
 }
 
-/// Returns the largest possible run of events with bodies of `body` bytes, and its event count.
+/// Returns the largest batch of events with bodies of `body` bytes that fits into one frame, and its event
+/// count.
 fn full_run(body: usize) -> (u32, Vec<u8>) {
     let mut count = 0;
     let mut events = Vec::new();

@@ -14,13 +14,13 @@ use crate::time::Instant;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-/// A failure after this much time resets the failure count.
+/// The failure count is reset if a member's previous failure was at least this long ago.
 const FLAP_WINDOW: Duration = Duration::from_secs(600);
 /// Maximum required uptime, as a multiple of `steady_after`.
 const MAX_FACTOR: u32 = 10;
 /// Failures within this time of each other count as simultaneous.
 const SIMULTANEOUS: Duration = Duration::from_secs(5);
-/// Number of grace periods between repeated removal reports about a member that refutes but is still damped.
+/// Number of grace periods that this node waits before it reports the removal of a damped member again.
 const REMIND_AFTER: u32 = 10;
 /// Maximum interval between the dials that probe a damped member.
 pub(crate) const PROBE_INTERVAL: Duration = Duration::from_secs(4);
@@ -36,13 +36,13 @@ pub(crate) struct Flaps {
     reachable: Option<(Instant, Instant)>,
     /// The last probe has not been answered yet.
     probe_pending: bool,
-    /// The member has been sent the failures that occurred while it was removed.
+    /// The member has been sent the list of other members that failed while it was out of the view.
     notified: bool,
 }
 
 impl Flaps {
-    /// Returns the start of the current streak. The streak is void if probes stopped for a while, since the
-    /// member may have been down unnoticed.
+    /// Returns the time since which the member has answered every probe. Returns `None` if there have been no
+    /// recent probes, since the member may then have been down unnoticed.
     fn reachable_since(&self, now: Instant) -> Option<Instant> {
         self.reachable.filter(|(_, last)| now.since(*last) < PROBE_INTERVAL * 3).map(|(since, _)| since)
     }
@@ -56,8 +56,8 @@ impl Detector {
         let before = match self.flaps.get(&node) {
             Some(flaps) if recent(flaps.at) => flaps.count,
             Some(_) => 0,
-            // A recent refutation shows that other nodes had lost the member, which counts as one earlier
-            // failure.
+            // If the member recently refuted an accusation, other nodes must have lost contact with it. That
+            // counts as one earlier failure.
             None => {
                 let refuted = self.evidence.refuted_at(node).filter(|at| recent(*at));
                 refuted.is_some_and(|at| !self.refuted_with_many(env, at)).into()
@@ -70,8 +70,8 @@ impl Detector {
         self.flaps.insert(node, flaps);
     }
 
-    /// Returns the members that failed while `peer` was removed too. The peer may never have heard of them,
-    /// and would not retain events for them.
+    /// Returns the members that failed while `peer` was out of the view. The peer may never have heard of
+    /// those members, and would then not retain events for them.
     pub(crate) fn failed_meanwhile(&mut self, env: &Env, peer: NodeId) -> Vec<Claim> {
         let flaps = self.flaps.get_mut(&peer).filter(|_| env.is_mesh());
         let Some(flaps) = flaps.filter(|flaps| !flaps.notified) else { return Vec::new() };
@@ -80,8 +80,8 @@ impl Detector {
         env.members.down().filter(late).map(|known| known.claim.clone()).collect()
     }
 
-    /// Returns whether more than an eighth of the members refuted around `when` or later. That suggests that
-    /// their accuser was partitioned off.
+    /// Returns whether more than an eighth of the members refuted an accusation around `when` or later. That
+    /// suggests that the accusing node was the one with the network problem.
     fn refuted_with_many(&self, env: &Env, when: Instant) -> bool {
         let refuted = self.evidence.refuted_since(when - SIMULTANEOUS);
         (refuted - 1) * 8 >= env.members.count()
@@ -101,7 +101,7 @@ impl Detector {
 
     /// Returns whether a failure at `when` is exempt from damping.
     ///
-    /// It is exempt if more than an eighth of the members failed at the same time, which indicates a
+    /// A failure is exempt if more than an eighth of the members failed at the same time, which indicates a
     /// partition or a local fault. Clusters of up to nine members are never damped, because a view change
     /// affects few nodes.
     fn failed_with_many(&self, env: &Env, when: Instant) -> bool {
@@ -149,8 +149,8 @@ impl Detector {
 
     /// Returns whether a failed member may be readmitted through a link to it.
     ///
-    /// Nodes that probe the member decide by its uptime. All other nodes wait until one of those has
-    /// readmitted it, or until the maximum damping period is over.
+    /// A node that probes the member decides by the uptime that it has measured. Every other node waits until
+    /// a probing node has readmitted the member, or until the maximum damping period is over.
     pub(crate) fn may_return(&self, env: &Env, node: NodeId) -> bool {
         self.has_proven_uptime(env, node, env.config.steady_after * MAX_FACTOR)
     }
@@ -163,8 +163,10 @@ impl Detector {
         self.has_proven_uptime(env, node, self.required_uptime(env, node))
     }
 
-    /// Returns whether it is useful to report a member's removal: either its refutation would readmit it, or
-    /// its silence would prove to other nodes that it is dead.
+    /// Returns whether it is useful to report a member's removal.
+    ///
+    /// It is useful if the member would be readmitted after refuting the report, or if the lack of a
+    /// refutation would show other nodes that the member is dead.
     pub(crate) fn is_worth_reporting(&self, env: &Env, node: NodeId) -> bool {
         let long_out = |flaps: &Flaps| env.now.since(flaps.at) >= self.required_uptime(env, node);
         self.may_return_by_gossip(env, node) || (!env.is_mesh() && self.flaps.get(&node).is_none_or(long_out))
@@ -178,11 +180,12 @@ impl Detector {
         !self.may_return_by_gossip(env, node) && reported_at.is_some_and(just)
     }
 
-    /// Returns whether a failed member has been reachable for long enough, or has been removed for long
-    /// enough.
+    /// Returns whether a failed member has been reachable for long enough, or has been out of the view for
+    /// long enough.
     ///
-    /// The latter takes `unseen` on nodes that do not probe the member, and the maximum damping period on
-    /// nodes that do. That fallback is needed because the member may be reachable for all other nodes.
+    /// The required time out of the view is `unseen` if this node does not probe the member, and the maximum
+    /// damping period if it does. Time out of the view must suffice eventually, because the member may be
+    /// reachable from every node but this one.
     fn has_proven_uptime(&self, env: &Env, node: NodeId, unseen: Duration) -> bool {
         let now = env.now;
         let wait = self.required_uptime(env, node);
@@ -198,7 +201,8 @@ impl Detector {
         let was_mass_failure =
             self.flaps.get(&node).is_some_and(|flaps| self.failed_with_many(env, flaps.at));
         if let Some(flaps) = self.flaps.get_mut(&node).filter(|_| was_mass_failure) {
-            // Taking the flag makes this idempotent, since it runs for every new link to the member.
+            // Clearing `counts` makes this idempotent, which matters because it runs for every new link to
+            // the member.
             flaps.count -= u32::from(core::mem::take(&mut flaps.counts));
         }
     }

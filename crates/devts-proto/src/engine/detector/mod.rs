@@ -24,9 +24,11 @@ use alloc::vec::Vec;
 use damping::Flaps;
 use observations::OK_INTERVAL;
 
-/// More simultaneous accusations than this indicate a partition, and their verdicts are batched.
+/// More simultaneous accusations than this indicate a partition. The accused members are then removed in
+/// batches.
 const MASS_FAILURE: usize = 3;
-/// Maximum number of accused members for which this node still dials a member before removing it.
+/// While at most this many members are accused, this node may dial an accused member to check on it before
+/// removing it.
 const MAX_DIALLED: usize = 64;
 
 /// The state of the failure detector.
@@ -106,7 +108,8 @@ impl Detector {
             return Vec::new();
         }
         env.counters.reports_heard += news.len() as u64;
-        // Get fresh evidence: an accused member on a relaxed link might otherwise send nothing for seconds.
+        // Get fresh evidence. On a link with the longer heartbeat interval, the accused member might
+        // otherwise send nothing for seconds.
         subjects.iter().for_each(|subject| env.expect_heartbeats(*subject));
         self.forward_reports(env, id, &news);
         self.correct_witnesses(env, id, &news);
@@ -121,8 +124,8 @@ impl Detector {
         due
     }
 
-    /// Responds to `Ok` reports about members that this node has removed. The removal is gossiped on to the
-    /// member, which can then refute it.
+    /// Responds to `Ok` reports about members that this node has removed. The peer gossips the removal, so
+    /// that the removed member learns of it and can refute it.
     fn correct_witnesses(&mut self, env: &mut Env, id: LinkId, news: &[Report]) {
         let heard = news.iter().filter(|report| report.sight == Sight::Ok);
         let known = heard.filter_map(|report| Some((report, &env.members.get(report.subject.node)?.claim)));
@@ -136,8 +139,8 @@ impl Detector {
         view_sync::correct_claims(env, self, id, &claims);
     }
 
-    /// Forwards new reports. In a full mesh the observer has already sent them to every member, so they go
-    /// only to members that have no link to the observer.
+    /// Forwards new reports. In a full mesh the observer has already sent its reports to every member that it
+    /// can reach, so they are forwarded only to members that have no link to the observer.
     fn forward_reports(&mut self, env: &mut Env, except: LinkId, news: &[Report]) {
         if !env.is_mesh() {
             return gossip::add_reports(env, Some(except), news);
@@ -188,8 +191,10 @@ impl Detector {
         self.batch_at.filter(|at| now < *at)
     }
 
-    /// Whether members of at least `processes` different processes are accused. The nodes of one process
-    /// share an address and fail together, which is no mass failure. Members already removed need no verdict.
+    /// Returns whether the accused members belong to at least `processes` different OS processes.
+    ///
+    /// Nodes that run in one OS process share an address and fail together, which does not count as a mass
+    /// failure. Members that have already been removed are not counted.
     fn has_accused(&self, env: &Env, processes: usize) -> bool {
         let mut addresses = BTreeSet::new();
         self.accused.keys().filter_map(|node| env.members.alive(*node)).any(|member| {
@@ -198,16 +203,16 @@ impl Detector {
         })
     }
 
-    /// Returns when the next accused member is due for evaluation.
+    /// Returns the time at which the next accused member is due for evaluation.
     pub(super) fn next_evaluation(&self) -> Instant {
         self.accused.values().min().map_or(Instant::NEVER, |at| (*at).max(self.suspended_until))
     }
 
     /// Returns the observers whose accusations count.
     ///
-    /// Substitutes replace observers that never reached the member, but only if some node has heard from the
-    /// member since. Otherwise the member and its substitutes could all be dead, and each verdict would wait
-    /// for reports that never come.
+    /// An observer that never reached the member is replaced by a substitute, but only if some node has heard
+    /// from the member since. Otherwise the member and the substitutes could all be dead, and each verdict
+    /// would wait for reports that never come.
     fn counting_observers(
         &self,
         env: &Env,
@@ -223,8 +228,8 @@ impl Detector {
         with_substitutes.unwrap_or_else(|| env.members.observers(subject, |_| false))
     }
 
-    /// Returns a member's observers with substitutes for those that never reached it. Returns `None` if no
-    /// substitute is needed or there are too few candidates.
+    /// Returns a member's observers, where each observer that never reached the member is replaced by a
+    /// substitute. Returns `None` if no substitute is needed or there are too few candidates.
     fn substitutes(&self, env: &Env, subject: NodeId) -> Option<Vec<NodeId>> {
         let unreachable_from = self.evidence.undialable(env.members.alive(subject)?);
         if unreachable_from.is_empty() {
@@ -274,8 +279,8 @@ impl Detector {
         match evaluation {
             Evaluation::Fine => None,
             Evaluation::Accused(at) => {
-                // Wake up in time to renew our own `Ok` report, or other nodes would remove the member when
-                // it expires.
+                // Wake up in time to renew our own `Ok` report. If that report expired, other nodes would
+                // remove the member.
                 let heard = self.evidence.observation(me, &claim).filter(|(sight, _)| *sight == Sight::Ok);
                 let again = heard.map_or(Instant::NEVER, |(_, at)| at + env.config.grace * OK_INTERVAL);
                 self.evaluate_by(node, if again > now { at.min(again) } else { at });
@@ -313,8 +318,8 @@ impl Detector {
 
     /// Returns the time until which a verdict is postponed, if any.
     ///
-    /// It waits for the current batch. It also allows one grace period for a member that was just asked to
-    /// resume normal heartbeats.
+    /// A verdict waits for the current batch of removals. If the member was just asked to resume the normal
+    /// heartbeat rate, the verdict also waits one grace period for its response.
     fn verdict_waits_until(&mut self, env: &Env, node: NodeId) -> Option<Instant> {
         let together = self.batched_until(env);
         let awaited_since =
@@ -323,7 +328,8 @@ impl Detector {
         together.max(heard_by.filter(|at| env.now < *at))
     }
 
-    /// Dials a member before removing it on `Undialable` reports alone, in a large cluster.
+    /// In a large cluster, dials a member before removing it if the only evidence is other nodes'
+    /// `Undialable` reports.
     ///
     /// This node may be the last to learn that some observers never reached the member, so it checks for
     /// itself. Returns when to evaluate again, or `None` if the member can be removed now.
@@ -343,16 +349,16 @@ impl Detector {
 
     /// Returns the accused members that have no evaluation scheduled, for the periodic re-check.
     ///
-    /// They bypass `accused`: most of them are healthy, and adding them would look like a mass failure and
-    /// delay real verdicts.
+    /// These members are not added to `accused`. Most of them are healthy, and adding them would look like a
+    /// mass failure and delay real verdicts.
     pub(super) fn unscheduled(&self, env: &Env) -> Vec<NodeId> {
         let unscheduled =
             |node: &NodeId| !self.accused.contains_key(node) && env.members.alive(*node).is_some();
         self.evidence.accused().filter(unscheduled).collect()
     }
 
-    /// Schedules all accused members for evaluation after a view change, which may have changed their
-    /// observers.
+    /// Schedules all accused members for evaluation. Called after a view change, which may have given them
+    /// different observers.
     pub(super) fn reschedule_accused(&mut self, env: &mut Env) {
         let me = env.own_life().node;
         let in_view = |node: &NodeId| *node == me || env.members.alive(*node).is_some();
@@ -369,8 +375,8 @@ impl Detector {
         *due = at.min(*due);
     }
 
-    /// Refutes if enough observers have lost this node and too few still hear from it. Rate-limited to once
-    /// per grace period.
+    /// Refutes the accusations against this node if enough observers have lost contact with it and too few
+    /// still hear from it. Refutes at most once per grace period.
     fn refute_if_needed(&mut self, env: &mut Env) {
         let now = env.now;
         let me = env.members.me().clone();

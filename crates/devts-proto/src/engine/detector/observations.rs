@@ -9,12 +9,13 @@ use crate::member::Health;
 use crate::time::Instant;
 use alloc::vec::Vec;
 
-/// Interval, in grace periods, at which an observer repeats `Ok` for an accused member. A report is valid for
-/// three.
+/// Interval, in grace periods, at which an observer repeats its `Ok` report about an accused member. Each
+/// report is valid for three grace periods.
 pub(crate) const OK_INTERVAL: u32 = 2;
 
 impl Detector {
-    /// Gossips every changed observation, and returns the accused members that are due for evaluation.
+    /// Gossips a report about every neighbour whose reachability has changed. Returns the accused members
+    /// that are due for evaluation.
     pub(crate) fn report_changes(&mut self, env: &mut Env) -> Vec<NodeId> {
         let now = env.now;
         let me = env.own_life();
@@ -81,14 +82,15 @@ impl Detector {
         }
         let is_new = reported.is_none_or(|(sight, _)| sight == Sight::Ok);
         let due = is_new && now >= self.may_accuse_from(env, node) && self.is_observer(env, node);
-        // A member that refuted after our last frame from it is alive but unreachable from here. Reporting
-        // `Undialable` lets a substitute take over.
+        // If the member refuted an accusation after we last heard from it, it is alive but unreachable from
+        // here. Reporting `Undialable` lets a substitute observer take over.
         let refuted_at = self.evidence.refuted_at(node).unwrap_or(Instant::ZERO);
         let reached = heard.is_some_and(|at| at >= refuted_at);
         due.then_some(if reached { Sight::Lost } else { Sight::Undialable })
     }
 
-    /// Returns when this node may next have to report about a member, assuming that no frame arrives.
+    /// Returns the time at which this node may next have to report about a member, assuming that no frame
+    /// arrives.
     pub(crate) fn next_observation(&self, env: &Env, node: NodeId, peer: &Peer) -> Instant {
         let now = env.now;
         if !env.is_neighbour(node) {
@@ -104,12 +106,13 @@ impl Detector {
         if is_new && self.is_observer(env, node) { due } else { Instant::NEVER }
     }
 
-    /// Returns when a member may be accused again. After a refutation it gets a full `silent_after`.
+    /// Returns the time from which a member may be accused again, which is `silent_after` after its last
+    /// refutation.
     fn may_accuse_from(&self, env: &Env, node: NodeId) -> Instant {
         self.evidence.refuted_at(node).map_or(Instant::ZERO, |at| at + env.config.silent_after)
     }
 
-    /// Returns whether this node observes `subject`, by the rings or as a substitute.
+    /// Returns whether this node observes `subject`, either as a regular observer or as a substitute.
     fn is_observer(&self, env: &Env, subject: NodeId) -> bool {
         let instead = || self.substitutes(env, subject).is_some_and(|fit| fit.contains(&env.own_life().node));
         // In a large cluster, rely on the recorded role. Computing substitutes for every neighbour would be

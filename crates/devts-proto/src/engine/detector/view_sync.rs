@@ -1,5 +1,5 @@
-//! Anti-entropy for membership: compares view digests between neighbours and exchanges the missing claims and
-//! reports.
+//! Anti-entropy for membership: compares view digests between neighbours, and exchanges the membership
+//! records (*claims*) and failure detector reports that either side is missing.
 
 use super::Detector;
 use crate::claim::{Claim, Report, Sight};
@@ -14,8 +14,8 @@ use crate::time::Instant;
 use crate::wire::Frame;
 use alloc::vec::Vec;
 
-/// No corrections are sent while this many bytes are queued for the peer. It is enough for the view of a
-/// large cluster.
+/// No corrections are sent while this many bytes are queued for the peer. The limit is large enough to hold
+/// the whole view of a large cluster.
 const MAX_QUEUED_ANSWER: usize = 16 * MAX_FRAME;
 /// Number of new neighbours with which the view is compared per grace period.
 const CHECKS_PER_GRACE: u32 = 16;
@@ -36,7 +36,8 @@ fn view_hash(env: &Env) -> u64 {
 pub(crate) fn schedule_view_check(env: &mut Env, id: LinkId) {
     env.links.get_mut(&id).expect("the caller has just activated the link").needs_view_check = true;
     if env.gossip.view_check_at == Instant::NEVER {
-        // Delay by up to a quarter of a grace period at random, so that the two ends rarely both start.
+        // Add a random delay of up to a quarter of a grace period, so that the two ends of the link rarely
+        // start a comparison at the same time.
         env.gossip.view_check_at = env.now + env.config.grace * env.rng.below(256) as u32 / 1024;
     }
 }
@@ -100,17 +101,18 @@ pub(crate) fn send_view(env: &mut Env, id: LinkId) {
     env.send_frame(id, &Frame::Members(claims));
 }
 
-/// Returns the time since which a peer may have missed reports because its previous link was failing.
+/// Returns the time from which reports are resent on a new link, because the peer may have missed them while
+/// its previous link was failing.
 ///
-/// This reaches back two grace periods, twice the delay after which outdated reports are corrected.
+/// The time is two grace periods ago, which is twice the delay after which outdated reports are corrected.
 pub(crate) fn resend_from(env: &Env) -> Instant {
     env.now - env.config.grace * 2
 }
 
 /// Sends all current accusations, and the reports received since `since`.
 ///
-/// In a large cluster, reports about removed members are sent only once the peer turns out to still list
-/// them.
+/// In a large cluster, reports about a removed member are sent only once it turns out that the peer still has
+/// that member in its view.
 pub(crate) fn send_standing_reports(env: &mut Env, detector: &mut Detector, id: LinkId, since: Instant) {
     let mesh = env.is_mesh();
     let me = env.own_life().node;
@@ -141,7 +143,8 @@ pub(crate) fn resume_suppressed(env: &mut Env, detector: &mut Detector, id: Link
     }
 }
 
-/// Sends the suppressed reports. After a long congestion the peer is treated like a new neighbour instead.
+/// Sends the reports that were held back while the link was congested. After a long congestion, the peer
+/// instead gets only the recent reports and a view comparison, like a new neighbour.
 fn send_suppressed(env: &mut Env, detector: &mut Detector, id: LinkId, since: Instant) {
     let recent_since = resend_from(env);
     // After a short congestion the peer is still in all views. The digests would match even though it missed
@@ -153,7 +156,7 @@ fn send_suppressed(env: &mut Env, detector: &mut Detector, id: LinkId, since: In
     schedule_view_check(env, id);
 }
 
-/// Sends the reports that their subject has not refuted.
+/// Sends the reports, except those that the accused member has already refuted.
 fn send_unrefuted(env: &mut Env, id: LinkId, mut reports: Vec<Report>) {
     let known = |node| env.members.get(node).map(|known| (known.claim.life, known.claim.incarnation));
     reports.retain(|report| known(report.subject.node) <= Some((report.subject, report.incarnation)));
@@ -167,7 +170,7 @@ fn send_reports(env: &mut Env, id: LinkId, reports: Vec<Report>) {
     }
 }
 
-/// Corrects a peer whose claims list members that are no longer in this node's view.
+/// Corrects a peer that has sent membership claims of members that are no longer in this node's view.
 ///
 /// For a failed member the peer gets the removal report and gossips it, so that the member either refutes or
 /// is removed everywhere. For a member that left or restarted, the peer gets the newer claim.
@@ -176,8 +179,8 @@ pub(crate) fn correct_claims(env: &mut Env, detector: &mut Detector, id: LinkId,
         // Safe to skip: the next digest will differ as well.
         return;
     }
-    // If the peer's claim is older than the one that failed, send that first. Our reports refer to the newer
-    // incarnation number and would not apply otherwise.
+    // If the member failed at a higher incarnation number than the peer knows, send the newer claim first.
+    // Our reports refer to that incarnation number, so the peer could not apply them otherwise.
     let missed =
         |claim| env.members.unrefuted_failure(claim).filter(|known| known.incarnation > claim.incarnation);
     let news = claims.iter().flat_map(|claim| env.members.corrections(claim).chain(missed(claim).cloned()));
@@ -213,7 +216,7 @@ pub(crate) fn correct_claims(env: &mut Env, detector: &mut Detector, id: LinkId,
     send_reports(env, id, out);
 }
 
-/// Gossips the removal of a member that another node still lists, in a large cluster.
+/// Gossips the removal of a member that is still in another node's view. Applies only in a large cluster.
 ///
 /// Every report reaches all nodes, and after a partition most members refute quickly. The removal therefore
 /// escalates in steps:
@@ -249,8 +252,8 @@ pub(crate) fn repeat_removal(env: &mut Env, detector: &mut Detector, node: NodeI
     env.peers.get_mut(&node).expect("the entry was looked up above").seen_elsewhere = Some(restarted);
 }
 
-/// Returns just enough accusations to make a removed member suspected. If it is dead, its other observers
-/// then add their own reports.
+/// Returns just enough accusations to make other nodes suspect a removed member. If the member is dead, its
+/// remaining observers then add their own reports.
 fn accusations(env: &Env, detector: &Detector, node: NodeId) -> Vec<Report> {
     let claim = &env.members.get(node).expect("the caller has checked that the entry exists").claim;
     let observers = env.members.observers(node, |_| false);
@@ -268,13 +271,14 @@ fn report_removal(env: &mut Env, detector: &mut Detector, node: NodeId) -> Repor
     detector.evidence.report(env.now, me, &known, Sight::Out)
 }
 
-/// Responds to outdated reports with the same observers' latest ones, which usually withdraw the accusation.
+/// Responds to each outdated report with the latest report of the same observer, which usually withdraws the
+/// accusation.
 pub(crate) fn correct_reports(env: &mut Env, detector: &mut Detector, id: LinkId, outdated: &[Report]) {
     let newer = outdated.iter().filter_map(|report| detector.evidence.newer_report(env.now, report));
     let (newer, at): (Vec<Report>, Vec<Instant>) = newer.unzip();
     let (Some(first), Some(link)) = (at.into_iter().min(), env.links.get_mut(&id)) else { return };
-    // Prefer to send these even while reports are suppressed. They are few, and too old to be resent with the
-    // suppressed ones.
+    // Try to send these corrections even while congestion suppresses other reports. They are few, and they
+    // are too old to be included when the suppressed reports are resent.
     if link.control.len() < MAX_FRAME || link.admit_reports(first) {
         env.send_frame(id, &Frame::Reports(newer));
     }

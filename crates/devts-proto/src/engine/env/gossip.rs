@@ -1,4 +1,4 @@
-//! Gossips new claims and reports to all neighbours, in batches.
+//! Gossips new membership records (*claims*) and failure detector reports to all neighbours, in batches.
 
 use super::Env;
 use super::link::Link;
@@ -39,7 +39,7 @@ impl Batch {
         self.since.get_or_insert(now);
     }
 
-    /// Returns when the batch is due to be sent.
+    /// Returns the time at which the batch is due to be sent.
     pub(crate) fn next_flush(&self) -> Instant {
         let Some(since) = self.since else { return Instant::NEVER };
         let waits = self.claims.len() + self.reports.len() < MAX_BATCH;
@@ -93,7 +93,7 @@ pub(crate) fn flush(env: &mut Env) {
     }
 }
 
-/// Gossips this node's own claim after a change.
+/// Gossips this node's own membership claim after a change.
 pub(crate) fn announce_self(env: &mut Env) {
     let me = env.members.me().clone();
     add_claim(env, None, &me);

@@ -1,6 +1,6 @@
-//! Distributes the schemas of member infos.
+//! Distributes the schemas of member infos, the application-defined values in membership records (*claims*).
 //!
-//! A schema is sent ahead of every claim that uses it, on every hop, so that no node decodes an info as the
+//! On every hop, the schema is sent ahead of each claim that uses it, so that no node decodes an info as the
 //! wrong type.
 
 use super::Env;
@@ -40,8 +40,8 @@ impl Infos {
     }
 }
 
-/// Stores the schema of a node's info ahead of its claim. The table is bounded, since a peer can name any
-/// node.
+/// Stores the schema of a node's info, which normally arrives before the node's membership claim. The table
+/// is bounded, since a peer can send schemas for arbitrary node ids.
 pub(crate) fn learn(env: &mut Env, of: NodeId, info: u32, shape: String) {
     let known = &mut env.infos.0;
     let most = 2 * env.config.max_members;

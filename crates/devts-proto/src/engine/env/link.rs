@@ -27,8 +27,8 @@ pub(crate) enum DialPurpose {
     Member(NodeId),
     /// To notify the newer process that has taken over this node's id.
     NewerDuplicate(SocketAddr),
-    /// To find another process with this node's id: asks a seed for its address, or probes it `at` that
-    /// address.
+    /// To find another process with this node's id. If `at` is `None`, a seed is asked for the address of
+    /// that process. Otherwise the process is probed at that address.
     Duplicate { at: Option<SocketAddr>, tries: u8 },
     /// To verify a peer's advertised address. `tries` counts the attempts.
     DialBack { node: NodeId, tries: u8 },
@@ -45,14 +45,14 @@ pub(crate) enum Phase {
     Dialling,
     /// The stream is open, but the peer's `Hello` has not arrived.
     Handshake,
-    /// The peer's `Hello` has arrived, but its claim has not.
+    /// The peer's `Hello` has arrived, but its membership claim has not.
     Identified(Life),
     /// The handshake is complete.
     Active(Life),
 }
 
-/// Number of queued control bytes above which reports are suppressed. A healthy stream drains this quickly,
-/// while a stalled one would accumulate all reports of a large cluster.
+/// Number of queued control bytes above which failure detector reports are held back. A healthy stream drains
+/// this many bytes quickly, while a stalled one would accumulate all reports of a large cluster.
 const SUPPRESS_REPORTS_ABOVE: usize = 16 * 1024;
 
 /// Minimum size of a stream's first write, which exceeds the payload of an Ethernet packet.
@@ -65,8 +65,8 @@ pub(crate) type ConnectionId = (Life, u64);
 #[derive(Debug)]
 pub(crate) struct Link {
     pub(crate) id: LinkId,
-    /// Why the link was dialled. `None` if it was accepted, or if its purpose is fulfilled and closing it
-    /// needs no follow-up.
+    /// Why the link was dialled. `None` if the link was accepted, or if it has served its purpose and nothing
+    /// needs to happen when it closes.
     pub(crate) purpose: Option<DialPurpose>,
     /// Whether this node dialled the link.
     pub(crate) dialled: bool,
@@ -77,7 +77,7 @@ pub(crate) struct Link {
     pub(crate) connection: Option<ConnectionId>,
     /// The previous link that the dialler had lost when it dialled this one.
     pub(crate) replaces: Option<ConnectionId>,
-    /// The acceptor's most recent link to the dialler at the time when it accepted this one.
+    /// The most recent link that the accepting node had to the dialling node when it accepted this link.
     pub(crate) accepted_beside: Option<ConnectionId>,
     /// Whether the link is a tunnel through other members.
     pub(crate) relayed: bool,
@@ -87,7 +87,7 @@ pub(crate) struct Link {
     pub(crate) needs_view_check: bool,
     /// The peer's view differed, but the link was too congested to send corrections.
     pub(crate) owes_view_check: bool,
-    /// The peer is joining, and this node is its sponsor.
+    /// The peer is joining the cluster through this node.
     pub(crate) joining: bool,
     /// The peer is a guest, so emitters do not wait for it.
     pub(crate) is_guest: bool,
@@ -107,7 +107,7 @@ pub(crate) struct Link {
     pub(crate) write_requested: bool,
     /// There may be calls, events or snapshot data to write.
     pub(crate) has_payload: bool,
-    /// The last write was full, and more data may be pending.
+    /// The last write filled the buffer, so more data may be pending.
     pub(crate) filled_last_write: bool,
     pub(crate) last_sent: Instant,
     /// The first write, which carries the padding, is done.
@@ -132,9 +132,10 @@ pub(crate) struct Link {
 pub(crate) struct EventPeer {
     /// This node has sent its positions on the link.
     pub(crate) synced: bool,
-    /// This node has sent the positions of expired origins.
+    /// This node has sent its positions for the origins that departed more than `forget_after` ago.
     pub(crate) sent_expired: bool,
-    /// The peer's positions in expired origins whose events this node has missed.
+    /// Origins that departed more than `forget_after` ago and whose events this node has missed, each with
+    /// the peer's position.
     pub(crate) missed: Vec<(Life, u64)>,
     pub(crate) positions: Vector,
     /// How many origins in `positions` were unknown to this node when the peer listed them.
@@ -142,13 +143,14 @@ pub(crate) struct EventPeer {
     pub(crate) cursors: Table<Life, Cursor>,
     /// For each origin, a summary of the receivers below the peer in the broadcast tree.
     pub(crate) subtrees: BTreeMap<Life, Subtree>,
-    /// The origins for which the peer is excluded because it or its subtree lags.
+    /// The origins whose emitters no longer wait for the peer, because the peer or its subtree lags.
     pub(crate) excluded: BTreeSet<Life>,
     /// The origins that the peer has asked this node not to forward.
     pub(crate) pruned_by_peer: BTreeSet<Life>,
     /// The origins that this node has asked the peer not to forward.
     pub(crate) pruned_by_us: BTreeSet<Life>,
-    /// For each origin, the last rewind requested after an out-of-order run.
+    /// For each origin, the sequence number from which this node last asked the peer to resend after
+    /// receiving events out of order.
     pub(crate) rewound_to: BTreeMap<Life, u64>,
     pub(crate) types_sent: Table<Life, u16>,
     /// When a repair request on this link last timed out.
@@ -166,7 +168,7 @@ pub(crate) struct EventPeer {
 /// What an acknowledgement covers, which determines how long it may be delayed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum AckKind {
-    /// Calls. Their sender may be waiting for a receipt or for capacity.
+    /// Calls. Their sender may be waiting for a delivery receipt or for buffer capacity.
     Calls,
     /// Events. These are not urgent, since a blocked emitter requests acknowledgements explicitly.
     Events,
@@ -175,8 +177,8 @@ pub(crate) enum AckKind {
 impl AckKind {
     pub(crate) const ALL: [AckKind; 2] = [AckKind::Calls, AckKind::Events];
 
-    /// Returns the maximum delay of an acknowledgement. It is shorter than a heartbeat, but long enough to
-    /// batch many.
+    /// Returns the maximum delay of an acknowledgement. The delay is shorter than the heartbeat interval, but
+    /// long enough to batch many acknowledgements.
     fn max_delay(self) -> Duration {
         Duration::from_millis(if self == AckKind::Calls { 25 } else { 250 })
     }
@@ -216,7 +218,7 @@ impl OwedAcks {
         self.any() && now >= self.written + PIGGYBACK_INTERVAL
     }
 
-    /// Returns when acknowledgements of this kind must be sent even without other frames.
+    /// Returns the time at which acknowledgements of this kind must be sent even without other frames.
     pub(crate) fn due(&self, what: AckKind) -> Instant {
         self.since[what as usize].map_or(Instant::NEVER, |since| since + what.max_delay())
     }
@@ -332,8 +334,8 @@ impl Link {
         self.suppressed_since.take()
     }
 
-    /// Removes the acknowledgement requests whose last event has now been written. Returns `true` if there
-    /// were any, in which case the caller sends the request.
+    /// Removes the pending acknowledgement requests whose events have all been written. Returns `true` if
+    /// there were any, in which case the caller asks the peer for an acknowledgement.
     pub(crate) fn take_ack_request(&mut self) -> bool {
         let before = self.ack_requests.len();
         let waits = |origin: &Life, last: u64| {
@@ -343,9 +345,10 @@ impl Link {
         self.ack_requests.len() < before
     }
 
-    /// Returns when the next heartbeat is due, given the normal interval `heartbeat`.
+    /// Returns the time at which the next heartbeat is due, given the normal interval `heartbeat`.
     ///
-    /// The relaxed interval applies only if the peer allows it and this node has no mode change to announce.
+    /// The longer, relaxed interval applies only if the peer allows it and this node has already announced
+    /// its own current choice of interval.
     pub(crate) fn next_heartbeat(&self, heartbeat: Duration) -> Instant {
         let is_relaxed = self.peer_is_relaxed && self.announced_relaxed == self.relaxed;
         self.last_sent.plus(if is_relaxed { RELAXED_FACTOR } else { 1 }, heartbeat)

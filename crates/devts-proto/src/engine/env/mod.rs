@@ -51,21 +51,23 @@ pub(super) struct Env {
     pub(super) peers: Peers,
     /// Unconsumed event and call bytes from nodes whose peer record has been removed.
     pub(super) orphaned_backlog: BTreeMap<NodeId, (usize, usize)>,
-    /// Total unconsumed bytes from all nodes without a link.
+    /// Total bytes that handlers have not consumed yet and that came from nodes that now have no link.
     pub(super) absent_backlog: usize,
     pub(super) next_link: u64,
     /// The number of the next dial.
     pub(super) next_dial: u64,
-    /// The last of this node's events that all members have, including failed and excluded ones.
+    /// The sequence number up to which all members, including failed and excluded ones, have this node's
+    /// events.
     pub(super) stable: u64,
     /// Claims and reports waiting to be gossiped.
     pub(super) gossip: Gossip,
     pub(super) infos: Infos,
     pub(super) counters: Counters,
     pub(super) out: VecDeque<Output>,
-    /// Closed links that the engine has not cleaned up after yet.
+    /// Links that have closed and are waiting for the engine to clean up their state.
     pub(super) closed: VecDeque<Closed>,
-    /// Data is queued for a member without a link, which must be dialled before the next output.
+    /// Set if data is queued for a member that has no link. The member must be dialled before the next
+    /// output.
     pub(super) needs_dial: bool,
 }
 
@@ -104,15 +106,15 @@ impl Env {
         }
     }
 
-    /// Returns when to forget a process that departed `age` ago.
+    /// Returns the time at which to discard all state about a process that departed `age` ago.
     pub(super) fn forget_at(&self, age: Duration) -> Instant {
         self.now + (self.config.forget_after * 2).saturating_sub(age)
     }
 
     /// Closes a link after flushing its control frames.
     ///
-    /// Cleanup is deferred to `Engine::settle`, so any component can close a link without re-entering the
-    /// others.
+    /// Cleanup is deferred to `Engine::settle`, so that any component can close a link without calling back
+    /// into the other components.
     pub(super) fn close(&mut self, id: LinkId, reason: CloseReason) {
         let Some(mut link) = self.links.remove(&id) else { return };
         if matches!(reason, CloseReason::Misbehaved(_)) {
@@ -142,8 +144,8 @@ impl Env {
 
     /// Returns whether this member is a guest.
     ///
-    /// A guest's gossip about other members is ignored. It may reach both sides of a partition without
-    /// relaying between them, and neither side would then notice the partition.
+    /// A guest's gossip about other members is ignored. A guest may reach both sides of a partition without
+    /// relaying between them, and its gossip would then hide the partition from both sides.
     pub(super) fn is_guest(&self, life: Life) -> bool {
         self.members.alive(life.node).is_some_and(Claim::is_guest)
     }
@@ -153,8 +155,8 @@ impl Env {
         self.out.push_back(Output::Dial { link, to });
     }
 
-    /// Returns when a healthy peer becomes due for a redial, or `None` if it has no direct link or is already
-    /// silent.
+    /// Returns the time at which a healthy peer must be redialled unless a frame arrives first. Returns
+    /// `None` if the peer has no direct link or is already silent.
     pub(super) fn healthy_until(&self, peer: &Peer) -> Option<Instant> {
         let after = self.config.redial_after;
         let silence = peer.any_link.silent_at(after).min(peer.direct_link.silent_at(after));
@@ -194,8 +196,8 @@ impl Env {
         self.out.push_back(Output::Member(Box::new(MemberChange { kind, member, version, verdict })));
     }
 
-    /// Returns whether this node should dial a failed member at the full rate: always in a full mesh, and
-    /// otherwise only as its observer.
+    /// Returns whether this node should dial a failed member at the full rate. In a full mesh every node does
+    /// so, and in a larger cluster only the member's observers do.
     pub(super) fn is_responsible_for(&self, node: NodeId) -> bool {
         self.is_mesh() || self.is_observer_by_view(node)
     }

@@ -1,7 +1,7 @@
 //! Selects the members to which this node keeps permanent links.
 //!
-//! In a full mesh these are all members. In a larger cluster they are this node's observers and subjects, and
-//! other links are opened on demand.
+//! In a full mesh these are all members. In a larger cluster they are the members that monitor this node (its
+//! *observers*) and those that it monitors (its *subjects*). Other links are opened on demand.
 
 use super::Env;
 use super::peer::{Backoff, Peer};
@@ -16,12 +16,15 @@ use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-/// How long an on-demand link stays open without traffic, chosen to cover pauses between a user's calls. Only
-/// the dialler closes it. If both ends could, the other end would redial to send its last message.
+/// How long an on-demand link stays open without traffic, chosen to cover pauses between a user's calls.
+///
+/// Only the node that dialled the link closes it. If either end could close it, the other end would redial to
+/// send its last message.
 const IDLE_LINK_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long this node keeps a direct link to an origin whose events did not arrive through the tree.
 const TEMPORARY_LINK: Duration = Duration::from_secs(30);
-/// How long one of two new neighbours waits for the other's dial, to avoid simultaneous connections.
+/// When two nodes become neighbours, the one with the higher id waits this long for the other to dial. This
+/// avoids simultaneous connections.
 pub(crate) const YIELD_DIAL: Duration = Duration::from_millis(500);
 
 /// The members to which this node keeps permanent links.
@@ -31,7 +34,7 @@ pub(crate) struct Neighbours {
     as_of: Option<u64>,
     /// Whether the cluster is a full mesh.
     mesh: bool,
-    /// The neighbours on the rings: this node's subjects and observers.
+    /// The members that this node observes or is observed by.
     nodes: BTreeSet<NodeId>,
     /// The members that this node observes.
     pub(crate) subjects: BTreeSet<NodeId>,
@@ -116,7 +119,7 @@ impl Env {
         self.neighbours.as_of != Some(self.members.changes())
     }
 
-    /// Returns whether the rings make this node an observer of `node`, or would if `node` were in the view.
+    /// Returns whether this node is a regular observer of `node`, or would be if `node` were in the view.
     pub(crate) fn is_observer_by_view(&self, node: NodeId) -> bool {
         match self.neighbours_outdated() || self.members.alive(node).is_none() {
             true => self.members.observers(node, |_| false).contains(&self.own_life().node),
@@ -130,8 +133,8 @@ impl Env {
         self.is_neighbour(node) || !peer.session.is_idle() || now < peer.linked_until
     }
 
-    /// Switches a member's link from relaxed to normal heartbeats, because a response is expected or the
-    /// member is accused.
+    /// Switches a member's link from the longer, relaxed heartbeat interval to the normal one. Called when a
+    /// response is expected from the member or the member is accused.
     pub(crate) fn expect_heartbeats(&mut self, node: NodeId) {
         let now = self.now;
         let Some(peer) = self.peers.get_mut(&node) else { return };
@@ -182,7 +185,8 @@ pub(crate) fn ensure_tracked(env: &mut Env, node: NodeId) {
     }
 }
 
-/// Dials a member immediately if its idle session is about to be used and has no link. Retries use backoff.
+/// Dials a member immediately if a call is about to be sent to it and it has no link. Failed dials are
+/// retried with backoff.
 pub(crate) fn link_needed(env: &mut Env, node: NodeId) {
     let idle = |peer: &&mut Peer| peer.session.is_idle();
     let Some(peer) = env.peers.get_mut(&node).filter(idle).filter(|_| !env.neighbours.mesh) else {
@@ -195,7 +199,7 @@ pub(crate) fn link_needed(env: &mut Env, node: NodeId) {
     }
 }
 
-/// Keeps a link to a member for [`TEMPORARY_LINK`], and returns when that period started.
+/// Keeps a link to a member for [`TEMPORARY_LINK`], and returns the time at which that period started.
 pub(crate) fn link_temporarily(env: &mut Env, node: NodeId) -> Instant {
     let now = env.now;
     ensure_tracked(env, node);
@@ -229,8 +233,8 @@ pub(crate) fn close_idle(env: &mut Env) {
 /// Creates a peer record with a new session, to be dialled at `dial_at`.
 pub(crate) fn track(env: &mut Env, claim: &Claim, dial_at: Instant) {
     let now = env.now;
-    // Derived from the clock, so that it exceeds every earlier generation even if the peer was forgotten in
-    // between.
+    // The session generation is derived from the clock, so that it exceeds every earlier generation even if
+    // the previous record of this peer has been discarded.
     let generation = now.since_origin().as_nanos() as u64 + 1;
     let session = Session::new(generation, &env.config);
     let redial = Backoff::at(dial_at, env.config.redial.0);

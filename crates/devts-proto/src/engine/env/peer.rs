@@ -16,19 +16,20 @@ pub(crate) struct Peer {
     pub(crate) session: Session,
     /// The active link.
     pub(crate) link: Option<LinkId>,
-    /// The most recent active link. A new `Hello` names it, so that the peer knows that it has been lost.
+    /// The most recent active link. The next `Hello` names this link, to inform the peer that the link is
+    /// lost.
     pub(crate) last_link: Option<ConnectionId>,
     /// Liveness based on frames from any link, including tunnels.
     pub(crate) any_link: Liveness,
     /// Liveness based on direct links only. This is what an observer reports.
     pub(crate) direct_link: Liveness,
-    /// The peer has refused this node. Until it sends a `Resume`, its frames do not count as a sign of life,
-    /// since it may have removed this node long ago.
+    /// The peer has refused a link from this node. Until the peer sends a `Resume`, its frames do not count
+    /// as a sign of life, since it may have removed this node from its view long ago.
     pub(crate) refuses: bool,
     /// The peer has refused a send because it is stopping.
     pub(crate) is_stopping: bool,
-    /// After an admission refusal by either side, no direct dial is attempted before this time while a tunnel
-    /// exists.
+    /// While a tunnel to the peer exists, no direct dial is attempted before this time. Set when either side
+    /// refuses to admit the other.
     pub(crate) tunnel_until: Instant,
     pub(crate) redial: Backoff,
     /// The last of this node's events that the peer has acknowledged.
@@ -49,7 +50,7 @@ pub(crate) struct Peer {
     pub(crate) exclusion: Exclusion,
     /// The incarnation number at which this node removed the peer, which the peer must refute.
     pub(crate) failed_at_incarnation: Option<u32>,
-    /// Set when another node still lists the peer after this node has removed it.
+    /// Set if the peer is still in another node's view after this node has removed it.
     pub(crate) seen_elsewhere: Option<SeenElsewhere>,
 }
 
@@ -134,8 +135,8 @@ impl Peer {
         self.tunnel_until = now + longest;
     }
 
-    /// Records that another node still lists this peer. `since` is reset after two grace periods without a
-    /// sighting.
+    /// Records that this peer was seen in another node's view. `since` is reset if the peer has not been seen
+    /// for two grace periods.
     pub(crate) fn note_seen_elsewhere(&mut self, now: Instant, grace: Duration) {
         let before = self.seen_elsewhere.filter(|seen| now < seen.last + grace * 2);
         self.seen_elsewhere = Some(SeenElsewhere { since: before.map_or(now, |seen| seen.since), last: now });

@@ -36,7 +36,8 @@ impl EventDelivery {
 
     /// Adds the pending acknowledgements to the link's next write.
     pub(crate) fn write_acks(&mut self, env: &mut Env, id: LinkId) {
-        // Subtree reports must precede the `Have` that they qualify.
+        // Subtree reports must precede the `Have`, or the parent would assume that the whole subtree has the
+        // acknowledged events.
         self.tree.write_subtrees(env, id);
         let Some(link) = env.links.get_mut(&id).filter(|link| link.acks.any()) else { return };
         let history = &self.history;
@@ -68,7 +69,8 @@ impl EventDelivery {
         request_acks(env, links, me, last);
     }
 
-    /// Extends a pending acknowledgement request to a link that has just started to carry `origin`.
+    /// If an acknowledgement request for the events of `origin` is pending, applies it also to a link that
+    /// has just started to carry those events.
     pub(crate) fn request_ack_of_new(&mut self, env: &mut Env, id: LinkId, origin: Life) {
         let asked = match origin == env.own_life() {
             true => self.window.ack_requested,
@@ -85,7 +87,8 @@ impl EventDelivery {
         self.learn_positions(env, id, entries, false);
     }
 
-    /// Records the peer's positions. `asks` is true if the peer wants to know whether this node is ahead.
+    /// Records the peer's position in each listed origin. `asks` is true if the peer wants to know whether
+    /// this node is ahead.
     pub(crate) fn learn_positions(
         &mut self,
         env: &mut Env,
@@ -118,9 +121,9 @@ impl EventDelivery {
             needs_write |= self.own_events_acked(env, id, seq);
         }
         if !ahead.is_empty() {
-            // Notify a peer that is behind and has no source, so that it can start a repair right away. Peers
-            // that are making progress are not answered, or the two nodes would exchange `Have` frames
-            // forever.
+            // The peer is behind and no node is sending it these events. Notify it, so that it can start a
+            // repair right away. Peers that are making progress are not answered, or the two nodes would
+            // exchange `Have` frames forever.
             env.send_frame(id, &Frame::Have(ahead));
         }
         if needs_write {
@@ -128,8 +131,8 @@ impl EventDelivery {
         }
     }
 
-    /// Records that the peer has this node's events up to `seq`. Returns whether that starts the stream to
-    /// the peer.
+    /// Records that the peer has this node's events up to `seq`. Returns `true` if this is the first
+    /// acknowledgement from a neighbour on this link, so that sending can now start.
     fn own_events_acked(&mut self, env: &mut Env, id: LinkId, seq: u64) -> bool {
         let me = env.own_life();
         let Some((link, life)) = env.links.get_mut(&id).and_then(Link::with_peer) else { return false };
@@ -138,8 +141,8 @@ impl EventDelivery {
         if begins {
             link.flow.cursors.insert(me, Cursor::at(seq + 1));
         }
-        // In a tree the subtree may already have had these events, so any acknowledgement can move the
-        // window.
+        // In a broadcast tree, the peer's subtree may already have had these events, so any acknowledgement
+        // can move the send window.
         let mut may_move_window = !Topology::of(&env.neighbours).has_direct_acks();
         if let Some(peer) = env.peers.get_mut(&life.node) {
             if begins {
@@ -176,13 +179,14 @@ impl EventDelivery {
         let is_forwarded = has_forwarders && link.flow.cursors.contains_key(&origin);
         let position = self.history.position(origin);
         if let Some(peer) = link.peer().filter(|_| seq > position) {
-            // Only a higher position counts as a response. Any other `Have` may have been sent before our
-            // query.
+            // Only a higher position counts as a response to our query for the last events of a departed
+            // origin. Any other `Have` may have been sent before the query.
             self.ends.answered(origin, peer.node, seq);
         }
         self.start_repair(env, origin);
         if seq > position && !self.repairs.contains_key(&origin) {
-            // The parent is still delivering. Arm the graft timer in case it stalls.
+            // The parent in the broadcast tree is still delivering. Start the timer after which this node
+            // switches to another parent, in case the current one stalls.
             self.tree.others_are_ahead(origin);
         }
         self.trim_departed(env, origin);
@@ -192,7 +196,7 @@ impl EventDelivery {
     }
 
     /// Counts an unknown origin against the peer's [`MAX_ORIGINS`] quota. Returns whether to track the peer's
-    /// position in it.
+    /// position in that origin.
     fn count_origin(&mut self, env: &mut Env, id: LinkId, origin: Life) -> bool {
         let known = self.knows(env, origin);
         let Some(link) = env.links.get_mut(&id) else { return false };
@@ -215,8 +219,8 @@ impl EventDelivery {
         }
     }
 
-    /// Drops the events of a departed origin that all peers have. Failed members count too, since they may
-    /// return and request the events.
+    /// Drops those events of a departed origin that every peer has received. Failed members count as peers
+    /// here, since they may return and request the events.
     fn trim_departed(&mut self, env: &mut Env, origin: Life) {
         if env.members.is_alive(origin) || !topology(env).has_direct_acks() || env.members.awaits_return() {
             return;
@@ -230,7 +234,8 @@ impl EventDelivery {
     }
 }
 
-/// Requests an acknowledgement on each link as soon as it has sent the events of `origin` up to `last`.
+/// Requests an acknowledgement on each link as soon as the events of `origin` up to `last` have been sent on
+/// that link.
 pub(crate) fn request_acks(env: &mut Env, links: Vec<LinkId>, origin: Life, last: u64) {
     for id in links {
         env.links

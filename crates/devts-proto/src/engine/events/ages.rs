@@ -1,8 +1,11 @@
 //! Tracks how long ago each departed process terminated, which is called its *age*.
 //!
-//! Ages are passed to the node's next process and to peers that adopt its positions. Otherwise every restart
-//! and every join would reset the retention period, and a cluster with daily restarts would never forget a
-//! process.
+//! A departed process *expires* at the age of `forget_after`, when its events are dropped. It is *forgotten*
+//! at twice that age, when it is removed from the event history.
+//!
+//! A node passes the ages on across its own restarts, and to peers that adopt its positions. Otherwise every
+//! restart and every join would reset the retention period, and a cluster with daily restarts would never
+//! forget a process.
 
 use super::EventDelivery;
 use crate::engine::env::Env;
@@ -16,8 +19,8 @@ use core::time::Duration;
 /// Maximum number of ages buffered from peers. Far above any real cluster, it bounds the memory that a
 /// malicious peer can consume.
 const MAX_ANNOUNCED: usize = 1 << 16;
-/// How long a received age is buffered while waiting for the matching position or claim, which may never
-/// arrive.
+/// How long a received age is buffered while waiting for the position or membership claim of its process,
+/// which may never arrive.
 const POSITION_TIMEOUT: Duration = Duration::from_secs(3600);
 /// Maximum number of departed processes to remember. A snapshot's version vector must be able to hold them,
 /// along with the members and the table of forgotten processes.
@@ -28,7 +31,7 @@ const _: () = assert!(
     "the version vector of a snapshot must fit into one message"
 );
 
-/// An age received from a peer ahead of the process's position or claim.
+/// The age of a process, received from a peer before the position or membership claim of that process.
 #[derive(Debug)]
 pub(crate) struct Announced {
     /// When the process is to be forgotten.
@@ -68,11 +71,12 @@ impl EventDelivery {
         }
     }
 
-    /// Enforces [`MAX_ENDED`] by ageing processes prematurely: first those without events, such as CLI
-    /// invocations, then the oldest.
+    /// Enforces [`MAX_ENDED`] by treating excess processes as older than they are. Processes without events,
+    /// such as CLI invocations, are chosen first, and then the oldest ones.
     ///
-    /// Processes beyond the limit are forgotten. Those beyond half of the limit already expire, because other
-    /// nodes may have forgotten slightly more of them and must not receive their positions again.
+    /// Processes beyond the limit are forgotten. Processes beyond half of the limit expire, so their
+    /// positions are no longer announced. This margin is needed because other nodes may have forgotten
+    /// slightly more processes, and must not receive the positions of those again.
     pub(super) fn age_excess(&mut self, env: &Env) {
         if self.departed.len() <= MAX_ENDED / 2 {
             return;
@@ -88,8 +92,8 @@ impl EventDelivery {
         }
     }
 
-    /// Sends the ages of the departed processes among `lives`. The caller sends their positions or claims
-    /// next.
+    /// Sends the ages of the departed processes among `lives`. The caller then sends the positions or
+    /// membership claims of those processes.
     pub(crate) fn send_ages(&self, env: &mut Env, to: LinkId, lives: impl Iterator<Item = Life>) {
         let ended = lives.filter(|origin| !env.members.is_alive(*origin));
         let ages: Vec<(Life, u64)> = ended.map(|origin| (origin, self.age(env, origin).as_secs())).collect();
@@ -110,8 +114,8 @@ impl EventDelivery {
         }
     }
 
-    /// Drops buffered ages whose position never arrived, for example because this node has already forgotten
-    /// the process.
+    /// Drops the buffered ages of processes for which no position has arrived, for example because this node
+    /// has already forgotten the process.
     pub(super) fn drop_unused_ages(&mut self, env: &Env) {
         self.received_ages.retain(|_, life| env.now.since(life.since) < POSITION_TIMEOUT);
     }

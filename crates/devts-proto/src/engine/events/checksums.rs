@@ -1,4 +1,5 @@
-//! Caches frame checksums, since the same large run is sent as an identical frame on many links.
+//! Caches frame checksums, since the same large batch of events (a *run*) is sent as an identical frame on
+//! many links.
 
 use crate::id::Life;
 use alloc::collections::VecDeque;

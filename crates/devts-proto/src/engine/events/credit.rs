@@ -10,8 +10,8 @@ use crate::engine::env::peer::Peer;
 use crate::id::{LinkId, NodeId};
 use crate::wire::Frame;
 
-/// Minimum receive window of a peer, regardless of the number of links. An event that fits into a run is not
-/// fragmented, so a window smaller than a run could block it forever.
+/// Minimum receive window of a peer, regardless of the number of links. Events of up to `MAX_RUN` bytes are
+/// not fragmented, so a smaller window could block such an event forever.
 const MIN_WINDOW: usize = 128 * 1024;
 const _: () = assert!(
     MIN_WINDOW >= MAX_RUN + MIN_WINDOW / 4,
@@ -29,7 +29,7 @@ pub(crate) fn receive_window(env: &Env) -> usize {
     env.config.receive_window.min(share.max(MIN_WINDOW))
 }
 
-/// Recomputes the unconsumed bytes from nodes that have no link.
+/// Recomputes how many bytes from disconnected nodes are still waiting for handlers.
 fn count_absent(env: &mut Env) {
     let absent = env.peers.values().filter(|peer| peer.link.is_none());
     let absent: usize = absent.map(|peer| peer.unconsumed + peer.session.unconsumed()).sum();
@@ -37,7 +37,8 @@ fn count_absent(env: &mut Env) {
         absent + env.orphaned_backlog.values().map(|(events, calls)| events + calls).sum::<usize>();
 }
 
-/// Keeps a removed peer's unconsumed bytes on the budget until handlers have consumed them.
+/// Continues to count a removed peer's unconsumed bytes against the receive budget until handlers have
+/// consumed them.
 pub(crate) fn keep_orphaned_backlog(env: &mut Env, peer: &Peer) {
     let events = peer.unconsumed;
     let calls = peer.session.unconsumed();
@@ -66,7 +67,8 @@ pub(crate) fn consumed(env: &mut Env, via: NodeId, mut events: usize, mut calls:
         peer.consumed_at = env.now;
     }
     let counts_absent = link.is_none() || !env.orphaned_backlog.is_empty();
-    // Bytes are consumed in arrival order, so those from the node's previous processes are settled first.
+    // Bytes are consumed in arrival order, so the backlog left by the node's previous processes is reduced
+    // first.
     if let Some(left) = env.orphaned_backlog.get_mut(&via) {
         let first = (events.min(left.0), calls.min(left.1));
         (events, calls) = (events - first.0, calls - first.1);
@@ -115,8 +117,8 @@ pub(crate) fn admit_rest_of_event(env: &mut Env, id: LinkId, missing: usize) {
     }
 }
 
-/// Sends more credit once the increase is worth a frame: a quarter of the window or [`ACK_BYTES`], whichever
-/// is less.
+/// Grants the peer more credit, but only once the increase justifies a frame. The threshold is a quarter of
+/// the window or [`ACK_BYTES`], whichever is less.
 pub(crate) fn grant(env: &mut Env, id: LinkId) {
     let window = receive_window(env) as u64;
     let Some(link) = env.links.get_mut(&id) else { return };

@@ -1,9 +1,10 @@
 //! Decides when the event stream of a departed origin is complete.
 //!
 //! Other members may have events of the origin that this node has not received. This node therefore queries
-//! them, fetches those events, and only then outputs `Ended`. The node's next process may recover further
-//! events from its disk. In that case the stream is reopened with `Ending` and closed again before the events
-//! of the new process.
+//! the members, fetches those events, and only then outputs `Ended`.
+//!
+//! If the departed node restarts, it may recover further events of its old process from disk. In that case
+//! the stream is reopened with `Ending`, and closed again before the events of the new process are delivered.
 
 use super::topology::topology;
 use super::{EventDelivery, credit};
@@ -27,8 +28,8 @@ const UNANSWERED: u64 = u64::MAX;
 /// A departed origin for which `Ended` has not been output yet.
 #[derive(Debug)]
 struct End {
-    /// Start of the timeouts. Reset when an event arrives, or when handlers make progress on the backlog that
-    /// delays the events.
+    /// The time from which the timeouts are measured. It is reset when an event arrives, or when handlers
+    /// consume part of a backlog that is holding up the missing events.
     since: Instant,
     /// Each member's last known position. It is kept when the member's link breaks, since the member still
     /// has the events.
@@ -59,7 +60,7 @@ impl Ends {
         self.0.values_mut().for_each(|end| end.since = end.since + late);
     }
 
-    /// Returns when the next timeout expires.
+    /// Returns the time at which the next timeout expires.
     pub(crate) fn next_due(&self, now: Instant) -> Instant {
         let due = |end: &End| {
             let answers = end.since + ANSWER_TIMEOUT;
@@ -90,8 +91,8 @@ impl EventDelivery {
 
     /// Reopens the stream of a departed origin because a peer has more of its events.
     ///
-    /// This orders them before the events of the node's next process, so it is skipped once any of those have
-    /// been delivered.
+    /// Reopening orders those events before the events of the restarted node. It is skipped if events of the
+    /// restarted node have already been delivered.
     pub(crate) fn reopen_end(&mut self, env: &mut Env, origin: Life, from: LinkId) {
         let next = env.members.alive(origin.node).map(|claim| claim.life).filter(|next| *next != origin);
         let precede = next.is_some_and(|next| self.history.position(next) == 0);
@@ -115,7 +116,8 @@ impl EventDelivery {
         self.departed.insert(origin, env.forget_at(Duration::ZERO));
         self.window_outdated = true;
         let mut last_at = BTreeMap::new();
-        // In a tree, only nodes that have events of the origin send a query, since most origins never emit.
+        // In a tree, this node sends a query only if it has events of the origin, since most origins never
+        // emit.
         if self.history.position(origin) > 0 || topology(env).tracks_idle_origins() {
             // This includes the node's new process, whose disk may hold events that were never sent.
             let others = env.members.others().map(|member| member.life.node);
@@ -138,8 +140,8 @@ impl EventDelivery {
         }
     }
 
-    /// Outputs `Ended` for each origin whose known events have all arrived or timed out. Returns whether
-    /// there were any.
+    /// Outputs `Ended` for each departed origin whose remaining events have all arrived or have timed out.
+    /// Returns whether `Ended` was output for any origin.
     pub(crate) fn report_ends(&mut self, env: &mut Env) -> bool {
         if self.ends.0.is_empty() {
             return false;
@@ -149,7 +151,8 @@ impl EventDelivery {
             let age = env.now.since(end.since);
             let may_answer = age < ANSWER_TIMEOUT;
             let position = self.history.position(**origin);
-            // Wait for a member that is still in the view and either has more events or may yet say so.
+            // Wait for a member that is still in the view, if it has more events or may still respond to the
+            // query.
             let is_ahead = |(node, last): (&NodeId, &u64)| {
                 *last > position && (*last != UNANSWERED || may_answer) && env.members.alive(*node).is_some()
             };
@@ -179,8 +182,8 @@ impl EventDelivery {
         }
     }
 
-    /// Outputs `Ended` for `origin` now if it is still pending. This must precede the origin's return to the
-    /// view.
+    /// Outputs `Ended` for `origin` now if that output is still pending. Must be called before the origin
+    /// returns to the view.
     pub(crate) fn report_end(&mut self, env: &mut Env, origin: Life) {
         if self.ends.0.remove(&origin).is_some() {
             env.out.push_back(Output::Ended { origin });

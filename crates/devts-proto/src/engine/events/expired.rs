@@ -1,7 +1,9 @@
-//! Exchanges the positions of expired origins, which regular `Have` frames omit.
+//! Exchanges the positions of *expired* origins, which departed more than `forget_after` ago. Regular `Have`
+//! frames omit these positions.
 //!
-//! A node that was offline for days, or that founded its own cluster, may have missed their events. Each link
-//! therefore carries these positions once, and the receiver reports a gap for what it has missed.
+//! A node that was offline for days, or that founded its own cluster, may have missed events of such origins.
+//! Each link therefore carries these positions once, and the receiver reports a gap for the events that it
+//! has missed.
 
 use super::EventDelivery;
 use crate::engine::env::Env;
@@ -12,13 +14,14 @@ use crate::wire::Hint;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-/// Delay before a new link carries the positions. It lets repairs start first and skips short-lived links.
+/// Delay before the positions are sent on a new link. The delay lets repairs start first, and avoids sending
+/// the positions on short-lived links.
 const SEND_AFTER: Duration = Duration::from_secs(10);
-/// Maximum number of positions per frame. On a slow link a whole frame must arrive before the peer considers
-/// this node silent.
+/// Maximum number of positions per frame. Frames are kept small because, on a slow link, a whole frame must
+/// arrive before the peer considers this node silent.
 const PER_FRAME: usize = 256;
-/// Maximum number of missed origins stored per link. One gap is enough to trigger a snapshot, which covers
-/// the rest.
+/// Maximum number of origins with missed events that are stored per link. One gap is enough to trigger a
+/// snapshot transfer, and the snapshot covers the other origins.
 const MAX_MISSED: usize = 1024;
 
 impl EventDelivery {
@@ -45,7 +48,8 @@ impl EventDelivery {
         }
     }
 
-    /// Stores those of the peer's expired positions that show that this node has missed events.
+    /// Handles the peer's positions in expired origins, and stores those that show that this node has missed
+    /// events.
     pub(crate) fn learn_expired(
         &self,
         env: &mut Env,
@@ -56,8 +60,8 @@ impl EventDelivery {
         let me = env.members.me();
         let peer = env.links.get(&id).and_then(|link| env.members.get(link.active_peer()?.node));
         let is_donor = has_state && self.takes_states && peer.is_some_and(|peer| peer.claim.kind == me.kind);
-        // The events of an unknown origin may predate this node's join. They matter only if a snapshot from
-        // this peer would contain them.
+        // The events of an unknown origin may have been emitted before this node joined. They matter only if
+        // a snapshot from this peer would contain them.
         positions.retain(|(origin, _)| *origin != me.life && (is_donor || self.last_known(*origin) > 0));
         positions.retain(self.is_missed());
         if let Some(link) = env.links.get_mut(&id) {
@@ -66,9 +70,9 @@ impl EventDelivery {
         }
     }
 
-    /// Reports a gap for one missed origin whose events can no longer arrive.
+    /// Reports a gap for one origin whose missed events can no longer arrive.
     ///
-    /// Only one is reported per call, because the snapshot that the gap triggers usually covers the other
+    /// Only one gap is reported per call, because the snapshot that the gap triggers usually covers the other
     /// origins.
     pub(crate) fn report_missed(&mut self, env: &mut Env) {
         let is_missed = self.is_missed();
@@ -84,18 +88,19 @@ impl EventDelivery {
         self.skip_as_gap(env, origin, self.last_known(origin) + 1, last);
     }
 
-    /// Returns a predicate that tests whether this node has definitely missed events up to a position.
+    /// Returns a predicate that takes an origin and a peer's position in it, and tests whether this node has
+    /// definitely missed some of those events.
     fn is_missed(&self) -> impl Fn(&(Life, u64)) -> bool {
         let evicted_upto = self.forgotten.evicted_upto();
         move |(origin, last)| {
             let known = self.last_known(*origin);
-            // An unknown origin proves nothing if it may have been evicted from the table of forgotten
-            // processes.
+            // Having no position for the origin does not always mean that its events were missed. This node
+            // may have received them, and later evicted the origin from the bounded table of final positions.
             (known + 1..=LAST_SEQUENCE).contains(last) && (known > 0 || Some(origin.boot) > evicted_upto)
         }
     }
 
-    /// Returns this node's position in an origin, even if the origin has been forgotten.
+    /// Returns this node's position in an origin, even if the origin has been removed from the event history.
     fn last_known(&self, origin: Life) -> u64 {
         self.history.position(origin).max(self.forgotten.get(origin).unwrap_or(0))
     }

@@ -1,5 +1,7 @@
-//! Connects the [broadcast tree](super::tree) to the rest of event delivery. The tree cannot start a repair,
-//! update the send window or send acknowledgements: it returns what is due, and these methods do it.
+//! Connects the [broadcast tree](super::tree) to the rest of event delivery.
+//!
+//! The tree cannot start a repair, update the send window or send acknowledgements itself. It returns which
+//! of these actions are due, and the methods in this file perform them.
 
 use super::topology::direct_link;
 use super::{EventDelivery, acks, tree};
@@ -16,8 +18,8 @@ impl EventDelivery {
         Some(env.links.get(&link)?.peer()?.node)
     }
 
-    /// Returns whether events of `origin` are arriving unrequested, from the origin itself or from the
-    /// parent.
+    /// Returns whether events of `origin` are arriving unrequested, from the origin itself or from this
+    /// node's parent in the broadcast tree.
     pub(super) fn is_arriving(&self, env: &Env, origin: Life) -> bool {
         direct_link(env, origin).is_some() || self.tree.is_parent_delivering(env, origin)
     }
@@ -59,7 +61,7 @@ impl EventDelivery {
         }
     }
 
-    /// Notifies the parent that a receiver below this node has progressed or is gone.
+    /// Notifies the parent that a receiver in this node's subtree has made progress or has been removed.
     pub(super) fn subtree_changed(&mut self, env: &mut Env, origin: Life) {
         if let Some(parent) = self.tree.update_subtree(env, &self.history, origin) {
             self.ack_now(env, parent);
@@ -89,8 +91,8 @@ impl EventDelivery {
         }
     }
 
-    /// Excludes receivers that lag for too long. The nearest forwarder times out first, so that no healthy
-    /// subtree is excluded along with them.
+    /// Excludes receivers that have been lagging for too long. The forwarder closest to a slow receiver times
+    /// out first, so that no healthy subtree is excluded along with that receiver.
     pub(crate) fn check_lag(&mut self, env: &mut Env) {
         for (origin, positions) in self.tree.due_lag_checks(env.now) {
             let has_excluded = self.exclude_laggards(env, origin, &positions);

@@ -49,23 +49,25 @@ pub(super) struct EventDelivery {
     pub(super) checksums: ChecksumCache,
     /// The event types of each origin, this node included.
     pub(super) types: Table<Life, Vec<TypeEntry>>,
-    /// Origins that are no longer in the view, with the time at which each is to be forgotten.
+    /// Origins that are no longer in the view, each with the time at which it is to be removed from the event
+    /// history.
     pub(super) departed: BTreeMap<Life, Instant>,
     /// The final positions of origins that have been removed from the history.
     pub(super) forgotten: Forgotten,
     /// This node restores snapshots. See [`crate::Engine::take_states`].
     pub(super) takes_states: bool,
-    /// Ages received from peers for processes whose position or claim has not arrived yet.
+    /// How long ago processes departed, as reported by peers. An entry is kept until the position or
+    /// membership claim of its process arrives.
     pub(super) received_ages: BTreeMap<Life, Announced>,
     pub(super) ends: Ends,
     pub(super) window: SendWindow,
-    /// The send window must be recomputed. Deferring this batches the work when many members are removed at
-    /// once.
+    /// Set if the send window must be recomputed. Deferring the recomputation batches the work when many
+    /// members are removed at once.
     pub(super) window_outdated: bool,
     pub(super) repairs: BTreeMap<Life, Repair>,
     pub(super) tree: BroadcastTree,
     /// Whether any link may be forwarding another origin's events. Avoids a scan of all links for each
-    /// received run.
+    /// received batch.
     pub(super) forwards_events: bool,
 }
 
@@ -192,7 +194,8 @@ impl EventDelivery {
     /// Handles events that this node already has.
     pub(super) fn on_duplicate(&mut self, env: &mut Env, id: LinkId, origin: Life, count: u64) {
         env.counters.events_known += count;
-        // A repair requests events from a second peer on purpose, so its duplicates prune no link.
+        // A repair requests events from a second peer on purpose, so duplicates during a repair are no reason
+        // to prune a link from the broadcast tree.
         if !self.repairs.contains_key(&origin) {
             self.tree.on_duplicate(env, id, origin);
         }
@@ -205,17 +208,18 @@ impl EventDelivery {
         self.ack_if_large(env, id);
     }
 
-    /// Handles events that arrived ahead of the position, by asking the sender to rewind to `next`.
+    /// Handles events that arrived out of order, by asking the sender to resend from `next`.
     fn on_out_of_order(&mut self, env: &mut Env, id: LinkId, origin: Life, next: u64, last: u64) {
         env.counters.runs_early += 1;
         let Some(link) = env.links.get_mut(&id).filter(|link| !link.flow.pruned_by_us.contains(&origin))
         else {
-            // The link is pruned, and a `Want` would resubscribe it.
+            // This node has unsubscribed from the origin on this link, and a `Want` would subscribe it again.
             return;
         };
         if let Some(repair) = self.repairs.get_mut(&origin) {
             repair.owe_ack_after(id);
-            // The run proves that the peer is ahead. Record that, so that the repair considers this peer.
+            // These events prove that the peer is ahead. Record that, so that the repair considers this peer
+            // as a source.
             let have = link.flow.positions.entry(origin).or_default();
             *have = last.max(*have);
             self.start_repair(env, origin);
@@ -255,7 +259,8 @@ impl EventDelivery {
         }
     }
 
-    /// Drops the events that all members have. Only the origin itself may declare them stable.
+    /// Handles a `Stable` frame by dropping the events that all members have. Only the origin itself may
+    /// declare its events stable.
     pub(super) fn on_stable(&mut self, env: &mut Env, id: LinkId, origin: Life, upto: u64) {
         if env.links.get(&id).and_then(|link| link.active_peer()) == Some(origin) {
             self.history.retire(origin, upto.min(self.history.position(origin)));

@@ -18,8 +18,8 @@ use core::time::Duration;
 /// The slowest receiver is excluded if at least half of the other receivers are faster by more than this
 /// factor.
 const MUCH_FASTER: u128 = 2;
-/// Maximum number of times that the interval between trials doubles. It doubles after each trial without an
-/// exclusion.
+/// Maximum number of times that the interval between trials is doubled. The interval doubles after each trial
+/// that excludes no receiver.
 const DOUBLINGS: u32 = 6;
 /// A receiver counts as paused if more than this many bytes are emitted between two of its credit frames. An
 /// active receiver returns credit at least twice as often.
@@ -27,8 +27,8 @@ const PAUSE_BYTES: u64 = 2 * ACK_BYTES as u64;
 
 /// Measurements for a period in which the send window stays more than half full.
 ///
-/// The slowest receiver has a backlog throughout this period, so the acknowledgement rate equals its
-/// throughput.
+/// The slowest receiver has a backlog throughout this period, so the acknowledgement rate equals that
+/// receiver's throughput.
 #[derive(Debug)]
 pub(crate) struct Hold {
     since: Instant,
@@ -55,13 +55,13 @@ struct Trial {
 /// The consumption of one receiver, as inferred from its credit frames.
 #[derive(Debug)]
 struct Receiver {
-    /// The last credit limit. During a trial it is frozen at the first credit, which still covers older
-    /// events.
+    /// The last credit limit that the receiver granted. During a trial, this stays at the limit of the
+    /// trial's first credit frame, which still reflects the consumption of older events.
     limit: u64,
-    /// When that credit arrived, and the cumulative emitted bytes at that time.
+    /// When that credit frame arrived, and the cumulative emitted bytes at that time.
     at: Instant,
     emitted: u64,
-    /// The total time for which the receiver was paused before that credit.
+    /// The total time for which the receiver was paused before that credit frame.
     paused: Duration,
     /// How long the receiver took to consume the trial's sample, once it has done so.
     took: Option<Duration>,
@@ -86,13 +86,14 @@ impl Hold {
         let new =
             Receiver { limit: 0, at: self.since, emitted: self.emitted, paused: Duration::ZERO, took: None };
         let receiver = self.receivers.entry(link.id).or_insert(new);
-        // The first credit of the trial is the baseline, and later ones are measured against it. The range
-        // excludes `now`, so that credits from the same read count as one and `took` is never zero.
+        // The first credit frame of the trial is the baseline, and later ones are measured against it. The
+        // range excludes `now`, so that frames from the same read count as one and `took` is never zero.
         if let Some(trial) = trial.filter(|trial| (trial.since..now).contains(&receiver.at)) {
             let done = limit - receiver.limit >= trial.part;
             receiver.took = receiver.took.or(done.then(|| now.since(receiver.at)));
         } else if limit > receiver.limit {
-            // The burst of the trial itself must not look like a pause.
+            // Ignore the burst that the trial itself emits, which would otherwise look like a pause of the
+            // receiver.
             let emitted_before = trial.map_or(emitted, |trial| trial.emitted);
             if emitted_before.saturating_sub(receiver.emitted) > PAUSE_BYTES {
                 receiver.paused += now.since(receiver.at);
@@ -172,12 +173,13 @@ impl EventDelivery {
                 if let Some(is_fast) = receiver.and_then(|receiver| hold.is_much_faster(now, acked, receiver))
                 {
                     done += 1;
-                    // A receiver that is itself about to be excluded is no evidence against another one.
+                    // A receiver that is itself about to be excluded does not count as a fast one.
                     fast += usize::from(is_fast && !self.is_beyond(env, peer, window));
                 }
             }
         }
-        // The slowest receiver does not vote. `fast > 0` prevents the exclusion of a sole receiver.
+        // The slowest receiver is not counted among the receivers. `fast > 0` prevents the exclusion of a
+        // sole receiver.
         let excludes = fast > 0 && 2 * fast >= receivers - 1;
         if !excludes && done < receivers {
             return;

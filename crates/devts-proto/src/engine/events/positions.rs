@@ -27,7 +27,8 @@ impl EventDelivery {
         }
     }
 
-    /// Sends the version vector and the view digest to a random neighbour, which recovers from lost frames.
+    /// Sends the version vector and the view digest to a random neighbour. This periodic exchange makes up
+    /// for lost frames.
     pub(crate) fn sync_with_one(&mut self, env: &mut Env) {
         self.retry_stale(env);
         let links = env.active_links();
@@ -42,8 +43,8 @@ impl EventDelivery {
 
     /// Returns the positions to announce to peers.
     ///
-    /// In a tree, origins without events are omitted: there are many, and any node that has their events
-    /// announces them.
+    /// In a broadcast tree, origins without events are omitted. There are many such origins, and if one of
+    /// them does have events, the nodes that received those events announce it.
     pub(crate) fn advertised(&self, env: &Env) -> impl Iterator<Item = (Life, u64)> {
         let lists_idle = topology(env).tracks_idle_origins();
         let vector = self.history.vector().into_iter();
@@ -55,8 +56,8 @@ impl EventDelivery {
         self.history.floor(origin) < self.history.position(origin)
     }
 
-    /// Returns whether a peer's position in a departed origin can be ignored, because it equals ours and no
-    /// events are retained.
+    /// Returns whether a peer's position in a departed origin can be ignored. It can if the position equals
+    /// ours and this node retains no events of the origin.
     pub(crate) fn is_settled(&self, env: &Env, origin: Life, seq: u64) -> bool {
         seq > 0
             && seq == self.history.position(origin)
@@ -68,8 +69,8 @@ impl EventDelivery {
 
     /// Returns whether an origin departed more than `forget_after` ago, or is unknown.
     ///
-    /// The position of an expired origin is not announced. A node that has already forgotten it would treat
-    /// it as new, request its events, and report a gap.
+    /// The position of an expired origin is not announced. A node that has already discarded its state about
+    /// the origin would treat the origin as new, request its events, and report a gap.
     pub(crate) fn is_expired(&self, env: &Env, origin: Life) -> bool {
         let is_old = |until: &Instant| env.now + env.config.forget_after >= *until;
         let is_old = self.departed.get(&origin).map_or(!self.holds_events(origin), is_old);
@@ -82,7 +83,8 @@ impl EventDelivery {
     /// Keeping the position longer lets this node recognise a late duplicate.
     pub(crate) fn forget_origins(&mut self, env: &mut Env) {
         let now = env.now;
-        // An origin may have returned, or its events may have been known before it entered the view.
+        // An origin may have returned to the view, or may have been counted as departed only because its
+        // events arrived before its membership claim.
         self.departed.retain(|origin, _| !env.members.is_alive(*origin));
         self.note_all_ended(env);
         self.drop_partial_events();
@@ -117,12 +119,12 @@ impl EventDelivery {
             .for_each(|origin| self.history.drop_stalled_event(*origin));
     }
 
-    /// Drops the events of all but the most recently departed origins, which would fill the history under
-    /// high churn.
+    /// Drops the events of departed origins, except for those that departed most recently. Under high churn,
+    /// these events would otherwise fill the history.
     ///
-    /// The limit is the number of remembered members. Positions are still announced, so a returning member
-    /// detects what it missed. This node's own previous processes are exempt, since it may hold the only copy
-    /// of their events.
+    /// Events are kept for as many origins as the membership table remembers. The positions of the other
+    /// origins are still announced, so a returning member detects what it missed. This node's own previous
+    /// processes are exempt, since this node may hold the only copy of their events.
     fn drop_excess_origins(&mut self, env: &mut Env) {
         let me = env.own_life().node;
         let mut ended: Vec<_> = self
@@ -145,7 +147,10 @@ impl EventDelivery {
         self.end_read_cursors(env);
     }
 
-    /// Removes cursors that are past the end of a departed origin whose events have been dropped.
+    /// Removes the send cursors that have nothing left to send.
+    ///
+    /// A cursor is removed if its origin has departed, the history retains none of the origin's events, and
+    /// the cursor has passed the last event.
     fn end_read_cursors(&self, env: &mut Env) {
         for link in env.links.values_mut() {
             let is_over = |(origin, cursor): &(&Life, &Cursor)| {

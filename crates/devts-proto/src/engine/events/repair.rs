@@ -27,8 +27,8 @@ use crate::wire::Frame;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-/// Minimum duration of a search in a broadcast tree. A node two hops away may have the events, and each hop
-/// first waits for them to arrive from its parent.
+/// In a broadcast tree, the minimum time for which a repair looks for a peer that has the missing events. A
+/// node two hops away may have them, and each node on the way first waits for its own parent to deliver them.
 const MULTI_HOP_WAIT: Duration = Duration::from_secs(2);
 /// Timeout after which an unanswered request is retried.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -46,8 +46,8 @@ pub(crate) struct Repair {
     tried: Vec<(LinkId, u64)>,
     /// Peers that reported that they are missing the same events.
     missing_too: Vec<LinkId>,
-    /// Peers that sent later events, a `Gap` or a query. Their acknowledgement is deferred until the repair
-    /// completes.
+    /// Peers that sent later events, a `Gap` or a query. The acknowledgements to these peers are deferred
+    /// until the repair completes.
     owed_acks: Vec<LinkId>,
 }
 
@@ -85,8 +85,8 @@ impl Repair {
 impl EventDelivery {
     /// Requests events of `origin` from a peer that is ahead, unless they are already arriving.
     pub(crate) fn start_repair(&mut self, env: &mut Env, origin: Life) {
-        // At most one request is outstanding per origin. A searching repair falls through, because a peer may
-        // have announced a higher position since the last attempt.
+        // At most one request is outstanding per origin. A repair that has no source yet falls through,
+        // because a peer may have announced a higher position since the last attempt.
         match self.repairs.get(&origin) {
             Some(Repair { link: Some(_), .. }) => return,
             None if origin == env.own_life() || self.is_arriving(env, origin) => return,
@@ -129,7 +129,8 @@ impl EventDelivery {
     /// Asks the peer of `link` to send all events of `origin` after this node's position.
     pub(crate) fn request_from(&mut self, env: &mut Env, link: LinkId, origin: Life) {
         let from = self.history.position(origin) + 1;
-        // A `Want` re-subscribes this node, so it also cancels an earlier prune.
+        // A `Want` subscribes this node to the origin's events, even if it had unsubscribed on this link
+        // before.
         if let Some(link) = env.links.get_mut(&link) {
             link.flow.pruned_by_us.remove(&origin);
         }
@@ -158,13 +159,13 @@ impl EventDelivery {
             return;
         };
         repair.since = now;
-        // A peer that had evicted the old missing events becomes a candidate again once the position reaches
-        // its oldest retained event.
+        // A peer that had evicted the missing events becomes a candidate again once this node's position
+        // reaches the oldest event that the peer retains.
         repair.tried.retain(|(_, first)| *first > next);
         let asked = repair.link.and_then(|link| env.links.get(&link));
         let upto = asked.and_then(|link| link.flow.positions.get(&origin)).copied().unwrap_or(0);
-        // While searching, `upto` is 0, so any progress ends the search. `resume_origin` starts a new repair
-        // if events are still missing.
+        // If the repair has no source yet, `upto` is 0, so any progress completes the repair. `resume_origin`
+        // starts a new one if events are still missing.
         if self.history.position(origin) >= upto {
             let owed = self.repairs.remove(&origin).map_or(Vec::new(), |repair| repair.owed_acks);
             self.ack_owed(env, origin, owed);
@@ -178,7 +179,8 @@ impl EventDelivery {
         for id in owed {
             match self.repairs.get_mut(&origin) {
                 Some(repair) => repair.owe_ack_after(id),
-                // The peer may be waiting for a response before it reports the end of the departed origin.
+                // The peer may be waiting for this response before it declares the departed origin's event
+                // stream complete.
                 None if topology(env).reaches_all_members() && self.departed.contains_key(&origin) => {
                     env.send_frame(id, &lacks)
                 }
@@ -291,13 +293,14 @@ impl EventDelivery {
         self.conclude_repair(env, origin);
     }
 
-    /// Decides whether a searching repair has found a gap.
+    /// Decides whether a repair that has found no source for the missing events must report them as a gap.
     ///
-    /// The missing events are a gap once every member has evicted them, or after [`answer_timeout`]. If the
-    /// origin itself has evicted them, members that are missing them too count as having responded.
+    /// The events are a gap once every member has evicted them, or after [`answer_timeout`]. If the origin
+    /// itself has evicted the events, a member that never received them also counts as having responded.
     ///
-    /// There is no gap while the origin is alive and has not sent `Gap`, because it may still deliver the
-    /// events. In a full mesh the repair is then abandoned. In a tree the origin is asked directly.
+    /// No gap is reported while the origin is alive and has not sent `Gap`, because the origin may still
+    /// deliver the events. In a full mesh the repair is then abandoned. In a tree the origin is asked
+    /// directly.
     fn conclude_repair(&mut self, env: &mut Env, origin: Life) {
         let now = env.now;
         let Some(repair) = self.repairs.get(&origin).filter(|repair| repair.link.is_none()) else { return };
@@ -344,7 +347,7 @@ impl EventDelivery {
         }
     }
 
-    /// Re-evaluates all searching repairs. Called on timeouts.
+    /// Re-evaluates all repairs that have no source yet. Called on timeouts.
     pub(crate) fn conclude_due(&mut self, env: &mut Env) {
         for origin in origins_where(&self.repairs, |repair| repair.link.is_none()) {
             self.start_repair(env, origin);
@@ -354,7 +357,8 @@ impl EventDelivery {
 
     /// Returns the time at which [`Self::conclude_due`] must next run.
     pub(crate) fn next_conclusion(&self, env: &Env) -> Instant {
-        // Only searching repairs have a deadline here. Outstanding requests are timed out by `retry_stale`.
+        // Only repairs without a source have a deadline here. Outstanding requests are timed out by
+        // `retry_stale`.
         let mut waiting = self.repairs.values().filter(|repair| repair.link.is_none()).peekable();
         if waiting.peek().is_none() {
             return Instant::NEVER;
@@ -367,7 +371,7 @@ impl EventDelivery {
         due.min().expect("at least one repair is searching")
     }
 
-    /// Reports the events that no reachable node has as a gap, and requests the events that follow it.
+    /// Reports a gap for the events that no reachable node has, and requests the events after the gap.
     fn report_gap(&mut self, env: &mut Env, origin: Life) {
         let Some(Repair { tried, owed_acks: mut owed, .. }) = self.repairs.remove(&origin) else { return };
         // Keep the gap as small as possible by continuing with the peer whose history reaches back furthest.
@@ -439,8 +443,8 @@ impl EventDelivery {
 
     /// Switches a repair over to the origin, which is now connected by the link `direct`.
     pub(crate) fn origin_linked(&mut self, env: &mut Env, direct: LinkId, origin: Life) {
-        // In a tree the origin does not send unprompted. A searching repair may have dialled it for this
-        // purpose.
+        // In a tree the origin does not send its events unprompted, so request them. A repair that found no
+        // other source may have dialled the origin for this purpose.
         if !topology(env).reaches_all_members() {
             if self.repairs.get(&origin).is_some_and(|repair| repair.link.is_none()) {
                 self.request_from_origin(env, origin);
@@ -470,7 +474,7 @@ fn others_may_return(env: &Env) -> bool {
     env.peers.iter().any(was_seen_recently)
 }
 
-/// Returns how long a search waits for responses.
+/// Returns how long a repair waits for responses to its query for the missing events.
 ///
 /// Other nodes must detect the origin's failure, receive the query and respond. Each of these three steps
 /// takes less than `silent_after`, and the failure verdict takes two grace periods. The timeout is quadrupled

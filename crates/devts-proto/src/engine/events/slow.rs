@@ -20,7 +20,8 @@ use crate::time::Instant;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-/// Cap on the number of past exclusions that lengthen a member's probation.
+/// An excluded member must keep up for longer after each exclusion before it is readmitted. That time stops
+/// growing after this many exclusions.
 const MAX_EXCLUSIONS: u32 = 12;
 
 impl Exclusion {
@@ -34,8 +35,8 @@ impl Exclusion {
         self.is_excluded() && self.kept_up_since.is_none()
     }
 
-    /// Records whether the excluded member is `near` the last event, and returns whether its probation is
-    /// over.
+    /// Records whether the excluded member is `near` the last event, and returns whether it has kept up for
+    /// long enough to be readmitted. That waiting time is its *probation*.
     ///
     /// The member must keep up for `slow_after` per past exclusion, so that a chronically slow member stalls
     /// the emitter less and less often.
@@ -72,15 +73,16 @@ impl EventDelivery {
     /// Excludes members that have blocked the emitter for `slow_after`, and readmits those that have caught
     /// up.
     ///
-    /// `live` is the lowest position of the awaited receivers. Returns whether a member was excluded.
+    /// `live` is the lowest position of the receivers that the emitter waits for. Returns whether a member
+    /// was excluded.
     pub(super) fn exclude_blocking(&mut self, env: &mut Env, live: u64) -> bool {
         let now = env.now;
         let slow_after = env.config.slow_after;
         let me = env.own_life();
         let blocked = self.window.unacked() > self.window.bound;
-        // If no other receiver is awaited, nothing throttles the emitter, and an excluded member could never
-        // catch up. In that case, and in a tree, a member that has reached `live` is readmitted without
-        // probation.
+        // If the emitter waits for no other receiver, nothing throttles it, and an excluded member could
+        // never catch up. In that case, and in a tree, a member that has reached `live` is readmitted
+        // immediately.
         let has_direct_acks = topology(env).has_direct_acks();
         let others = has_direct_acks && self.window.slowest.1 > 0;
         let near = self.window_bytes(env) / 2;
@@ -93,16 +95,18 @@ impl EventDelivery {
                 && reached < self.window.last
                 && is_awaited(&env.links, &env.members, &env.neighbours, peer);
             let exclusion = &mut peer.exclusion;
-            // A member must advance itself. Merely being level with other stalled members is not progress.
+            // The member's own position must advance. Merely being level with other stalled members is not
+            // progress.
             let has_advanced = reached != exclusion.blocked_at || reached >= self.window.last;
             let returns = exclusion.is_excluded()
                 && (exclusion.keeps_up(now, self.history.bytes_after(me, reached) <= near, slow_after)
                     || (!others && reached >= live && has_advanced));
-            // An exclusion for replaying was never reported, so its end is not reported either.
+            // Only exclusions for slowness are reported to the user, so only their end is reported.
             if returns && exclusion.excluded.take() == Some(Reason::Slow) {
                 env.out.push_back(Output::Slow { node: *node, excluded: false });
             }
-            // A tree has no speed trials, so the slowest subtree is timed out even if it makes progress.
+            // Receiver speeds are not compared in a tree, so the slowest subtree is timed out even if it
+            // makes progress.
             let is_stalled = reached == exclusion.blocked_at || (!has_direct_acks && reached == live);
             if exclusion.blocks(now, blocks, is_stalled, slow_after) {
                 slow.push(*node);
@@ -113,8 +117,8 @@ impl EventDelivery {
         !slow.is_empty()
     }
 
-    /// Returns whether a receiver is behind by more than the send window, which only a [trial](super::pace)
-    /// allows.
+    /// Returns whether a receiver is behind by more than the send window. This can happen only during a
+    /// [speed trial](super::pace).
     pub(super) fn is_beyond(&self, env: &Env, peer: &Peer, window: u64) -> bool {
         self.history.bytes_after(env.own_life(), peer.acked) > window
     }
@@ -130,8 +134,8 @@ impl EventDelivery {
         slow.iter().for_each(|node| exclude(env, *node));
     }
 
-    /// Excludes the children that have been lagging behind `origin` for too long, and returns whether there
-    /// were any.
+    /// Excludes this node's children in the broadcast tree that have been lagging behind `origin` for too
+    /// long. Returns whether any child was excluded.
     ///
     /// `positions` holds this node's position at each of the recent lag checks.
     pub(super) fn exclude_laggards(&mut self, env: &mut Env, origin: Life, positions: &Positions) -> bool {
@@ -151,8 +155,8 @@ impl EventDelivery {
                 link.flow.excluded.insert(origin);
                 continue;
             }
-            // Count only the backlog that is older than the child's allowance. A burst that has just arrived
-            // is not the child's fault.
+            // Count only the part of the backlog that has waited for longer than the child is allowed to lag.
+            // A burst that has just arrived is not the child's fault.
             let depth = link.flow.subtrees.get(&origin).map_or(0, |subtree| usize::from(subtree.depth));
             let recent = self.history.bytes_after(origin, positions[allowed_lag_checks(depth) - 1]);
             if backlog.saturating_sub(recent) > threshold && link.flow.excluded.insert(origin) {
@@ -206,7 +210,7 @@ impl EventDelivery {
         if is_current
             && env.links.get_mut(&id).expect("the entry was looked up above").flow.excluded.remove(&origin)
         {
-            // The child counts again, so its lag must be checked again.
+            // Emitters wait for the child again, so its lag must be checked again.
             self.tree.track_receivers(env, origin);
         }
     }

@@ -129,7 +129,8 @@ fn type_tables_of_unknown_origins_are_bounded() {
     assert!(events.types.contains_key(&life(3)), "a member's own types are always accepted");
 }
 
-/// Peers can send ages of processes that this node has already forgotten, so no position ever follows.
+/// A peer can send the age of a process that this node has already removed from its event history. No
+/// position ever follows such an age.
 #[test]
 fn buffered_ages_expire_when_no_position_follows() {
     let (mut env, mut events) = start(1);

@@ -1,8 +1,8 @@
 //! Abstracts over the two event topologies: a full mesh and the [broadcast tree](super::tree).
 //!
-//! No other file of `events` tests the size of the cluster. Each depends on one of the properties below, so
-//! this file lists every way in which the two topologies differ. The topology changes with the view, so it is
-//! derived from the neighbours on each use and never stored.
+//! No other file of `events` tests the size of the cluster. Those files use the methods of `Topology`
+//! instead, so this file lists every way in which the two topologies differ. The topology changes with the
+//! view, so it is derived from the neighbours on each use and never stored.
 
 use crate::engine::env::Env;
 use crate::engine::env::neighbours::Neighbours;

@@ -50,11 +50,12 @@ pub(crate) struct SendWindow {
     announced_at: u64,
     /// An emitter was blocked and must be woken with [`Output::Room`].
     full: bool,
-    /// The window size in bytes. Only a lower bound while the window is far from full.
+    /// The window size in bytes. While the window is far from full, this is only a lower bound of the size.
     pub(super) bound: u64,
     /// The last event for which an immediate acknowledgement was requested.
     pub(crate) ack_requested: u64,
-    /// The lowest position of the awaited receivers, and the number of receivers at that position.
+    /// The lowest position among the receivers that emitters wait for, and the number of receivers at that
+    /// position.
     pub(super) slowest: (u64, usize),
     pub(crate) past: Past,
     /// Speed measurements, kept while a slow receiver limits the emitter.
@@ -64,8 +65,8 @@ pub(crate) struct SendWindow {
 impl SendWindow {
     /// Records that a snapshot contains this node's events up to `upto`.
     ///
-    /// The snapshot's receiver may acknowledge them before they reach the engine, which must not be treated
-    /// as a protocol violation.
+    /// The node that restores the snapshot may acknowledge these events before they reach this engine. Such
+    /// an acknowledgement must not be treated as a protocol violation.
     pub(crate) fn covered_by_snapshot(&mut self, upto: u64) {
         self.in_snapshots = self.in_snapshots.max(upto);
     }
@@ -84,20 +85,21 @@ impl SendWindow {
         self.total
     }
 
-    /// Returns how many bytes may be unacknowledged. This exceeds `bound` during a [trial](super::pace).
+    /// Returns how many bytes may be unacknowledged. This exceeds `bound` while the emitter [measures the
+    /// speed of its receivers](super::pace).
     fn limit(&self) -> u64 {
         self.bound + self.hold.as_ref().map_or(0, Hold::ahead)
     }
 
-    /// Returns the cumulative bytes that all awaited receivers have acknowledged.
+    /// Returns the cumulative bytes acknowledged by all receivers that emitters wait for.
     pub(crate) fn acked(&self) -> u64 {
         self.acked
     }
 
     /// Records that a member advanced from `before` to `seq`, and returns whether the window may have moved.
     ///
-    /// The window only moves when the last of the slowest receivers advances. Counting them down avoids a
-    /// scan of all peers for each acknowledgement.
+    /// The window only moves when the last of the slowest receivers advances. Keeping a count of those
+    /// receivers avoids a scan of all peers for each acknowledgement.
     pub(crate) fn may_advance(&mut self, before: u64, seq: u64) -> bool {
         let (least, count) = &mut self.slowest;
         if seq > before && before == *least {
@@ -115,7 +117,7 @@ impl SendWindow {
 }
 
 impl EventDelivery {
-    /// Appends runs of encoded events to the history, and returns the sequence number of the last event.
+    /// Appends a batch of encoded events to the history, and returns the sequence number of the last event.
     pub(crate) fn emit(&mut self, env: &mut Env, marks: &[RunMark], bytes: &mut Vec<u8>) -> u64 {
         self.window.past.record(env.now, self.window.last, env.config.slow_after);
         // Read the length first: `append` may take the buffer.
@@ -146,7 +148,8 @@ impl EventDelivery {
     /// Returns whether all events and calls have been acknowledged by the members that this node sends to.
     ///
     /// An excluded member that is far behind is ignored, because it can fetch the events from another member.
-    /// If no other member has them, they would be lost with this node, so the excluded member counts.
+    /// If no other member has the events, they would be lost when this node stops, so the excluded member is
+    /// waited for.
     pub(crate) fn is_flushed(&self, env: &Env) -> bool {
         let is_fed = |peer: &Peer| is_awaited(&env.links, &env.members, &env.neighbours, peer);
         let others_keep = env.peers.values().any(|peer| is_fed(peer) && !peer.exclusion.is_excluded());
@@ -187,7 +190,7 @@ impl EventDelivery {
             // In a tree, distant nodes do not acknowledge to this node, so no further event becomes stable.
             // Only eviction limits the history.
             lowest_tracked = env.stable;
-            // Keep waiting for receivers that are between two parents.
+            // Keep waiting for receivers that have lost their parent and have not found a new one yet.
             for has in self.tree.detached_positions(env, env.own_life()) {
                 slowest_count = if has < least { 1 } else { slowest_count + usize::from(has == least) };
                 least = least.min(has);
@@ -202,7 +205,7 @@ impl EventDelivery {
         // The stable position never moves backwards, since other nodes may already have dropped the events.
         env.stable = env.stable.max(lowest_tracked);
         self.window.bound = self.window_lower_bound(env);
-        // This may start a trial and raise the limit, so it must precede the wake-up below.
+        // This may start a speed measurement, which raises the limit, so it must precede the wake-up below.
         self.watch_pace(env);
         let me = env.own_life();
         self.history.retire(me, lowest_tracked);
@@ -211,7 +214,7 @@ impl EventDelivery {
             return self.update_window(env);
         }
         if self.history.is_full() {
-            // Never evict an own event that an awaited receiver has not acknowledged.
+            // Never evict one of this node's events while emitters are waiting for its acknowledgement.
             let protect = Vector::from([(me, least)]);
             let links = &env.links;
             let peers = &env.peers;
@@ -223,7 +226,8 @@ impl EventDelivery {
             self.window.full = false;
             env.out.push_back(Output::Room(Room::Events));
         }
-        // Under load, receivers would fill their histories if they had to wait for the next heartbeat.
+        // Announce the stable position early. Under load, receivers would fill their histories if they had to
+        // wait for the next heartbeat.
         let worth = STABLE_BYTES.min(self.window.bound / 2);
         if env.stable > self.window.announced && self.window.acked >= self.window.announced_at + worth {
             self.announce_stable(env);
@@ -261,7 +265,8 @@ pub(crate) fn share(env: &Env, origins: usize) -> u64 {
     (env.config.history / (2 * origins)) as u64
 }
 
-/// Returns the last of this node's events that a peer and all awaited receivers below it have acknowledged.
+/// Returns the last of this node's events that a peer and its subtree have acknowledged, ignoring excluded
+/// receivers in the subtree.
 pub(super) fn reached(links: &Table<LinkId, Link>, neighbours: &Neighbours, me: Life, peer: &Peer) -> u64 {
     let link =
         peer.link.filter(|_| !Topology::of(neighbours).has_direct_acks()).and_then(|link| links.get(&link));

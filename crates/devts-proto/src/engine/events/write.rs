@@ -1,4 +1,4 @@
-//! Writes events to links, and handles the `Want` frames that move a link's cursors.
+//! Writes events to links, and handles the `Want` frames with which a peer chooses where sending continues.
 
 use super::EventDelivery;
 use crate::engine::env::Env;
@@ -130,7 +130,8 @@ impl EventDelivery {
         let Some(link) = env.links.get_mut(&id) else { return };
         match from {
             0 => return env.close_misbehaving(id, "requested the invalid sequence number 0"),
-            // The origin cannot be pruned. The peer merely has a newer link to this node.
+            // A peer cannot unsubscribe from the origin itself. This frame only means that the peer has a
+            // newer link to this node.
             u64::MAX if origin == me => return,
             from if origin == me && from - 1 > self.window.highest_known() => {
                 return env.close_misbehaving(id, "acknowledged events that were never emitted");

@@ -19,8 +19,8 @@ impl Join {
 
     /// Closes a link to another cluster.
     ///
-    /// If the link came from a seed address, a member reports that once. A joiner reports it only if no other
-    /// seed address leads to a member.
+    /// If the link was dialled at a seed address, the mismatch is reported to the user. A member reports it
+    /// once per seed. A joiner reports it only if no other seed address leads to a member.
     pub(crate) fn leads_to_other_cluster(&mut self, env: &mut Env, id: LinkId, other: &str) {
         let link = env.links.get(&id).filter(|link| matches!(link.purpose, Some(DialPurpose::Seed(_))));
         let Some(link) = link else {
@@ -52,8 +52,8 @@ pub(crate) fn is_of_other_cluster(env: &Env, hello: &Hello) -> bool {
     hello.cluster() != cluster_hash(&env.config.cluster)
 }
 
-/// Explains why this node cannot join the cluster described by `other`: it has another name, or requires a
-/// key or certificates.
+/// Explains why this node cannot join the cluster described by `other`. That cluster either has another name
+/// or requires a key or certificates.
 fn difference(env: &Env, other: &str) -> String {
     match other.starts_with("a cluster that needs") {
         true => format!("it belongs to {other}"),

@@ -1,7 +1,7 @@
 //! Checks that a node is reachable at its advertised address, by having a peer dial it back.
 //!
-//! A node cannot test this itself, because all its links may be outgoing. The result does not include the
-//! cause of a failure.
+//! A node cannot test this itself, because all its links may be outgoing. The peer reports whether the dial
+//! succeeded, but cannot tell what caused a failure.
 
 use super::Join;
 use crate::engine::env::Env;
@@ -25,7 +25,8 @@ impl Join {
         cluster_hash(&env.config.cluster) | dials_back | KNOWS_NOT_ADMITTED | asks | encrypted
     }
 
-    /// Returns whether the sponsor's dial-back result is still pending.
+    /// Returns whether this node is still waiting for the dial-back result from its sponsor, the member that
+    /// admitted it.
     pub(crate) fn awaits_dial_back(&self, env: &Env) -> bool {
         let is_linked = |life: Life| {
             env.peers.get(&life.node).is_some_and(|peer| peer.life == life && peer.link.is_some())
@@ -59,7 +60,8 @@ impl Join {
     }
 }
 
-/// Dials back the peer of an active link if it requested that. A joiner defers this until it is a member.
+/// Dials back the peer of an active link if the peer requested a dial-back. If this node is still joining, it
+/// does so once it is a member.
 pub(crate) fn dial_back_if_asked(env: &mut Env, join: &Join, id: LinkId) {
     if env.stage != Stage::Member || !join.dials_back {
         return;

@@ -1,8 +1,8 @@
 //! Handles several processes that run with the same node id.
 //!
-//! Before a joiner claims its id, it looks for another process with that id and waits for as long as that
-//! process responds. Two such processes can still both become members, when clusters merge or when the joiner
-//! runs an older version. The newer process then wins.
+//! Before a node joins, it looks for a *duplicate*, another process with the same id, and waits for as long
+//! as that process responds. Two such processes can still both become members, when clusters merge or when
+//! the joiner runs an older version. The newer process then wins.
 //!
 //! The lookup is a `Hello` with boot number 0. It works with all versions of devts, because they refuse a
 //! boot number below the highest known one and include the newer process's address in the refusal.
@@ -32,11 +32,12 @@ pub(crate) struct Duplicates {
     /// All processes up to this boot number are known to be gone.
     gone: u64,
     sought: Option<Sought>,
-    /// The address of the protected process because of which a member last refused this node.
+    /// The address of the duplicate that caused the last refusal of this node, if a member refused this node
+    /// in order to protect that duplicate from being displaced.
     protected: Option<SocketAddr>,
 }
 
-/// A possible duplicate that a seed knows of. No seed is dialled until it is gone.
+/// A possible duplicate that a seed has reported. No seed is dialled until the duplicate is gone.
 #[derive(Debug)]
 struct Sought {
     boot: u64,
@@ -53,7 +54,7 @@ impl Sought {
 }
 
 impl Duplicates {
-    /// Returns when to probe the duplicate again, or `None` if no search is in progress.
+    /// Returns the time at which to probe the duplicate again, or `None` if this node is not looking for one.
     pub(crate) fn due(&self) -> Option<Instant> {
         self.sought.as_ref().map(|sought| sought.probe_at)
     }
@@ -73,7 +74,7 @@ pub(crate) fn make_lookup_hello(hello: &mut Hello) {
 
 impl Join {
     /// Checks whether a dialled node is, or knows of, another process with this joiner's id. If so, closes
-    /// the link, starts a search and returns `true`.
+    /// the link, starts looking for that process and returns `true`.
     pub(crate) fn looks_for_duplicate(&mut self, env: &mut Env, id: LinkId, hello: &Hello) -> bool {
         let me = env.own_life();
         let purpose = env.links.get(&id).and_then(|link| link.purpose);
@@ -104,10 +105,11 @@ impl Join {
         true
     }
 
-    /// Handles a refusal that protects another process with this id, by waiting for that process to exit.
+    /// Handles a member's refusal to let this node displace another process with the same id, by waiting for
+    /// that process to exit.
     ///
-    /// Returns `false` if the refusal is final. That is the case when it is repeated for the same address,
-    /// since the process is then alive but unreachable from here.
+    /// Returns `false` if the refusal is final. A refusal is final when it is repeated for the same address,
+    /// since the other process is then alive but unreachable from here.
     pub(crate) fn looks_for_protected(&mut self, env: &mut Env, id: LinkId, at: Option<SocketAddr>) -> bool {
         let purpose = env.links.get(&id).and_then(|link| link.purpose);
         let (Some(DialPurpose::Seed(seed)), Some(at)) = (purpose, at) else { return false };
@@ -188,7 +190,8 @@ impl Join {
         }
     }
 
-    /// Probes a running duplicate if that is due. Returns `true` while seed dials must wait for the search.
+    /// Probes a running duplicate if a probe is due. Returns `true` while this node is looking for a
+    /// duplicate, during which no seed may be dialled.
     pub(crate) fn await_duplicate(&mut self, env: &mut Env) -> bool {
         let Some(sought) = &mut self.duplicates.sought else { return false };
         if let Some(at) = sought.runs_at
@@ -200,8 +203,8 @@ impl Join {
         true
     }
 
-    /// Handles the discovery of a newer process with this node's id. A member dials it once to notify it, and
-    /// then stops regardless of the result.
+    /// Handles the discovery of a newer process with this node's id. If this node is a member, it dials the
+    /// newer process once to notify it, and then stops regardless of the result.
     pub(crate) fn on_newer_process(&mut self, env: &mut Env, address: SocketAddr) {
         if env.stage != Stage::Member {
             let text = format!("it is at {address}");
@@ -259,10 +262,10 @@ pub(crate) fn yield_to_newer(env: &mut Env, address: SocketAddr) {
     }
 }
 
-/// Returns the address of a member that can sponsor a newer process with this node's id.
+/// Returns the address of a member that can admit a newer process with this node's id.
 ///
-/// This node cannot admit its own successor, but may be the only node that the successor knows. Successive
-/// dials get different members, in case some are unreachable.
+/// This node cannot admit its own successor, but may be the only node that the successor knows. Each dial by
+/// the successor is redirected to a different member, in case some members are unreachable.
 pub(crate) fn sponsor_for_newer(env: &Env, hello: &Hello) -> Option<SocketAddr> {
     let me = env.own_life();
     let succeeds = hello.life.node == me.node && hello.life.boot > me.boot;

@@ -24,8 +24,8 @@ use core::time::Duration;
 const TERM: Duration = Duration::from_secs(5);
 /// Interval between election rounds. It also caps the backoff of seed dials during founding.
 pub(crate) const ROUND: Duration = Duration::from_secs(1);
-/// How long a joiner counts as present after its last `Hello`. A DNS name with many addresses leads to each
-/// node only occasionally.
+/// How long a joiner counts as present after its last `Hello`. This is long because dials of a DNS name with
+/// many addresses reach each node only occasionally.
 const PRESENT: Duration = Duration::from_secs(30);
 /// How long a candidate with a lower address is preferred after its last `Hello`.
 const PREFERRED: Duration = Duration::from_secs(3);
@@ -64,7 +64,7 @@ impl Join {
         }
     }
 
-    /// Returns when the next election round is due.
+    /// Returns the time at which the next election round is due.
     pub(crate) fn next_round(&self, env: &Env) -> Instant {
         if founds_by_majority(env) { self.founding.round_at } else { Instant::NEVER }
     }
@@ -146,8 +146,8 @@ impl Join {
         }
     }
 
-    /// Handles a `Hello` that arrives while this node is still joining. It cannot admit the peer, but may
-    /// vote for it.
+    /// Handles a `Hello` that arrives while this node is still joining. This node cannot admit the peer, but
+    /// may vote for it.
     pub(crate) fn meet_joiner(&mut self, env: &mut Env, id: LinkId, hello: &Hello) {
         let now = env.now;
         let me = env.members.me();
@@ -184,8 +184,8 @@ impl Join {
     /// Returns whether this node may vote for `candidate`: its vote is free, all seeds have been tried, and
     /// no candidate with a lower address is known.
     ///
-    /// A candidate may give its own vote away. That is safe because it does not found a cluster without its
-    /// own vote.
+    /// A candidate that has voted for itself may still vote for another node. That is safe because a
+    /// candidate does not found a cluster without its own vote.
     fn may_vote_for(&self, env: &Env, candidate: Life, address: SocketAddr) -> bool {
         let now = env.now;
         let me = env.members.me();

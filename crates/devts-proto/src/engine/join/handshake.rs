@@ -107,7 +107,8 @@ impl Join {
         false
     }
 
-    /// Accepts the peer's `Hello` and sends this node's claim. The acceptor sends its own `Hello` first.
+    /// Accepts the peer's `Hello` and sends this node's membership claim. If the peer dialled, this node's
+    /// own `Hello` is sent first.
     pub(crate) fn identified(&mut self, env: &mut Env, id: LinkId, hello: Hello, dialled: bool) {
         let life = env.own_life();
         let highest = if joins_by_another_seed(env, &hello) { 0 } else { newest_boot(env, hello.life.node) };
@@ -133,8 +134,8 @@ impl Join {
             env.send_frame(id, &Frame::Hello(answer.into()));
         }
         debug_assert!(env.links[&id].connection.is_some_and(|(by, _)| by == hello.life || by == life));
-        // Send the claim even to a joiner that should raise its boot number. It may have joined through
-        // another seed by now.
+        // Send the membership claim even to a joiner whose boot number is too low. That node may have joined
+        // through another seed by now.
         let me = env.members.me().clone();
         env.send_frame(id, &Frame::Members(alloc::vec![me]));
     }
@@ -163,8 +164,8 @@ pub(crate) fn reason_to_refuse(env: &Env, hello: &Hello, dialled: bool) -> Optio
         return Some(Refusal::NotThatNode);
     }
     let known = newest_boot(env, hello.life.node);
-    // An outdated joiner is not refused. It learns the highest boot number from our `Hello` and retries above
-    // it.
+    // A joiner whose boot number is too low is not refused. It learns the highest known boot number from our
+    // `Hello` and retries with a higher one.
     if (known > hello.life.boot && (dialled || !hello.joining))
         || duplicate_id::would_displace_protected(env, hello)
     {
@@ -189,10 +190,11 @@ pub(crate) fn prefers_existing_link(env: &Env, id: LinkId, hello: &Hello) -> boo
     hello.last_link != Some(connection) && !wins_over(new, (current.relayed, connection))
 }
 
-/// Returns whether a previous process of this node used this boot number or a higher one.
+/// Returns whether a previous process of this node has used the current boot number or a higher one, given
+/// the `highest` number that a seed knows.
 ///
 /// An equal number does not count if this process has already contacted another seed, which may have gossiped
-/// it.
+/// the number.
 pub(crate) fn boot_is_used(env: &Env, id: LinkId, highest: u64) -> bool {
     let introduced = || env.links.values().any(|link| link.id != id && link.peer().is_some());
     highest > env.own_life().boot || (highest == env.own_life().boot && !introduced())
@@ -291,7 +293,7 @@ pub(crate) fn on_resume(env: &mut Env, rpc: &mut Rpc, id: LinkId, down: Option<u
         }
         Err(error) => return rpc.session_broken(env, id, life.node, error),
     }
-    // Refute through gossip, so that nodes without a link to this one readmit it too.
+    // Refute the removal through gossip, so that nodes that have no link to this node readmit it too.
     if down.is_some_and(|incarnation| env.refute(incarnation)) {
         env.counters.refuted += 1;
         gossip::announce_self(env);

@@ -15,7 +15,7 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::fmt;
 
-/// Checks a peer's claim and certificate names, and returns the reason if the peer is refused.
+/// Checks a peer's membership claim and certificate names, and returns the reason if the peer is refused.
 type AdmissionRule = dyn Fn(&Claim, &[String]) -> Result<(), String> + Send;
 
 /// The user's admission rule.
@@ -66,8 +66,8 @@ impl Join {
         explain_refusal(env, id, refusal, text);
     }
 
-    /// Handles a refusal of this node's identity. The other members are expected to refuse it too and remove
-    /// it.
+    /// Handles a peer's refusal to admit this node. The other members are expected to refuse this node too,
+    /// and to remove it from their views.
     pub(crate) fn on_unwelcome(&mut self, env: &mut Env, id: LinkId, refusal: Refusal, text: String) {
         if !env.stage_is_joining() {
             let life = env.links.get(&id).and_then(Link::active_peer);

@@ -1,8 +1,11 @@
 //! Joins a cluster through seed addresses.
 //!
 //! Seeds are dialled for as long as the node runs, so that separate clusters merge when they can reach each
-//! other. A joiner founds its own cluster only after every seed has been tried. The engine's `welcome` module
-//! completes the join.
+//! other. A joiner founds its own cluster only after every seed has been tried.
+//!
+//! The member that admits a joiner is its *sponsor*. It sends the joiner a *welcome*, which holds the initial
+//! event positions and the possible snapshot donors. The engine's `welcome` module applies it and completes
+//! the join.
 
 pub(super) mod cluster_name;
 pub(super) mod dial_back;
@@ -30,7 +33,8 @@ use identity::Admission;
 const MAX_BACKOFF_ALONE: Duration = Duration::from_secs(5);
 /// Maximum delay between lookups of a name that has never resolved.
 const LOOKUP_RETRY_DELAY: Duration = Duration::from_secs(1);
-/// Minimum interval between repeated reports that this node is refused, or that an older process has its id.
+/// Minimum interval between repeated notices to the user that this node is refused, or that an older process
+/// has its id.
 const NOTICE_INTERVAL: Duration = Duration::from_secs(60);
 /// Maximum number of seeds dialled concurrently.
 const PARALLEL_DIALS: usize = 8;
@@ -60,7 +64,8 @@ pub(super) struct Join {
     pub(super) dials_back: bool,
     /// The sponsor whose dial-back result is pending.
     pub(super) dial_back_by: Option<Life>,
-    /// Incomplete welcomes, per link, since several sponsors may respond at once.
+    /// The welcomes that have been partly received. There is one per link, since several members may admit
+    /// this node at once.
     pub(super) arriving: BTreeMap<LinkId, Arriving>,
     /// The members remember no previous process of this node. See [`crate::Engine::was_away`].
     pub(super) was_away: bool,
@@ -86,7 +91,7 @@ impl Join {
     }
 }
 
-/// The data that a sponsor sends to a joiner.
+/// The data that a member sends to a joiner when it admits it.
 #[derive(Debug, Default)]
 pub(super) struct Welcome {
     pub(super) baseline: Vec<(Life, u64)>,
@@ -94,7 +99,7 @@ pub(super) struct Welcome {
     pub(super) remembered: Vec<Claim>,
 }
 
-/// A partially received welcome, and the claims that arrived with it.
+/// A partially received welcome, and the membership claims that arrived with it.
 #[derive(Debug, Default)]
 pub(super) struct Arriving {
     pub(super) welcome: Welcome,
@@ -107,8 +112,8 @@ pub(super) struct Seed {
     to: Target,
     redial: Backoff,
     pub(super) leads_to: Option<NodeId>,
-    /// When the seed last led to that member. It is rechecked periodically, since a name can resolve to nodes
-    /// of several clusters that should merge.
+    /// When a dial of the seed last reached the member in `leads_to`. The seed is rechecked periodically,
+    /// since a name can resolve to nodes of several clusters that should merge.
     checked_at: Instant,
     prospect: Prospect,
     /// The highest-ranking result of the current series of dials. Each dial can reach another node, so this
@@ -132,8 +137,8 @@ pub(super) enum Prospect {
     /// Undecided: the seed has not been dialled yet, or a member responded without admitting this node.
     /// Prevents founding a cluster.
     Open,
-    /// The seed leads to another cluster, or to a node that this node refuses. The output is reported if no
-    /// other seed works.
+    /// The seed leads to another cluster, or to a node that this node refuses. The contained output explains
+    /// the problem, and is emitted if no other seed works.
     DeadEnd(Output),
 }
 
@@ -171,8 +176,8 @@ impl Seed {
 }
 
 impl Join {
-    /// Dials the seeds that are due. Seeds that lead to no member are retried with backoff, and the rest are
-    /// rechecked periodically.
+    /// Dials the seeds that are due. Seeds that lead to no member are retried with backoff, and seeds that do
+    /// lead to a member are rechecked periodically.
     pub(super) fn dial_seeds(&mut self, env: &mut Env) {
         let now = env.now;
         if matches!(env.stage, Stage::Idle | Stage::Left) {
@@ -199,7 +204,7 @@ impl Join {
         }
     }
 
-    /// Returns when a seed is next due. After the join, only the user's seeds are dialled.
+    /// Returns the time at which a seed is next due. After the join, only the user's seeds are dialled.
     fn seed_next_dial(&self, env: &Env, index: usize, under_way: &[usize]) -> Instant {
         let seed = &self.seeds[index];
         let again_at = seed.again_at.filter(|_| env.stage_is_joining() && !is_being_admitted(env));
@@ -230,7 +235,7 @@ impl Join {
         self.seeds[index].leads_to.is_some_and(|node| env.members.alive(node).is_some())
     }
 
-    /// Returns when the next seed dial is due, respecting the limit on concurrent dials.
+    /// Returns the time at which the next seed dial is due, respecting the limit on concurrent dials.
     pub(super) fn next_seed_dial(&self, env: &Env) -> Instant {
         if let Some(due) = self.duplicates.due() {
             return due;
@@ -256,14 +261,14 @@ impl Join {
         }
     }
 
-    /// Marks the seed dials in progress as inconclusive after a suspension, during which their peers may have
-    /// timed out.
+    /// Marks the seed dials in progress as inconclusive after this process was suspended. The dialled nodes
+    /// may have timed out the handshake during the suspension.
     pub(super) fn forgive_suspension(&mut self, env: &Env) {
         seeds_in_progress(env).into_iter().for_each(|index| self.seed_answered(index, Prospect::Open));
     }
 
-    /// Handles the failure or closing of a seed link. A joiner judges the seed only when its last concurrent
-    /// dial has finished.
+    /// Handles the failure or closing of a link to a seed. A joiner decides whether the seed is usable only
+    /// when the last concurrent dial of that seed has finished.
     pub(super) fn seed_ended(&mut self, env: &mut Env, index: usize, why: DialFailure) {
         let now = env.now;
         let longest = max_seed_backoff(env);
@@ -318,14 +323,14 @@ impl Join {
         }
     }
 
-    /// Postpones a seed that responded, until the search for a duplicate of this node's id is over.
+    /// Postpones a seed that responded, while this node looks for another process with its id.
     pub(super) fn seed_waits(&mut self, env: &mut Env, index: usize) {
         self.seeds[index].prospect = Prospect::Open;
         self.seed_answered(index, Prospect::Open);
         self.back_off_seed(env, index);
     }
 
-    /// Resets the backoff and dials all seeds, after the search for a duplicate has found it gone.
+    /// Resets the backoff and dials all seeds, once the other process with this node's id is gone.
     pub(super) fn resume_seeds(&mut self, env: &mut Env) {
         self.seeds.iter_mut().for_each(|seed| seed.redial = Backoff::at(env.now, env.config.redial.0));
         self.dial_seeds(env);
@@ -370,8 +375,9 @@ impl Join {
 
     /// Founds a cluster once every seed has been tried without reaching a member.
     ///
-    /// If a seed led to another cluster, that is reported instead. With `must_join` no cluster is founded,
-    /// and the report is withheld while an unresponsive seed could still lead to a member.
+    /// If a seed led to another cluster, that is reported to the user and no cluster is founded. With
+    /// `must_join`, a cluster is never founded, and the report is withheld while an unresponsive seed could
+    /// still lead to a member.
     pub(super) fn found_if_alone(&mut self, env: &mut Env) {
         if !env.stage_is_joining() || env.config.expect > 0 || !self.seeds_are_tried(env) {
             return;
@@ -411,7 +417,8 @@ fn max_seed_backoff(env: &Env) -> Duration {
     let longest = if founding::founds_by_majority(env) || founding::is_in_minority(env) {
         ROUND
     } else if env.stage_is_joining() || is_alone() {
-        // The view of a joiner can contain a member that is no longer able to admit it.
+        // A joiner counts as alone even if its view has another member, which may no longer be able to admit
+        // it.
         MAX_BACKOFF_ALONE
     } else {
         env.config.redial.1

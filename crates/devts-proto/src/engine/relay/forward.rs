@@ -28,12 +28,12 @@ pub(crate) fn forward(env: &mut Env, route: &Route, next: Route, what: Piped) {
     }
 }
 
-/// Sends the dialler of a tunnel the address from which the other end connected to this relay.
+/// Sends the node that opened a tunnel the address from which the tunnel's other end connected to this relay.
 ///
-/// The other end may advertise a wrong address. If it is reachable at the observed one, the two nodes can
+/// The other end may advertise a wrong address. If it is reachable at the observed address, the two nodes can
 /// replace the tunnel with a direct link.
 fn introduce(env: &mut Env, path: &[NodeId]) {
-    // Only a sole relay has a direct link to both endpoints.
+    // A relay has a direct link to both endpoints only if it is the only relay on the path.
     let [dialler, _, dialled] = path else { return };
     let link = env.direct_link_to(*dialled).and_then(|link| env.links.get(&link));
     // The source address is informative only if the other end dialled this node.

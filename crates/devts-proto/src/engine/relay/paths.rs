@@ -69,17 +69,19 @@ impl Relay {
         env.peers.iter().filter(due).map(|(node, _)| *node).collect()
     }
 
-    /// Drops the retry state of forgotten nodes, and broken hops that have expired.
+    /// Drops the retry state of nodes that no longer have a peer record, and the records of hops that broke
+    /// long ago.
     pub(crate) fn forget_paths(&mut self, env: &mut Env) {
         let peers = &env.peers;
         self.paths.tries.retain(|node, _| peers.contains_key(node));
         self.paths.broken_hops.retain(|_, at| env.now.since(*at) < BROKEN_FOR);
     }
 
-    /// Returns when to open a tunnel to a member.
+    /// Returns the time at which to open a tunnel to a member.
     ///
-    /// This is shortly after the direct redial of a silent link, which leaves time to try another path before
-    /// the member is reported. The node with the lower id goes first, so that both ends do not dial at once.
+    /// This is shortly after a silent link is redialled directly, which leaves time to try another path
+    /// before the member is reported as lost. The node with the lower id goes first, so that both ends do not
+    /// dial at once.
     pub(crate) fn next_dial(&self, env: &Env, node: NodeId, peer: &Peer) -> Instant {
         let member = env.stage == Member && env.members.alive(node).is_some();
         let needed = env.is_mesh() || !peer.session.is_idle() || env.now < peer.linked_until;

@@ -258,12 +258,12 @@ impl Relay {
     }
 }
 
-/// Returns when a tunnel times out.
+/// Returns the time at which a tunnel times out.
 ///
 /// The handshake timeout applies until the session is established, because a round trip on a slow path can
 /// exceed `silent_after`.
 fn tunnel_expires_at(env: &Env, link: LinkId, tunnel: &Tunnel) -> Instant {
-    // Frames may have been lost with that link, so the tunnel cannot continue.
+    // The link to the next hop is gone. Frames may have been lost with it, so the tunnel cannot continue.
     if env.direct_link_to(tunnel.next_hop()).is_none() {
         return Instant::ZERO;
     }

@@ -1,15 +1,17 @@
-//! Detects turns that wait for each other's replies, using edge chasing (Chandy, Misra, Haas 1983).
+//! Detects nodes that wait for each other's replies, using edge chasing (Chandy, Misra, Haas 1983).
 //!
-//! A turn that blocks on a request sends a probe to the callee. A node forwards the probe along its own
-//! request if it owes the reply named in the probe and is blocked itself. A probe that returns to its still
-//! blocked initiator has traversed a cycle, and the initiator's request fails with `Deadlock`.
+//! A node runs one *turn* (a handler, hook or `with` closure) at a time, so a turn that waits for a reply
+//! blocks the whole node. Such a turn sends a probe to the callee. If the callee owes the reply named in the
+//! probe and is blocked on a request itself, it forwards the probe to the receiver of that request. If a
+//! probe returns to its initiator while the initiator is still blocked, there is a cycle, and the initiator's
+//! request fails with `Deadlock`.
 //!
 //! The request that closes a cycle always detects it, because all other edges exist by then. This holds for
 //! turns that wait for one request at a time. A node with several outstanding requests drops probes, so such
 //! a deadlock is resolved by the request timeout.
 //!
-//! A probe is processed only after its request has arrived and all outputs are drained. The driver answers
-//! some requests itself, and those do not wait for a turn.
+//! A probe is processed only after its request has arrived and all outputs are drained. This is because the
+//! driver answers some requests itself, without waiting for a turn.
 
 use super::Rpc;
 use crate::engine::env::Env;
@@ -18,20 +20,20 @@ use crate::id::{Life, NodeId, RequestId};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
-/// The outgoing edges of the wait-for graph: the requests on which this node's turns are blocked.
+/// The outgoing edges of the wait-for graph: the requests on which this node's handlers are blocked.
 #[derive(Debug, Default)]
 pub(crate) struct WaitGraph {
     next: u64,
     now: BTreeMap<(NodeId, RequestId), u64>,
-    /// For each initiator, the last forwarded probe and the local wait that it followed. Prevents probes from
-    /// looping.
+    /// For each initiator, the last probe that this node forwarded and the local wait along which it was
+    /// forwarded. Prevents probes from looping.
     forwarded: BTreeMap<Life, (u64, u64)>,
     /// Unprocessed probes, at most one per peer and initiator.
     arrived: Vec<Probe>,
 }
 
-/// States that `from` is waiting for this node's reply to `request`, in a chain that started with wait number
-/// `wait` of `initiator`.
+/// A deadlock probe, which states that `from` is waiting for this node's reply to `request`. `initiator` is
+/// the node that sent the first probe of the chain, and `wait` identifies the wait that caused it.
 #[derive(Debug)]
 pub(crate) struct Probe {
     pub(crate) from: NodeId,

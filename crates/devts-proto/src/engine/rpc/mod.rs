@@ -28,7 +28,8 @@ pub struct RequestArgs<'a> {
     pub body: &'a [u8],
     /// How long to wait for the reply.
     pub timeout: Duration,
-    /// Whether the caller is a turn of this node, which blocks all other turns until the reply arrives.
+    /// Whether the caller is a handler, hook or `with` closure of this node. The node then runs no other
+    /// handler until the reply arrives.
     pub in_turn: bool,
     /// Unused. Kept for source compatibility.
     #[deprecated(note = "this field is ignored; fill it with `..RequestArgs::new(ty, body, timeout)`")]
@@ -36,7 +37,7 @@ pub struct RequestArgs<'a> {
 }
 
 impl<'a> RequestArgs<'a> {
-    /// Creates the arguments for a request that is not made from a turn.
+    /// Creates the arguments for a request that does not block this node's handlers.
     #[allow(deprecated, reason = "`serving` needs a value")]
     pub fn new(ty: u16, body: &'a [u8], timeout: Duration) -> RequestArgs<'a> {
         RequestArgs { ty, body, timeout, in_turn: false, serving: None }
@@ -49,14 +50,16 @@ pub(super) struct Rpc {
     pub(super) wait_graph: WaitGraph,
     pub(super) refuses_requests: bool,
     pub(super) refuses_calls: bool,
-    /// The schemas of this node's values that have no type table entry, by name.
+    /// The schemas that this node announces outside its table of event types, such as the snapshot schema, by
+    /// name.
     pub(super) shapes: BTreeMap<String, String>,
     /// A scratch buffer, kept to reuse its allocation.
     incoming: Vec<Incoming>,
 }
 
 impl Rpc {
-    /// Sends a request, and records the wait if the caller is a turn.
+    /// Sends a request. If the caller blocks this node's handlers, the wait is recorded for deadlock
+    /// detection.
     pub(super) fn request(
         &mut self,
         env: &mut Env,
@@ -132,7 +135,8 @@ impl Rpc {
         let mut incoming = Vec::new();
         let held_back = peer.session.has_unacked_refusals();
         let acked = peer.session.acked(received, &mut incoming);
-        // The acknowledgement of refused sends was withheld until the peer had the refusals. Send it now.
+        // Sends that this node refused are acknowledged only after the peer has received the refusals. The
+        // peer has now received them, so schedule the acknowledgement.
         if held_back && !peer.session.has_unacked_refusals() {
             link.owe_ack(env.now, AckKind::Calls, 0);
         }
@@ -330,8 +334,8 @@ pub(super) fn with_session(env: &mut Env, life: Life, what: impl FnOnce(&mut Ses
     }
 }
 
-/// Counts an accepted call and requests a write. If the call failed with `Full`, that write asks the peer for
-/// the acknowledgement that frees capacity.
+/// Counts an accepted call and requests a write. If the call failed with `Full`, the write asks the peer for
+/// an acknowledgement, which frees buffer capacity.
 pub(super) fn call_queued<T>(
     env: &mut Env,
     to: NodeId,

@@ -36,7 +36,7 @@ fn unsent_request_times_out_as_unreachable() {
     assert_eq!(reply(&mut env), Some(Output::Reply { from, request, result }));
 }
 
-/// Otherwise every received reply would trigger a needless write.
+/// If an update without data requested a write, every received reply would trigger a needless one.
 #[test]
 fn session_update_without_data_does_not_request_a_write() {
     let mut env = Env::linked_to(1, Config::default());
@@ -50,7 +50,7 @@ fn probe_returning_to_its_initiator_fails_the_request_with_deadlock() {
     let mut rpc = Rpc::default();
     let from = life(2).node;
     let request = rpc.request(&mut env, from, request(true)).expect("a member");
-    // Node 3 is waiting for a reply from this node, whose turn is waiting for node 2.
+    // Node 3 is waiting for a reply from this node, whose handler is waiting for node 2.
     let mut probe = |wait| {
         rpc.on_probe(&env, Probe { from: life(3).node, initiator: life(1), wait, request: RequestId(1) });
         rpc.follow_probes(&mut env);

@@ -7,7 +7,7 @@ use crate::member::{Rule, Tally, Thresholds};
 use crate::time::Instant;
 use alloc::boxed::Box;
 
-/// Number of grace periods after being suspected in which an observer's accusation alone cannot remove a
+/// For this many grace periods after an observer was itself suspected, its accusation alone cannot remove a
 /// member.
 const UNSTABLE_FOR: u32 = 60;
 
@@ -27,8 +27,8 @@ pub enum Evaluation {
 pub struct Observers<'a> {
     /// All observers whose reports count.
     pub all: &'a [NodeId],
-    /// The observers that run in the member's own process. They crash with it, so their reports are not
-    /// needed to remove it immediately.
+    /// The observers that run in the same OS process as the member. They crash together with the member, so
+    /// it can be removed immediately without their reports.
     pub siblings: &'a [NodeId],
 }
 
@@ -41,8 +41,9 @@ impl<'a> Observers<'a> {
 impl Evidence {
     /// Evaluates the reports about `subject`.
     ///
-    /// `heard` is when this node (`me`) last received a frame from it on a direct link. `counts` returns
-    /// whether the reports of a process count, which they do while it is in the view.
+    /// `last_heard` holds this node's id and the time at which it last received a frame from `subject` on a
+    /// direct link. `counts` returns whether the reports of a process count, which they do while that process
+    /// is in the view.
     pub fn evaluate(
         &mut self,
         now: Instant,
@@ -54,7 +55,8 @@ impl Evidence {
         self.evaluate_with(now, subject, Observers::independent(observers), last_heard, counts)
     }
 
-    /// Like [`Evidence::evaluate`], for a member that may share its process with some of its observers.
+    /// Like [`Evidence::evaluate`], for a member that may run in the same OS process as some of its
+    /// observers.
     pub fn evaluate_with(
         &mut self,
         now: Instant,
@@ -71,7 +73,8 @@ impl Evidence {
         else {
             return Evaluation::Fine;
         };
-        // A member that has just refuted was alive a moment ago, so it always gets a grace period.
+        // A member that has just refuted an accusation was alive a moment ago, so it always gets a grace
+        // period.
         tally.at_once &= known.refuted_at.is_none_or(|at| now >= at + self.refutation_holds);
         let rule = tally.rule(now.since(since), grace);
         if let Some(rule) = rule.filter(|rule| self.is_credible(me, subject, *rule, &tally)) {
@@ -91,9 +94,9 @@ impl Evidence {
 
     /// Returns whether the accusers are credible enough to remove the member.
     ///
-    /// An observer with a bad network reports all its subjects as lost, and the nodes that could vouch for
-    /// them may never see those reports. A recently suspected observer therefore cannot remove a member on
-    /// its own, except from its own view.
+    /// An observer with a bad network reports every member that it monitors as lost, and the nodes that could
+    /// vouch for those members may never see the reports. A recently suspected observer therefore cannot
+    /// remove a member on its own, except from its own view.
     fn is_credible(&self, me: NodeId, subject: &Claim, rule: Rule, tally: &Tally) -> bool {
         let against = || tally.lost.iter().chain(&tally.undialable);
         // A majority is always credible, and so are enough accusers to make the member suspected.
@@ -111,10 +114,12 @@ impl Evidence {
             .is_some_and(|(report, unstable)| report < unstable + self.grace * UNSTABLE_FOR)
     }
 
-    /// Returns when this node, whose claim is `me`, should refute, or `None` if it need not.
+    /// Returns the time at which this node should refute the accusations against it, or `None` if it need
+    /// not. `me` is this node's membership record.
     ///
-    /// It refutes if enough observers have lost it and too few vouch for it within half a grace period. A
-    /// removal is refuted immediately, since only a refutation readmits this node to that view.
+    /// This node refutes if enough observers have lost contact with it and too few vouch for it within half a
+    /// grace period. If another node has already removed it, it refutes immediately, since only a refutation
+    /// brings it back into that node's view.
     pub fn refutes_at(
         &mut self,
         now: Instant,
@@ -132,11 +137,11 @@ impl Evidence {
         (tally.is_suspect() && tally.ok.len() < low).then(|| since + self.grace / 2)
     }
 
-    /// Returns whether this node should report `Ok` for `subject`, from which it last received a frame at
-    /// `heard`.
+    /// Returns whether this node should report `Ok` for `subject`. `heard` is the time of the last frame from
+    /// `subject`.
     ///
-    /// An observer does so every `interval` grace periods while the member is accused. Any other node does so
-    /// only if no recent `Ok` exists after one grace period.
+    /// An observer reports `Ok` every `interval` grace periods while the member is accused. Any other node
+    /// does so only if there is still no recent `Ok` one grace period after the accusation.
     pub fn should_report_ok(
         &self,
         now: Instant,

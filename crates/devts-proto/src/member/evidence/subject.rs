@@ -19,7 +19,7 @@ pub(super) struct Latest {
     pub(super) report: Report,
     /// When the report arrived.
     pub(super) at: Instant,
-    /// The member has been readmitted since. The report is kept only to reject duplicates.
+    /// Set if the member was readmitted after this report. The report is then kept only to reject duplicates.
     pub(super) revoked: bool,
 }
 
@@ -45,7 +45,7 @@ pub(super) struct Subject {
     /// When the current accusation was first evaluated. Grace periods are measured from here.
     pub(super) accused_since: Option<Instant>,
     pub(super) suspected: bool,
-    /// When the member was last suspected, refuted, or was readmitted.
+    /// When the member was last suspected, last refuted an accusation, or was last readmitted.
     pub(super) unstable_at: Option<Instant>,
     /// When the member last refuted or was readmitted.
     pub(super) refuted_at: Option<Instant>,
@@ -109,9 +109,9 @@ impl Subject {
         // The grace period starts at the local evaluation, so no clock synchronisation is needed.
         let since = *self.accused_since.get_or_insert(now);
 
-        // Collect the nodes that have heard from the member since the accusation. Each vouches for three
-        // grace periods. Evaluation lags behind arrival, so other nodes' reports may be slightly older than
-        // `since`.
+        // Collect the nodes that have heard from the member since the accusation. Each of them vouches for
+        // the member for three grace periods. Reports are evaluated some time after they arrive, so an `Ok`
+        // that is slightly older than `since` still counts.
         let is_local = |node: NodeId| local_contact.is_some_and(|(me, _)| me == node);
         let others = valid.iter().filter(|latest| !latest.accuses() && !is_local(latest.observer()));
         let others = others.filter(|latest| latest.at + grace / 8 >= since);
@@ -121,7 +121,7 @@ impl Subject {
             .map(|(node, at)| (node, at + grace * 3));
         let (ok, until): (Vec<NodeId>, Vec<Instant>) = heard.filter(|(_, until)| now < *until).unzip();
 
-        // The sets are disjoint: a fresh frame overrides this node's own earlier accusation.
+        // A node cannot both accuse and vouch: a recent frame overrides this node's own earlier accusation.
         let reporting = |sights: &[Sight]| -> Vec<NodeId> {
             let reports = valid.iter().filter(|latest| sights.contains(&latest.report.sight));
             reports.map(Latest::observer).filter(|node| !ok.contains(node)).collect()

@@ -356,8 +356,8 @@ fn a_removal_is_refuted_at_once() {
     assert_eq!(case.refutes_at(at(200), others), None, "the refutation voids the removal report");
 }
 
-/// Evaluation can lag behind the arrival of reports, so the `Ok` reports here predate the start of the
-/// accusation.
+/// Reports can be evaluated some time after they arrive. The accusation starts at the first evaluation, so
+/// the `Ok` reports here are older than the accusation.
 #[test]
 fn ok_report_arriving_together_with_the_accusation_counts() {
     let mut case = Case::new(8);

@@ -68,8 +68,8 @@ fn acyclic_request_chain_is_not_a_deadlock() {
     assert!(world.hosts.iter().all(|host| host.seen.replies.is_empty()));
 }
 
-/// New calls keep arriving, so the most recent refusal is always unacknowledged. That must not block the
-/// shutdown.
+/// New calls keep arriving at the stopping node, so its most recent refusal is always unacknowledged. That
+/// must not block the shutdown.
 #[test]
 fn a_stopping_node_does_not_wait_for_calls_that_it_refused() {
     let mut world = cluster(2);
@@ -125,7 +125,7 @@ fn state_schema_arrives_before_snapshot() {
     assert_eq!(world.hosts[2].seen.shapes, [(id(1), String::new(), 0)]);
 }
 
-/// Also covers a claim that is forwarded by a third node.
+/// Also covers a membership claim that is forwarded by a third node.
 #[test]
 fn info_schema_arrives_before_member_info() {
     let mut world = cluster(2);
@@ -145,7 +145,7 @@ fn info_schema_arrives_before_member_info() {
 }
 
 /// Node 4 has restarted with a different info type. Node 3 was partitioned at the time, and still gossips the
-/// claim of the previous process.
+/// membership claim of node 4's previous process.
 #[test]
 fn stale_claim_does_not_replace_current_info_schema() {
     let mut local = LocalNode::new();
@@ -179,8 +179,8 @@ fn stale_claim_does_not_replace_current_info_schema() {
     assert!(hints.contains(&passed_on), "{hints:?}");
 }
 
-/// The snapshot includes events that are still in the donor's outgoing batch. The receiver therefore
-/// acknowledges them before they are sent, which must not count as a protocol violation.
+/// The snapshot includes events that the donor has not sent yet. The receiver therefore acknowledges those
+/// events before they are sent, which must not count as a protocol violation.
 #[test]
 fn a_snapshot_may_contain_events_that_are_not_emitted_yet() {
     let mut world = cluster(3);

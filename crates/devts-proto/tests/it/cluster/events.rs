@@ -35,7 +35,7 @@ fn large_event_and_its_successor_are_delivered() {
     }
 }
 
-/// The initial credit of a link must cover a run of the maximum size.
+/// The initial credit of a link must cover a batch of events of the maximum size.
 #[test]
 fn initial_credit_covers_maximum_size_run() {
     for len in [60 << 10, 64 << 10, 65 << 10] {
@@ -81,7 +81,8 @@ fn a_healed_partition_merges_and_loses_no_event() {
     assert_eq!(world.events(0, 4), [1]);
 }
 
-/// The joiner must retain its events even for members that its sponsor had already removed.
+/// A node joins the minority side of a partition. It must retain its events even for the members on the other
+/// side, which had been removed from the view before it joined.
 #[test]
 fn events_from_joiner_in_minority_partition_are_delivered_after_heal() {
     let mut world = cluster(5);
@@ -223,9 +224,9 @@ fn three_nodes_that_forget() -> World {
     world
 }
 
-/// Neither a node that joined before the origin was forgotten nor a node that restores a snapshot with its
-/// events may advertise the origin again. Otherwise later joiners would request those events and report a
-/// gap.
+/// Once a departed origin has been garbage-collected, no node may advertise its position again. Otherwise
+/// later joiners would request its events and report a gap. This covers a node that joined before the garbage
+/// collection, and a node that restores a snapshot with the origin's events.
 #[test]
 fn a_forgotten_origin_is_not_advertised_again() {
     for pause in [40 * SECOND, 70 * SECOND] {
@@ -253,8 +254,8 @@ fn a_forgotten_origin_is_not_advertised_again() {
     }
 }
 
-/// A joiner receives the age of an ended origin along with its position, so it forgets the origin at the same
-/// time as the other members.
+/// A joiner receives the position of a departed origin together with the time since its departure. The joiner
+/// therefore garbage-collects the origin at the same time as the other members.
 #[test]
 fn departed_origin_is_forgotten_despite_churn() {
     let mut world = three_nodes_that_forget();

@@ -136,7 +136,8 @@ fn half_of_a_hundred_nodes_are_removed_in_few_view_changes() {
     assert!(changes.iter().all(|changes| *changes <= 3), "{changes:?}");
 }
 
-/// No node reports the failure until substitute observers have been assigned.
+/// All observers of the node die with it, so no node reports its failure until substitute observers have been
+/// assigned.
 #[test]
 fn a_node_killed_with_all_its_observers_is_removed_from_all_views() {
     let mut world = cluster(40);
@@ -162,8 +163,8 @@ fn a_member_that_leaves_is_reported_as_left() {
     }
 }
 
-/// The returning node must learn of the departures. Otherwise, members that it does not observe would stay in
-/// its view forever.
+/// Members leave while one node is partitioned. That node must learn of the departures when it returns.
+/// Otherwise, the members that it does not observe would stay in its view forever.
 #[test]
 fn partitioned_member_learns_of_departures_after_heal() {
     let mut world = cluster(40);
@@ -178,7 +179,8 @@ fn partitioned_member_learns_of_departures_after_heal() {
     assert_eq!(world.view(away).len(), 30);
 }
 
-/// The returning node still lists the previous incarnation of each node that restarted and then left.
+/// When the partitioned member returns, its view still has the previous process of each node that restarted
+/// and then left.
 #[test]
 fn partitioned_member_removes_nodes_that_restarted_and_left() {
     let mut world = cluster(40);
@@ -213,8 +215,8 @@ fn healed_partition_merges_within_five_seconds_of_first_contact() {
     }
 }
 
-/// From an isolated member's point of view, all other members fail at once. That must not count towards their
-/// flap damping.
+/// From an isolated member's point of view, all other members fail at once. The isolated member must not
+/// count those failures towards flap damping.
 #[test]
 fn isolated_member_does_not_treat_peers_as_flapping() {
     let mut world = cluster(12);
@@ -269,7 +271,8 @@ fn connection_dropped_by_middlebox_is_replaced_without_member_failure() {
     assert_eq!(world.events(1, 0), [1, 2]);
 }
 
-/// If idle links were re-established every second, no member would fail, so no other test would notice.
+/// Guards against idle links being closed and re-established constantly. That would cause no member to fail,
+/// so no other test would notice it.
 #[test]
 fn an_idle_cluster_keeps_its_links() {
     let mut world = cluster(3);

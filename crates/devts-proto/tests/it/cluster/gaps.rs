@@ -31,9 +31,9 @@ fn repair_fails_over_when_source_peer_dies() {
     }
 }
 
-/// Host 2 fetches from host 1 the events that host 0 has evicted. Meanwhile, host 0 sends its last event,
-/// which arrives out of order and is dropped. Host 1 never receives that event, and no later event reveals
-/// that it is missing.
+/// Host 0 has evicted some events, so host 2 fetches them from host 1. Meanwhile, host 0 sends its last event
+/// to host 2, where it arrives out of order and is dropped. Host 1 never receives that event, and no later
+/// event reveals that it is missing.
 #[test]
 fn an_event_that_arrived_out_of_order_is_requested_again() {
     let mut config = Config::default();
@@ -79,8 +79,8 @@ fn events_of_dead_origin_spread_from_single_holder() {
     }
 }
 
-/// The events exceed what the history would retain if all members had them. The origin dies before the failed
-/// member returns.
+/// The origin emits more events than the history would retain if all members had received them. It then dies
+/// before the failed member returns.
 #[test]
 fn events_are_retained_for_failed_member() {
     let mut world = cluster(4);
@@ -100,7 +100,7 @@ fn events_are_retained_for_failed_member() {
 }
 
 /// Hosts 1 and 3 cannot connect, and receive each other's events through other members. A new joiner has none
-/// of these events, but that must not be taken as proof that they are lost.
+/// of these events, but that must not be taken as proof that the events are lost.
 #[test]
 fn join_during_partial_partition_causes_no_gap() {
     let mut world = cluster(4);
@@ -120,8 +120,8 @@ fn join_during_partial_partition_causes_no_gap() {
     assert_eq!(world.hosts[3].seen.gaps, []);
 }
 
-/// The other members remove the joiner again before the partition heals. The origin must still retain the
-/// events that it emitted in the meantime for the joiner.
+/// A node joins while the origin is partitioned, and the other members remove that node again before the
+/// partition heals. The origin must still retain, for that node, the events that it emitted in the meantime.
 #[test]
 fn joiner_receives_events_from_origin_that_was_partitioned() {
     for restarts in [true, false] {
@@ -193,7 +193,7 @@ fn emit_more_than_a_history_holds(world: &mut World, pairs: &[(usize, usize)]) {
     assert!(world.run_until(70 * SECOND, World::views_agree));
 }
 
-/// Neither member may wait for the other to obtain the events.
+/// Two members are missing the same events. Neither may wait for the other to obtain them.
 #[test]
 fn members_missing_the_same_events_report_gap_immediately() {
     let mut world = cluster(3);

@@ -274,7 +274,8 @@ fn a_node_restarted_with_its_clock_set_back_repeats_its_handshakes() {
     assert!(world.hosts.iter().all(|host| host.engine.counters().misbehaved == 0));
 }
 
-/// The sponsor joined after the node had left, so it does not know the node's previous boot number.
+/// The member that admits the restarted node joined after that node had left, so it does not know the node's
+/// previous boot number.
 #[test]
 fn node_with_clock_set_back_rejoins_through_newer_member() {
     let mut world = cluster(3);

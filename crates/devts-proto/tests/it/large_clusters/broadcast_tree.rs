@@ -74,7 +74,8 @@ fn a_repair_asks_the_peer_that_sent_later_events() {
     assert!(local.sent(other_peer).contains(&Frame::Want { origin: life(ORIGIN), from: 1 }));
 }
 
-/// The peer needs this response, because it only reports a gap once no neighbour can have the event.
+/// A peer asks for an event that this node is missing too. The peer needs a response, because it only reports
+/// a gap once no neighbour can have the event.
 #[test]
 fn node_confirms_missing_event_unless_it_may_be_in_flight() {
     let (mut local, first_peer, _, origin) = node_in_a_tree();
@@ -86,7 +87,8 @@ fn node_confirms_missing_event_unless_it_may_be_in_flight() {
     assert!(!local.sent(first_peer).contains(&lacks_frame(2, true)), "the next event may be in flight");
 }
 
-/// Otherwise, a single forged frame would make every node in the cluster report a gap.
+/// If a gap in the events of an unknown origin were forwarded, a single forged frame would make every node in
+/// the cluster report it.
 #[test]
 fn a_gap_of_an_unknown_origin_is_not_forwarded() {
     let (mut local, first_peer, other_peer, _) = node_in_a_tree();

@@ -204,8 +204,8 @@ fn a_distant_stalled_receiver_delays_the_emitter_until_it_is_excluded() {
     }
 }
 
-/// The joiner does not have the earlier events. That does not prove that they are lost, as long as their
-/// origin is in the view and has not been asked.
+/// The joiner does not have the earlier events. That does not prove that the events are lost, as long as
+/// their origin is in the view and has not been asked for them.
 #[test]
 fn member_connected_only_to_joiner_reports_no_gap() {
     for bridge in [0, 3, 6, 9] {

@@ -1,5 +1,5 @@
-//! Tests gossip in large clusters: which claims and reports a node forwards, how often, and how it corrects
-//! outdated neighbours.
+//! Tests gossip in large clusters: which membership claims and reports a node forwards, how often, and how it
+//! corrects outdated neighbours.
 
 use crate::local_node::{LocalNode, claim, handshake_frames, hello, life, report};
 use bytes::Bytes;
@@ -111,7 +111,8 @@ fn views_are_compared_with_one_new_neighbour_at_a_time() {
     assert_eq!(all, 20);
 }
 
-/// Otherwise, a peer that missed these reports would keep the dead member in its view forever.
+/// A peer that missed the reports about a dead member must be sent them, or it would keep that member in its
+/// view forever.
 #[test]
 fn peer_listing_removed_member_receives_failure_reports() {
     let (mut local, source, neighbour) = node_in_a_large_cluster();
@@ -159,8 +160,8 @@ fn a_peer_that_stopped_reading_gets_recent_reports_and_a_view_digest() {
     );
 }
 
-/// An immediate response would only sit in a buffer. But once the peer reads again, it must not have to wait
-/// for the next anti-entropy round.
+/// On a congested link, an immediate response to a digest would only sit in a buffer. But once the peer reads
+/// again, it must not have to wait for the next anti-entropy round.
 #[test]
 fn digest_response_is_deferred_while_link_is_congested() {
     let (mut local, source, neighbour) = node_in_a_large_cluster();
@@ -179,7 +180,8 @@ fn digest_response_is_deferred_while_link_is_congested() {
     assert_eq!(digests(&mut local), 0, "the digest is answered only once");
 }
 
-/// A congested link normally gets only recent reports, and the correction is older than those.
+/// A congested link normally gets only recent reports. The correction here is older than those, but must
+/// still be sent.
 #[test]
 fn stale_report_is_corrected_even_on_congested_link() {
     let (mut local, source, neighbour) = node_in_a_large_cluster();

@@ -96,7 +96,7 @@ fn hosts_that_dial(world: &World, host: usize) -> BTreeSet<usize> {
     to_it.map(|(host, _)| *host).collect()
 }
 
-/// Members that are not observers dial less often, the larger the cluster is.
+/// The larger the cluster, the less often a failed member is dialled by members that are not its observers.
 #[test]
 #[ignore = "large"]
 fn observers_dial_a_failed_member_each_minute() {

@@ -5,7 +5,8 @@ use super::{SECOND, assert_views_agree, config, large_cluster, large_cluster_wit
 use crate::world::{World, id};
 use devts_proto::engine::ChangeKind;
 
-/// The time during which two members had no link must not count as silence.
+/// When the cluster shrinks to a full mesh, members connect that had no link before. The time without a link
+/// must not count as silence.
 #[test]
 fn shrinking_to_full_mesh_causes_no_failure_reports() {
     let mut world = large_cluster(8, 14);
@@ -21,8 +22,8 @@ fn shrinking_to_full_mesh_causes_no_failure_reports() {
     }
 }
 
-/// Normally a flapping member's observers readmit it first. If they cannot reach it, the other members must
-/// eventually do so.
+/// Normally a flapping member's observers readmit it first. If the observers cannot reach it, the other
+/// members must eventually readmit it themselves.
 #[test]
 fn flapping_member_is_readmitted_even_if_observers_cannot_reach_it() {
     let mut world = large_cluster(23, 40);
@@ -61,8 +62,8 @@ fn a_flapping_member_is_in_all_views_or_in_none() {
     assert_eq!(changes, 1, "the member is readmitted in only one of 7 cycles");
 }
 
-/// The joiner has not seen the member flap, so it admits the member immediately. The member's observers are
-/// nodes that have not readmitted it yet.
+/// The joiner has not seen the member flap, so it admits the member immediately. The member's observers have
+/// not readmitted it yet, so it is not in their views when it fails.
 #[test]
 fn joiner_detects_failure_of_member_that_only_it_admitted() {
     for full_mesh in [9, 64] {
@@ -125,8 +126,8 @@ fn healing_partition_sends_few_reports_per_member() {
     assert!(reports <= 2 * 60, "{reports} reports on 60 members with eight observers each");
 }
 
-/// No observer hears from the five partially connected members, so they are removed immediately and then
-/// refute.
+/// Five members can reach only a few other nodes. None of their observers hears from them, so they are
+/// removed immediately and then refute the removal.
 #[test]
 #[ignore = "large"]
 fn partially_reachable_member_is_removed_at_most_once() {
@@ -142,7 +143,8 @@ fn partially_reachable_member_is_removed_at_most_once() {
     }
 }
 
-/// The observer reports nearly all of its subjects as lost, while all other observers still hear from them.
+/// One observer reports nearly all members that it monitors as lost, while all other observers still hear
+/// from those members.
 #[test]
 #[ignore = "large"]
 fn observer_with_bad_link_does_not_evict_healthy_members() {
@@ -160,7 +162,7 @@ fn observer_with_bad_link_does_not_evict_healthy_members() {
     }
 }
 
-/// Each half treats the nodes of the other half as new members.
+/// After the long partition, each half of the cluster treats the nodes of the other half as new members.
 #[test]
 fn partitions_merge_through_seeds_after_forgetting_each_other() {
     for full_mesh in [9, 64] {
@@ -176,7 +178,8 @@ fn partitions_merge_through_seeds_after_forgetting_each_other() {
     }
 }
 
-/// The substitutes for dead observers are either dead too, or have never had a link to their dead subjects.
+/// Most observers die too. Their substitutes are either dead as well, or have never had a link to the dead
+/// members that they must now report.
 #[test]
 #[ignore = "large"]
 fn simultaneous_loss_of_90_percent_of_nodes_is_detected() {

@@ -94,8 +94,8 @@ fn a_request_that_was_cancelled_before_it_was_sent_does_not_run() {
     assert!(matches!(arrived[..], [Call::Request { deadline, .. }] if deadline == pair.now), "{arrived:?}");
 }
 
-/// The unsent request arrives with an expired deadline. A request that was sent before the link broke may
-/// still run.
+/// A request that expired before it was sent reaches the peer with an expired deadline. A request that was
+/// sent before the link broke may still run.
 #[test]
 fn a_request_that_expired_before_it_was_sent_does_not_run() {
     let mut pair = Pair::linked(&small());
@@ -150,7 +150,8 @@ fn requests_above_the_bound_are_answered_with_busy() {
     assert_eq!(answers, [(delivered[0], Outcome::NoHandler), (over, Outcome::Busy)]);
 }
 
-/// A request whose handler has not returned still counts as open, because the handler may yet run.
+/// Only deferred requests expire. A request whose handler has not returned still counts as open, because the
+/// handler may yet run.
 #[test]
 fn deferred_requests_expire_at_their_deadline() {
     let config = small();

@@ -29,8 +29,8 @@ fn message(bytes: &[u8]) -> Vec<u8> {
     message
 }
 
-/// A peer that starts a new session cannot have received any of its data yet. Rejecting this `Resume` must
-/// leave the old session's requests open.
+/// A peer that starts a new session cannot have received any data in that session yet. Rejecting a `Resume`
+/// that says otherwise must leave the old session's requests open.
 #[test]
 fn invalid_resume_leaves_requests_open() {
     let mut session = established();

@@ -1,4 +1,4 @@
-//! State transfer over a session.
+//! Tests snapshot transfers over a session.
 
 use super::pair::{Pair, small};
 use bytes::Bytes;

@@ -27,7 +27,8 @@ pub struct Seen {
     /// The delivered sequence numbers of each origin, in delivery order.
     pub events: BTreeMap<Life, Vec<u64>>,
     pub gaps: Vec<(Life, u64, u64)>,
-    /// The origins that have ended, each with the number of its events delivered before the end.
+    /// The origins for which `Ended` was output, each with the number of its events that were delivered
+    /// before that.
     pub ended: Vec<(Life, usize)>,
     pub forgotten: Vec<Life>,
     pub changes: Vec<(ChangeKind, NodeId)>,
@@ -63,9 +64,9 @@ pub struct Host {
     pub held: Vec<(Life, RequestId, u64)>,
     /// Whether the event handlers are stalled, so that no credit is returned to peers.
     pub handlers_stalled: bool,
-    /// The sender and size of each run received while the handlers were stalled.
+    /// The sender and size of each batch of events received while the handlers were stalled.
     pub unread: VecDeque<(NodeId, usize)>,
-    /// How many events that it has not emitted yet this host includes in its snapshots.
+    /// The number of not yet emitted events that this host includes in its snapshots.
     pub ahead: u64,
     pub(super) next_body: u64,
     /// The number of non-empty writes.

@@ -272,8 +272,8 @@ impl World {
         self.now = end;
     }
 
-    /// Runs for `duration`, and counts for each of the first `hosts` hosts the milliseconds in which its view
-    /// changed.
+    /// Runs for `duration`. For each of the first `hosts` hosts, returns the number of one-millisecond steps
+    /// in which its view changed.
     pub fn view_changes(&mut self, hosts: usize, duration: Duration) -> Vec<usize> {
         let versions = |world: &World| -> Vec<u64> {
             world.hosts[..hosts].iter().map(|host| host.engine.view_version()).collect()

@@ -81,8 +81,8 @@ impl World {
         }
     }
 
-    /// Returns when the stream's next data or EOF arrives, if that is no later than `latest`. Most streams
-    /// are idle, so the expensive fault check comes last.
+    /// Returns the time at which the stream's next data or EOF arrives, if that is no later than `latest`.
+    /// Most streams are idle, so the expensive fault check comes last.
     #[inline]
     pub(super) fn arrival(&self, stream: &Stream, latest: Instant) -> Option<Instant> {
         let due = stream.bytes.first().map(|(at, _)| *at).or(stream.closed)?;

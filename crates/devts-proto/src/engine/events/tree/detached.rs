@@ -1,7 +1,7 @@
-//! Keeps receivers in the send window for a short time after they lose their link.
+//! Makes emitters keep waiting for a receiver for a short time after the receiver loses its link.
 //!
-//! Most of them reconnect immediately or find another parent. They would see a gap if their events were
-//! evicted in the meantime.
+//! Most such receivers reconnect immediately or find another parent in the broadcast tree. They would see a
+//! gap if the events that they need were evicted in the meantime.
 
 use super::BroadcastTree;
 use crate::engine::env::Env;
@@ -13,8 +13,8 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-/// How long a disconnected receiver is awaited. This covers an immediate redial, or a graft onto another
-/// neighbour after one second.
+/// How long emitters wait for a disconnected receiver. This is enough for an immediate redial, or for a
+/// switch to another parent, which happens after one second.
 const REATTACH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The position of a disconnected receiver in the events of one origin.
@@ -23,8 +23,8 @@ struct Detached {
     node: NodeId,
     /// The last event that the receiver and its subtree have acknowledged.
     upto: u64,
-    /// This node's position when the receiver first reported again. The receiver is reattached once it
-    /// reaches it.
+    /// This node's own position at the time when the receiver first reported again. The receiver counts as
+    /// reattached once it has caught up to that position.
     last: Option<u64>,
     until: Instant,
 }
@@ -51,7 +51,7 @@ impl DetachedReceivers {
         }
     }
 
-    /// Returns when the next disconnected receiver times out.
+    /// Returns the time at which the next disconnected receiver times out.
     pub(super) fn next_expiry(&self) -> Instant {
         self.0.values().flatten().map(|receiver| receiver.until).min().unwrap_or(Instant::NEVER)
     }
@@ -60,7 +60,7 @@ impl DetachedReceivers {
 impl BroadcastTree {
     /// Keeps waiting for the receivers behind a link that has closed.
     pub(crate) fn detach_receivers(&mut self, env: &Env, link: &Link) {
-        // A draining link already has a successor, which carries on with its receivers.
+        // A draining link has already been replaced, and the new link serves the same receivers.
         let Some(life) = link.active_peer().filter(|_| topology(env).has_forwarders() && !link.draining)
         else {
             return;

@@ -27,8 +27,8 @@ impl Subtree {
     /// The empty subtree, which holds no emitter back.
     pub(crate) const EMPTY: Subtree = Subtree { upto: u64::MAX, members: 0, depth: 0 };
 
-    /// Adds a child and its subtree `beyond`. `upto` is their lowest position, or `None` if the child is
-    /// excluded.
+    /// Adds a child and the child's own subtree, `beyond`. `upto` is the lowest position in both, or `None`
+    /// if the child is excluded.
     fn with(self, upto: Option<u64>, beyond: Subtree) -> Subtree {
         Subtree {
             upto: upto.map_or(self.upto, |upto| self.upto.min(upto)),
@@ -68,7 +68,8 @@ impl Past {
     }
 }
 
-/// Lag tracking for an origin whose events have not reached this node's whole subtree.
+/// Tracks the lag of this node's subtree for one origin, while some receiver in the subtree is missing
+/// events.
 #[derive(Debug)]
 pub(super) struct Outstanding {
     check_at: Instant,
@@ -78,20 +79,20 @@ pub(super) struct Outstanding {
 }
 
 impl Link {
-    /// Returns the lowest position of the peer, which is at `has`, and of its subtree.
+    /// Returns the lowest position among the peer and its subtree. `has` is the peer's own position.
     pub(crate) fn acked_below(&self, origin: Life, has: u64) -> u64 {
         self.flow.subtrees.get(&origin).map_or(has, |subtree| subtree.upto.min(has))
     }
 
-    /// Returns the lowest position of the peer and its subtree in the events of another node.
+    /// Returns the lowest position among the peer and its subtree, for an origin other than this node.
     pub(crate) fn reached_by_others(&self, origin: Life) -> u64 {
         self.acked_below(origin, self.flow.positions.get(&origin).copied().unwrap_or(0))
     }
 
     /// Returns whether events up to `last` are about to be sent on this link, and so should not be evicted.
     ///
-    /// For an excluded peer this holds only in the middle of a fragmented event. For a guest it also holds
-    /// while the guest has credit for another run.
+    /// For an excluded peer, this is true only while a fragmented event is partly sent. For a guest, it is
+    /// also true while the guest has credit for another full batch of events.
     pub(crate) fn is_sending(&self, origin: Life, last: u64, peers: &Table<NodeId, Peer>) -> bool {
         let Some(cursor) = self.flow.cursors.get(&origin).filter(|cursor| cursor.next <= last) else {
             return false;
@@ -150,8 +151,10 @@ impl BroadcastTree {
         self.outstanding.get(&origin).map_or(0, |outstanding| outstanding.asked)
     }
 
-    /// Schedules a report to the parent if the subtree of `origin` has changed. The report normally waits for
-    /// the next acknowledgement. Returns the parent's link if the parent has requested it immediately.
+    /// Schedules a report to the parent if this node's subtree for `origin` has changed.
+    ///
+    /// The report is normally sent with the next acknowledgement. Returns the parent's link if the parent has
+    /// asked for an immediate acknowledgement.
     pub(crate) fn update_subtree(
         &mut self,
         env: &mut Env,
@@ -171,8 +174,8 @@ impl BroadcastTree {
         (asked > 0).then_some(link.id)
     }
 
-    /// Writes a `Behind` frame for each origin that this link is about to acknowledge, if its subtree has
-    /// changed.
+    /// Writes a `Behind` frame for each origin that is about to be acknowledged on this link, if this node's
+    /// subtree for that origin has changed.
     ///
     /// These frames must precede the acknowledgement. Otherwise the parent would assume that the whole
     /// subtree has the acknowledged events.
@@ -199,8 +202,10 @@ impl BroadcastTree {
         }
     }
 
-    /// Records that the peer of this link requests acknowledgements. Returns the origins for which it is the
-    /// parent and has not requested them yet, each with its last event.
+    /// Records that the peer of this link has requested acknowledgements.
+    ///
+    /// Returns the origins for which the request must be passed on, each with its last sequence number. These
+    /// are the origins for which the peer is this node's parent and has not made the same request before.
     pub(crate) fn record_ack_request(&mut self, history: &History, id: LinkId) -> Vec<(Life, u64)> {
         let mut origins = Vec::new();
         for (origin, outstanding) in &mut self.outstanding {
@@ -233,7 +238,7 @@ impl BroadcastTree {
         outstanding.asked = outstanding.asked.max(has_excluded.into());
     }
 
-    /// Returns when the next lag check is due.
+    /// Returns the time at which the next lag check is due.
     pub(super) fn next_lag_check(&self) -> Instant {
         self.outstanding.values().map(|outstanding| outstanding.check_at).min().unwrap_or(Instant::NEVER)
     }

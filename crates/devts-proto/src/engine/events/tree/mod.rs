@@ -27,11 +27,12 @@ use core::time::Duration;
 use detached::DetachedReceivers;
 use lag::{Outstanding, Past};
 
-/// How long to wait for the parent to deliver events that another neighbour already has. Two heartbeats,
-/// because neighbours announce their positions with each one.
+/// How long to wait for the parent to deliver events that another neighbour already has. This is two
+/// heartbeat intervals, because neighbours announce their positions once per interval.
 const GRAFT_AFTER: Duration = Duration::from_secs(1);
 
-/// This node's place in the broadcast tree of each origin. Its children are the cursors of its links.
+/// This node's place in the broadcast tree of each origin. The children are not stored here: they are the
+/// peers whose link has a send cursor for the origin.
 #[derive(Debug)]
 pub(crate) struct BroadcastTree {
     parents: BTreeMap<Life, Parent>,
@@ -42,8 +43,10 @@ pub(crate) struct BroadcastTree {
     detached: DetachedReceivers,
 }
 
-/// The peer that last delivered new events of one origin. The emitter's backpressure depends on it, so it
-/// stays the parent during a [repair](super::repair) until the other peer actually delivers.
+/// The peer that last delivered new events of one origin.
+///
+/// Backpressure reaches the emitter through the parent. During a [repair](super::repair), the parent
+/// therefore changes only once the other peer actually delivers events.
 #[derive(Debug)]
 struct Parent {
     link: Option<LinkId>,
@@ -104,7 +107,8 @@ impl BroadcastTree {
         self.parents.remove(&origin);
     }
 
-    /// Returns the earliest time at which a graft, an announcement, a lag check or an expiry is due.
+    /// Returns the time of the next timer: replacing a stalled parent, announcing positions, checking lag, or
+    /// giving up on a disconnected receiver.
     pub(crate) fn next_deadline(&self) -> Instant {
         self.next_graft().min(self.announce_at).min(self.next_lag_check()).min(self.detached.next_expiry())
     }
@@ -122,8 +126,8 @@ impl BroadcastTree {
         self.parents.get(&origin).map(|parent| &parent.past)
     }
 
-    /// Handles new events of `origin`: their link becomes the parent, and they are forwarded. Returns whether
-    /// this node has a new child.
+    /// Handles new events of `origin`: the peer that sent them becomes the parent, and the events are
+    /// forwarded. Returns whether this node has a new child.
     pub(super) fn on_new_events(
         &mut self,
         env: &mut Env,
@@ -147,7 +151,8 @@ impl BroadcastTree {
         parent.progressed_at = now;
         parent.others_ahead = false;
         parent.unannounced = true;
-        // Only arm the timer. Resetting it for each run would postpone announcements forever under load.
+        // Start the timer only if it is not running. Resetting it for each batch would postpone announcements
+        // forever under load.
         if self.announce_at == Instant::NEVER {
             self.announce_at = now + env.config.heartbeat;
         }
@@ -166,7 +171,8 @@ impl BroadcastTree {
         }
     }
 
-    /// Handles duplicate events of `origin`: their link is pruned, unless it leads to the parent.
+    /// Handles duplicate events of `origin`: the link on which they arrived is pruned, unless it leads to the
+    /// parent.
     pub(super) fn on_duplicate(&mut self, env: &mut Env, id: LinkId, origin: Life) {
         let parent = self.parents.get_mut(&origin).filter(|parent| parent.link != Some(id));
         let is_from_origin = env.links.get(&id).and_then(Link::active_peer) == Some(origin);
@@ -197,7 +203,8 @@ impl BroadcastTree {
         }
     }
 
-    /// Returns the origins whose parent has been behind another neighbour for too long, each only once.
+    /// Returns the origins whose parent has been behind another neighbour for too long, and resets their
+    /// timers.
     pub(super) fn take_overdue(&mut self, now: Instant) -> Vec<Life> {
         let late = |parent: &Parent| parent.others_ahead && now >= parent.progressed_at + GRAFT_AFTER;
         let overdue = origins_where(&self.parents, late);
