@@ -53,9 +53,11 @@ pub fn bound_ids(names: &[String]) -> Vec<Option<NodeId>> {
 
 /// Returns one of the 65 536 additional node ids that a certificate bound to `bound` is valid for.
 ///
-/// These ids let the nodes and guests of one machine share a certificate. They form a block at a
-/// pseudo-random position that the certificate's holder cannot choose, so the block does not contain the ids
-/// of other certificates. Peers and data directories depend on this function, so it must never change.
+/// They let the nodes and guests of one machine share its certificate. The block of ids lies at a
+/// pseudo-random position, so it practically never contains the id of another certificate. The function is
+/// invertible, so this holds only if the certificate authority, and not the applicant, chooses `bound`.
+///
+/// Peers and data directories depend on this function, so it must never change.
 pub fn derived_id(bound: NodeId, slot: u16) -> NodeId {
     // The finaliser of SplitMix64.
     let mut hash = bound.0.wrapping_add(0x9E37_79B9_7F4A_7C15);

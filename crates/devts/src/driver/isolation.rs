@@ -63,7 +63,7 @@ impl Driver {
         let address = *lock(&self.core.address);
         let sees_other_process =
             self.engine.view().any(|claim| !claim.is_guest() && claim.address != address);
-        // One node reports for the whole process: the first, which has the seed addresses.
+        // The oldest node reports for the whole process.
         if sees_other_process || self.port.as_ref().is_some_and(|port| !port.is_acceptor()) {
             self.isolation.alone_since = None;
             return;

@@ -163,8 +163,8 @@ impl Inherited {
 
 /// Chooses the id of a later node whose certificate is bound to the single id `bound`.
 ///
-/// Data directories store the id, so it depends on the kind and not on the join order, which can change
-/// between versions of a program. This function must never change.
+/// Data directories store the id, so it depends on the kind and not on the order of the later nodes, which
+/// can change between versions of a program. This function must never change.
 fn id_for_kind(bound: NodeId, kind: &str, is_taken: impl Fn(NodeId) -> bool) -> NodeId {
     let preferred = crc32c::crc32c(kind.as_bytes()) as u16;
     // The slots with the highest bit set are for guests.

@@ -74,6 +74,8 @@ struct State {
     /// Notified when another node has joined.
     on_join: Vec<Sender<()>>,
     is_stopping: bool,
+    /// The senders of [`Process::shutdown_signal`]. `None` once the signal has been given.
+    on_shutdown: Option<Vec<Sender<()>>>,
 }
 
 impl Process {
@@ -82,7 +84,7 @@ impl Process {
     /// | variable | meaning | default |
     /// |---|---|---|
     /// | `DEVTS_SEEDS` | addresses of the instances, such as `a:2233,b:2233,c:2233`; it may include this one | none: the process runs alone |
-    /// | `DEVTS_EXPECT` | the number of instances; see [`Builder::expect`] | 1 without seeds, otherwise none |
+    /// | `DEVTS_EXPECT` | the number of instances; see [`Builder::expect`] | 1 without seeds, key and advertised address, otherwise none |
     /// | `DEVTS_ADVERTISE` | the address at which the others reach this instance | the bound address, with `$HOSTNAME` in place of an unspecified one |
     /// | `DEVTS_BIND` | the address to listen on | port 2233 of all interfaces with a key or certificate, otherwise loopback |
     /// | `DEVTS_KEY_FILE` or `DEVTS_KEYS` | the file with the cluster key, or the key itself | plaintext, on loopback only |
@@ -155,6 +157,7 @@ impl Process {
             joins: 0,
             on_join: Vec::new(),
             is_stopping: false,
+            on_shutdown: Some(Vec::new()),
         };
         Process(Arc::new(Shared {
             port: Arc::default(),

@@ -6,23 +6,36 @@ use std::fmt;
 
 /// Why a process cannot serve requests. Returned by [`Process::ready`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct NotReady {
-    kind: Option<String>,
-    reason: String,
+pub struct NotReady(Reason);
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Reason {
+    Process(&'static str),
+    /// The kind and the reason of each node that is not ready.
+    Nodes(Vec<(String, String)>),
 }
 
 impl NotReady {
-    /// Returns the kind of the node that is not ready, or `None` if the process is starting or stopping.
+    /// Returns the kind of the node that is not ready, if everything else in the process is.
+    ///
+    /// A `/ready` route can use this to tolerate one node, without hiding the problems of the others.
     pub fn kind(&self) -> Option<&str> {
-        self.kind.as_deref()
+        match &self.0 {
+            Reason::Nodes(nodes) if nodes.len() == 1 => Some(&nodes[0].0),
+            _ => None,
+        }
     }
 }
 
 impl fmt::Display for NotReady {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match &self.kind {
-            Some(kind) => write!(f, "node `{kind}` is not ready: {}", self.reason),
-            None => f.write_str(&self.reason),
+        match &self.0 {
+            Reason::Process(reason) => f.write_str(reason),
+            Reason::Nodes(nodes) => {
+                let describe =
+                    |(kind, reason): &(String, String)| format!("node `{kind}` is not ready: {reason}");
+                f.write_str(&nodes.iter().map(describe).collect::<Vec<_>>().join("; "))
+            }
         }
     }
 }
@@ -50,9 +63,9 @@ impl Process {
     ///
     /// # Errors
     ///
-    /// Returns the first reason why the process is not ready.
+    /// Returns the reasons why the process is not ready.
     pub fn ready(&self) -> Result<(), NotReady> {
-        let whole_process = |reason: &str| Err(NotReady { kind: None, reason: reason.into() });
+        let whole_process = |reason| Err(NotReady(Reason::Process(reason)));
         let state = lock(&self.0.state);
         if state.is_stopping {
             return whole_process("the process is stopping");
@@ -65,9 +78,8 @@ impl Process {
         if nodes.is_empty() {
             return whole_process("the process has no running node");
         }
-        let mut objections = nodes
-            .iter()
-            .filter_map(|node| Some(NotReady { reason: node.not_ready()?, kind: Some(node.kind.clone()) }));
-        objections.next().map_or(Ok(()), Err)
+        let not_ready: Vec<_> =
+            nodes.iter().filter_map(|node| Some((node.kind.clone(), node.not_ready()?))).collect();
+        if not_ready.is_empty() { Ok(()) } else { Err(NotReady(Reason::Nodes(not_ready))) }
     }
 }

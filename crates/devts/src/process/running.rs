@@ -19,6 +19,9 @@ use std::time::Duration;
 /// How often a starting process checks whether it can report readiness to systemd.
 const READY_POLL: Duration = Duration::from_millis(50);
 
+/// How long a server gets to finish its requests after [`Process::shutdown_signal`].
+const LAST_REQUESTS: Duration = Duration::from_secs(5);
+
 /// The output of a future for [`Process::run_until`]: `()`, or a `Result` whose error converts to a boxed
 /// error.
 pub trait Outcome {
@@ -49,6 +52,8 @@ impl Process {
     /// [`Process::ready`] fails, but the nodes and `server` keep running until `server` completes or the
     /// [drain timeout](Process::with_drain_timeout) expires. This lets a load balancer move traffic away. A
     /// second signal exits immediately.
+    ///
+    /// To finish the requests that are in flight by then, give the server [`Process::shutdown_signal`].
     ///
     /// Under systemd, this sends `READY=1` as soon as the process is ready. If that takes longer than 40 s,
     /// or the program never calls this method, `READY=1` is sent anyway, so that a missing quorum
@@ -91,6 +96,38 @@ impl Process {
         served.and(self.stop().await)
     }
 
+    /// Returns a future that completes when a server should stop accepting connections.
+    ///
+    /// That is after ctrl-c or `SIGTERM` and the [drain timeout](Process::with_drain_timeout), or when the
+    /// process stops for another reason. After a signal, [`Process::run_until`] then gives the server up to 5
+    /// s to finish its requests before it stops the nodes. With axum:
+    ///
+    /// ```text
+    /// let server = axum::serve(listener, app).with_graceful_shutdown(process.shutdown_signal());
+    /// process.run_until(server).await
+    /// ```
+    pub fn shutdown_signal(&self) -> impl Future<Output = ()> + Send + 'static + use<> {
+        let (sender, signal) = oneshot();
+        // If the signal has already been given, the sender is dropped here, which completes the future.
+        if let Some(senders) = &mut lock(&self.0.state).on_shutdown {
+            senders.retain(|sender| !sender.is_closed());
+            senders.push(sender);
+        }
+        let process = self.clone();
+        async move {
+            signal.await;
+            drop(process); // dropping the last clone earlier would drop the sender too
+        }
+    }
+
+    /// Completes the futures of [`Process::shutdown_signal`]. Returns whether any were pending.
+    fn signal_shutdown(&self) -> bool {
+        let senders = lock(&self.0.state).on_shutdown.take().unwrap_or_default();
+        let is_awaited = senders.iter().any(|sender| !sender.is_closed());
+        senders.into_iter().for_each(|sender| sender.send(()));
+        is_awaited
+    }
+
     /// Stops all nodes and waits until they have left the cluster.
     ///
     /// Work that holds a [stop guard](Cluster::delay_stop), such as a running scheduled job, finishes first,
@@ -110,6 +147,7 @@ impl Process {
 
     pub(crate) async fn stop_nodes(&self) -> std::result::Result<(), StopError> {
         self.begin_stopping();
+        self.signal_shutdown();
         let nodes: Vec<Cluster> = self.nodes().into_iter().rev().map(|core| Cluster { core }).collect();
         stop_all(&nodes.iter().collect::<Vec<_>>()).await
     }
@@ -167,5 +205,12 @@ impl Process {
         let text = format!("received a stop signal: serving for up to {timeout:?} more before shutting down");
         first.log_line(Level::Info, "devts", text);
         first.runtime.sleep(timeout).await;
+        if self.signal_shutdown() {
+            first.runtime.sleep(LAST_REQUESTS).await;
+            let text = format!(
+                "stopping although the server has not finished its requests within {LAST_REQUESTS:?}"
+            );
+            first.log_line(Level::Warn, "devts", text);
+        }
     }
 }

@@ -74,7 +74,7 @@ impl Settings {
         let bind = variables.get(BIND)?.map(|text| parse_address(BIND, &text, DEFAULT_PORT)).transpose()?;
         let port = bind.as_deref().map_or(DEFAULT_PORT, port_of);
         let advertise = variables.get(ADVERTISE)?.map(|text| parse_address(ADVERTISE, &text, port));
-        Ok(Settings {
+        let settings = Settings {
             expect,
             cluster,
             bind,
@@ -84,7 +84,18 @@ impl Settings {
             data: variables.get(DATA)?.map(PathBuf::from),
             has_variables: true,
             ..Settings::new(seeds)
-        })
+        };
+        // With a forgotten or unrendered seed list, each instance would found its own store and run every
+        // job.
+        let looks_deployed = settings.advertise.is_some() || settings.security.is_some();
+        if settings.runs_alone() && settings.expect.is_none() && looks_deployed {
+            let problem = format!(
+                "is not set, although a key, certificate or advertised address is: list the addresses of the \
+                 instances, or set {EXPECT}=1 to run a single one"
+            );
+            return Err(EnvError::new(SEEDS, problem));
+        }
+        Ok(settings)
     }
 
     pub(super) fn runs_alone(&self) -> bool {
@@ -124,7 +135,14 @@ impl Settings {
         if options.security.is_none() {
             // A loopback port could never be reached from there, and the join would only time out.
             let remote = self.seeds.iter().chain(&options.advertise).find(|address| !is_loopback(address));
-            return remote.map_or_else(|| Ok(options.advertise.clone()), |remote| Err(key_required(remote)));
+            if let Some(remote) = remote {
+                return Err(key_required(remote));
+            }
+            if options.advertise.is_none() && options.expect.is_some_and(|count| count > 1) {
+                let must = format!("set to this instance's own address among those in {SEEDS}");
+                return Err(JoinError::Config(ConfigError { field: BIND.into(), must }));
+            }
+            return Ok(options.advertise.clone());
         }
         if let Some(advertised) =
             options.advertise.as_ref().filter(|address| port_of(address) != DEFAULT_PORT)

@@ -203,7 +203,10 @@ impl<N: Node> Sim<N> {
     }
 
     fn set_cluster(&mut self, cluster: SimCluster<N>) -> Run<N> {
-        assert!(self.cluster.is_none(), "call `nodes` or `joining` once: all nodes of a run have one type");
+        assert!(
+            self.cluster.is_none(),
+            "call `nodes`, `joining` or `processes` once: all nodes of a run have one type"
+        );
         assert!(!cluster.is_empty(), "a cluster needs at least one node");
         let run = Run { cluster: cluster.clone(), shared: RunData::new(self.rng.fork()) };
         (self.cluster, self.run) = (Some(cluster), Some(run.clone()));

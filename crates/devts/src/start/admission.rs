@@ -11,8 +11,9 @@ use std::sync::{Arc, Mutex};
 
 /// A node that wants to connect, as passed to the rule of [`Builder::admit`](crate::Builder::admit).
 ///
-/// Its names are authenticated, and so is its id if the certificate is bound to one. Its kind, address and
-/// info are self-reported.
+/// Its names are authenticated, and so is its id if the certificate is bound to one: the id is then either
+/// that one or derived from it. To recognise a machine, use [`Peer::has_name`]. Its kind, address and info
+/// are self-reported.
 #[derive(Clone, Debug)]
 pub struct Peer {
     member: Member,

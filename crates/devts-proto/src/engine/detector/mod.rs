@@ -7,6 +7,7 @@
 
 pub(super) mod damping;
 pub(super) mod observations;
+mod processes;
 pub(super) mod view_sync;
 
 use super::Stage;
@@ -23,6 +24,7 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use damping::Flaps;
 use observations::OK_INTERVAL;
+use processes::Crash;
 
 /// More simultaneous accusations than this indicate a partition. The accused members are then removed in
 /// batches.
@@ -45,6 +47,7 @@ pub(super) struct Detector {
     pub(super) suspended_until: Instant,
     /// When this node last refuted an accusation.
     refuted_at: Instant,
+    last_crash: Option<Crash>,
 }
 
 impl Detector {
@@ -56,6 +59,7 @@ impl Detector {
             batch_at: None,
             suspended_until: now,
             refuted_at: Instant::ZERO,
+            last_crash: None,
         }
     }
 
@@ -260,6 +264,9 @@ impl Detector {
             view_sync::repeat_removal(env, self, node);
             return None;
         };
+        if let Some(verdict) = self.crash_verdict(env, &claim) {
+            return Some(verdict);
+        }
         let observers = self.update_substitutes(env, &claim);
         let later = self.verdict_waits_until(env, node);
         // Only a direct link is evidence of life. A refused dial overrides earlier frames, since it shows
@@ -268,10 +275,7 @@ impl Detector {
         let heard = liveness.filter(|liveness| !liveness.is_gone()).and_then(|liveness| liveness.heard_at());
         let members = &env.members;
         let before = self.evidence.is_suspected(node);
-        let in_same_process = |observer: &NodeId| {
-            members.alive(*observer).is_some_and(|observer| observer.address == claim.address)
-        };
-        let siblings: Vec<NodeId> = observers.iter().copied().filter(in_same_process).collect();
+        let siblings = processes::excused_observers(env, &claim, &observers);
         let observers = Observers { all: &observers, siblings: &siblings };
         let evaluation =
             self.evidence.evaluate_with(now, &claim, observers, (me, heard), |life| members.is_alive(life));
@@ -291,6 +295,9 @@ impl Detector {
                 // A postponed verdict is not stored. It is recomputed later, so an `Ok` or a refutation can
                 // still cancel it.
                 let Some(at) = later.or_else(|| self.dials_before_removal(env, node, &tally)) else {
+                    if tally.at_once {
+                        self.record_crash(env, &claim, &tally);
+                    }
                     return Some((rule, tally));
                 };
                 self.evaluate_by(node, at);

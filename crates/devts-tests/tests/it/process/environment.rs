@@ -31,7 +31,8 @@ async fn process_without_variables_runs_alone(runtime: ArcRuntime) {
 
 async fn quotes_spaces_and_line_ends_are_ignored(runtime: ArcRuntime) {
     let key = Keyring::generate().unwrap();
-    let plain = [("DEVTS_BIND", "127.0.0.1"), ("DEVTS_CLUSTER", "shop"), ("DEVTS_KEYS", &key)];
+    let plain =
+        [("DEVTS_EXPECT", "1"), ("DEVTS_BIND", "127.0.0.1"), ("DEVTS_CLUSTER", "shop"), ("DEVTS_KEYS", &key)];
     let founder = process(&plain);
     founder.join(Cache).runtime(runtime.clone()).await.unwrap();
 
@@ -53,15 +54,22 @@ async fn quotes_spaces_and_line_ends_are_ignored(runtime: ArcRuntime) {
 
 async fn join_errors_name_the_variable(runtime: ArcRuntime) {
     let key = Keyring::generate().unwrap();
-    let cases: [(&[(&str, &str)], &str); 5] = [
+    let cases: [(&[(&str, &str)], &str); 6] = [
+        (&[("DEVTS_SEEDS", "2231,2232,2233"), ("DEVTS_EXPECT", "3")], "`DEVTS_BIND` must be set"),
         (
             &[("DEVTS_SEEDS", "a:2233,b:2233")],
             "`DEVTS_KEY_FILE` must be set, because a:2233 is not a loopback",
         ),
         (&[("DEVTS_BIND", "0.0.0.0:2233")], "`DEVTS_KEY_FILE` must be set"),
         (&[("DEVTS_BIND", "10.0.0.7:2233")], "`DEVTS_KEY_FILE` must be set"),
-        (&[("DEVTS_BIND", "0.0.0.0:2233"), ("DEVTS_KEYS", &key)], "`DEVTS_ADVERTISE` must be set"),
-        (&[("DEVTS_SEEDS", "2233"), ("DEVTS_EXPECT", "9999")], "`DEVTS_EXPECT` must be at most"),
+        (
+            &[("DEVTS_SEEDS", "a"), ("DEVTS_BIND", "0.0.0.0:2233"), ("DEVTS_KEYS", &key)],
+            "`DEVTS_ADVERTISE` must be set",
+        ),
+        (
+            &[("DEVTS_SEEDS", "2233"), ("DEVTS_BIND", "2233"), ("DEVTS_EXPECT", "9999")],
+            "`DEVTS_EXPECT` must be at most",
+        ),
     ];
     for (variables, expected) in cases {
         let error = process(variables).join(Cache).runtime(runtime.clone()).await.unwrap_err().to_string();
@@ -72,7 +80,8 @@ async fn join_errors_name_the_variable(runtime: ArcRuntime) {
 #[test]
 fn invalid_variables_are_named() {
     let long_name = "n".repeat(256);
-    let cases: [(&[(&str, &str)], &str); 12] = [
+    let cases: [(&[(&str, &str)], &str); 13] = [
+        (&[("DEVTS_SEEDS", ""), ("DEVTS_ADVERTISE", "a:2233")], "DEVTS_SEEDS is not set, although"),
         (&[("DEVTS_SEEDS", "a:2233,http://b:2233")], "DEVTS_SEEDS is invalid: \"http://b:2233\" is a URL"),
         (&[("DEVTS_SEEDS", "a:0")], "DEVTS_SEEDS is invalid: \"a:0\""),
         (&[("DEVTS_EXPECT", "three")], "DEVTS_EXPECT is \"three\": set it to the number of instances"),

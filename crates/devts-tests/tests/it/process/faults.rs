@@ -35,6 +35,16 @@ impl Service {
         service
     }
 
+    /// Adds nodes until each process has `nodes` of them.
+    async fn grow_to(&self, world: &World, nodes: usize) {
+        for instance in &self.instances {
+            for _ in 3..nodes {
+                instance.process.join(Chat).await.unwrap();
+            }
+        }
+        world.sleep(Duration::from_secs(3)).await;
+    }
+
     fn nodes(&self) -> Vec<&Cluster> {
         self.instances.iter().flat_map(Instance::nodes).collect()
     }
@@ -56,16 +66,14 @@ fn simulate(test: impl AsyncFn(&World, Service, &str)) {
 
 #[test]
 fn killed_process_is_out_of_all_views_within_100_ms() {
-    for extra_nodes in [0, 3] {
+    // With nine members each node observes all others. With more, removals reassign the observers.
+    for nodes_per_process in [3, 5] {
         simulate(async |world, service, _| {
-            for _ in 0..extra_nodes {
-                service.instances[2].process.join(Chat).await.unwrap();
-            }
-            world.sleep(Duration::from_secs(10)).await;
+            service.grow_to(world, nodes_per_process).await;
             world.apply(&Fault::Kill { node: service.machines[2].id() }).unwrap();
             world.sleep(Duration::from_millis(100)).await;
             let sizes: Vec<usize> = service.nodes()[..6].iter().map(|node| node.view().len()).collect();
-            assert_eq!(sizes, [6; 6], "with {extra_nodes} extra nodes");
+            assert_eq!(sizes, [2 * nodes_per_process; 6]);
         });
     }
 }
@@ -73,11 +81,12 @@ fn killed_process_is_out_of_all_views_within_100_ms() {
 #[test]
 fn process_that_one_other_process_still_hears_stays_in_all_views() {
     simulate(async |world, service, _| {
+        service.grow_to(world, 5).await;
         let [from, to] = [0, 1].map(|machine| service.machines[machine].id().into());
         world.apply(&Fault::Cut { from, to, both: true }).unwrap();
-        world.sleep(Duration::from_secs(30)).await;
+        world.sleep(Duration::from_secs(8)).await;
         for node in service.nodes() {
-            assert_eq!((node.view().len(), node.counted().engine.failed), (9, 0));
+            assert_eq!((node.view().len(), node.counted().engine.failed), (15, 0));
         }
     });
 }
@@ -89,11 +98,14 @@ fn isolated_process_keeps_its_own_nodes_and_rejoins() {
             let [from, to] = [0, other].map(|machine| service.machines[machine].id().into());
             world.apply(&Fault::Cut { from, to, both: true }).unwrap();
         }
-        world.sleep(Duration::from_secs(30)).await;
+        world.sleep(Duration::from_secs(10)).await;
         let sizes: Vec<usize> = service.nodes().iter().map(|node| node.view().len()).collect();
         assert_eq!(sizes, [3, 3, 3, 6, 6, 6, 6, 6, 6]);
         world.apply(&Fault::Heal).unwrap();
         service.until_fully_linked().await;
+        for node in service.instances[0].nodes() {
+            assert_eq!(node.counted().engine.failed, 6, "a node never removes the nodes of its own process");
+        }
     });
 }
 

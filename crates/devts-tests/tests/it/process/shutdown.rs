@@ -3,6 +3,7 @@
 use super::{Cache, Chat, Instance};
 use crate::common::{ArcRuntime, Count, Fail, Ledger};
 use devts::{Context, JoinError, Node, Process};
+use futures_util::FutureExt;
 use futures_util::future::join;
 use std::future::{pending, ready};
 use std::io;
@@ -62,9 +63,13 @@ async fn guarded_work_finishes_first_and_then_nodes_stop_in_reverse_order(runtim
 
 async fn run_until_returns_the_error_of_the_server_after_stopping_all_nodes(runtime: ArcRuntime) {
     let instance = Instance::start(Process::new(()), |first| first.runtime(runtime.clone())).await;
+    let mut signal = Box::pin(instance.process.shutdown_signal());
+    assert_eq!(signal.as_mut().now_or_never(), None);
     let server = ready(Err::<(), _>(io::Error::other("port 8080 is in use")));
     let error = instance.process.run_until(server).await.unwrap_err();
     assert_eq!(error.to_string(), "port 8080 is in use");
+    signal.await;
+    instance.process.shutdown_signal().await;
     for node in instance.nodes() {
         node.stats().await.unwrap_err();
     }
@@ -90,7 +95,7 @@ async fn process_is_ready_only_while_all_its_nodes_are(runtime: ArcRuntime) {
     let reason = || process.ready().unwrap_err().to_string();
     assert_eq!(reason(), "the process has no running node");
     let started = runtime.now();
-    process.join(Cache).runtime(runtime.clone()).await.unwrap();
+    let cache = process.join(Cache).runtime(runtime.clone()).await.unwrap();
     assert!(runtime.now() - started < Duration::from_millis(100), "a single instance waits for no other");
 
     let during_join = async {
@@ -104,6 +109,10 @@ async fn process_is_ready_only_while_all_its_nodes_are(runtime: ArcRuntime) {
     let slow = slow.unwrap();
     slow.mark_not_ready("warming up");
     assert_eq!(reason(), "node `slow-starter` is not ready: warming up");
+    assert_eq!(process.ready().unwrap_err().kind(), Some("slow-starter"));
+    cache.mark_not_ready("empty");
+    assert_eq!(process.ready().unwrap_err().kind(), None, "tolerating one node must not hide the other");
+    cache.mark_ready();
     slow.mark_ready();
     assert_eq!(process.ready(), Ok(()));
 
